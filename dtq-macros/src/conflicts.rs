@@ -1,13 +1,12 @@
 //! Options and parameters of a task that contradict each other.
 
-use proc_macro2::{Group, TokenTree};
 use syn::{Expr, ExprLit, Lit};
 
 use crate::entries::{Entry, Value, find};
 use crate::errors::Errors;
 use crate::function::Function;
 use crate::params::{self, Argument, Param};
-use crate::values;
+use crate::{determinism, values};
 
 /// What the values of a task's options imply.
 #[derive(Clone, Copy, Default)]
@@ -82,29 +81,7 @@ pub(crate) fn check_workflow(function: &Function, params: &[Param], errors: &mut
         }
     }
     if let Some(body) = &function.body {
-        check_selects(body, errors);
-    }
-}
-
-/// Rejects each `select!` that may poll its branches in random order. A macro cannot resolve imports, so the path must be written out.
-fn check_selects(group: &Group, errors: &mut Errors) {
-    use TokenTree::{Ident, Punct};
-
-    let tokens = Vec::from_iter(group.stream());
-    for (index, token) in tokens.iter().enumerate() {
-        let TokenTree::Group(group) = token else { continue };
-        if let [path @ .., Ident(name), Punct(bang)] = &tokens[..index]
-            && name == "select"
-            && bang.as_char() == '!'
-            && !matches!(path, [.., Ident(module), Punct(colon), Punct(_)] if module == "dtq" && colon.as_char() == ':')
-            && !matches!(&Vec::from_iter(group.stream().into_iter().take(2))[..], [Ident(word), Punct(end)] if word == "biased" && end.as_char() == ';')
-        {
-            errors.at(
-                name,
-                "write `dtq::select!` in a workflow: other `select!` macros poll in random order, so a replay could take the wrong branch",
-            );
-        }
-        check_selects(group, errors);
+        determinism::check(body, errors);
     }
 }
 

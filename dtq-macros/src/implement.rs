@@ -9,7 +9,7 @@ use crate::function::{self, Function, Input};
 use crate::handler::Handler;
 use crate::options::{self, some};
 use crate::params::{self, Param};
-use crate::{conflicts, task, types};
+use crate::{awaits, conflicts, task, types};
 
 pub(crate) fn implement(args: TokenStream, item: TokenStream) -> TokenStream {
     let mut args = args.into_iter();
@@ -33,7 +33,7 @@ pub(crate) fn implement(args: TokenStream, item: TokenStream) -> TokenStream {
             }
         }
         let errors = errors.into_tokens(&function::attributes(&function.attrs, "cfg"));
-        let stripped = function::stripped(&function);
+        let stripped = function::stripped(&awaits::marked(&function, &params, &private));
         let code = declaration.filter(|_| function.sig.receiver().is_none()).map(|task| {
             let permanent_if = permanent_if.as_ref();
             expand(&Handler {

@@ -13,7 +13,7 @@ use crate::handler::{self, Handler};
 use crate::keys::Keys;
 use crate::options::{set, some};
 use crate::params::{self, Argument, Param};
-use crate::{options, shared, types, values};
+use crate::{awaits, options, shared, types, values};
 
 pub(crate) const OPTIONS: &OptionTable = &[
     ("name rename task", "name = \"charge\""),
@@ -113,7 +113,7 @@ pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
             }
             let check = task.check_constants(&settings).filter(|_| errors.count() == 0);
             let errors = errors.into_tokens(&function::attributes(&task.function.attrs, "cfg"));
-            let function = function::stripped(&task.function);
+            let function = function::stripped(&awaits::marked(&task.function, &task.params, &task.private));
             let task = task.expand();
             quote!(#errors #function #task #check)
         },
@@ -436,6 +436,7 @@ impl Task {
             let (names, written, has_default) = (argument.names(), types::plain(&argument.ty), argument.default);
             quote!((&[#names], #written, #has_default))
         });
+        let stored_types = self.stored_types();
         let blocking = sig.asyncness.is_none();
         let kind = match self.function.body {
             Some(_) => quote!(def.blocking = #blocking;),
@@ -452,10 +453,25 @@ impl Task {
             def.argument_aliases = &[#(#aliases),*];
             def.argument_types = &[#(#types),*];
             #secrets
+            #stored_types
             #kind
             #workflow
             def
         }
+    }
+
+    /// Lets the test kit examine the types of the arguments and of the result.
+    fn stored_types(&self) -> Option<TokenStream> {
+        // The snapshots of this crate show the code without the feature.
+        if !cfg!(feature = "test-util") || cfg!(test) || self.is_broken {
+            return None;
+        }
+        let private = &self.private;
+        let types = self.arguments().map(|argument| &argument.ty);
+        Some(quote! {
+            use #private::Opaque as _;
+            def.stored_types = &[#(<#private::TypeOf<#types>>::STORED,)* <#private::TypeOf<Self::Output>>::STORED];
+        })
     }
 
     /// Encodes and decodes the arguments. Each uses one trait of its type, at the location of the type, so that an

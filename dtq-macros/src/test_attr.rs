@@ -5,19 +5,29 @@ use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{FnArg, ReturnType};
 
-use crate::entries::OptionTable;
+use crate::entries::{Entry, OptionTable, Value, find};
+use crate::errors::Errors;
 use crate::function::{self, Function, Input};
 use crate::{types, values};
 
-const OPTIONS: &OptionTable = &[("flavor", "flavor = \"multi_thread\""), ("crate", "crate = \"path::to::dtq\"")];
+const OPTIONS: &OptionTable = &[
+    ("flavor", "flavor = \"multi_thread\""),
+    ("interrupt interruptions repeat", "interrupt"),
+    ("crate", "crate = \"path::to::dtq\""),
+];
+
+/// The methods of `Interruptions`.
+const INTERRUPT: &OptionTable =
+    &[("fail_steps fail", "fail_steps"), ("cancel_workflows cancel", "cancel_workflows"), ("trust_once", "trust_once")];
 
 pub(crate) fn test(args: TokenStream, item: TokenStream) -> TokenStream {
     function::expand((args, item), "a test", OPTIONS, |Input { function, settings, private, .. }, mut errors| {
         let Function { attrs, vis, sig, .. } = &function;
-        let flavor = settings.first().and_then(|entry| {
+        let flavor = find(&settings, "flavor").and_then(|entry| {
             let value = entry.set(&mut errors)?;
             values::one_of(value, &["current_thread", "multi_thread"], &mut errors)
         });
+        let interruptions = find(&settings, "interrupt").map(|entry| interruptions(entry, &private, &mut errors));
         let app = match sig.inputs.first() {
             Some(FnArg::Typed(app)) if types::reference(&app.ty).is_some_and(|app| app.mutability.is_none()) => {
                 Some(&app.ty)
@@ -43,6 +53,10 @@ pub(crate) fn test(args: TokenStream, item: TokenStream) -> TokenStream {
             }
             ReturnType::Default => quote!(#call.await),
         };
+        let check = match interruptions {
+            Some(interruptions) => quote!(#interruptions.run(async |__app| #check).await),
+            None => check,
+        };
         // Inside, the name is the user's function, because items of a block take precedence over outer ones.
         quote! {
             #(#attrs)*
@@ -53,4 +67,18 @@ pub(crate) fn test(args: TokenStream, item: TokenStream) -> TokenStream {
             }
         }
     })
+}
+
+/// Returns the `Interruptions` of the `interrupt` option.
+fn interruptions(entry: &Entry, private: &TokenStream, errors: &mut Errors) -> TokenStream {
+    if !cfg!(feature = "test-util") {
+        errors.at(&entry.key, "this option needs dtq's `test-util` feature: enable it in `[dev-dependencies]`");
+    }
+    let fields = entry.fields(INTERRUPT, errors);
+    if matches!(entry.value, Value::Set(_)) || fields.iter().any(|field| !matches!(field.value, Value::Flag)) {
+        errors
+            .at(&entry.key, "write `interrupt`, or a list of names such as `interrupt(fail_steps, cancel_workflows)`");
+    }
+    let methods = fields.iter().map(|field| &field.key);
+    quote!(#private::Interruptions::new() #(.#methods())*)
 }

@@ -12,7 +12,7 @@ pub use dtq_ops::web;
 pub use dtq_runtime::exports::*;
 #[cfg(feature = "sqlite")]
 pub use dtq_runtime::testing;
-pub use dtq_runtime::{database, driver, outbox, select};
+pub use dtq_runtime::{allow_nondeterminism, database, driver, outbox, select};
 
 /// Items that generated code refers to. They are not public API and may change in any release.
 #[doc(hidden)]
@@ -322,7 +322,8 @@ pub use dtq_macros::subscriber;
 /// | `--retention-size` | `512MiB`, or a tenth of `maxmemory` | the space for records of finished tasks in each queue |
 /// | `--max-result` | `16MiB` | the largest encoded result |
 /// | `--workflow-cache` | `16MiB` | the size of the cache of suspended workflows |
-/// | `--unknown-task-timeout` | `24h` | how long a task may wait for a worker that has its function |
+/// | `--unknown-task-timeout` | `24h` | how long a task may wait for a worker that has its function and can decode it |
+/// | `--until-idle` | off | exit when no task is ready or running; only a flag |
 /// | `--outbox-poll` | `100ms` | the polling interval of an idle outbox relay |
 /// | `--subscribe-url` | the store | the server that subscribers read from |
 /// | `--ready-threshold` | `10s` | how long store calls may fail before the worker is not [ready](Readiness) |
@@ -365,6 +366,7 @@ pub use dtq_macros::main;
 /// | Option | Default | Meaning |
 /// |---|---|---|
 /// | `flavor = ".."` | `"current_thread"` | the runtime; use `"multi_thread"`, which has two threads, for tasks that call `block_in_place` |
+/// | `interrupt` | off | repeats the test for each point at which a task can be interrupted; needs the `test-util` feature; `interrupt(fail_steps, cancel_workflows, trust_once)` sets the options of `testing::Interruptions` |
 /// | `crate = path` | `::dtq` | the path of the dtq crate, when it is renamed or re-exported |
 ///
 /// ```test_harness

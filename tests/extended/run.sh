@@ -46,10 +46,10 @@ FEATURE_SETS=(
     tls,encryption,time-zones
     simulation,otel,anyhow
     subscribers,linkme,failpoints
-    simulation,redis
+    simulation,redis,test-util
     sqlite
     postgres
-    postgres,cli,sqlite
+    postgres,cli,test-util
 )
 
 features() {

@@ -36,5 +36,34 @@ async fn journey(flow: &Flow, photo: u64) -> Result<u64, TaskError> {
     Ok(flow.run(old_name::enqueue(photo)).await?)
 }
 
+/// Gets an argument with a default, which changes its key.
+#[dtq::task(unique)]
+async fn index(_page: u64) {}
+
+/// Gets another template.
+#[dtq::task(idempotency_key = "order-{order}")]
+async fn bill(_order: u64) {}
+
+/// Is renamed.
+#[dtq::task(unique = "{user}")]
+async fn sync(_user: u64, revision: u64) -> u64 {
+    revision
+}
+
+/// Gets another variant.
+#[derive(serde::Serialize, serde::Deserialize)]
+enum Format {
+    Png,
+}
+
+#[dtq::task(max_attempts = 1)]
+async fn convert(_format: Format) {}
+
+#[dtq::task(batch(size = 10, wait = "10ms"))]
+async fn convert_all(#[each] _format: Vec<Format>) {}
+
+#[dtq::task]
+async fn publish(_flow: &Flow, _format: Format) {}
+
 #[dtq::main]
 async fn main() {}

@@ -64,5 +64,32 @@ async fn journey(flow: &Flow, photo: u64) -> Result<u64, TaskError> {
     Ok(flow.run(new_name::enqueue(photo)).await?)
 }
 
+#[dtq::task(unique)]
+async fn index(_page: u64, #[arg(default)] _depth: u8) {}
+
+#[dtq::task(idempotency_key = "bill-{order}")]
+async fn bill(_order: u64) {}
+
+/// The reason for a rollback.
+#[dtq::task(aliases = ["sync"], unique = "{user}", backoff = fixed("1h"))]
+async fn sync_user(_user: u64, _revision: u64) -> Result<u64, TaskError> {
+    Err("broken".into())
+}
+
+#[derive(serde::Serialize, serde::Deserialize)]
+enum Format {
+    Png,
+    Avif,
+}
+
+#[dtq::task(max_attempts = 1)]
+async fn convert(_format: Format) {}
+
+#[dtq::task(batch(size = 10, wait = "10ms"))]
+async fn convert_all(#[each] _format: Vec<Format>) {}
+
+#[dtq::task]
+async fn publish(_flow: &Flow, _format: Format) {}
+
 #[dtq::main]
 async fn main() {}

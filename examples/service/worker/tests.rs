@@ -1,6 +1,7 @@
 //! Tests of the worker: `cargo test -p service-worker`.
 
 use dtq::prelude::*;
+use dtq::testing::Interruptions;
 use dtq_tests::PostgresServer;
 use service_tasks::{Contact, database, grant_trial, onboard, report_failure, send_email, send_webhook};
 use sqlx::PgPool;
@@ -70,23 +71,26 @@ async fn a_new_customer_gets_tips_after_three_days(t: &TestApp) {
 }
 
 #[tokio::test]
-async fn the_trial_is_granted_once_even_if_the_attempt_fails_after_its_commit() {
+async fn the_trial_is_granted_once_wherever_its_task_is_interrupted() {
     let server = PostgresServer::start().unwrap();
     let pool = database::migrate(&server.url()).await.unwrap();
-    let t = TestApp::postgres(&server.url()).await;
-    t.setup(|app| {
-        crate::set_up(app, pool.clone());
-        app.middleware(async |_, next| {
-            next.run().await;
-            TaskError::new("the connection broke").into()
-        });
-    });
     sqlx::query("INSERT INTO customers VALUES (7, '', '', '', 0)").execute(&pool).await.unwrap();
-    grant_trial::enqueue(7).await.unwrap();
 
-    t.run_to_end().await.assert_all_succeeded();
-    let credits: i64 = sqlx::query_scalar("SELECT credits FROM customers").fetch_one(&pool).await.unwrap();
-    assert_eq!(credits, 50);
+    let test = async |t: &TestApp| {
+        sqlx::query("UPDATE customers SET credits = 0").execute(&pool).await.unwrap();
+        t.state(pool.clone());
+        grant_trial::enqueue(7).await.unwrap();
+
+        t.drain().await.assert_all_succeeded();
+        let credits: i64 = sqlx::query_scalar("SELECT credits FROM customers").fetch_one(&pool).await.unwrap();
+        assert_eq!(credits, 50);
+    };
+    Interruptions::new().postgres(server.url()).run(test).await;
+}
+
+#[test]
+fn the_tasks_stay_compatible() {
+    dtq::testing::assert_snapshot("tasks.snapshot.json");
 }
 
 #[dtq::test]

@@ -2,11 +2,15 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod clock;
+#[cfg(feature = "standard")]
+mod interruptions;
 mod isolation;
 mod limits;
 mod messages;
 mod middleware;
 mod running;
+#[cfg(feature = "standard")]
+mod snapshot;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

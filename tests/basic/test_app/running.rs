@@ -155,3 +155,17 @@ async fn a_plain_function_that_hangs_fails_at_its_timeout_and_holds_nothing_up(t
     assert_eq!(drained.attempts_of::<hangs>()[0].failure.as_ref().unwrap().kind, ErrorKind::Timeout);
     assert_eq!(drained.results::<echo>(), ["a"]);
 }
+
+#[dtq::test]
+async fn tasks_can_run_one_by_one(t: &TestApp) {
+    with_rates(t);
+    charge::enqueue(1, 13).await.unwrap();
+    shout::enqueue("low".into()).await.unwrap();
+    shout::enqueue("high".into()).priority(9).await.unwrap();
+
+    assert_eq!(t.run_next().await.unwrap().result::<String>(), "HIGH");
+    assert_eq!(shout::tasks().status(Status::Queued).count().await.unwrap(), 1);
+    assert_eq!(t.run_next().await.unwrap().result::<String>(), "LOW");
+    assert_eq!(t.run_next().await.unwrap().status, Status::Retrying);
+    assert!(t.run_next().await.is_none());
+}

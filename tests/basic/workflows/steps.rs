@@ -154,7 +154,7 @@ async fn a_dropped_step_is_cancelled(w: &World) {
 /// Breaks the rule: it awaits a call.
 #[dtq::task]
 async fn flow_awaits(_flow: &Flow) -> Result<(), TaskError> {
-    step_note::enqueue("never".into()).await?;
+    dtq::allow_nondeterminism!(step_note::enqueue("never".into()).await)?;
     Ok(())
 }
 
@@ -162,7 +162,7 @@ async fn flow_awaits(_flow: &Flow) -> Result<(), TaskError> {
 #[dtq::task]
 async fn flow_tokio(flow: &Flow) {
     flow.log("began");
-    tokio::time::sleep(HOUR).await;
+    dtq::allow_nondeterminism!(tokio::time::sleep(HOUR)).await;
 }
 
 /// Breaks the rule: its calls differ each time.
@@ -289,7 +289,7 @@ static RELEASED: Mutex<Vec<u64>> = Mutex::new(Vec::new());
 #[dtq::task]
 async fn flow_blocking(_flow: &Flow, token: u64) {
     while !RELEASED.lock().unwrap().contains(&token) {
-        std::thread::sleep(Duration::from_millis(50));
+        dtq::allow_nondeterminism!(std::thread::sleep(Duration::from_millis(50)));
     }
 }
 

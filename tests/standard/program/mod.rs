@@ -13,10 +13,12 @@ mod schedules;
 mod secrets;
 mod settings;
 mod shutdown;
+mod snapshot;
 mod startup;
 mod suspects;
 #[cfg(target_os = "linux")]
 mod systemd;
+mod until_idle;
 mod web;
 
 /// The shortest time after which a dead worker's tasks run again.

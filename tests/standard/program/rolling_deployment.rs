@@ -257,7 +257,7 @@ async fn workflows_go_on_in_either_version_and_call_no_step_twice(w: &World) {
 
 async fn arguments_that_do_not_decode_name_the_remedy(w: &World) {
     let fixture = ProgramFixture::new(w);
-    let _new = start_version(&fixture, NEW, &[]).await;
+    let _new = start_version(&fixture, NEW, &["--unknown-task-timeout", "1s"]).await;
     let handle = enqueue::<String>(&fixture, "weigh", json!({ "grams": 1 })).await;
     let error = handle.result(TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains("missing field `scale`") && error.contains("`#[arg(default)]`"), "{error}");
@@ -350,7 +350,70 @@ async fn after_a_long_outage_old_workers_wait_for_new_ones(w: &World) {
     old.stop().await;
 }
 
+/// Enqueues a task with the keys and aliases that a version gives it.
+fn enqueue_as<T>(fixture: &ProgramFixture, program: &str, arguments: &[&str]) -> Handle<T> {
+    let output = run_command(fixture, program, &[&["enqueue"], arguments].concat());
+    fixture.client.handle(output.out.trim().parse().unwrap_or_else(|_| panic!("{output:?}")))
+}
+
+async fn the_check_fails_if_a_key_would_change(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let _old = start_version(&fixture, OLD, &[]).await;
+    old_workers_have_looked(&fixture).await;
+    enqueue_as::<()>(&fixture, OLD, &["bill", r#"{"order": 1}"#, "--delay", "1h", "--idempotency-key", "its own"]);
+    assert_eq!(run_command(&fixture, NEW, &["tasks", "--check"]).code, Some(0));
+
+    enqueue_as::<()>(&fixture, OLD, &["bill", r#"{"order": 2}"#, "--delay", "1h"]);
+    enqueue_as::<()>(&fixture, OLD, &["index", r#"{"page": 1}"#, "--delay", "1h"]);
+    assert_eq!(run_command(&fixture, OLD, &["tasks", "--check"]).code, Some(0));
+    let check = run_command(&fixture, NEW, &["tasks", "--check", "--json"]);
+    assert_eq!(check.code, Some(1));
+    assert!(
+        check.out.contains("its idempotency key would change") && check.out.contains("its unique key would change"),
+        "{check:?}"
+    );
+}
+
+async fn after_a_rollback_a_call_runs_although_it_is_merged_into_a_renamed_task(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let renamed = enqueue_as::<u64>(&fixture, NEW, &["sync_user", r#"{"user": 7, "revision": 1}"#]);
+    assert_eq!(run_command(&fixture, NEW, &["--until-idle"]).code, Some(0));
+    assert_eq!(w.status(renamed.id()).await, Status::Retrying);
+    assert!(!run_command(&fixture, OLD, &["tasks", "--check"]).out.contains("sync_user"));
+
+    let _old = start_version(&fixture, OLD, &[]).await;
+    let merged = enqueue_as::<u64>(&fixture, OLD, &["sync", r#"{"user": 7, "revision": 2}"#]);
+    assert_eq!((merged.id(), merged.result(TIMEOUT).await.unwrap()), (renamed.id(), 2));
+}
+
+async fn a_new_variant_waits_for_a_worker_that_can_decode_it(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let _old = start_version(&fixture, OLD, &[]).await;
+    let mut handles = Vec::new();
+    for name in ["convert", "convert_all", "publish"] {
+        let handle = enqueue_as::<()>(&fixture, NEW, &[name, r#"{"format": "Avif"}"#]);
+        eventually("the old worker has tried it", || async { w.record(handle.id()).await.attempts.pop() }).await;
+        handles.push(handle);
+    }
+    let is_reported = async || run_command(&fixture, OLD, &["doctor"]).out.find("waiting for a compatible worker");
+    eventually("doctor reports them", is_reported).await;
+
+    let _new = start_version(&fixture, NEW, &[]).await;
+    for handle in handles {
+        // Either worker may get the next offer. The test does not wait for the delays between them.
+        eventually("it ends", || async {
+            w.act_on(handle.id(), TaskAction::RunNow).await;
+            w.status(handle.id()).await.is_terminal().then_some(())
+        })
+        .await;
+        handle.result(TIMEOUT).await.unwrap();
+    }
+}
+
 on_all_stores! {
+    the_check_fails_if_a_key_would_change,
+    after_a_rollback_a_call_runs_although_it_is_merged_into_a_renamed_task,
+    a_new_variant_waits_for_a_worker_that_can_decode_it,
     new_tasks_wait_for_the_first_new_worker,
     retries_and_runs_of_new_schedules_wait_for_new_workers,
     an_old_worker_reclaims_a_new_task_without_using_its_last_attempt,

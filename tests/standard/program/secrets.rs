@@ -73,7 +73,7 @@ impl<'a> Service<'a> {
     }
 
     async fn start_worker(&self) -> Worker {
-        let program = Program::start(&mut self.command(&["--listen", "127.0.0.1:0"]));
+        let program = Program::start(&mut self.command(&["--listen", "127.0.0.1:0", "--unknown-task-timeout", "0s"]));
         let address = program.http_address().await;
         program.logs("worker started", 1).await;
         http::await_status(&address, "/readyz", 200).await;
@@ -433,7 +433,27 @@ async fn the_standalone_binary_refuses_to_store_a_secret(w: &World) {
     worker.stop().await;
 }
 
+async fn the_check_finds_results_that_need_a_removed_key(w: &World) {
+    let mut service = Service::new(w, Some(OLD_KEY));
+    service.enqueue("charge", &json!({ "token": MARKER, "is_declined": false }));
+    service.app(&["enqueue", "echo", &json!({ "token": MARKER }).to_string(), "--idempotency-key", "k"]);
+    assert_eq!(service.app(&["worker", "--until-idle"]).code, Some(0));
+    service.keys = Some(BOTH_KEYS);
+    assert_eq!(service.app(&["tasks", "--check"]).code, Some(0));
+
+    service.keys = BOTH_KEYS.split(',').next();
+    let check = service.app(&["tasks", "--check", "--json"]);
+    let found = dtq_tests::json_lines(&check.out);
+    assert_eq!(Vec::from_iter(found.iter().map(|row| &row["task"])), ["(ctx.once)", "echo"]);
+    assert!(
+        found.iter().all(|row| row["count"] == 1 && row["reason"].as_str().unwrap().contains("\"old\"")),
+        "{found:?}"
+    );
+    assert!(check.code == Some(1) && check.err.contains("warning: charge (1 task"), "{check:?}");
+}
+
 on_all_stores! {
+    the_check_finds_results_that_need_a_removed_key,
     an_encrypted_secret_appears_nowhere,
     the_api_encrypts_the_secrets_of_a_new_task,
     a_waiting_workflow_survives_a_key_rotation,

@@ -5,6 +5,7 @@ mod actions;
 mod completion;
 mod enqueue;
 mod fixture;
+mod interruptions;
 mod isolation;
 #[path = "../../programs/e2e_transfers/tasks.rs"]
 mod program;

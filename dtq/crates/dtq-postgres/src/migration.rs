@@ -52,6 +52,18 @@ impl ServerSchema for PostgresStore {
         })
     }
 
+    fn clear(&self) -> Result<()> {
+        // For a few rows, this is much faster than TRUNCATE.
+        let mut sql = PRELUDE.to_owned();
+        for table in schema::tables() {
+            sql += &format!("; DELETE FROM {}", self.target.qualify(table));
+        }
+        self.io.handle.block_on(async {
+            let session = self.open_session("clear").await?;
+            self.wait_long("clear", session.client.batch_execute(&sql)).await
+        })
+    }
+
     fn import(&self, source: &dyn ImportSource, on_progress: &mut dyn FnMut(ImportProgress)) -> Result<ImportOutcome> {
         self.import_from(source, on_progress)
     }

@@ -46,13 +46,21 @@ pub(crate) fn script(target: &Target, users: &[String]) -> String {
         .fold(include_str!("../sql/install.sql").to_owned(), |script, (name, text)| script.replace(name, text))
 }
 
-/// Returns an SQL array of the names that follow one of these keywords in a `CREATE` statement.
-fn created_names(sql: &str, keywords: &[&str]) -> String {
-    let names = sql.lines().filter(|line| line.starts_with("CREATE ")).filter_map(|line| {
+pub(crate) fn tables() -> impl Iterator<Item = &'static str> {
+    MIGRATIONS.iter().flat_map(|sql| names_after(sql, &[" TABLE IF NOT EXISTS "]))
+}
+
+/// Returns the names that follow one of these keywords in a `CREATE` statement.
+fn names_after<'a>(sql: &'a str, keywords: &[&str]) -> impl Iterator<Item = &'a str> {
+    sql.lines().filter(|line| line.starts_with("CREATE ")).filter_map(|line| {
         let (_, rest) = keywords.iter().find_map(|keyword| line.split_once(keyword))?;
         rest.split([' ', '(', ';']).next()
-    });
-    format!("{{{}}}", Vec::from_iter(names).join(","))
+    })
+}
+
+/// The same as an SQL array.
+fn created_names(sql: &str, keywords: &[&str]) -> String {
+    format!("{{{}}}", Vec::from_iter(names_after(sql, keywords)).join(","))
 }
 
 /// A dollar sign is escaped too, because it could end the script's own quotes.

@@ -54,6 +54,11 @@ impl Keys {
         self.root(queue) + "cancelled"
     }
 
+    /// Returns the prefix of the keys of work that is done at most once.
+    pub(crate) fn once(&self, queue: &QueueName) -> String {
+        self.root(queue) + "once:"
+    }
+
     /// Returns the key of the queue's audit log.
     pub(crate) fn audit(&self, queue: &QueueName) -> String {
         self.root(queue) + "audit"
@@ -91,7 +96,7 @@ pub(crate) fn queue_of(key: &str) -> Option<QueueName> {
 }
 
 /// Returns a pattern that matches only this text.
-fn literal(text: &str) -> String {
+pub(crate) fn literal(text: &str) -> String {
     let mut pattern = String::new();
     for letter in text.chars() {
         if matches!(letter, '*' | '?' | '[' | ']' | '\\' | '^') {

@@ -619,6 +619,7 @@ impl Description {
             requeued: options.requeued(),
             idempotency_key: options.idempotency_key,
             unique_key: options.unique_key,
+            aliases: options.aliases,
             group: options.group,
             on_failure: options.on_failure.map(|handler| handler.read()),
             metadata: options.meta,

@@ -36,6 +36,12 @@ pub use crate::task::shared_options::{QueueDef, QueueOption, TaskPolicy, constan
 pub use crate::testing::{TestApp, harness::TestReturn, harness::run as test};
 pub use crate::worker::app::App;
 pub use crate::workflow::function::current_flow;
+#[cfg(feature = "test-util")]
+pub use crate::{
+    hooks::awaits::MarkAwait,
+    hooks::probe::{Opaque, TypeOf},
+    testing::Interruptions,
+};
 
 /// The return type of [`Task::write`].
 pub type Written = Result<(), serde_json::Error>;

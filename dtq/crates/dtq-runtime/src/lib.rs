@@ -13,6 +13,8 @@ pub mod database;
 pub mod environment;
 pub mod exports;
 pub mod handler;
+#[cfg(feature = "test-util")]
+mod hooks;
 pub mod outbox;
 pub mod registry;
 pub mod secret;

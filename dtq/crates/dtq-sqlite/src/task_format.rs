@@ -697,7 +697,7 @@ pub(crate) const fn transition_code(transition: &Transition) -> i64 {
         Transition::Snooze { .. } => 5,
         Transition::Failed { .. } => 6,
         Transition::Cancelled { .. } => 7,
-        Transition::Release => 8,
+        Transition::Release | Transition::Rename(_) => 8,
         Transition::Suspend(_) => 9,
         Transition::RateLimited { .. } => 10,
         Transition::Postpone { .. } => 11,

@@ -197,7 +197,34 @@ async fn many_who_ask_at_once_begin_it_once(w: &World) {
     assert_eq!(begun, 1);
 }
 
+async fn the_stored_results_can_be_listed(w: &World) {
+    let held = w.running(task("a")).await;
+    let keys: Vec<_> = (100..230).map(|number| format!("*/{number}")).collect();
+    for key in &keys {
+        begin(w, &held, key).await;
+        end(w, &held, key, Some(("7", HOUR))).await;
+    }
+    begin(w, &held, "in progress").await;
+    begin(w, &held, "expired").await;
+    end(w, &held, "expired", Some(("8", SECOND))).await;
+    w.advance(2 * SECOND);
+
+    let mut found = std::collections::BTreeMap::new();
+    let mut after = None;
+    loop {
+        let page = w.store().once_results(held.lease.task_id.queue(), after).await.unwrap();
+        found.extend(page.results);
+        after = page.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    assert_eq!(found, keys.into_iter().map(|key| (key, Bytes::from("7"))).collect());
+    assert_eq!(w.store().once_results(&dtq_tests::queue("other"), None).await.unwrap().results, []);
+}
+
 on_all_stores! {
+    the_stored_results_can_be_listed,
     a_result_is_given_to_all_who_ask_while_it_is_remembered,
     it_is_remembered_for_its_time_and_no_longer,
     others_wait_while_an_attempt_is_at_it,

@@ -57,20 +57,23 @@ async fn a_postponed_task_keeps_its_attempt_and_records_the_reason(w: &World) {
     assert_eq!(w.claim_one().await.lease.attempt, 1);
 }
 
-async fn checks_for_a_missing_key_share_one_entry(w: &World) {
+async fn repeated_postponements_keep_their_first_and_latest_entry(w: &World) {
     let missing = |key: &str| Failure::new(ErrorKind::MissingKey, key);
     let mut running = w.running(task("a")).await;
-    for failure in [missing("a"), missing("b"), failure("other"), missing("c"), missing("d")] {
+    let undecodable = |text: &str| Failure::new(ErrorKind::Undecodable, text);
+    for failure in
+        [["a", "b", "c"].map(missing), ["d", "e", "f"].map(failure), ["g", "h", "i"].map(undecodable)].concat()
+    {
         w.settle_to(&running, Transition::Postpone { delay: Duration::ZERO, failure }, Status::Delayed).await;
         running = w.claim_one().await;
     }
     let attempts = w.record(&running.lease.task_id).await.attempts;
-    let failures: Vec<_> = attempts.into_iter().map(|attempt| attempt.failure).collect();
-    assert_eq!(failures, [missing("b"), failure("other"), missing("d")]);
+    let failures: Vec<_> = attempts.into_iter().map(|attempt| attempt.failure.message).collect();
+    assert_eq!(failures, ["a", "c", "d", "e", "f", "g", "i"]);
 }
 
 on_all_stores! {
-    checks_for_a_missing_key_share_one_entry,
+    repeated_postponements_keep_their_first_and_latest_entry,
     a_missing_secret_is_another_argument,
     a_key_comparison_ignores_the_ciphertext_even_after_pruning,
     a_listing_shows_no_part_of_a_secret,

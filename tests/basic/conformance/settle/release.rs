@@ -1,9 +1,9 @@
 //! Workers that release tasks at a shutdown.
 
 use dtq::store::{Claim, RenewOutcome, SettleOutcome, Transition};
-use dtq::types::Status;
 use dtq::types::event::EventKind;
-use dtq_tests::{LEASE, World, claim_request, on_all_stores, task, worker};
+use dtq::types::{OnDeadLetter, Status};
+use dtq_tests::{LEASE, TaskBuilder, World, claim_request, on_all_stores, task, worker};
 
 async fn a_released_task_is_queued_again_at_once(w: &World) {
     let first = w.running(task("a")).await;
@@ -77,7 +77,32 @@ async fn a_reclaimed_task_can_be_released_and_keeps_its_attempt(w: &World) {
     assert_eq!(w.claim_one().await.lease.attempt, 2);
 }
 
+async fn a_renamed_task_keeps_its_keys_and_its_order(w: &World) {
+    let options: [fn(TaskBuilder) -> TaskBuilder; 4] = [
+        |task| task.key("a"),
+        |task| task.unique("b").group("g"),
+        |task| task.latest("c"),
+        |task| task.ordered("d", OnDeadLetter::Hold),
+    ];
+    for with_options in options {
+        let first = w.running(with_options(task("new").alias("old"))).await;
+        let id = &first.lease.task_id;
+        assert_eq!(w.record(id).await.aliases, ["old"]);
+        w.settle_to(&first, Transition::Rename("old".into()), Status::Queued).await;
+        assert_eq!(w.record(id).await.aliases, ["new"]);
+
+        w.store().enqueue(vec![with_options(task("new")).build()]).await.unwrap();
+        let claim_without = |name: &str| w.claim_with(Claim { unknown: vec![name.into()], ..claim_request(9) });
+        assert!(claim_without("old").await.deliveries.is_empty());
+        let second = claim_without("new").await.deliveries.remove(0);
+        assert_eq!((&second.lease.task_id, &*second.task, second.lease.attempt), (id, "old", 1));
+        w.settle_to(&second, Transition::Succeeded { result: None }, Status::Succeeded).await;
+    }
+    assert_eq!(w.claim_one().await.task, "new", "the next task of the ordered group");
+}
+
 on_all_stores! {
+    a_renamed_task_keeps_its_keys_and_its_order,
     a_released_task_is_queued_again_at_once,
     a_release_is_as_if_it_never_started,
     every_grant_of_one_attempt_has_its_own_token,

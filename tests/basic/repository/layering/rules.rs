@@ -24,6 +24,7 @@ fn layers(krate: &str) -> &'static [&'static str] {
     match krate {
         "core" => &["types", "internal", "schedule", "store"],
         "runtime" => &[
+            "hooks",
             "environment",
             "secret",
             "context",

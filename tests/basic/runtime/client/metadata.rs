@@ -31,7 +31,8 @@ async fn passes_shared_metadata_on(#[each] _numbers: Vec<u32>) -> Result<(), Tas
 /// Gives its step another value in each replay.
 #[dtq::task]
 async fn inherits_in_steps(flow: &Flow, round: u32) -> Result<String, TaskError> {
-    flow.run(shows_metadata::enqueue().meta("random", fastrand::u64(..).to_string())).await?;
+    flow.run(shows_metadata::enqueue().meta("random", dtq::allow_nondeterminism!(fastrand::u64(..)).to_string()))
+        .await?;
     if round == 0 {
         return flow.continue_as_new(inherits_in_steps::enqueue(1)).await;
     }

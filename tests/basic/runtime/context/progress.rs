@@ -213,7 +213,7 @@ mod redis_only {
         let worker = fixture.worker().await;
         let handles = chatters::enqueue_many([(), (), ()]).on(&fixture.client).await.unwrap();
         fixture.probe.wait_for("runs", 3).await;
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         let mut monitor = Monitor::start(w.server());
         let mut writes = 0;
         while writes < 8 {

@@ -38,9 +38,9 @@ impl dtq::Implementation for Twin {
     }
 }
 
-async fn arguments_that_do_not_decode_are_a_permanent_failure(w: &World) {
+async fn arguments_that_no_worker_decodes_are_a_permanent_failure(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
+    let worker = fixture.worker_with(WorkerFixture::config().unknown_task_timeout(Duration::ZERO)).await;
     for (payload, words) in [
         (r#"{"n":"seven"}"#, "expected u8"),
         (r#"{"n":300}"#, "expected u8"),
@@ -104,8 +104,28 @@ async fn a_task_stored_under_an_old_name_is_run_by_the_new_one(w: &World) {
     worker.stop().await;
 }
 
+async fn undecodable_arguments_wait_for_a_day_and_again_after_a_requeue(w: &World) {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let fixture = WorkerFixture::new(w);
+    let id = w.enqueue(task("takes_a_number").payload(r#"{"n":300}"#).max_attempts(1).delay(48 * HOUR)).await;
+    let status_after = async |time| {
+        w.advance(time);
+        let worker = fixture.worker().await;
+        tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
+        worker.stop().await;
+        w.status(&id).await
+    };
+    for hours in [49, 12, 11] {
+        assert!(!status_after(hours * HOUR).await.is_terminal());
+    }
+    assert_eq!(status_after(2 * HOUR).await, Status::DeadLettered);
+    fixture.client.requeue([id.clone()]).send("").await.unwrap();
+    assert!(!status_after(HOUR).await.is_terminal());
+}
+
 on_all_stores! {
-    arguments_that_do_not_decode_are_a_permanent_failure,
+    undecodable_arguments_wait_for_a_day_and_again_after_a_requeue,
+    arguments_that_no_worker_decodes_are_a_permanent_failure,
     an_unregistered_task_is_a_permanent_failure,
     a_worker_does_not_start_with_missing_state_or_two_tasks_of_one_name,
     a_task_stored_under_an_old_name_is_run_by_the_new_one,

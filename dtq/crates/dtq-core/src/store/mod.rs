@@ -75,8 +75,8 @@ pub use search::{SearchRange, SearchStore, TaskSearch};
 pub use sessions::{MAX_SESSIONS, SessionId, SessionStore};
 pub use tasks::{
     BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EndOnceRequest, EnqueueOutcome,
-    KeyMatches, LostAttempt, ONCE_IN_PROGRESS_TTL, OnceState, QueueFull, Quota, Refusal, RenewOutcome, Renewal, Report,
-    SettleOutcome, Settlement, TaskStore, Transition, WaitRequest, WorkQuery,
+    KeyMatches, LostAttempt, ONCE_IN_PROGRESS_TTL, OncePage, OnceState, QueueFull, Quota, Refusal, RenewOutcome,
+    Renewal, Report, SettleOutcome, Settlement, TaskStore, Transition, WaitRequest, WorkQuery,
 };
 pub use telemetry::{EventQuery, Measurement, QueueStatus, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
 pub use transactions::{Selection, TransactionOutcome, TransactionRequest, TransactionStore};

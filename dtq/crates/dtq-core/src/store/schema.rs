@@ -15,6 +15,9 @@ pub trait ServerSchema {
     /// Creates, upgrades or repairs the tables, and grants some users what they need.
     fn migrate(&self, users: &[String]) -> Result<MigrationOutcome>;
 
+    /// Deletes all data, between two runs of a test.
+    fn clear(&self) -> Result<()>;
+
     /// Copies another store in one transaction, and retires it. This store must have no tasks.
     fn import(&self, source: &dyn ImportSource, on_progress: &mut dyn FnMut(ImportProgress)) -> Result<ImportOutcome>;
 }

@@ -175,6 +175,9 @@ pub trait TaskStore: Send + Sync {
     /// nothing changes.
     async fn end_once(&self, end: EndOnceRequest) -> Result<bool>;
 
+    /// Returns a page of the stored results of such work. `after` is [`OncePage::next`] of the previous page. It only reads.
+    async fn once_results(&self, queue: &QueueName, after: Option<String>) -> Result<OncePage>;
+
     /// Returns the record of a task, or `None` if the task never existed or its retention is over.
     async fn get(&self, id: &TaskId) -> Result<Option<Record>>;
 }
@@ -418,7 +421,7 @@ pub enum Transition {
         delay: Duration,
     },
     /// Like [`Transition::Snooze`], because this worker cannot run the task. The record keeps the failure.
-    /// Of consecutive `missing_key` failures, it keeps only the latest.
+    /// Of consecutive `missing_key` or `undecodable` failures, it keeps only the first and the latest.
     Postpone {
         /// Time until the attempt is repeated.
         delay: Duration,
@@ -454,9 +457,17 @@ pub enum Transition {
     ///
     /// The task waits as a suspect if [`Delivery::suspect`] is set, whether by the claim or by the worker.
     Release,
+    /// Like [`Transition::Release`], and the task swaps its name with this one of its [aliases](Record::aliases). It keeps its keys and
+    /// its position in an ordered group.
+    Rename(String),
 }
 
 impl Transition {
+    /// Returns true if the task returns to its queue as if it had not started.
+    pub const fn is_release(&self) -> bool {
+        matches!(self, Self::Release | Self::Rename(_))
+    }
+
     /// Returns why the attempt failed, if it did.
     pub const fn failure(&self) -> Option<&Failure> {
         match self {
@@ -468,7 +479,8 @@ impl Transition {
             | Self::Snooze { .. }
             | Self::Suspend(_)
             | Self::Cancelled { .. }
-            | Self::Release => None,
+            | Self::Release
+            | Self::Rename(_) => None,
         }
     }
 
@@ -482,7 +494,7 @@ impl Transition {
             Self::Failed { .. } if dead_letter => Status::DeadLettered,
             Self::Failed { .. } => Status::Failed,
             Self::Cancelled { .. } => Status::Cancelled,
-            Self::RateLimited { .. } | Self::Release => Status::Queued,
+            Self::RateLimited { .. } | Self::Release | Self::Rename(_) => Status::Queued,
         }
     }
 }
@@ -616,4 +628,20 @@ pub struct EndOnceRequest {
     pub run: u64,
     /// The result and its retention; `None` if the work failed and may begin again.
     pub done: Option<(Bytes, Duration)>,
+}
+
+/// The reply to [`TaskStore::once_results`].
+#[derive(Debug, Clone)]
+pub struct OncePage {
+    /// Each key with its result. This may be empty although further pages follow.
+    pub results: Vec<(String, Bytes)>,
+    /// The cursor of the next page, or `None` after the last one.
+    pub next: Option<String>,
+}
+
+impl OncePage {
+    /// Creates a page of a store that reads in the order of the keys.
+    pub fn in_order(results: Vec<(String, Bytes)>) -> Self {
+        Self { next: results.last().map(|(key, _)| key.clone()), results }
+    }
 }

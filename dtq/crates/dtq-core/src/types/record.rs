@@ -36,7 +36,8 @@ pub enum ErrorKind {
     Panic,
     /// The attempt ran longer than its timeout.
     Timeout,
-    /// The stored arguments cannot be decoded to the handler's types.
+    /// The arguments, the checkpoint or a result of `once` cannot be decoded to the handler's types. The task first waits for a
+    /// worker that can decode them, and uses no attempt.
     Undecodable,
     /// The result could not be encoded.
     Unencodable,
@@ -87,6 +88,11 @@ impl ErrorKind {
         Self::Superseded,
         Self::Expired,
     ];
+
+    /// Returns true if another worker may be able to run the task, so that it waits without using an attempt.
+    pub const fn postpones(self) -> bool {
+        matches!(self, Self::MissingKey | Self::Undecodable)
+    }
 
     /// Returns the name used in stores, JSON and logs.
     pub const fn as_str(self) -> &'static str {
@@ -309,6 +315,8 @@ pub struct Record {
     pub idempotency_key: Option<String>,
     /// The unique key, whether the task still holds it or not.
     pub unique_key: Option<String>,
+    /// The other names under which an unfinished task has its keys, or its position in an ordered group.
+    pub aliases: Vec<String>,
     /// The group, if the task has one.
     pub group: Option<String>,
     /// The latest progress that the task reported.
@@ -421,6 +429,7 @@ impl Record {
             cancel_requested: false,
             idempotency_key: None,
             unique_key: None,
+            aliases: Vec::new(),
             group: None,
             progress: None,
             log: Vec::new(),

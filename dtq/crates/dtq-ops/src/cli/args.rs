@@ -76,6 +76,10 @@ pub(super) struct WorkerArgs {
     #[command(flatten)]
     pub(super) config: ConfigArgs,
 
+    /// Exit when no task is ready or running; delayed tasks and retries stay in the store
+    #[arg(long)]
+    pub(super) until_idle: bool,
+
     /// A file that exists only while the worker is ready, for probes [env: DTQ_READY_FILE] [default: none]
     #[arg(long, value_name = "FILE")]
     pub(super) ready_file: Option<PathBuf>,
@@ -99,6 +103,7 @@ impl WorkerArgs {
     pub(super) fn or(self, others: Self) -> Self {
         Self {
             config: ConfigArgs(others.config.0.into_iter().chain(self.config.0).collect()),
+            until_idle: self.until_idle || others.until_idle,
             ready_file: self.ready_file.or(others.ready_file),
             listen: self.listen.or(others.listen),
             label: self.label.or(others.label),

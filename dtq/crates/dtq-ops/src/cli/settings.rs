@@ -156,6 +156,7 @@ pub(super) struct WebSettings {
 #[derive(Debug)]
 pub(super) struct Settings {
     pub(super) worker: WorkerConfig,
+    pub(super) until_idle: bool,
     pub(super) ready_file: Option<Setting<PathBuf>>,
     pub(super) web: Option<WebSettings>,
     json_logs: bool,
@@ -175,7 +176,7 @@ impl Settings {
         let json_logs = sources.pick("log-format", flags.log_format)?;
         let json_logs = json_logs.map_or(Ok(false), |found| json("log-format", &found))?;
         let web = Some(sources.web(flags.listen, flags.label, "")?).filter(|web| !web.listen.value.is_empty());
-        Ok(Self { worker, ready_file, web, json_logs })
+        Ok(Self { worker, until_idle: flags.until_idle, ready_file, web, json_logs })
     }
 
     /// Returns the `tracing` subscriber of the worker.

@@ -85,18 +85,19 @@ fn work(
             std::future::pending().await
         };
         tokio::select! {
-            code = run_until_signal(running, signals) => code,
+            code = run_and_stop(running, signals, settings.until_idle) => code,
             code = follow => code,
         }
     });
     Ok(ExitCode::from(code))
 }
 
-/// Runs the worker until a signal arrives or a service fails, and returns the exit code.
-async fn run_until_signal(running: RunningWorker, mut signals: Signals) -> u8 {
+/// Runs the worker until a signal arrives, a service fails or `until_idle` applies. Returns the exit code.
+async fn run_and_stop(running: RunningWorker, mut signals: Signals, until_idle: bool) -> u8 {
     tokio::select! {
         () = signals.next() => {}
         () = running.service_failed() => {}
+        () = running.idle(), if until_idle => tracing::info!("no task is ready or running"),
     }
     systemd::stopping();
     let second = async {

@@ -150,6 +150,7 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         Kind::HeldGroup | Kind::PausedGroup | Kind::StoppedGroup => "groups",
         Kind::UnfinishedSaga => "sagas",
         Kind::MissingKey => "secrets",
+        Kind::Undecodable => "tasks",
         Kind::BlockedWorkflow | Kind::UnreadableSignal | Kind::StuckWorkflow => "workflows",
         Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
         Kind::LateSchedule => "schedules",

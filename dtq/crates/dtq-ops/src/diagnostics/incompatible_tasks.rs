@@ -9,8 +9,9 @@ use dtq_core::types::{
 };
 use dtq_runtime::admin::Tasks;
 use dtq_runtime::client::Client;
-use dtq_runtime::registry::Registry;
+use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::registry::signature::Signature;
+use dtq_runtime::registry::{Registration, Registry};
 use dtq_runtime::workflow::runtime::Runtime;
 use dtq_runtime::{handler, secret};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -35,7 +36,7 @@ pub(crate) struct IncompatibleTasksView {
     pub(crate) task: String,
     pub(crate) count: u64,
     pub(crate) reason: String,
-    /// The id of a task or a schedule, or the token of an outbox row.
+    /// The id of a task or a schedule, the token of an outbox row, or a key of `ctx.once`.
     pub(crate) example: String,
     /// All of them, if they are workflows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -95,18 +96,29 @@ enum Verdict {
 pub(crate) struct Checker<'a> {
     pub(crate) client: &'a Client,
     pub(crate) registry: &'a Registry,
+    /// The definitions that workers have stored.
+    pub(crate) deployed: Vec<Definition>,
     /// Replays the workflows.
     pub(crate) runtime: Runtime,
 }
 
 impl Checker<'_> {
-    /// Checks the unfinished tasks, the dead letters and the schedules of a queue.
     pub(crate) async fn check_queue(&self, queue: &QueueName, report: &mut Report) -> Result<(), StoreError> {
-        let tasks =
-            UNFINISHED.into_iter().fold(self.client.queue(queue).tasks(), Tasks::status).status(Status::DeadLettered);
+        self.check_tasks(queue, report).await?;
+        self.check_once_results(queue, report).await?;
+        self.check_schedules(queue, report).await
+    }
+
+    async fn check_tasks(&self, queue: &QueueName, report: &mut Report) -> Result<(), StoreError> {
+        let tasks = UNFINISHED
+            .into_iter()
+            .fold(self.client.queue(queue).tasks(), Tasks::status)
+            .status(Status::DeadLettered)
+            .status(Status::Succeeded);
         let mut after = None;
         loop {
-            let page = tasks.page(after.as_deref(), PAGE_SIZE).await?;
+            let mut page = tasks.page(after.as_deref(), PAGE_SIZE).await?;
+            page.tasks.retain(|task| task.status != Status::Succeeded || self.reads_result_of(task));
             let verdicts = stream::iter(&page.tasks).map(|task| self.verdict(&task.id));
             let verdicts: Vec<_> = verdicts.buffered(CONCURRENT_READS).try_collect().await?;
             for (task, verdict) in page.tasks.into_iter().zip(verdicts) {
@@ -119,7 +131,29 @@ impl Checker<'_> {
             }
             after = page.next;
             if after.is_none() {
-                return self.check_schedules(queue, report).await;
+                return Ok(());
+            }
+        }
+    }
+
+    /// Most stored tasks have succeeded, so a program without encryption reads only the results that later calls can receive.
+    fn reads_result_of(&self, task: &TaskSummary) -> bool {
+        let has_result = self.registry.get(&task.task).is_some_and(Registration::has_result);
+        has_result && (task.key().is_some() || self.client.with_secrets(secret::has_keys))
+    }
+
+    async fn check_once_results(&self, queue: &QueueName, report: &mut Report) -> Result<(), StoreError> {
+        let mut after = None;
+        loop {
+            let page = self.client.store().once_results(queue, after).await?;
+            for (key, result) in page.results {
+                if let Some(reason) = self.secret_problem(&result) {
+                    report.problems.add(queue.clone(), "(ctx.once)".into(), format!("in its result: {reason}"), key);
+                }
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
             }
         }
     }
@@ -146,9 +180,20 @@ impl Checker<'_> {
     }
 
     async fn verdict(&self, id: &TaskId) -> Result<Option<Verdict>, StoreError> {
-        let Some(task) = self.client.get(id).await? else { return Ok(None) };
+        let Some(mut task) = self.client.get(id).await? else { return Ok(None) };
+        // A worker would run it under an alias that it knows.
+        let is_known = |name: &str| self.registry.get(name).is_some();
+        if !is_known(&task.task)
+            && let Some(alias) = task.aliases.iter().find(|alias| is_known(alias))
+        {
+            task.task = alias.clone();
+        }
+        if task.status == Status::Succeeded {
+            return Ok(self.verdict_on_result(&task));
+        }
         let new_handler = self.registry.get(&task.task).and_then(|function| function.def.failure_handler());
-        Ok(match (self.task_problem(&task).await?, task.status) {
+        let problem = self.task_problem(&task).await?.or_else(|| self.key_problem(&task));
+        Ok(match (problem, task.status) {
             (Some(reason), Status::DeadLettered) => {
                 Some(Verdict::Warning(format!("this dead letter could not be requeued: {reason}")))
             }
@@ -161,6 +206,26 @@ impl Checker<'_> {
                 ))
             }),
         })
+    }
+
+    /// Later calls and steps receive the result of a task with a key. Other results are read only through their handles.
+    fn verdict_on_result(&self, task: &Record) -> Option<Verdict> {
+        let reason = format!("in its result: {}", self.secret_problem(task.result.as_ref()?)?);
+        let has_key = task.idempotency_key.is_some() || task.unique_key.is_some();
+        Some(if has_key { Verdict::Problem(reason) } else { Verdict::Warning(reason) })
+    }
+
+    fn key_problem(&self, task: &Record) -> Option<String> {
+        if task.status.is_terminal() {
+            return None;
+        }
+        let signature = self.registry.get(&task.task)?.signature();
+        let deployed = self.deployed.iter().find(|definition| definition.has_name(&task.task));
+        let part = self.client.with_secrets(|| signature.changed_key(task, deployed))?;
+        Some(format!(
+            "its {part} would change, so an equal call could run beside it; keep the template, make a new argument an `Option`, \
+             or let these tasks finish first"
+        ))
     }
 
     async fn task_problem(&self, task: &Record) -> Result<Option<String>, StoreError> {

@@ -50,6 +50,8 @@ pub(crate) enum Kind {
     HeldGroup,
     /// Tasks wait for a worker that has the key of their secrets.
     MissingKey,
+    /// Tasks wait for a worker that can decode them.
+    Undecodable,
     /// Rows of an outbox cannot be applied.
     OutboxFailing,
     /// Rows of an outbox wait for their first delivery.
@@ -215,6 +217,10 @@ impl Finding {
                  seconds"
                     .into()
             }
+            Kind::Undecodable => format!(
+                "deploy a version that can decode them; they resume within five minutes; list them with \
+                 `{program} list --queue {queue} --status delayed --error-kind undecodable`"
+            ),
             Kind::Full => format!(
                 "let the backlog drain, or raise the limit if the store has room: {program} queue limits {queue} --max-depth N"
             ),

@@ -9,6 +9,7 @@ use dtq_core::types::{
 };
 use dtq_runtime::client::Client;
 use dtq_runtime::secret::MISSING_KEY_DELAY;
+use dtq_runtime::worker::MAX_UNDECODABLE_DELAY;
 
 use super::incident::{self, Cause, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
 use super::recovery::{has_recovered, last_failure};
@@ -66,7 +67,7 @@ pub(super) async fn find(
         }
     }
     found.extend(held_groups(queue, now));
-    found.extend(missing_key(client, overview, queue).await?);
+    found.extend(postponed(client, overview, queue).await?);
     found.extend(workflows::blocked(queue));
     found.extend(workflows::unreadable_signals(client, overview, queue).await?);
     found.extend(workflows::stuck(queue));
@@ -104,33 +105,40 @@ fn held_groups(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     })
 }
 
-/// Reports tasks that a worker has postponed, because it lacks the key of their secrets. They are among the next delayed tasks.
-async fn missing_key(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
+/// Reports tasks that a worker has postponed, because it cannot decrypt or decode them. They are among the next delayed tasks.
+async fn postponed(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Vec<Finding>, StoreError> {
     let limit =
         usize::try_from(queue.stats.delayed).map_or(overview.sample_size, |delayed| delayed.min(overview.sample_size));
     if limit == 0 {
-        return Ok(None);
+        return Ok(Vec::new());
     }
-    let mut tasks = client.queue(&queue.name).tasks().status(Status::Delayed).page(None, limit).await?.tasks;
-    tasks.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::MissingKey));
-    // A task that is due much later has found its key, and has snoozed since.
-    tasks.retain(|task| task.due_at.is_some_and(|due| due <= overview.now().plus(6 * MISSING_KEY_DELAY)));
-    let Some(TaskSummary { id, task, last_failure: Some(failure), .. }) = tasks.first() else { return Ok(None) };
-
+    let delayed = client.queue(&queue.name).tasks().status(Status::Delayed).page(None, limit).await?.tasks;
     let at_least = if queue.stats.delayed > limit as u64 { "At least " } else { "" };
-    let headline =
-        format!("{at_least}{} waiting for an encryption key in {}.", count_are(tasks.len() as u64, "task"), queue.name);
-    let cause = Cause {
-        error: failure.message.clone(),
-        tasks: task.clone(),
-        latest: id.clone(),
-        examples: Vec::new(),
-        main_kind: None,
-    };
-    Ok(Some(Finding {
-        cause: Some(cause),
-        ..Finding::new(Kind::MissingKey, headline, "Waiting does not use up attempts, and nothing is lost.")
-    }))
+
+    let mut found = Vec::new();
+    for (error_kind, kind, max_delay, awaited) in [
+        (ErrorKind::MissingKey, Kind::MissingKey, 6 * MISSING_KEY_DELAY, "an encryption key"),
+        (ErrorKind::Undecodable, Kind::Undecodable, 2 * MAX_UNDECODABLE_DELAY, "a compatible worker"),
+    ] {
+        let mut tasks = Vec::from_iter(&delayed);
+        tasks.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == error_kind));
+        // A task that is due much later has found its worker, and has snoozed since.
+        tasks.retain(|task| task.due_at.is_some_and(|due| due <= overview.now().plus(max_delay)));
+        let Some(TaskSummary { id, task, last_failure: Some(failure), .. }) = tasks.first() else { continue };
+
+        let headline =
+            format!("{at_least}{} waiting for {awaited} in {}.", count_are(tasks.len() as u64, "task"), queue.name);
+        let cause = Cause {
+            error: failure.message.clone(),
+            tasks: task.clone(),
+            latest: id.clone(),
+            examples: Vec::new(),
+            main_kind: None,
+        };
+        let detail = "Waiting does not use up attempts, and nothing is lost.";
+        found.push(Finding { cause: Some(cause), ..Finding::new(kind, headline, detail) });
+    }
+    Ok(found)
 }
 
 pub(super) fn still_queued(tasks: u64) -> String {

@@ -131,3 +131,10 @@ BEGIN
     END IF;
     RETURN FOUND;
 END $$;
+
+CREATE FUNCTION once_results(_queue int, _after text, OUT _reply reply) LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT coalesce(json_agg(key), '[]'), array_agg(result) INTO _reply FROM (
+        SELECT * FROM once WHERE queue = _queue AND key > _after AND (expires_at > clock()) IS TRUE AND result IS NOT NULL
+        ORDER BY key LIMIT batch_size()) AS page;
+END $$;

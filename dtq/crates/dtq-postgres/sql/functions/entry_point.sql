@@ -66,6 +66,7 @@ BEGIN
         WHEN 'report' THEN _reply.body := store_reports(_queue.id, _request, _attachments);
         WHEN 'begin_once' THEN _reply := begin_once(lock_queue(_queue.id), _request);
         WHEN 'end_once' THEN _reply.body := to_json(end_once(lock_queue(_queue.id), _request, _attachments[1]));
+        WHEN 'once_results' THEN _reply := once_results(_queue.id, _request #>> '{}');
         WHEN 'get' THEN _reply := get_task(resolve_id(_request #>> '{}'));
         WHEN 'has_completed' THEN _reply.body := to_json(has_completed(jsonb_populate_record(NULL::lease, _request)));
         WHEN 'find_by_key' THEN _reply.body := find_by_key(_queue.id, _request #>> '{}');

@@ -101,9 +101,12 @@ CREATE FUNCTION last_failure(_failures jsonb[]) RETURNS jsonb IMMUTABLE RETURN _
 
 -- Keeps `Attempt::MAX_KEPT` of them. The caller saves the task.
 CREATE FUNCTION add_failure(INOUT _task tasks, _failure jsonb) LANGUAGE plpgsql AS $$
+DECLARE
+    _kind text := _failure ->> 'kind';
+    _count int := cardinality(_task.failures);
 BEGIN
-    -- Repeated checks for an encryption key must not displace the real failures.
-    IF _failure ->> 'kind' = 'missing_key' AND last_failure(_task.failures) ->> 'kind' = 'missing_key' THEN
+    -- Repeated postponements must not displace the other failures.
+    IF _kind IN ('missing_key', 'undecodable') AND _task.failures[_count] ->> 'kind' = _kind AND _task.failures[_count - 1] ->> 'kind' = _kind THEN
         _task.failures := trim_array(_task.failures, 1);
     END IF;
     _task.failures := last_items(_task.failures || _failure, 20);

@@ -28,6 +28,7 @@ struct Task {
     group: Option<String>,
     idempotency_key: Option<String>,
     unique_key: Option<String>,
+    aliases: Option<Vec<String>>,
     ordering: Option<String>,
     metadata: Option<Metadata>,
     on_failure: Option<FailureHandler>,
@@ -260,6 +261,7 @@ impl TaskWithReports {
             cancel_requested: task.cancel_requested,
             idempotency_key: task.idempotency_key,
             unique_key: task.unique_key,
+            aliases: task.aliases.unwrap_or_default(),
             group: task.group,
             progress: progress.map(|StoredProgress { millionths, message, attempt, at }| Progress {
                 done: Fraction::from_millionths(millionths),

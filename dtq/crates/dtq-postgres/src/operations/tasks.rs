@@ -5,7 +5,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dtq_core::store::{
     BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimReply, EndOnceRequest, EnqueueOutcome, KeyMatches,
-    OnceState, RenewOutcome, Renewal, Report, Result, SettleOutcome, Settlement, TaskStore, WaitRequest, WorkQuery,
+    OncePage, OnceState, RenewOutcome, Renewal, Report, Result, SettleOutcome, Settlement, TaskStore, WaitRequest,
+    WorkQuery,
 };
 use dtq_core::types::{Delivery, NewTask, QueueName, Record, TaskId};
 use serde::Deserialize;
@@ -127,6 +128,12 @@ impl TaskStore for PostgresStore {
             object! { "key": end.key, "run": end.run, "retention_ms": retention.map(millis) },
         );
         self.call("end_once", request).in_queue(end.lease.task_id.queue()).attach([result.as_ref()]).send().await
+    }
+
+    async fn once_results(&self, queue: &QueueName, after: Option<String>) -> Result<OncePage> {
+        let call = self.call("once_results", after.unwrap_or_default()).in_queue(queue);
+        let (keys, mut results) = call.send_for_attachments::<Vec<String>>().await?;
+        Ok(OncePage::in_order(keys.into_iter().map(|key| (key, results.take().unwrap_or_default())).collect()))
     }
 
     async fn get(&self, id: &TaskId) -> Result<Option<Record>> {

@@ -158,6 +158,13 @@ local function follow_up(q, task, successor, outcome, delay, has_failed)
   return run_again(q, task, outcome, delay)
 end
 
+-- Swaps the name of a task with one of its aliases. Does nothing for another name, or for nil.
+local function rename(task, name)
+  for i, alias in ipairs(task.options.aliases or {}) do
+    if alias == name then task.name, task.options.aliases[i] = alias, task.name end
+  end
+end
+
 -- Returns whether a step has created a task, or can share it.
 local function may_be_awaited(options)
   return options.step or options.was_step or options.idempotency_key or options.unique_key
@@ -167,7 +174,8 @@ end
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind, text kind and message of the failure, which a snooze may have, too. `text` is the reason for cancelled, the result or nil
---            for succeeded, `suspect` to release a task as one, and for suspend `<wakes> <writes> <waits_for>`
+--            for succeeded, `suspect` to release a task as one, `as <name>` to release it under that alias,
+--            and for suspend `<wakes> <writes> <waits_for>`
 function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
   local reason = task.record.cancel
@@ -191,6 +199,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   if outcome == 'rate_limited' then limits.hold(q, task, delay) end
   if outcome == 'release' and text == 'suspect' then task.options.suspect = true end
+  if outcome == 'release' then rename(task, string.match(text, '^as (.+)$')) end
 
   local successor = merging.successor(q, task)
   local has_expired = successor and tasks.is_expired(q, successor)

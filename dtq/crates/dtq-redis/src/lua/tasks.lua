@@ -418,14 +418,20 @@ function tasks.find(q, id)
   return tasks.find_unfinished(q, id) or tasks.find_finished(q, id)
 end
 
+local function read_failure(text)
+  local kind, length, rest = string.match(text or '', '^%d+ %d+ %d+ (%S+) (%d+) (.*)$')
+  return kind, kind and string.sub(rest, length + 1)
+end
+
 -- Adds a failure to the record of a task. If an attempt failed, `task.started` and `task.worker` describe it.
 --
 -- A failure is the text `<attempt> <start> <end> <kind> <length of worker> <worker><message>`. Each later attempt decodes and
 -- encodes it several times, which takes much longer for numbers.
 function tasks.add_failure(q, task, kind, message)
   local failures, worker = task.record.failures or {}, task.worker or ''
-  -- Repeated checks for an encryption key must not displace the real failures.
-  if kind == 'missing_key' and tasks.last_failure(task) == kind then table.remove(failures) end
+  -- Repeated postponements must not displace the other failures.
+  local is_repeated = (kind == 'missing_key' or kind == 'undecodable') and tasks.last_failure(task) == kind
+  if is_repeated and read_failure(failures[#failures - 1]) == kind then table.remove(failures) end
   failures[#failures + 1] = queue.digits(task.attempt) .. ' ' .. queue.digits(task.started or q.now) .. ' ' .. q.now_text .. ' '
     .. kind .. ' ' .. queue.integer(#worker) .. ' ' .. worker .. message
   if #failures > tasks.FAILURES then table.remove(failures, 1) end
@@ -435,8 +441,7 @@ end
 -- Returns the kind and the message of the latest failure of a task, or nil.
 function tasks.last_failure(task)
   local failures = task.record.failures
-  local kind, length, rest = string.match(failures and failures[#failures] or '', '^%d+ %d+ %d+ (%S+) (%d+) (.*)$')
-  return kind, kind and string.sub(rest, length + 1)
+  return read_failure(failures and failures[#failures])
 end
 
 -- Options that belong to one entry of a task, and to no later one.

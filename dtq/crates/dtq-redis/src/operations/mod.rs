@@ -34,11 +34,11 @@ use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancelStepsRequest,
     CancellationQuery, Cancellations, Claim, ClaimReply, Declaration, DeclareReply, EndOnceRequest, EnqueueOutcome,
     EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor, KeptStep, KeyMatches, ListedTasks,
-    Measurement, OnceState, OutboxRow, OutboxStore, OverrideQuery, PruneReply, PruneRequest, QueueRequest, QueueStatus,
-    RelayOutcome, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun,
-    ScheduleStore, Schedules, SearchStore, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement,
-    SignalOutcome, SignalRequest, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskStore,
-    TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
+    Measurement, OncePage, OnceState, OutboxRow, OutboxStore, OverrideQuery, PruneReply, PruneRequest, QueueRequest,
+    QueueStatus, RelayOutcome, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest,
+    ScheduleRun, ScheduleStore, Schedules, SearchStore, SeriesQuery, SessionId, SessionStore, SettleOutcome,
+    Settlement, SignalOutcome, SignalRequest, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery,
+    TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
 use dtq_core::types::{
     AuditEntry, Delivery, EventPage, GroupOverride, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
@@ -125,6 +125,10 @@ impl TaskStore for RedisStore {
 
     async fn end_once(&self, end: EndOnceRequest) -> Result<bool> {
         once::end(self, &end).await
+    }
+
+    async fn once_results(&self, queue: &QueueName, after: Option<String>) -> Result<OncePage> {
+        once::results(self, queue, after).await
     }
 
     async fn get(&self, id: &TaskId) -> Result<Option<Record>> {

@@ -1,7 +1,8 @@
-//! The arguments from which a task builds its keys and its group. A requeue must not change them, because the stored task
-//! keeps its keys and its group.
+//! The arguments from which a task builds its keys and its group. A stored task keeps these, so neither a requeue nor a
+//! deployment may change them.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use dtq_core::internal::canonical;
 use dtq_core::types::Record;
@@ -11,7 +12,7 @@ use crate::admin::RequeueError;
 use crate::registry::Keys;
 use crate::registry::definition::Definition;
 use crate::registry::signature::Signature;
-use crate::task::keys::ALL_ARGUMENTS;
+use crate::task::keys::{self, ALL_ARGUMENTS};
 
 /// The canonical text of each argument.
 type Arguments = BTreeMap<String, Vec<u8>>;
@@ -32,7 +33,7 @@ impl Definition {
         if template == ALL_ARGUMENTS {
             return self.arguments.iter().map(String::as_str).find(differs);
         }
-        template.split(['{', '}']).skip(1).step_by(2).find(differs)
+        keys::names_in(template).find(differs)
     }
 }
 
@@ -69,4 +70,46 @@ pub(super) fn check_unchanged(definition: &Definition, task: &Record, payload: &
         }
     }
     Ok(())
+}
+
+impl Signature {
+    /// Returns the kind of a key that this program would build differently for the arguments of a stored task. `deployed` is the
+    /// definition that workers have stored.
+    pub fn changed_key(&self, task: &Record, deployed: Option<&Definition>) -> Option<&'static str> {
+        let Keys { idempotency, unique, group } = self.keys(&task.payload).ok()?;
+        let [(_, of_idempotency), (_, of_unique), (_, of_group)] =
+            deployed.map(Definition::templates).unwrap_or_default();
+        let mut parts = vec![
+            ("idempotency key", of_idempotency, &task.idempotency_key, idempotency.map(|new| new.key)),
+            ("unique key", of_unique.or(Some(ALL_ARGUMENTS)), &task.unique_key, unique),
+        ];
+        if self.def.ordered.is_some() {
+            parts.push(("ordered group", of_group, &task.group, group));
+        }
+        for (part, template, stored, new) in parts {
+            // Otherwise the caller has set the key.
+            let is_from_template =
+                stored.is_some() && *stored == template.and_then(|template| fill_in(template, &task.payload));
+            if is_from_template && new.is_some() && new != *stored {
+                return Some(part);
+            }
+        }
+        None
+    }
+}
+
+/// Returns the key of a template if each of its arguments is displayed as it is stored.
+fn fill_in(template: &str, payload: &[u8]) -> Option<String> {
+    if template == ALL_ARGUMENTS {
+        return Some(keys::key_of_arguments(payload));
+    }
+    let arguments: serde_json::Value = serde_json::from_slice(payload).ok()?;
+    let mut values: Vec<&dyn Display> = Vec::new();
+    for name in keys::names_in(template) {
+        values.push(match arguments.get(name)? {
+            serde_json::Value::String(text) => text,
+            other => other,
+        });
+    }
+    Some(keys::key(template, &values))
 }

@@ -22,6 +22,9 @@ pub(crate) enum RuntimeUser {
     Worker,
     #[cfg_attr(not(feature = "sqlite"), allow(dead_code))]
     Test,
+    /// Another run of a test. Its client replaces those of the earlier runs.
+    #[cfg_attr(not(feature = "test-util"), allow(dead_code))]
+    RepeatedTest,
 }
 
 struct Defaults {
@@ -189,13 +192,17 @@ pub(super) fn expect_tests() {
 /// Records that a worker or a test uses a client on the current runtime, until that runtime shuts down.
 pub(super) fn use_on_runtime(client: &Client, user: RuntimeUser) {
     let Ok(handle) = Handle::try_current() else { return };
-    let has_test = user == RuntimeUser::Test;
+    let has_test = user != RuntimeUser::Worker;
     let mut defaults = lock(&DEFAULTS);
     if !has_test {
         defaults.workers.get_or_insert_with(|| Candidates::of(client)).merge(Candidates::of(client));
     }
     if let Some(runtime) = defaults.runtimes.iter_mut().find(|runtime| runtime.id == handle.id()) {
-        runtime.clients.merge(Candidates::of(client));
+        if user == RuntimeUser::RepeatedTest {
+            runtime.clients = Candidates::of(client);
+        } else {
+            runtime.clients.merge(Candidates::of(client));
+        }
         runtime.has_test |= has_test;
         return;
     }

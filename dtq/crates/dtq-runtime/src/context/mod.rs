@@ -218,7 +218,10 @@ impl Context {
     /// The worker sends the line together with the progress. The log keeps the latest 100 lines, each truncated to 512
     /// bytes.
     pub fn log(&self, line: impl Into<String>) {
-        self.inner.reporting.log(&self.inner.lease, line.into());
+        let line = line.into();
+        #[cfg(feature = "test-util")]
+        crate::hooks::log::add(&line);
+        self.inner.reporting.log(&self.inner.lease, line);
     }
 
     /// Saves a checkpoint, from which the next attempt can continue after a retry or a crash. It replaces the
@@ -251,9 +254,9 @@ impl Context {
     /// Returns the task's last checkpoint, from this or an earlier attempt. Returns `None` if there is none.
     ///
     /// # Errors
-    /// Returns a permanent error if the checkpoint has another type, for example after a deployment. To start
-    /// from the beginning instead, use `ctx.last_checkpoint().unwrap_or_default()`. If the worker lacks the key for a
-    /// [secret](crate::Secret) in the checkpoint, returning the error makes the task wait for a worker that has it.
+    /// Returns an error if the checkpoint has another type, for example during a deployment, or if the worker lacks the key for a
+    /// [secret](crate::Secret) in it. Returning that error makes the task wait for a worker that can read it. To start
+    /// from the beginning instead, use `ctx.last_checkpoint().unwrap_or_default()`.
     pub fn last_checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, ClassifiedError> {
         self.inner.reporting.last_checkpoint()
     }
@@ -329,9 +332,9 @@ impl Context {
     /// ```
     ///
     /// # Errors
-    /// Returns the error of `work`. Returns a permanent error if the key is empty or longer than 512 bytes, the result
-    /// cannot be encoded, or the stored result has a different type. Returns a retryable error if this attempt has lost
-    /// its lease.
+    /// Returns the error of `work`. Returns a permanent error if the key is empty or longer than 512 bytes, or the result
+    /// cannot be encoded. Returns a retryable error if this attempt has lost its lease. If the stored result has a different
+    /// type, returning the error makes the task wait for a worker that can decode it.
     ///
     /// # Cancel safety
     /// This method is not cancel safe. If the future is dropped before the result is stored, a later attempt runs

@@ -11,6 +11,7 @@ use dtq_core::internal::{backoff, codec, lock};
 use dtq_core::store::{BeginOnceRequest, EndOnceRequest, OnceState, Result as StoreResult, Store};
 use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
 use dtq_core::types::{Lease, MAX_KEY_LEN};
+use futures_util::TryFutureExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -100,7 +101,10 @@ impl OnceResults {
             return decode_in_handler(|| T::from_stored(&result), describe);
         }
 
-        let (done, returned) = match work().await.map_err(IntoTaskError::into_task_error) {
+        let work = work().map_err(IntoTaskError::into_task_error);
+        #[cfg(feature = "test-util")]
+        let work = crate::hooks::awaits::inside_once(work);
+        let (done, returned) = match work.await {
             Err(error) => (None, Err(error.into())),
             Ok(value) => match value.to_stored() {
                 Ok(result) => (Some((result, ttl)), Ok(value)),

@@ -230,8 +230,8 @@ impl WorkerConfig {
         self
     }
 
-    /// Sets how long a task may wait for a worker that has its function, before it becomes a dead letter. The default
-    /// is 24 h.
+    /// Sets how long a task may wait for a worker that has its function and can decode it, before it becomes a dead
+    /// letter. The default is 24 h.
     pub fn unknown_task_timeout(mut self, timeout: Duration) -> Self {
         self.unknown_task_timeout = timeout;
         self

@@ -112,7 +112,7 @@ pub const SETTINGS: &[WorkerSetting] = &[
     },
     WorkerSetting {
         name: "unknown-task-timeout",
-        help: "How long a task may wait for a worker that has its task function before it becomes a dead letter",
+        help: "How long a task may wait for a worker that knows it and can decode it, before it becomes a dead letter",
         default: "24h",
         setter: Setter::Duration(WorkerConfig::unknown_task_timeout),
     },

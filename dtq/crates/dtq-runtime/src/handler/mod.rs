@@ -80,7 +80,9 @@ fn secret_failure(observer: Observer) -> Option<AttemptOutcome> {
 
 fn undecodable(error: &serde_json::Error) -> AttemptOutcome {
     let message = undecodable_message(&without_values(&error.to_string()));
-    AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, message))
+    let failure = Failure::new(ErrorKind::Undecodable, message);
+    // Another version may accept these arguments, unless they are not even JSON.
+    if error.is_data() { AttemptOutcome::Retry { after: None, failure } } else { AttemptOutcome::Failed(failure) }
 }
 
 /// Returns the error message for stored arguments that cannot be decoded, with a remedy where there is one. `error` is

@@ -78,6 +78,8 @@ impl Thread {
     ) -> AttemptOutcome {
         let span = Span::current();
         let running = self.running;
+        #[cfg(feature = "test-util")]
+        let function = crate::hooks::log::propagate(function);
         let is_silent = panics::is_silent();
         let function = Client::propagate_scope(move || panics::silent_if(is_silent, || panics::catch_sync(function)));
         let work = move || {

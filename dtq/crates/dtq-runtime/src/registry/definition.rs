@@ -162,6 +162,11 @@ impl Definition {
         }
     }
 
+    /// Returns true if this is the name of the task or one of its aliases.
+    pub fn has_name(&self, name: &str) -> bool {
+        self.name == name || self.aliases.iter().any(|alias| alias == name)
+    }
+
     /// Returns whether the task is a workflow, if that is known. A declaration does not say it.
     pub fn is_workflow(&self) -> Option<bool> {
         let is_declaration = self.signature.as_ref().is_some_and(|own| own.def.is_declaration);

@@ -40,6 +40,20 @@ impl Middleware {
     }
 }
 
+#[cfg(feature = "test-util")]
+impl super::Registry {
+    /// Adds middleware around that of the program.
+    pub(crate) fn with_outermost<F: Future<Output = AttemptOutcome> + Send + 'static>(
+        mut self,
+        function: impl Fn(Context, Next) -> F + Send + Sync + 'static,
+    ) -> Self {
+        let middleware = Arc::make_mut(&mut self.middleware);
+        middleware.add(function);
+        middleware.0.rotate_right(1);
+        self
+    }
+}
+
 impl fmt::Debug for Middleware {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Middleware").field(&self.0.len()).finish()

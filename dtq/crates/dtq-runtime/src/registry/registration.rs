@@ -55,6 +55,11 @@ impl Registration {
         }
     }
 
+    /// Returns false if the result type is `()`.
+    pub fn has_result(&self) -> bool {
+        (self.result_type)() != TypeId::of::<()>()
+    }
+
     /// Returns the definition and the argument types.
     pub const fn signature(&self) -> Signature {
         Signature { def: self.def, decode: self.decode }

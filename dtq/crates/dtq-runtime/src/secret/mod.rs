@@ -105,6 +105,8 @@ impl<T: Serialize> Serialize for Secret<T> {
 
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Secret<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[cfg(feature = "test-util")]
+        crate::hooks::probe::report_secret::<T>();
         let json = plaintext(&Value::deserialize(deserializer)?).map_err(de::Error::custom)?;
         let has_other_type = |_| {
             de::Error::custom(format_args!("the value of a secret is not a valid `{}`", std::any::type_name::<T>()))
@@ -144,6 +146,11 @@ pub fn reveal(json: &[u8]) -> Result<Cow<'_, [u8]>, OpenError> {
         value.map_err(|found| error = Some(found)).unwrap_or_default()
     });
     error.map_or(Ok(revealed), Err)
+}
+
+/// Returns true if the key ring of the scope has a key.
+pub fn has_keys() -> bool {
+    KEY_RING.try_with(KeyRing::has_keys).unwrap_or(false)
 }
 
 fn open(stored: &str) -> Result<Vec<u8>, OpenError> {

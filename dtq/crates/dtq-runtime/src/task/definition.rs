@@ -184,6 +184,10 @@ pub struct TaskDef {
     /// For each argument: its name and aliases, its type as it is written, and whether it has a default.
     #[doc(hidden)]
     pub argument_types: &'static [(&'static [&'static str], &'static str, bool)],
+    /// The types of the arguments, and then that of the result.
+    #[doc(hidden)]
+    #[cfg(feature = "test-util")]
+    pub stored_types: &'static [crate::hooks::probe::StoredType],
     /// The names and aliases of the arguments whose written types mention [`Secret`](crate::Secret).
     #[doc(hidden)]
     pub secret_arguments: &'static [&'static str],
@@ -289,6 +293,8 @@ impl TaskDef {
             arguments: &[],
             argument_aliases: &[],
             argument_types: &[],
+            #[cfg(feature = "test-util")]
+            stored_types: &[],
             secret_arguments: &[],
             aliases: &[],
             cron: None,

@@ -47,6 +47,11 @@ pub fn key(template: &str, arguments: &[&dyn Display]) -> String {
     key
 }
 
+/// Returns the names of the arguments in a template.
+pub(crate) fn names_in(template: &str) -> impl Iterator<Item = &str> {
+    template.split(['{', '}']).skip(1).step_by(2)
+}
+
 /// The template of a unique key that consists of all arguments.
 pub const ALL_ARGUMENTS: &str = "{..}";
 

@@ -16,7 +16,7 @@ use super::{TestApp, format_duration};
 use crate::client::RuntimeUser;
 use crate::context::shared_state::States;
 use crate::registry::{Registry, RegistryError};
-use crate::worker::{Claimed, ManualWorker, WorkerConfig};
+use crate::worker::{Amount, Claimed, ManualWorker, WorkerConfig};
 
 /// How long handlers may run, in real time, before the test fails.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -51,7 +51,34 @@ impl TestApp {
     #[track_caller]
     pub fn drain_within(&self, limit: Duration) -> impl Future<Output = DrainReport> + '_ {
         let caller = Location::caller();
-        self.drained(limit, caller)
+        self.run_tasks(Amount::All, limit, caller)
+    }
+
+    /// Runs one attempt of the next ready task, and returns its report. Returns `None` if no task is ready.
+    ///
+    /// Queues are served in the order of their names. Within a queue, tasks run in the order of a worker, and then the workflows
+    /// that can resume. A batch function gets only this one task.
+    ///
+    /// ```standalone_crate
+    /// # use dtq::prelude::*;
+    /// #[dtq::task]
+    /// async fn double(n: u32) -> u32 { 2 * n }
+    ///
+    /// # async fn test(t: &TestApp) {
+    /// double::enqueue_many([1, 2]).on(t.client()).await.unwrap();
+    /// assert_eq!(t.run_next().await.unwrap().result::<u32>(), 2);
+    /// assert_eq!(t.run_next().await.unwrap().result::<u32>(), 4);
+    /// assert!(t.run_next().await.is_none());
+    /// # }
+    /// # tokio::runtime::Runtime::new().unwrap().block_on(test(&TestApp::new()));
+    /// ```
+    ///
+    /// # Panics
+    /// See [`TestApp::drain`]. No other task runs meanwhile, so a task that waits for one never ends.
+    #[track_caller]
+    pub fn run_next(&self) -> impl Future<Output = Option<AttemptReport>> + '_ {
+        let run = self.run_tasks(Amount::One, DRAIN_TIMEOUT, Location::caller());
+        async { run.await.ran.into_iter().find(|report| report.attempt > 0) }
     }
 
     /// Runs all ready tasks, advances the clock to the next delayed task or retry, and repeats this until no task is
@@ -64,7 +91,7 @@ impl TestApp {
     pub fn run_to_end(&self) -> impl Future<Output = DrainReport> + '_ {
         let caller = Location::caller();
         async move {
-            let mut all = self.drained(DRAIN_TIMEOUT, caller).await;
+            let mut all = self.run_tasks(Amount::All, DRAIN_TIMEOUT, caller).await;
             for _ in 0..MAX_CLOCK_STEPS {
                 let is_blocked = |ran: &&AttemptReport| {
                     ran.failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked)
@@ -74,7 +101,7 @@ impl TestApp {
                 }
                 let Some(next) = all.next_due() else { return all };
                 self.advance(next).await;
-                let more = self.drained(DRAIN_TIMEOUT, caller).await;
+                let more = self.run_tasks(Amount::All, DRAIN_TIMEOUT, caller).await;
                 all.ran.extend(more.ran);
                 all.next_due = more.next_due;
                 all.held_back = more.held_back;
@@ -95,7 +122,7 @@ impl TestApp {
         let worker = self.worker(Location::caller());
         let mut lost = Vec::new();
         loop {
-            let claimed = self.claimed(&worker, Location::caller()).await;
+            let claimed = self.claimed(&worker, Amount::All, Location::caller()).await;
             if claimed.tasks.is_empty() && !claimed.more {
                 return lost;
             }
@@ -108,11 +135,11 @@ impl TestApp {
     }
 
     /// Boxes the future, because each test program would otherwise compile its own copy of the worker.
-    fn drained(&self, limit: Duration, caller: Caller) -> BoxFuture<'_, DrainReport> {
-        Box::pin(self.run_ready_tasks(limit, caller))
+    fn run_tasks(&self, amount: Amount, limit: Duration, caller: Caller) -> BoxFuture<'_, DrainReport> {
+        Box::pin(self.run_ready_tasks(amount, limit, caller))
     }
 
-    async fn run_ready_tasks(&self, limit: Duration, caller: Caller) -> DrainReport {
+    async fn run_ready_tasks(&self, amount: Amount, limit: Duration, caller: Caller) -> DrainReport {
         let began = Instant::now();
         let states = self.app().states();
         let mut worker = self.worker(caller);
@@ -123,7 +150,12 @@ impl TestApp {
         loop {
             let failing_rows = self.relay_outboxes(caller).await;
             let step = self.step.lock().await;
-            let claimed = self.claimed(&worker, caller).await;
+            let has_started = !running.is_empty() || !report.ran.is_empty();
+            let claimed = if amount == Amount::One && has_started {
+                Claimed::default()
+            } else {
+                self.claimed(&worker, amount, caller).await
+            };
             let some = claimed.more || !claimed.tasks.is_empty();
             for (delivery, permits) in claimed.tasks {
                 self.check_state(&delivery, &states, caller);
@@ -133,7 +165,9 @@ impl TestApp {
             }
             if running.is_empty() && !some {
                 // Until now, a row may have waited for a running task.
-                assert_no_row_fails(&failing_rows, caller);
+                if amount == Amount::All || !has_started {
+                    assert_no_row_fails(&failing_rows, caller);
+                }
                 report.next_due = claimed.next_due;
                 break;
             }
@@ -148,6 +182,10 @@ impl TestApp {
             // their own task.
             for (settlement, reply) in ok(worker.settle(POLL_INTERVAL).await, caller) {
                 running.remove(&settlement.delivery.lease);
+                #[cfg(feature = "test-util")]
+                if self.run.as_ref().is_some_and(|run| run.has_interrupted(&settlement)) {
+                    continue;
+                }
                 report.ran.push(AttemptReport::of(settlement, reply));
             }
         }
@@ -172,6 +210,11 @@ impl TestApp {
     fn worker(&self, caller: Caller) -> ManualWorker {
         self.client.use_on_runtime(RuntimeUser::Test);
         let registry = self.registry(caller);
+        #[cfg(feature = "test-util")]
+        let registry = match self.run.clone() {
+            Some(run) => run.wrap(registry, lock(&self.mocks).keys().copied().collect()),
+            None => registry,
+        };
         // No other program can run the tasks of a test. Functions may wait for each other on any machine.
         let config = WorkerConfig::new().unknown_task_timeout(Duration::ZERO).threads(usize::MAX);
         // Each resumption replays its workflow, so that a test finds code that is not deterministic.
@@ -197,9 +240,9 @@ impl TestApp {
     }
 
     /// Claims the ready tasks of all queues.
-    async fn claimed(&self, worker: &ManualWorker, caller: Caller) -> Claimed {
+    async fn claimed(&self, worker: &ManualWorker, amount: Amount, caller: Caller) -> Claimed {
         let queues = ok(self.client.queues().await, caller);
-        ok(worker.claim(&queues).await, caller)
+        ok(worker.claim(&queues, amount).await, caller)
     }
 
     /// Adds the tasks that ended without an attempt to the report: expired ones, and ones whose last attempt lost its

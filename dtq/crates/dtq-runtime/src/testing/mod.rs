@@ -22,16 +22,23 @@
 //!
 //! To test only a task's logic, call its function directly with [`Context::detached`]. This module needs the `sqlite`
 //! feature, which you can enable for tests alone in `[dev-dependencies]`.
+//!
+//! The `test-util` feature adds two checks: `Interruptions` tests that tasks are safe to repeat, and `assert_snapshot` that they stay
+//! compatible with their stored calls.
 
 mod drain;
 mod duration;
 mod enqueued;
 pub(crate) mod harness;
+#[cfg(feature = "test-util")]
+mod interruptions;
 mod outbox;
 mod postgres;
 mod replay;
 mod report;
 mod schedules;
+#[cfg(feature = "test-util")]
+mod snapshot;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -51,8 +58,12 @@ use dtq_core::types::task_error::TaskError;
 pub use duration::IntoDuration;
 use enqueued::CallLog;
 pub use enqueued::EnqueuedCall;
+#[cfg(feature = "test-util")]
+pub use interruptions::Interruptions;
 pub use report::{AttemptReport, DrainReport};
 use schedules::Schedules;
+#[cfg(feature = "test-util")]
+pub use snapshot::{assert_snapshot, assert_snapshot_of};
 
 use crate::client::{Client, RuntimeUser};
 use crate::context::Context;
@@ -129,6 +140,9 @@ pub struct TestApp {
     /// Locked while tasks are claimed and leases are renewed. The clock advances only before or after that, so that
     /// expired leases are detected.
     step: Arc<tokio::sync::Mutex<()>>,
+    /// Set in a test with [`Interruptions`].
+    #[cfg(feature = "test-util")]
+    run: Option<Arc<interruptions::Run>>,
 }
 
 impl TestApp {
@@ -160,6 +174,8 @@ impl TestApp {
             needs_relay,
             schedules: Schedules::default(),
             step: Arc::default(),
+            #[cfg(feature = "test-util")]
+            run: None,
         }
     }
 

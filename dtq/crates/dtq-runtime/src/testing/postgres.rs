@@ -50,6 +50,16 @@ impl TestApp {
         app
     }
 
+    /// Empties the store if it is in a database, so that another app can use that.
+    #[cfg(feature = "test-util")]
+    pub(super) async fn clear_tables(&self) {
+        let store = self.client.store().clone();
+        let cleared =
+            tokio::task::spawn_blocking(move || store.schema().map_or(Ok(()), dtq_core::store::ServerSchema::clear))
+                .await;
+        assert!(matches!(cleared, Ok(Ok(()))), "the test's store could not be emptied: {cleared:?}");
+    }
+
     /// Like [`record_commits`], for an assertion, which is not async.
     #[track_caller]
     pub(super) fn record_commits_now(&self) {

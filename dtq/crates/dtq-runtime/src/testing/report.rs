@@ -53,7 +53,7 @@ impl AttemptReport {
             Transition::Snooze { delay } => (None, Some(delay), None),
             Transition::Failed { failure } => (Some(failure), None, None),
             Transition::Cancelled { reason } => (Some(Failure::new(ErrorKind::Cancelled, reason)), None, None),
-            Transition::Release | Transition::Suspend(_) => (None, None, None),
+            Transition::Release | Transition::Rename(_) | Transition::Suspend(_) => (None, None, None),
         };
         Self {
             id: delivery.lease.task_id,

@@ -22,6 +22,7 @@ use super::health::liveness::Liveness;
 use super::health::readiness::{LoopMonitor, Readiness};
 use super::health::subscriber_stats::SubscriberStats;
 use super::health::supervise::supervise;
+use super::idle::IdleCheck;
 use super::leases::renewal;
 use super::services::Service;
 use super::state::WorkerState;
@@ -192,6 +193,7 @@ pub struct RunningWorker {
     readiness: Readiness,
     running_subscriptions: subscriptions::Running,
     service_failed: CancellationToken,
+    idle: IdleCheck,
 }
 
 /// What can be observed of a worker, also after it has stopped.
@@ -238,6 +240,11 @@ impl RunningWorker {
         let (finished, when_finished) = mpsc::unbounded_channel();
         let executor = Executor::new(worker.clone(), finished, Duration::MAX);
         let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(!subscriptions.is_empty()));
+        let idle = IdleCheck {
+            worker: worker.clone(),
+            claim_loops: claim_loops.iter().map(|claim_loop| claim_loop.idle.clone()).collect(),
+            relays: outboxes.iter().map(|(_, progress)| progress.clone()).collect(),
+        };
         let claim = tokio::spawn(in_process(boxed(async move {
             // The settler ends when the last executor is dropped, and a worker that only has subscribers has no claim loop.
             let executor = executor;
@@ -267,12 +274,35 @@ impl RunningWorker {
         for service in services {
             service.start(&worker, service_failed.clone());
         }
-        Ok(Self { worker, claim, settle, relays, renewal_ended, readiness, running_subscriptions, service_failed })
+        Ok(Self {
+            worker,
+            claim,
+            settle,
+            relays,
+            renewal_ended,
+            readiness,
+            running_subscriptions,
+            service_failed,
+            idle,
+        })
     }
 
     /// Waits until a [service](App::service) fails. The caller should then [stop](Self::stop) the worker.
     pub async fn service_failed(&self) {
         self.service_failed.cancelled().await;
+    }
+
+    /// Waits until no task in the worker's queues is ready or running, and its outboxes are relayed. The worker keeps running until
+    /// you [stop](Self::stop) it.
+    ///
+    /// This includes tasks behind a rate limit, and tasks that other workers run or have left behind in a crash. It does not wait
+    /// for delayed tasks, retries, suspended workflows, paused queues and groups, tasks that this program does not know, subscribers
+    /// or services. During an outage of the store, it keeps waiting.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn idle(&self) {
+        boxed(self.idle.wait()).await;
     }
 
     /// Returns the worker's id, which is random for each start.

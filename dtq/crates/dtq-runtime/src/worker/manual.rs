@@ -53,6 +53,13 @@ pub(crate) async fn declare_for_producers(client: &Client, registry: &Registry) 
     Ok(())
 }
 
+/// How many tasks to claim.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Amount {
+    One,
+    All,
+}
+
 /// The result of claims.
 #[derive(Default)]
 pub(crate) struct Claimed {
@@ -91,28 +98,28 @@ impl ManualWorker {
     }
 
     /// Claims ready tasks and resumptions, up to the free capacity. Starts none of them.
-    pub(crate) async fn claim(&self, queues: &[QueueName]) -> Result<Claimed> {
+    pub(crate) async fn claim(&self, queues: &[QueueName], amount: Amount) -> Result<Claimed> {
         let worker = self.worker();
         let mut claimed = Claimed::default();
         for queue in queues {
             if lock(&self.declared).insert(queue.clone()) {
                 Part::for_tests(&worker.registry, queue).declare(worker.store()).await?;
             }
-            self.claim_from(queue, ClaimKind::Tasks, &self.capacity, &mut claimed).await?;
-            self.claim_from(queue, ClaimKind::Resumptions, &self.resumptions, &mut claimed).await?;
+            // A claim of tasks can reclaim a workflow or end its step, so the resumptions follow it.
+            for kind in [ClaimKind::Tasks, ClaimKind::Resumptions] {
+                self.claim_from(queue, kind, amount, &mut claimed).await?;
+                if amount == Amount::One && !claimed.tasks.is_empty() {
+                    return Ok(claimed);
+                }
+            }
         }
         Ok(claimed)
     }
 
-    async fn claim_from(
-        &self,
-        queue: &QueueName,
-        kind: ClaimKind,
-        capacity: &Capacity,
-        all: &mut Claimed,
-    ) -> Result<()> {
+    async fn claim_from(&self, queue: &QueueName, kind: ClaimKind, amount: Amount, all: &mut Claimed) -> Result<()> {
         let worker = self.worker();
-        let Some(mut permits) = capacity.try_acquire(BATCH) else {
+        let capacity = if kind == ClaimKind::Tasks { &self.capacity } else { &self.resumptions };
+        let Some(mut permits) = capacity.try_acquire(if amount == Amount::One { 1 } else { BATCH }) else {
             all.more = true;
             return Ok(());
         };

@@ -7,6 +7,7 @@ mod by_queue;
 mod claim;
 pub(crate) mod errors;
 pub mod health;
+mod idle;
 mod kept_steps;
 mod leases;
 pub mod lifecycle;
@@ -19,12 +20,13 @@ pub(crate) mod state;
 mod subscriptions;
 mod unreadable_workflows;
 
+pub use attempt::undecodable::MAX_UNDECODABLE_DELAY;
 pub use errors::WorkerError;
 pub use health::liveness::Liveness;
 pub use health::readiness::Readiness;
 pub use health::subscriber_stats::SubscriberStats;
 pub use lifecycle::{RunningWorker, ShutdownReport, Worker};
 #[cfg(feature = "sqlite")]
-pub(crate) use manual::{Claimed, ManualWorker, declare_for_producers, run_due_schedules};
+pub(crate) use manual::{Amount, Claimed, ManualWorker, declare_for_producers, run_due_schedules};
 
 pub use crate::environment::worker_config::{QueueOrder, WorkerConfig};

@@ -48,6 +48,28 @@ macro_rules! select {
     };
 }
 
+/// Exempts an expression in a [workflow](crate::Flow) from the compiler's check for nondeterminism.
+///
+/// `#[dtq::task]` rejects clocks, timers, `spawn`, random values and an awaited `enqueue` by their names. Use this macro if one of
+/// your own functions has such a name, or if the value cannot affect the workflow's steps or its result.
+///
+/// ```
+/// use dtq::prelude::*;
+/// use std::time::SystemTime;
+///
+/// #[dtq::task]
+/// async fn onboard(flow: &Flow) {
+///     let local_time = dtq::allow_nondeterminism!(SystemTime::now());
+///     flow.log(format!("the worker's clock shows {local_time:?}"));
+/// }
+/// ```
+#[macro_export]
+macro_rules! allow_nondeterminism {
+    ($expression:expr $(,)?) => {
+        $expression
+    };
+}
+
 /// What an execution has seen of the order in which its function issues commands.
 #[derive(Default)]
 pub(super) struct Trace {

@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use std::task::{Context as TaskContext, Poll, Wake, Waker};
 
 use bytes::Bytes;
-use dtq_core::types::TaskId;
+use dtq_core::types::{ErrorKind, TaskId};
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
 use tracing::{Dispatch, Event, Metadata, Subscriber, span};
@@ -75,6 +75,11 @@ impl Function {
             Some(error @ OpenError::MissingKey(_)) => self.flow.shared().stop(Stop::Blocked(error.to_string())),
             Some(error @ OpenError::Damaged) => self.flow.shared().stop(Stop::Failed(error.to_string())),
             None => {}
+        }
+        if let Some(AttemptOutcome::Retry { failure, .. }) = &self.returned
+            && failure.kind == ErrorKind::Undecodable
+        {
+            self.flow.shared().stop(Stop::Blocked(failure.message.clone()));
         }
     }
 }

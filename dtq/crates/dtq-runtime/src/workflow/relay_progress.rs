@@ -62,6 +62,11 @@ impl RelayProgress {
         *watermarks = Watermarks { latest: Watermark { read_at, age }, behind };
     }
 
+    /// Returns true if the relay has sent the rows from before this instant, except those that the store does not accept.
+    pub(crate) fn has_passed(&self, instant: Instant) -> bool {
+        lock(&self.watermarks).latest.lag() <= instant.elapsed()
+    }
+
     pub(super) fn of(&self, queue: &QueueName) -> Watermark {
         let watermarks = lock(&self.watermarks);
         *watermarks.behind.get(queue).unwrap_or(&watermarks.latest)

@@ -44,6 +44,7 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
         Some((head, body, tail)) if head.id() == local && !head.is_past_retention(view.now) => {
             let attempts = attempts(view, head.seq)?;
             let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
+            let aliases = task_keys::aliases(view, &head)?;
             let reports = reports::of_task(view, &head)?;
             let waits_for = workflows::waits_for(view, &head)?;
             let parent = steps::parent(view.conn, &head)?.map(|(workflow, _)| workflow);
@@ -51,7 +52,7 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
             let started_at = has_attempt.then_some(head.started_at);
             let worker = if has_attempt { workers::id_of(view.conn, head.worker)? } else { None };
             let record = record(id.clone(), head, body, tail, attempts, reports);
-            Ok(Some(Record { idempotency_key, unique_key, waits_for, parent, started_at, worker, ..record }))
+            Ok(Some(Record { idempotency_key, unique_key, aliases, waits_for, parent, started_at, worker, ..record }))
         }
         _ => Ok(None),
     }
@@ -106,6 +107,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
         idempotency_key: None,
         unique_key: None,
+        aliases: Vec::new(),
         group: body.group,
         progress: reports.progress,
         log: reports.log,

@@ -159,7 +159,7 @@ impl QueueTxn<'_> {
             head.flags.0 |= TaskFlags::HAS_FAILURES;
             self.set_flags(successor.seq, TaskFlags::HAS_FAILURES)?;
         }
-        if transition.failure().is_some() || *transition == Transition::Release && head.flags.is_failing() {
+        if transition.failure().is_some() || transition.is_release() && head.flags.is_failing() {
             self.mark_failing(&head, &successor)?;
         }
         self.set_crashes(successor.seq, head.crashes)?;

@@ -56,12 +56,12 @@ use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BATCH, BeginOnceRequest, CancelStepsRequest,
     CancellationQuery, Cancellations, Claim, ClaimReply, DEFAULT_RETENTION_SIZE, Declaration, DeclareReply,
     EndOnceRequest, EnqueueOutcome, EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor, KeptStep,
-    KeyMatches, ListedTasks, Measurement, OnceState, OutboxRow, OutboxStore, OverrideQuery, PruneReply, PruneRequest,
-    QueueChange, QueueRequest, QueueStatus, RelayOutcome, RenewOutcome, Renewal, Report, Result, RunOutcome,
-    ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SearchRange, SearchStore, SeriesQuery,
-    SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo, StoreLocation,
-    StoreWarning, StoredPoints, TaskQuery, TaskSearch, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore,
-    WorkflowStore,
+    KeyMatches, ListedTasks, Measurement, OncePage, OnceState, OutboxRow, OutboxStore, OverrideQuery, PruneReply,
+    PruneRequest, QueueChange, QueueRequest, QueueStatus, RelayOutcome, RenewOutcome, Renewal, Report, Result,
+    RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SearchRange, SearchStore,
+    SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo,
+    StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskSearch, TaskStore, TelemetryStore, WaitRequest,
+    WorkQuery, WorkerStore, WorkflowStore,
 };
 use dtq_core::types::{
     AuditEntry, Delivery, EventPage, GroupOverride, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
@@ -160,6 +160,11 @@ impl TaskStore for SqliteStore {
 
     async fn end_once(&self, end: EndOnceRequest) -> Result<bool> {
         self.write("end_once", move |txn| once::end(txn, &end)).await
+    }
+
+    async fn once_results(&self, queue: &QueueName, after: Option<String>) -> Result<OncePage> {
+        let (queue, after) = (queue.clone(), after.unwrap_or_default());
+        self.read("once_results", move |view| once::results(view, &queue, &after)).await
     }
 
     async fn get(&self, id: &TaskId) -> Result<Option<Record>> {

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq_core::store::{BeginOnceRequest, EndOnceRequest, ONCE_IN_PROGRESS_TTL, OnceState};
-use dtq_core::types::Status;
+use dtq_core::store::{BATCH, BeginOnceRequest, EndOnceRequest, ONCE_IN_PROGRESS_TTL, OncePage, OnceState};
+use dtq_core::types::{QueueName, Status};
 use rusqlite::params;
 
 use crate::database::row::Row;
 use crate::errors::JobResult;
 use crate::lease_token::Token;
-use crate::task_format::millis;
-use crate::transaction::{QueueTxn, Txn};
+use crate::task_format::{millis, sql_int};
+use crate::transaction::{QueueTxn, Txn, View};
 
 /// The stored record of a key.
 struct OnceRecord {
@@ -116,4 +116,11 @@ fn write(txn: &QueueTxn<'_>, key: &str, holder: Holder, result: Option<&Bytes>, 
     let expires_at = txn.now.as_millis().saturating_add(millis(ttl));
     let result = result.map(AsRef::<[u8]>::as_ref);
     txn.conn.execute(sql, params![txn.queue.id, key, holder.write(), result, expires_at])
+}
+
+pub(super) fn results(view: &View<'_>, queue: &QueueName, after: &str) -> JobResult<OncePage> {
+    let sql = "SELECT key, result FROM once WHERE queue = (SELECT id FROM queues WHERE name = ?1)
+               AND key > ?2 AND +expires_at > ?3 AND result IS NOT NULL ORDER BY key LIMIT ?4";
+    let params = params![queue.as_str(), after, view.now.as_millis(), sql_int(BATCH)];
+    view.conn.query_all(sql, params, |row| Ok((row.get(0)?, row.get(1)?))).map(OncePage::in_order)
 }

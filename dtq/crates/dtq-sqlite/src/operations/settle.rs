@@ -74,7 +74,7 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
     if let Some(failure) = transition.failure() {
         txn.add_attempt(head, failure)?;
         txn.mark_failing(head, head)?;
-    } else if *transition != Transition::Release {
+    } else if !transition.is_release() {
         txn.unmark_failing(head)?;
     }
     match transition {
@@ -101,10 +101,22 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
             } else {
                 txn.make_ready(head, head.attempt, settled, delivery.ready_at)?;
             }
+            if let Transition::Rename(name) = transition {
+                rename(txn, head.seq, name)?;
+            }
             txn.queue.event(EventKind::Released, head.attempt, head.id());
             Ok(Status::Queued)
         }
     }
+}
+
+/// Gives a ready task another name, and moves it to the lane of that name.
+fn rename(txn: &mut QueueTxn<'_>, seq: i64, name: &str) -> JobResult<()> {
+    let Some(mut head) = txn.by_row(seq)? else { return Ok(()) };
+    txn.unpark(&head)?;
+    head.key = head.place();
+    txn.conn.execute("UPDATE tasks SET name = ?2 WHERE seq = ?1", rusqlite::params![seq, name])?;
+    if head.flags.is_suspect() { Ok(()) } else { txn.make_ready(&head, head.attempt, head.settled, head.started_at) }
 }
 
 /// Returns how the transition ends the task, or `None` if the task will run again.
@@ -132,7 +144,8 @@ fn task_end<'a>(head: &Head, transition: &'a Transition, settled: i64) -> Option
         | Transition::Postpone { .. }
         | Transition::RateLimited { .. }
         | Transition::Suspend(_)
-        | Transition::Release => None,
+        | Transition::Release
+        | Transition::Rename(_) => None,
     }
 }
 

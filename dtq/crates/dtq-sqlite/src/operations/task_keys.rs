@@ -277,3 +277,14 @@ pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<(Option<String>
     }
     Ok(keys)
 }
+
+/// Returns `Record::aliases`.
+pub(super) fn aliases(view: &View<'_>, head: &Head) -> JobResult<Vec<String>> {
+    if !head.keyed && !head.flags.is_ordered() {
+        return Ok(Vec::new());
+    }
+    let sql = "SELECT substr(key, 1, instr(key, '/') - 1) FROM keys WHERE task = ?1 AND until <> ?2
+               UNION SELECT rtrim(name, '/') FROM group_order WHERE task = ?1
+               EXCEPT SELECT name FROM tasks WHERE seq = ?1";
+    view.conn.query_all(sql, [head.seq, MERGED], |row| row.get(0))
+}

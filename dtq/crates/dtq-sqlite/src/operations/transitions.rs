@@ -359,10 +359,11 @@ impl QueueTxn<'_> {
         let is_running = head.status == Status::Running;
         let started_at = if is_running { head.started_at } else { self.now };
 
-        // Repeated checks for an encryption key must not displace the real failures.
-        if failure.kind == ErrorKind::MissingKey {
-            let sql = "DELETE FROM attempts WHERE task = ?1 AND kind = ?2
-                       AND n = (SELECT max(n) FROM attempts WHERE task = ?1)";
+        // Repeated postponements must not displace the other failures.
+        if failure.kind.postpones() {
+            let sql = "DELETE FROM attempts AS last WHERE task = ?1 AND kind = ?2
+                       AND n = (SELECT max(n) FROM attempts WHERE task = ?1)
+                       AND kind = (SELECT kind FROM attempts WHERE task = ?1 AND n = last.n - 1)";
             self.conn.execute(sql, params![head.seq, failure.kind.as_str()])?;
         }
 

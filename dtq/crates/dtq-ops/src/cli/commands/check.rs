@@ -7,6 +7,7 @@ use dtq_core::types::QueueName;
 use dtq_runtime::client::Client;
 use dtq_runtime::outbox::Outbox;
 use dtq_runtime::registry::Registry;
+use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::workflow::runtime::{Host, Runtime};
 
 use crate::cli::error::{CliError, CliResult, exit};
@@ -46,6 +47,7 @@ pub(in crate::cli) async fn run(
     let checker = Checker {
         client: &session.client,
         registry,
+        deployed: Definition::all(&session.client, None).await?,
         runtime: Runtime::new(0, Host::Check).map_err(CliError::failure)?,
     };
     let mut report = Report::default();

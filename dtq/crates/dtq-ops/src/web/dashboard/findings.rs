@@ -26,6 +26,7 @@ pub(super) fn severity(finding: &Finding) -> Severity {
         | Kind::BlockedWorkflow
         | Kind::HeldGroup
         | Kind::MissingKey
+        | Kind::Undecodable
         | Kind::Full
         | Kind::Failing => Severity::Bad,
         _ => Severity::Warning,
@@ -108,6 +109,9 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
         },
         (Kind::PausedGroup, Some(queue), _) => GroupButtons::new(visit, &queue.name, group).resume(),
         (Kind::StoppedGroup, Some(queue), _) => GroupButtons::new(visit, &queue.name, group).remove_limits(),
+        (Kind::Undecodable, Some(queue), _) => {
+            open(&tasks_link(&format!("queue:{} status:delayed error_kind:undecodable", queue.name)), "Open tasks")
+        }
         (Kind::MissingKey, Some(queue), _) => {
             open(&tasks_link(&format!("queue:{} status:delayed error_kind:missing_key", queue.name)), "Open tasks")
         }
@@ -171,6 +175,7 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
         Kind::BlockedWorkflow => ("failing", "blocked workflows", None),
         Kind::HeldGroup => ("failing", "held groups", None),
         Kind::MissingKey => ("failing", "missing key", None),
+        Kind::Undecodable => ("failing", "undecodable", None),
         Kind::FailingTask | Kind::FailingForLong => ("retrying", "failing task", None),
         Kind::Expiring => ("retrying", "expiring tasks", None),
         Kind::Behind => ("retrying", "falling behind", None),

@@ -42,6 +42,7 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
             finished_at: task.finished_at,
             attempts: task.attempts,
             cancel_requested: task.cancel_requested,
+            aliases: Vec::new(),
             group: task.group,
             requeued: task.requeued,
             discarded_at: task.discarded_at,
@@ -155,6 +156,7 @@ pub(in crate::web) fn shows_details(kind: Kind, role: Role) -> bool {
                 | Kind::UnfinishedSaga
                 | Kind::HeldGroup
                 | Kind::MissingKey
+                | Kind::Undecodable
                 | Kind::Full
                 | Kind::Expiring
                 | Kind::Behind

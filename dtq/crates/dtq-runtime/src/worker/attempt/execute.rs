@@ -20,7 +20,7 @@ use tracing::field::Empty;
 use super::batches::{Batches, Member};
 use super::blocking::Handler;
 use super::settle::Finished;
-use super::{policy, run_handler};
+use super::{policy, run_handler, undecodable};
 use crate::context::Context;
 use crate::context::completion::Completion;
 use crate::context::progress::Reporting;
@@ -227,6 +227,7 @@ impl Executor {
                 self.release(delivery);
                 continue;
             };
+            let ended = undecodable::wait_or_fail(worker, &delivery, ended).await;
             let decided = panics::catch(async { self.decide(&delivery, &registration.def.backoff, ended) }).await;
             let transition = decided.unwrap_or_else(|panicked| self.decide(&delivery, &Backoff::DEFAULT, panicked));
             self.finish(delivery, transition, None);
@@ -243,7 +244,12 @@ impl Executor {
     ) -> Transition {
         let Some(registration) = self.worker.registry.get(&delivery.task) else {
             // Boxed to keep the future of other attempts small.
-            return Box::pin(self.worker.unknown_tasks.transition(self.worker.store(), delivery)).await;
+            return Box::pin(self.worker.unknown_tasks.transition(
+                self.worker.store(),
+                &self.worker.registry,
+                delivery,
+            ))
+            .await;
         };
         let slot = if registration.def.workflow {
             Some(self.worker.slots.for_workflow(permit))
@@ -253,7 +259,10 @@ impl Executor {
         // Only a redelivery after a lost reply can bring more plain functions than the claim has threads for.
         let Some(slot) = slot else { return Transition::Release };
         match self.run(delivery, &[], registration, token, slot).await {
-            Some(ended) => self.decide(delivery, &registration.def.backoff, ended),
+            Some(ended) => {
+                let ended = undecodable::wait_or_fail(&self.worker, delivery, ended).await;
+                self.decide(delivery, &registration.def.backoff, ended)
+            }
             // If the lease is lost, the store rejects this settlement.
             None => self.cancelled(delivery).unwrap_or(Transition::Release),
         }
@@ -535,6 +544,7 @@ impl Executor {
             };
             let event = match (failure.kind, &transition) {
                 (ErrorKind::MissingKey, _) => "task postponed: an encryption key is missing",
+                (_, Transition::Postpone { .. }) => "task postponed: this worker cannot decode it",
                 (_, Transition::RateLimited { .. }) => "task postponed: it was rate limited",
                 _ => "attempt failed",
             };

@@ -2,7 +2,7 @@
 
 use dtq_core::internal::backoff::delay;
 use dtq_core::store::Transition;
-use dtq_core::types::{Backoff, ErrorKind, Policy};
+use dtq_core::types::{Backoff, Policy};
 
 use crate::handler::batch;
 use crate::secret::MISSING_KEY_DELAY;
@@ -19,8 +19,8 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backo
         AttemptOutcome::Drop(reason) => Transition::Cancelled { reason },
         AttemptOutcome::Failed(failure) => Transition::Failed { failure },
         each @ AttemptOutcome::Batch(_) => decide(batch::only(each), attempt, policy, backoff, roll),
-        AttemptOutcome::Retry { failure, .. } if failure.kind == ErrorKind::MissingKey => {
-            Transition::Postpone { delay: MISSING_KEY_DELAY, failure }
+        AttemptOutcome::Retry { after, failure } if failure.kind.postpones() => {
+            Transition::Postpone { delay: after.unwrap_or(MISSING_KEY_DELAY), failure }
         }
         AttemptOutcome::Retry { failure, .. } if policy.is_last_attempt(attempt) => Transition::Failed { failure },
         AttemptOutcome::Retry { after, failure } => {
@@ -33,7 +33,7 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backo
 mod tests {
     use std::time::Duration;
 
-    use dtq_core::types::Failure;
+    use dtq_core::types::{ErrorKind, Failure};
 
     use super::*;
 

@@ -7,6 +7,7 @@ pub(crate) mod queue;
 mod round;
 pub(crate) mod schedule_runs;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ pub(crate) struct ClaimLoop {
     queues: Vec<Queue>,
     failed_runs: FailedRuns,
     /// True while the loop has capacity, but no ready tasks. It then claims by itself when a schedule is due.
-    idle: AtomicBool,
+    pub(crate) idle: Arc<AtomicBool>,
 }
 
 /// The maximum number of concurrent claim rounds while the queues are long.
@@ -79,7 +80,7 @@ impl ClaimLoop {
             functions: Functions::new(kind, registry, executor.worker.slots.functions.clone()),
             queues,
             failed_runs: FailedRuns::default(),
-            idle: AtomicBool::new(false),
+            idle: Arc::default(),
         };
         used.map(claim_loop).collect()
     }

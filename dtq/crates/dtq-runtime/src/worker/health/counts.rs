@@ -55,7 +55,7 @@ impl AttemptMetrics {
             | Transition::Suspend(_)
             | Transition::Cancelled { .. }
             | Transition::RateLimited { .. } => |counts| counts.other += 1,
-            Transition::Release => return,
+            Transition::Release | Transition::Rename(_) => return,
         };
         self.change(delivery.lease.task_id.queue(), task, |counts| {
             count(counts);

@@ -10,6 +10,7 @@ use dtq_core::store::{Result, Store, Transition};
 use dtq_core::types::{Delivery, ErrorKind, Failure};
 use tokio::time::Instant;
 
+use crate::registry::Registry;
 use crate::worker::health::outage::format_millis;
 
 /// How often the worker checks the tasks of an unknown name within the timeout.
@@ -60,7 +61,17 @@ impl UnknownTasks {
     }
 
     /// Returns how to settle a task that this worker has no function for.
-    pub(crate) async fn transition(&self, store: &dyn Store, delivery: &Delivery) -> Transition {
+    pub(crate) async fn transition(&self, store: &dyn Store, registry: &Registry, delivery: &Delivery) -> Transition {
+        // After a rollback, a renamed task with a key or an order would hold up the calls of this version.
+        let Ok(record) = store.get(&delivery.lease.task_id).await else { return Transition::Snooze { delay: PAUSE.0 } };
+        if let Some(alias) =
+            record.into_iter().flat_map(|task| task.aliases).find(|alias| registry.get(alias).is_some())
+        {
+            tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, alias, meta = delivery.metadata.log_field(),
+                "unknown task renamed to an alias that this worker knows");
+            return Transition::Rename(alias);
+        }
+
         let waited = delivery.claimed_at.since(delivery.ready_at);
         // If the store does not reply, assume that a worker has the function, and check again later.
         if waited >= self.timeout

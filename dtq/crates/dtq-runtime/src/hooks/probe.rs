@@ -1,0 +1,332 @@
+//! Asks a type's `Deserialize` implementation about the JSON that it reads.
+//!
+//! A *probe* is a deserializer that follows a path into the type, asks one question there, and then fails. It therefore needs no
+//! valid values for the other fields. `serde-reflection` traces types in a similar way, but it stops at the first one that validates
+//! its input, such as a UUID, and sees neither defaults nor aliases.
+
+use std::any::type_name;
+use std::cell::RefCell;
+use std::marker::PhantomData;
+
+use serde::de::value::BorrowedStrDeserializer;
+use serde::de::{
+    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess, SeqAccess, VariantAccess,
+    Visitor,
+};
+use serde_json::{Error, Result};
+
+/// The type of an argument or a result.
+#[derive(Debug, Clone, Copy)]
+pub struct StoredType(fn(Probe<'_>));
+
+/// Generated code names `TypeOf::<T>::STORED`. That is the constant of [`Opaque`] only if `T` cannot be deserialized.
+pub struct TypeOf<T: ?Sized>(PhantomData<T>);
+
+impl<T: DeserializeOwned> TypeOf<T> {
+    /// The type `T`.
+    pub const STORED: StoredType = StoredType(|probe| drop(probe.enter(PhantomData::<T>)));
+}
+
+/// The fallback for a result that only implements `Serialize`.
+pub trait Opaque {
+    /// A type that reveals only its name.
+    const STORED: StoredType;
+}
+
+impl<T: ?Sized> Opaque for TypeOf<T> {
+    const STORED: StoredType = StoredType(|probe| probe.arrive(type_name::<T>()));
+}
+
+/// One level of the path into a type. The texts are JSON.
+#[derive(Debug, Clone)]
+pub(crate) enum Segment {
+    Field(&'static str),
+    Variant(&'static str),
+    /// The content of an `Option`.
+    Content,
+    /// The item of a sequence that follows these.
+    ItemAfter(Vec<String>),
+    Key,
+    /// The value for this key of a map.
+    ValueOf(String),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Question<'a> {
+    /// What does the type at the end of the path expect?
+    Kind,
+    /// Does it accept this JSON? The path must not end with a variant or with the content of an `Option`.
+    Accepts(&'a str),
+}
+
+/// What a type asks its deserializer for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Kind {
+    /// A Rust type such as `u64` or `String`.
+    Scalar(&'static str),
+    Option,
+    Sequence,
+    Tuple(usize),
+    Map,
+    /// Its name, and the names and aliases of its fields. The name of a struct variant is empty.
+    Struct(&'static str, &'static [&'static str]),
+    /// Its name, and the names and aliases of its variants.
+    Enum(&'static str, &'static [&'static str]),
+    UnitVariant,
+    Secret(StoredType),
+    FailedTask(&'static str),
+    /// It decides by the input.
+    Any,
+}
+
+/// What a probe has found. A type may replace or ignore an error, so this cannot travel in one.
+#[derive(Default)]
+pub(crate) struct Answer {
+    /// The Rust type at the end of the path, if the probe got there.
+    pub(crate) rust_type: Option<&'static str>,
+    pub(crate) kind: Option<Kind>,
+    /// The type that its visitor builds. It differs from `rust_type` inside a newtype, a `Box` or a conversion.
+    pub(crate) built_type: &'static str,
+    /// Equal for all names of the field or variant at the end of the path, if its `Deserialize` is derived.
+    pub(crate) member_id: Option<String>,
+    pub(crate) acceptance: Option<Result<()>>,
+}
+
+thread_local! {
+    static ANSWER: RefCell<Answer> = RefCell::default();
+}
+
+impl StoredType {
+    /// Runs a probe. If the type panics on its input, the answer is incomplete.
+    pub(crate) fn ask(self, path: &[Segment], question: Question<'_>) -> Answer {
+        let _ = std::panic::catch_unwind(|| self.0(Probe { path, question }));
+        ANSWER.take()
+    }
+}
+
+/// Tells a probe that it has reached a `Secret<T>`, which would otherwise look like any JSON.
+pub(crate) fn report_secret<T: DeserializeOwned>() {
+    report(Kind::Secret(TypeOf::<T>::STORED), "");
+}
+
+/// The same for the `FailedTask` of a task.
+pub(crate) fn report_failed_task(task: &'static str) {
+    report(Kind::FailedTask(task), "");
+}
+
+/// Records the first kind at the end of the path.
+fn report(kind: Kind, built_type: &'static str) {
+    ANSWER.with_borrow_mut(|answer| {
+        if answer.rust_type.is_some() && answer.kind.is_none() {
+            answer.kind = Some(kind);
+            answer.built_type = built_type;
+        }
+    });
+}
+
+fn end_with<T>(kind: Kind) -> Result<T> {
+    report(kind, type_name::<T>());
+    Err(end())
+}
+
+fn end() -> Error {
+    Error::custom("the probe has ended")
+}
+
+fn decode<'de, S: DeserializeSeed<'de>>(seed: S, json: &'de str) -> Result<S::Value> {
+    // Workers use this deserializer, so its code exists already.
+    seed.deserialize(&mut serde_json::Deserializer::from_slice(json.as_bytes()))
+}
+
+#[derive(Clone, Copy)]
+struct Probe<'de> {
+    /// The rest of the path.
+    path: &'de [Segment],
+    question: Question<'de>,
+}
+
+impl<'de> Probe<'de> {
+    fn deeper(self) -> Self {
+        Self { path: self.path.get(1..).unwrap_or_default(), ..self }
+    }
+
+    fn arrive(self, rust_type: &'static str) {
+        if self.path.is_empty() {
+            ANSWER.with_borrow_mut(|answer| answer.rust_type = Some(rust_type));
+        }
+    }
+
+    /// Continues with the type of `seed`.
+    fn enter<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
+        self.arrive(type_name::<S::Value>());
+        match (self.path, self.question) {
+            ([], Question::Accepts(json)) => record_acceptance(decode(seed, json).map(drop)),
+            _ => drop(seed.deserialize(self)),
+        }
+        Err(end())
+    }
+
+    /// Selects a field or a variant. Derived code turns its name into a variant of a private enum, which the aliases share.
+    fn select<S: DeserializeSeed<'de>>(seed: S, name: &'static str) -> Result<S::Value> {
+        let member = seed.deserialize(BorrowedStrDeserializer::<Error>::new(name))?;
+        record_member(type_name::<S::Value>(), &std::mem::discriminant(&member));
+        Ok(member)
+    }
+
+    fn sequence<V: Visitor<'de>>(self, kind: Kind, visitor: V) -> Result<V::Value> {
+        match self.path {
+            [Segment::ItemAfter(earlier), ..] => {
+                visitor.visit_seq(Items { earlier: earlier.iter(), probe: self.deeper() })
+            }
+            _ => end_with(kind),
+        }
+    }
+}
+
+fn record_acceptance(acceptance: Result<()>) {
+    ANSWER.with_borrow_mut(|answer| answer.acceptance = Some(acceptance));
+}
+
+fn record_member(rust_type: &str, discriminant: &dyn std::fmt::Debug) {
+    let is_derived = rust_type.ends_with("::__Field");
+    ANSWER.with_borrow_mut(|answer| answer.member_id = is_derived.then(|| format!("{discriminant:?}")));
+}
+
+macro_rules! scalars {
+    ($($method:ident: $name:literal,)*) => {$(
+        fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
+            end_with(Kind::Scalar($name))
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Probe<'de> {
+    type Error = Error;
+
+    scalars! {
+        deserialize_u8: "u8", deserialize_u16: "u16", deserialize_u32: "u32", deserialize_u64: "u64", deserialize_u128: "u128",
+        deserialize_i8: "i8", deserialize_i16: "i16", deserialize_i32: "i32", deserialize_i64: "i64", deserialize_i128: "i128",
+        deserialize_f32: "f32", deserialize_f64: "f64", deserialize_bool: "bool", deserialize_unit: "()",
+        deserialize_char: "char", deserialize_str: "String", deserialize_string: "String",
+    }
+
+    serde::forward_to_deserialize_any! { bytes byte_buf identifier ignored_any }
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
+        end_with(Kind::Any)
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+        self.deserialize_unit(visitor)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if self.path.is_empty() {
+            return end_with(Kind::Option);
+        }
+        self.deeper().arrive(type_name::<V::Value>());
+        visitor.visit_some(self.deeper())
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.sequence(Kind::Sequence, visitor)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value> {
+        self.sequence(Kind::Tuple(length), visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &'static str, length: usize, visitor: V) -> Result<V::Value> {
+        self.deserialize_tuple(length, visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if self.path.is_empty() { end_with(Kind::Map) } else { visitor.visit_map(self) }
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        if self.path.is_empty() { end_with(Kind::Struct(name, fields)) } else { visitor.visit_map(self) }
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        if self.path.is_empty() { end_with(Kind::Enum(name, variants)) } else { visitor.visit_enum(self) }
+    }
+}
+
+struct Items<'de> {
+    earlier: std::slice::Iter<'de, String>,
+    probe: Probe<'de>,
+}
+
+impl<'de> SeqAccess<'de> for Items<'de> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        match self.earlier.next() {
+            Some(json) => decode(seed, json).map(Some),
+            None => self.probe.enter(seed).map(Some),
+        }
+    }
+}
+
+impl<'de> MapAccess<'de> for Probe<'de> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        let key = match self.path {
+            [Segment::Field(name), ..] => Self::select(seed, name),
+            [Segment::ValueOf(key), ..] => decode(seed, key),
+            _ => self.deeper().enter(seed),
+        };
+        key.map(Some)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+        self.deeper().enter(seed)
+    }
+}
+
+impl<'de> EnumAccess<'de> for Probe<'de> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self)> {
+        let [Segment::Variant(name), ..] = self.path else { return Err(end()) };
+        self.deeper().arrive(name);
+        Ok((Self::select(seed, name)?, self.deeper()))
+    }
+}
+
+impl<'de> VariantAccess<'de> for Probe<'de> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<()> {
+        end_with(Kind::UnitVariant)
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
+        self.enter(seed)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value> {
+        self.deserialize_tuple(length, visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value> {
+        self.deserialize_struct("", fields, visitor)
+    }
+}

@@ -1,0 +1,88 @@
+//! The points at which a test is interrupted, and their names.
+
+use std::fmt;
+
+use crate::hooks::awaits::{Moment, Place};
+
+/// What happens to an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Fault {
+    Drop(Place),
+    LoseAcknowledgement,
+    FailStep,
+    CancelWorkflow,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Point {
+    pub(super) task: &'static str,
+    pub(super) fault: Fault,
+    /// How often the tasks with this name have had the chance of this fault, including this time.
+    pub(super) occurrence: u32,
+}
+
+impl Point {
+    /// Returns the name that selects this point, such as `charge/after/14:9/1`.
+    pub(super) fn name(&self) -> String {
+        let fault = match self.fault {
+            Fault::Drop(Place { moment, location, is_inside_once }) => {
+                let position = location.map(|at| format!("/{}:{}", at.line(), at.column())).unwrap_or_default();
+                format!("{}{position}{}", word(moment), if is_inside_once { "/once" } else { "" })
+            }
+            Fault::LoseAcknowledgement => "end".into(),
+            Fault::FailStep => "fail".into(),
+            Fault::CancelWorkflow => "cancel".into(),
+        };
+        format!("{}/{fault}/{}", self.task, self.occurrence)
+    }
+
+    /// With real I/O, the number of suspensions depends on timing.
+    pub(super) fn is_suspension(&self) -> bool {
+        matches!(self.fault, Fault::Drop(Place { moment: Moment::During, .. }))
+    }
+
+    pub(super) fn remedy(&self) -> &'static str {
+        match self.fault {
+            Fault::Drop(Place { is_inside_once: true, .. }) => {
+                "`ctx.once` repeats its work if the worker stops before the result is stored. Pass an idempotency key to the \
+                 service, or accept that risk with the `trust_once` option."
+            }
+            Fault::Drop(_) | Fault::LoseAcknowledgement => {
+                "A worker can stop here. Give each effect an idempotency key, or commit it together with its record."
+            }
+            Fault::FailStep | Fault::CancelWorkflow => {
+                "The workflow ends early here. Give each step a compensation that also works if there is nothing to undo, and assert \
+                 only what holds for every outcome."
+            }
+        }
+    }
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let task = self.task;
+        match self.fault {
+            Fault::Drop(Place { moment, location: Some(location), .. }) => {
+                write!(f, "`{task}` is interrupted {} the `.await` at {location}, and runs again", word(moment))
+            }
+            Fault::Drop(_) => write!(f, "`{task}` is interrupted while it waits, and runs again"),
+            Fault::LoseAcknowledgement => {
+                write!(f, "`{task}` finishes, but runs again because its acknowledgement is lost")
+            }
+            Fault::FailStep => write!(f, "the step `{task}` fails permanently"),
+            Fault::CancelWorkflow => write!(f, "the workflow is cancelled during its step `{task}`"),
+        }?;
+        if self.occurrence > 1 {
+            write!(f, " (occurrence {})", self.occurrence)?;
+        }
+        Ok(())
+    }
+}
+
+const fn word(moment: Moment) -> &'static str {
+    match moment {
+        Moment::Before => "before",
+        Moment::During => "during",
+        Moment::After => "after",
+    }
+}

@@ -1,0 +1,106 @@
+//! Takes the snapshot of this program's tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::format::{Field, Fields, IfMissing, Key, KeyKind, Snapshot, TaskShape, Type};
+use super::trace::{Position, Tracer};
+use crate::registry::signature::Signature;
+use crate::task::keys::{ALL_ARGUMENTS, names_in};
+
+pub(super) struct Program {
+    pub(super) snapshot: Snapshot,
+    /// What the snapshot lacks, in words.
+    pub(super) unchecked: BTreeSet<String>,
+    pub(super) sample_calls: BTreeMap<String, SampleCall>,
+}
+
+impl Program {
+    pub(super) fn of(signatures: &[Signature]) -> Self {
+        let ((tasks, sample_calls), tracer) = Tracer::run(|tracer| {
+            let (mut tasks, mut calls) = (BTreeMap::new(), BTreeMap::new());
+            for signature in signatures {
+                let (task, call) = trace_task(*signature, tracer);
+                tasks.insert(signature.def.name.to_owned(), task);
+                calls.insert(signature.def.name.to_owned(), call);
+            }
+            (tasks, calls)
+        });
+        Self { snapshot: Snapshot { tasks, types: tracer.containers }, unchecked: tracer.unchecked, sample_calls }
+    }
+}
+
+/// A call of a task with the samples of its arguments.
+#[derive(Clone)]
+pub(super) struct SampleCall {
+    signature: Signature,
+    pub(super) arguments: BTreeMap<String, Value>,
+}
+
+impl SampleCall {
+    /// Returns a key as the task builds it, or `None` if it rejects the arguments.
+    pub(super) fn key(&self, kind: KeyKind) -> Option<String> {
+        let keys = self.signature.keys(json!(self.arguments).to_string().as_bytes()).ok()?;
+        match kind {
+            KeyKind::IdempotencyKey => keys.idempotency.map(|idempotency| idempotency.key),
+            KeyKind::UniqueMerging | KeyKind::UniqueSkipping => keys.unique,
+            KeyKind::Group => keys.group,
+        }
+    }
+}
+
+fn trace_task(signature: Signature, tracer: &mut Tracer) -> (TaskShape, SampleCall) {
+    let def = signature.def;
+    let mut types = def.stored_types.iter().map(|root| tracer.trace(&Position::of(*root)));
+    let mut call = SampleCall { signature, arguments: BTreeMap::new() };
+    let mut arguments = Fields::new();
+    for (&(names, _, has_default), (r#type, sample)) in def.argument_types.iter().zip(&mut types) {
+        let name = names[0].to_owned();
+        let if_missing = if has_default { IfMissing::Default } else { IfMissing::without_attribute(&r#type) };
+        call.arguments.extend(sample.map(|sample| (name.clone(), sample)));
+        arguments.insert(name, Field { r#type, aliases: owned(&names[1..]), if_missing });
+    }
+    let result = types.next().map(|(result, _)| result).unwrap_or_else(|| {
+        tracer.unchecked.insert(format!("the types of `{}`, which implements `Task` by hand", def.name));
+        Type::Unchecked("unknown".into())
+    });
+
+    let task = TaskShape {
+        aliases: owned(def.aliases),
+        queue: def.queue.to_owned(),
+        workflow: def.workflow,
+        ordered: def.ordered.is_some(),
+        keys: keys_of(&call, &mut tracer.unchecked),
+        arguments,
+        result,
+    };
+    (task, call)
+}
+
+fn keys_of(call: &SampleCall, unchecked: &mut BTreeSet<String>) -> BTreeMap<KeyKind, Key> {
+    let def = &call.signature.def;
+    let unique = if def.unique_mode.merges_calls() { KeyKind::UniqueMerging } else { KeyKind::UniqueSkipping };
+    let mut keys = BTreeMap::new();
+    for (kind, template) in
+        [(KeyKind::IdempotencyKey, def.idempotency_key), (unique, def.unique), (KeyKind::Group, def.group)]
+    {
+        let Some(template) = template else { continue };
+        let mut key = Key { template: template.to_owned(), example: None, example_arguments: BTreeMap::new() };
+        if template != ALL_ARGUMENTS {
+            key.example = call.key(kind);
+            if key.example.is_some() {
+                key.example_arguments.clone_from(&call.arguments);
+                key.example_arguments.retain(|name, _| names_in(template).any(|used| used == name));
+            } else {
+                unchecked.insert(format!("how `{}` formats the values in its {kind}", def.name));
+            }
+        }
+        keys.insert(kind, key);
+    }
+    keys
+}
+
+fn owned(names: &[&str]) -> Vec<String> {
+    names.iter().map(ToString::to_string).collect()
+}

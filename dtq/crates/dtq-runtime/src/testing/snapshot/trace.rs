@@ -1,0 +1,330 @@
+//! Finds the shape of a type with many [probes](crate::hooks::probe).
+//!
+//! It also builds a *sample*, a value that the type accepts. A decoder reaches the second item of a tuple only after a sample of the
+//! first, and a field has a default if the samples of the others are enough.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use serde_json::{Map, Value, json};
+
+use super::format::{Container, Field, Fields, IfMissing, OR, Type, Variants, integer_range, is_scalar};
+use crate::hooks::probe::{Answer, Kind, Question, Segment, StoredType};
+
+/// Texts for types that validate a string.
+const TEXTS: &[&str] = &[
+    "a",
+    "1",
+    "01890a5d-ac96-774b-bcce-b302099a8057",
+    "01ARZ3NDEKTSV4RRFFQ69G5FAV",
+    "2001-02-03T04:05:06Z",
+    "2001-02-03T04:05:06",
+    "2001-02-03",
+    "04:05:06",
+    "a@example.org",
+    "https://example.org/",
+    "192.0.2.1",
+    "192.0.2.1:80",
+    "::1",
+    "1.2.3",
+    "1s",
+    "AAAA",
+    "default:5-1796025140123-7",
+];
+
+/// Not the name of a field or a variant.
+const UNKNOWN_NAME: &str = "?";
+
+/// The most levels without a struct or an enum. Only a recursive newtype or tuple struct has more.
+const MAX_ANONYMOUS_DEPTH: usize = 8;
+
+/// A position within the type of an argument or a result.
+#[derive(Clone)]
+pub(super) struct Position {
+    root: StoredType,
+    path: Vec<Segment>,
+    anonymous_depth: usize,
+}
+
+impl Position {
+    pub(super) fn of(root: StoredType) -> Self {
+        Self { root, path: Vec::new(), anonymous_depth: 0 }
+    }
+
+    fn inside(&self, segment: Segment) -> Self {
+        let is_named = matches!(segment, Segment::Field(_) | Segment::Variant(_));
+        let anonymous_depth = if is_named { 0 } else { self.anonymous_depth + 1 };
+        Self { root: self.root, path: [&self.path[..], &[segment]].concat(), anonymous_depth }
+    }
+
+    fn examine(&self) -> Answer {
+        self.root.ask(&self.path, Question::Kind)
+    }
+
+    /// Returns why the type at this position rejects some JSON, or `None` if it accepts it.
+    fn error_for(&self, json: impl ToString) -> Option<String> {
+        let (mut path, mut json) = (&self.path[..], json.to_string());
+        // These have no decoder of their own, so the enclosing type is asked.
+        while let [outer @ .., last @ (Segment::Content | Segment::Variant(_))] = path {
+            if let Segment::Variant(name) = last {
+                json = format!("{{{}:{json}}}", json!(name));
+            }
+            path = outer;
+        }
+        match self.root.ask(path, Question::Accepts(&json)).acceptance {
+            Some(acceptance) => acceptance.err().map(|error| error.to_string()),
+            None => Some(String::new()),
+        }
+    }
+
+    /// Returns the names in the error for some JSON, if that error begins with `start`.
+    fn names_in_error(&self, json: impl ToString, start: &str) -> Vec<String> {
+        let error = self.error_for(json).filter(|error| error.starts_with(start)).unwrap_or_default();
+        error.split('`').skip(1).step_by(2).map(str::to_owned).collect()
+    }
+
+    fn first_accepted(&self, candidates: impl IntoIterator<Item = Value>) -> Option<Value> {
+        candidates.into_iter().find(|candidate| self.error_for(candidate).is_none())
+    }
+
+    /// Groups the names that select the same field or variant.
+    fn members(&self, names: &[&'static str], segment: fn(&'static str) -> Segment) -> Vec<Vec<&'static str>> {
+        let ids: Vec<_> = names.iter().map(|name| (*name, self.inside(segment(name)).examine().member_id)).collect();
+        let groups = ids.chunk_by(|(_, one), (_, other)| one.is_some() && one == other);
+        groups.map(|group| group.iter().map(|(name, _)| *name).collect()).collect()
+    }
+}
+
+/// A shape, and a sample if one was found.
+pub(super) type Traced<T> = (T, Option<Value>);
+
+/// Traces the types of a program.
+#[derive(Default)]
+pub(super) struct Tracer {
+    pub(super) containers: BTreeMap<String, Container>,
+    /// What could not be traced, in words.
+    pub(super) unchecked: BTreeSet<String>,
+    /// The name of each container whose trace has begun, by its identity in Rust.
+    names: HashMap<String, String>,
+    /// The samples of containers, by the same identity.
+    samples: HashMap<String, Value>,
+}
+
+impl Tracer {
+    /// Calls `trace` until it finds no new sample. A recursive type needs its own sample from an earlier pass.
+    pub(super) fn run<T>(trace: impl Fn(&mut Self) -> T) -> (T, Self) {
+        let mut samples = HashMap::new();
+        loop {
+            let known = samples.len();
+            let mut tracer = Self { samples, ..Self::default() };
+            let result = trace(&mut tracer);
+            if tracer.samples.len() == known {
+                return (result, tracer);
+            }
+            samples = tracer.samples;
+        }
+    }
+
+    pub(super) fn trace(&mut self, at: &Position) -> Traced<Type> {
+        let Answer { kind, rust_type, built_type, .. } = at.examine();
+        let rust_type = rust_type.unwrap_or("unknown");
+        if at.anonymous_depth > MAX_ANONYMOUS_DEPTH {
+            return self.give_up(at, rust_type);
+        }
+        let traced = match kind.unwrap_or(Kind::Any) {
+            Kind::Scalar(name) => {
+                // A newtype around a UUID has the rules of the UUID. A conversion from a string has its own.
+                let validator = if is_scalar(&short_name(built_type)) { rust_type } else { built_type };
+                Some(scalar(at, name, validator))
+            }
+            Kind::Option => {
+                let (content, sample) = self.trace(&at.inside(Segment::Content));
+                Some((Type::Option(content.into()), sample.or(Some(Value::Null))))
+            }
+            Kind::Sequence => {
+                let (item, sample) = self.trace(&at.inside(Segment::ItemAfter(Vec::new())));
+                Some((Type::Vec(item.into()), at.first_accepted([json!([]), json!([sample])])))
+            }
+            Kind::Secret(root) => {
+                let (content, sample) = self.trace(&Position { root, path: Vec::new(), ..at.inside(Segment::Content) });
+                Some((Type::Secret(content.into()), sample))
+            }
+            Kind::FailedTask(task) => Some((Type::FailedTask(task.into()), None)),
+            Kind::Tuple(length) => Some(self.tuple(at, length, rust_type)),
+            Kind::Map => self.map(at),
+            Kind::Struct(name, fields) => {
+                // For a struct variant, `rust_type` is the name of the variant.
+                let name =
+                    if name.is_empty() { format!("{}::{rust_type}", short_name(built_type)) } else { name.into() };
+                let identity = format!("{built_type} {name} {fields:?}");
+                Some(self.container(&name, identity, |tracer| tracer.structure(at, &name, fields)))
+            }
+            Kind::Enum(name, variants) => Some(
+                self.container(name, format!("{built_type} {variants:?}"), |tracer| tracer.enumeration(at, variants)),
+            ),
+            Kind::Any | Kind::UnitVariant => self.internally_tagged_enum(at, rust_type),
+        };
+        traced.unwrap_or_else(|| self.give_up(at, rust_type))
+    }
+
+    fn give_up(&mut self, at: &Position, rust_type: &str) -> Traced<Type> {
+        let name = short_name(rust_type);
+        self.unchecked.insert(match at.path.last() {
+            Some(Segment::Field(field)) => format!("the type `{name}` of the field `{field}`"),
+            _ => format!("the type `{name}`"),
+        });
+        (Type::Unchecked(name), at.first_accepted(common_values()))
+    }
+
+    fn tuple(&mut self, at: &Position, length: usize, rust_type: &str) -> Traced<Type> {
+        let (mut items, mut samples) = (Vec::new(), Vec::new());
+        for index in 0..length {
+            if samples.len() < index {
+                self.unchecked.insert(format!("the later items of `{}`", short_name(rust_type)));
+                items.push(Type::Unchecked("item".into()));
+                continue;
+            }
+            let (item, sample) =
+                self.trace(&at.inside(Segment::ItemAfter(samples.iter().map(Value::to_string).collect())));
+            items.push(item);
+            samples.extend(sample);
+        }
+        (Type::Tuple(items), at.first_accepted([samples.into()]))
+    }
+
+    /// Returns `None` for a struct with a flattened field, which also asks for a map.
+    fn map(&mut self, at: &Position) -> Option<Traced<Type>> {
+        let key_position = at.inside(Segment::Key);
+        if let Kind::Any = key_position.examine().kind? {
+            return None;
+        }
+        let (key, sample) = self.trace(&key_position);
+        let (value, _) = self.trace(&at.inside(Segment::ValueOf(sample?.to_string())));
+        Some((Type::Map(key.into(), value.into()), at.first_accepted([json!({})])))
+    }
+
+    /// Traces a struct or an enum when it first occurs. Types with the same name are numbered.
+    fn container(
+        &mut self,
+        name: &str,
+        identity: String,
+        trace: impl FnOnce(&mut Self) -> Traced<Container>,
+    ) -> Traced<Type> {
+        if !self.names.contains_key(&identity) {
+            let name = without_syntax(name);
+            let candidates = [name.clone()].into_iter().chain((2..).map(|number| format!("{name}#{number}")));
+            let mut free = candidates.filter(|name| !is_scalar(name) && self.names.values().all(|other| other != name));
+            let name = free.next().unwrap_or_default();
+            self.names.insert(identity.clone(), name.clone());
+
+            let (container, sample) = trace(self);
+            self.containers.insert(name, container);
+            if let Some(sample) = sample {
+                self.samples.entry(identity.clone()).or_insert(sample);
+            }
+        }
+        (Type::Container(self.names[&identity].clone()), self.samples.get(&identity).cloned())
+    }
+
+    fn structure(&mut self, at: &Position, type_name: &str, names: &[&'static str]) -> Traced<Container> {
+        let mut members = Vec::new();
+        let mut samples = Map::new();
+        for names in at.members(names, Segment::Field) {
+            let (r#type, sample) = self.trace(&at.inside(Segment::Field(names[0])));
+            let name = written_name(at, &names, sample.as_ref(), &samples);
+            let aliases = names.iter().filter(|alias| **alias != name).map(ToString::to_string).collect();
+            samples.extend(sample.map(|sample| (name.clone(), sample)));
+            members.push((name, r#type, aliases));
+        }
+
+        let mut fields = Fields::new();
+        for (name, r#type, aliases) in members {
+            let mut others = samples.clone();
+            others.remove(&name);
+            // The decoder reports the first missing field in the order of their declaration.
+            let if_missing = match at.names_in_error(Value::from(others), "missing field").pop() {
+                Some(missing) if missing == name => IfMissing::Error,
+                Some(earlier) if fields.contains_key(&earlier) && !matches!(r#type, Type::Option(_)) => {
+                    self.unchecked.insert(format!("the defaults in `{type_name}`"));
+                    IfMissing::Unchecked
+                }
+                _ => IfMissing::Default,
+            };
+            fields.insert(name, Field { r#type, aliases, if_missing });
+        }
+
+        let deny_unknown_fields = !at.names_in_error(json!({ UNKNOWN_NAME: null }), "unknown field").is_empty();
+        (Container::Struct { fields, deny_unknown_fields }, at.first_accepted([samples.into()]))
+    }
+
+    fn enumeration(&mut self, at: &Position, names: &[&'static str]) -> Traced<Container> {
+        let mut variants = Variants::new();
+        let mut samples = Vec::new();
+        for names in at.members(names, Segment::Variant) {
+            let variant = at.inside(Segment::Variant(names[0]));
+            if let Some(Kind::UnitVariant) = variant.examine().kind {
+                variants.insert(names.join(OR), None);
+                samples.push(json!(names[0]));
+            } else {
+                let (content, sample) = self.trace(&variant);
+                variants.insert(names.join(OR), Some(content));
+                samples.push(json!({ names[0]: sample }));
+            }
+        }
+        (Container::Enum { tag: None, variants }, at.first_accepted(samples))
+    }
+
+    /// Such an enum buffers its input, so only its errors reveal the tag and the variants. Their fields stay hidden.
+    fn internally_tagged_enum(&mut self, at: &Position, rust_type: &str) -> Option<Traced<Type>> {
+        let tag = at.names_in_error("{}", "missing field").pop()?;
+        let quoted = at.names_in_error(json!({ &tag: UNKNOWN_NAME }), "unknown variant");
+        let (_unknown, names) = quoted.split_first()?;
+        let name = short_name(rust_type);
+        self.unchecked.insert(format!("the fields of `{name}`"));
+
+        let variants = names.iter().map(|name| (name.clone(), Some(Type::Unchecked("fields".into())))).collect();
+        let sample = at.first_accepted(names.iter().map(|name| json!({ &tag: name })));
+        Some(self.container(&name, format!("{name} {tag} {names:?}"), |_| {
+            (Container::Enum { tag: Some(tag), variants }, sample)
+        }))
+    }
+}
+
+/// Tells the name of a field from its aliases. The decoder uses that name when the field is repeated or missing.
+fn written_name(at: &Position, names: &[&str], sample: Option<&Value>, earlier: &Map<String, Value>) -> String {
+    let reported = match sample {
+        Some(sample) => at.names_in_error(format!("{{{0}:{sample},{0}:{sample}}}", json!(names[0])), "duplicate field"),
+        None => at.names_in_error(json!(earlier), "missing field"),
+    };
+    reported.into_iter().find(|name| names.contains(&name.as_str())).unwrap_or_else(|| names[0].to_owned())
+}
+
+/// A type counts as validated if it rejects an extreme value of its scalar.
+fn scalar(at: &Position, name: &str, validator: &str) -> Traced<Type> {
+    let extremes = match (integer_range(name), name) {
+        (Some((least, greatest)), _) => vec![least.to_string(), "0".into(), greatest.to_string()],
+        (_, "f32" | "f64") => vec!["-1e38".into(), "1e38".into()],
+        (_, "String") => vec![json!("").to_string(), json!(" Any text? é".repeat(1000)).to_string()],
+        _ => Vec::new(),
+    };
+    let mut r#type = Type::Scalar(name.into());
+    if extremes.iter().any(|json| at.error_for(json).is_some()) {
+        r#type = Type::Validated(short_name(validator), r#type.into());
+    }
+    (r#type, at.first_accepted(common_values()))
+}
+
+fn common_values() -> impl Iterator<Item = Value> {
+    let texts = TEXTS.iter().map(|text| json!(text));
+    [json!(1), json!(0), json!(2000), json!(true)].into_iter().chain(texts).chain([json!([]), json!({}), Value::Null])
+}
+
+/// Returns `Uuid` for `core::option::Option<uuid::Uuid>`. Paths and type parameters differ between versions of a library.
+fn short_name(rust_type: &str) -> String {
+    let mut names = rust_type.split(['<', '>', ',']).filter_map(|path| path.rsplit("::").next());
+    without_syntax(names.find(|name| !["Option", "Box", "Arc", ""].contains(name)).unwrap_or("unknown"))
+}
+
+/// Replaces the characters that have a meaning in the text of a [`Type`].
+fn without_syntax(name: &str) -> String {
+    name.replace(['<', '>', ',', ' '], "_")
+}

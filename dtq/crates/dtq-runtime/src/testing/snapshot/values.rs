@@ -1,0 +1,202 @@
+//! Decides whether one version can read the values that another one has stored.
+
+use std::collections::HashSet;
+
+use super::format::{Container, Field, Fields, IfMissing, OR, Snapshot, Type, Variants, field, integer_range};
+
+/// How the reader of a value differs from its writer.
+#[derive(Debug)]
+pub(super) enum Difference<'a> {
+    /// The reader rejects some values of the written type.
+    OtherType { written: &'a Type, read: &'a Type },
+    /// The types differ, and the rules of one are unknown.
+    Incomparable { written: &'a Type, read: &'a Type },
+    /// Only the writer has this name of a variant.
+    UnknownVariant(&'a str),
+    /// A variant has gained or lost its content.
+    OtherVariantContent,
+    /// A variant has other names, so it may be written differently.
+    OtherVariantNames,
+    /// Only the reader has the field.
+    MissingField(&'a Field),
+    /// Only the writer has the field.
+    ExtraField { is_denied: bool },
+    /// Only the writer has the field, and only the reader has a similar one.
+    ReplacedField { written: &'a str, read: &'a str },
+    /// The reader knows the field by an alias.
+    RenamedField,
+    /// Only the writer accepts the field under this name.
+    LostAlias(&'a str),
+    /// Only the writer accepts a value without the field.
+    LostDefault,
+}
+
+pub(super) struct Comparison<'a> {
+    writer: &'a Snapshot,
+    reader: &'a Snapshot,
+    /// The pairs of containers that were compared, which ends the recursion.
+    visited: HashSet<(&'a str, &'a str)>,
+    /// Each difference with its path, such as `order.items[].price`.
+    pub(super) differences: Vec<(String, Difference<'a>)>,
+}
+
+impl<'a> Comparison<'a> {
+    pub(super) fn new(writer: &'a Snapshot, reader: &'a Snapshot) -> Self {
+        Self { writer, reader, visited: HashSet::new(), differences: Vec::new() }
+    }
+
+    fn add(&mut self, path: &str, difference: Difference<'a>) {
+        self.differences.push((path.to_owned(), difference));
+    }
+
+    pub(super) fn types(&mut self, path: &str, written: &'a Type, read: &'a Type) {
+        match (written, read) {
+            (Type::Option(written), Type::Option(read)) | (Type::Secret(written), Type::Secret(read)) => {
+                self.types(path, written, read)
+            }
+            (Type::Scalar(name), Type::Option(_)) if name == "()" => {}
+            (_, Type::Option(read) | Type::Secret(read)) => self.types(path, written, read),
+
+            (Type::Unchecked(_) | Type::Validated(..), _) if written == read => {}
+            (Type::Unchecked(_), _) | (_, Type::Unchecked(_)) | (Type::Validated(..), Type::Validated(..)) => {
+                self.add(path, Difference::Incomparable { written, read });
+            }
+            (Type::Validated(_, scalar), Type::Scalar(_)) => self.types(path, scalar, read),
+            (Type::Scalar(written), Type::Scalar(read)) if is_widened(written, read) => {}
+
+            (Type::Vec(written), Type::Vec(read)) => self.types(&format!("{path}[]"), written, read),
+            (Type::Tuple(items), Type::Vec(read)) => {
+                items.iter().for_each(|item| self.types(&format!("{path}[]"), item, read))
+            }
+            (Type::Tuple(written), Type::Tuple(read)) if written.len() == read.len() => {
+                for (index, (written, read)) in written.iter().zip(read).enumerate() {
+                    self.types(&format!("{path}.{index}"), written, read);
+                }
+            }
+            (Type::Map(written_key, written), Type::Map(read_key, read)) => {
+                // JSON stores every key as a string.
+                if !is_string(read_key) {
+                    self.types(&format!("{path}[key]"), written_key, read_key);
+                }
+                self.types(&format!("{path}[]"), written, read);
+            }
+
+            (Type::FailedTask(written), Type::FailedTask(read)) if self.is_same_task(written, read) => {}
+            (Type::Container(name), _) if is_string(read) && self.is_written_as_string(name) => {}
+            (Type::Container(written_name), Type::Container(read_name)) => {
+                if self.visited.insert((written_name, read_name)) && !self.containers(path, written_name, read_name) {
+                    self.add(path, Difference::OtherType { written, read });
+                }
+            }
+            _ => self.add(path, Difference::OtherType { written, read }),
+        }
+    }
+
+    /// Returns false if they are of different kinds.
+    fn containers(&mut self, path: &str, written: &str, read: &str) -> bool {
+        match (self.writer.types.get(written), self.reader.types.get(read)) {
+            (
+                Some(Container::Struct { fields: written, .. }),
+                Some(Container::Struct { fields: read, deny_unknown_fields }),
+            ) => {
+                self.fields(&format!("{path}."), written, read, *deny_unknown_fields);
+            }
+            (
+                Some(Container::Enum { tag: written_tag, variants: written }),
+                Some(Container::Enum { tag, variants: read }),
+            ) if written_tag == tag => {
+                self.variants(path, written, read);
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    pub(super) fn fields(&mut self, prefix: &str, written: &'a Fields, read: &'a Fields, denies_unknown: bool) {
+        let is_written =
+            |name: &String, own: &Field| own.aliases.iter().chain([name]).any(|name| written.contains_key(name));
+        let mut missing: Vec<_> = read.iter().filter(|(name, own)| !is_written(name, own)).collect();
+
+        for (name, own) in written {
+            let path = format!("{prefix}{name}");
+            if let Some((read_name, counterpart)) = field(read, name) {
+                if read_name != name {
+                    self.add(&path, Difference::RenamedField);
+                }
+                for alias in own.aliases.iter().filter(|alias| field(read, alias).is_none()) {
+                    self.add(&path, Difference::LostAlias(alias));
+                }
+                // For an `Option`, the types show the difference.
+                let is_option = matches!(own.r#type, Type::Option(_));
+                if (own.if_missing, counterpart.if_missing) == (IfMissing::Default, IfMissing::Error) && !is_option {
+                    self.add(&path, Difference::LostDefault);
+                }
+                self.types(&path, &own.r#type, &counterpart.r#type);
+            } else if let Some(index) =
+                missing.iter().position(|(_, other)| self.is_similar(&own.r#type, &other.r#type))
+            {
+                self.add(&path, Difference::ReplacedField { written: name, read: missing.remove(index).0 });
+            } else {
+                self.add(&path, Difference::ExtraField { is_denied: denies_unknown });
+            }
+        }
+        for (name, own) in missing {
+            self.add(&format!("{prefix}{name}"), Difference::MissingField(own));
+        }
+    }
+
+    fn variants(&mut self, path: &str, written: &'a Variants, read: &'a Variants) {
+        for (names, content) in written {
+            for name in names.split(OR) {
+                let Some((read_names, counterpart)) =
+                    read.iter().find(|(names, _)| names.split(OR).any(|own| own == name))
+                else {
+                    self.add(path, Difference::UnknownVariant(name));
+                    continue;
+                };
+                let path = format!("{path}.{name}");
+                if read_names != names {
+                    self.add(&path, Difference::OtherVariantNames);
+                }
+                match (content, counterpart) {
+                    (Some(written), Some(read)) => self.types(&path, written, read),
+                    (None, None) => {}
+                    _ => self.add(&path, Difference::OtherVariantContent),
+                }
+            }
+        }
+    }
+
+    /// Returns true if an alias could connect two fields with these types.
+    fn is_similar(&self, written: &'a Type, read: &'a Type) -> bool {
+        let mut trial = Self { visited: self.visited.clone(), ..Self::new(self.writer, self.reader) };
+        trial.types("", written, read);
+        written == read || trial.differences.is_empty()
+    }
+
+    fn is_same_task(&self, written: &str, read: &str) -> bool {
+        let resolves = |snapshot: &Snapshot, alias, name| snapshot.task(alias).is_some_and(|(own, _)| own == name);
+        written == read || resolves(self.reader, written, read) || resolves(self.writer, read, written)
+    }
+
+    fn is_written_as_string(&self, name: &str) -> bool {
+        matches!(self.writer.types.get(name), Some(Container::Enum { variants, .. }) if variants.values().all(Option::is_none))
+    }
+}
+
+fn is_string(r#type: &Type) -> bool {
+    matches!(r#type, Type::Scalar(name) if name == "String")
+}
+
+/// Returns true if one scalar has every value of another.
+fn is_widened(written: &str, read: &str) -> bool {
+    let integers = match read {
+        "f32" => integer_range("i25"),
+        "f64" => integer_range("i54"),
+        _ => integer_range(read),
+    };
+    match (integer_range(written), integers) {
+        (Some(written), Some((least, greatest))) => least <= written.0 && written.1 <= greatest,
+        _ => written == read || matches!((written, read), ("f32", "f64") | ("char", "String")),
+    }
+}

@@ -1,0 +1,106 @@
+//! Decides when a worker has run out of work. See [`RunningWorker::idle`](super::RunningWorker::idle).
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dtq_core::store::{BATCH, Result};
+use dtq_core::types::{GroupLimits, QueueLimits, QueueName, QueueStats, Status};
+use tokio::time::Instant;
+
+use super::state::WorkerState;
+use crate::workflow::relay_progress::RelayProgress;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub(super) struct IdleCheck {
+    pub(super) worker: Arc<WorkerState>,
+    /// For each claim loop, whether it is waiting for work.
+    pub(super) claim_loops: Vec<Arc<AtomicBool>>,
+    pub(super) relays: Vec<Arc<RelayProgress>>,
+}
+
+impl IdleCheck {
+    /// The queues are read one after another, while a task may hand its work to another queue or to an outbox. So the worker is idle
+    /// only if two readings are equal, and the outboxes were relayed between them.
+    pub(super) async fn wait(&self) {
+        let mut outage = self.worker.outage("check for remaining work");
+        let mut previous = None;
+        loop {
+            let current = outage.until_answered(|| self.counts_if_idle()).await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "remaining work could not be checked");
+                None
+            });
+            if current.is_some() && current == previous {
+                return;
+            }
+            previous = current;
+
+            let read_at = Instant::now();
+            tokio::time::sleep(POLL_INTERVAL).await;
+            while !self.relays.iter().all(|relay| relay.has_passed(read_at)) {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Returns the counts of the queues that are not paused, or `None` if there is work.
+    async fn counts_if_idle(&self) -> Result<Option<Vec<QueueStats>>> {
+        let worker = &*self.worker;
+        let is_claiming = self.claim_loops.iter().any(|is_waiting| !is_waiting.load(Ordering::Relaxed));
+        if is_claiming || worker.leases.count() > 0 {
+            return Ok(None);
+        }
+
+        let mut counts = Vec::new();
+        for queue in worker.config.queue_names() {
+            let limits = worker.store().limits(&queue).await?;
+            if limits.paused.is_some() {
+                continue;
+            }
+            let status = worker.store().queue_status(&queue).await?;
+            let is_busy = status.stats.running > 0 || status.next_due == Some(Duration::ZERO);
+            if is_busy || status.stats.queued > 0 && self.has_startable_task(&queue, &limits).await? {
+                return Ok(None);
+            }
+            counts.push(status.stats);
+        }
+        Ok(Some(counts))
+    }
+
+    /// Returns true if a ready task needs neither another program nor an operator to start.
+    async fn has_startable_task(&self, name: &QueueName, limits: &QueueLimits) -> Result<bool> {
+        if limits.concurrency == Some(0) {
+            return Ok(false);
+        }
+        let queue = self.worker.client.queue(name);
+        let ready = queue.tasks().status(Status::Queued);
+        let mut checked = HashSet::new();
+        let mut after = None;
+        loop {
+            let page = ready.page(after.as_deref(), BATCH).await?;
+            for task in page.tasks {
+                let is_stopped =
+                    limits.tasks.iter().any(|own| own.task == task.task && own.concurrency().bound() == Some(0));
+                if is_stopped || self.worker.registry.get(&task.task).is_none() {
+                    continue;
+                }
+                let Some(group) = task.group else { return Ok(true) };
+                if checked.insert((task.task.clone(), group.clone())) {
+                    let overrides = queue.group(group).overrides().await?;
+                    if overrides
+                        .is_none_or(|own| own.limits_of(&task.task, GroupLimits::default()).concurrency != Some(0))
+                    {
+                        return Ok(true);
+                    }
+                }
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(false);
+            }
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Typical mistakes that a repeated task reveals, each with its corrected form.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::testing::Interruptions;
+use dtq::{Call, Task};
+use futures_util::FutureExt;
+
+/// Stands in for all other systems. Like most fakes, it never suspends.
+#[derive(Clone, Default)]
+struct Fake(Arc<Mutex<Vec<String>>>);
+
+impl Fake {
+    fn write(&self, effect: &str) {
+        self.0.lock().unwrap().push(effect.into());
+    }
+
+    fn count(&self, effect: &str) -> usize {
+        self.0.lock().unwrap().iter().filter(|own| *own == effect).count()
+    }
+
+    async fn add(&self, effect: &str) {
+        self.write(effect);
+    }
+
+    async fn has(&self, effect: &str) -> bool {
+        self.count(effect) > 0
+    }
+
+    /// Returns false for a duplicate.
+    async fn add_with_key(&self, effect: &str, key: &str) -> bool {
+        let key = format!("key {key}");
+        let is_new = self.count(&key) == 0;
+        if is_new {
+            self.write(&key);
+            self.write(effect);
+        }
+        is_new
+    }
+}
+
+async fn failure_of(test: impl Future<Output = ()>) -> String {
+    *AssertUnwindSafe(test).catch_unwind().await.unwrap_err().downcast().unwrap()
+}
+
+/// Tests that a call has each of these effects once.
+async fn has_effects<T: Task>(options: Interruptions, call: impl Fn() -> Call<T>, effects: &[&str]) {
+    let test = async |t: &TestApp| {
+        let fake = Fake::default();
+        t.state(fake.clone());
+        call().await.unwrap();
+        t.drain().await.assert_all_succeeded();
+        for effect in effects {
+            assert_eq!(fake.count(effect), 1, "{effect}");
+        }
+    };
+    options.run(test).await;
+}
+
+/// Asserts that the mistake fails at a point that begins with `point`, and that the corrected form passes. Returns the message.
+async fn is_found<T: Task>(call: fn(bool) -> Call<T>, effects: &[&str], point: &str) -> String {
+    has_effects(Interruptions::new(), || call(true), effects).await;
+    let message = failure_of(has_effects(Interruptions::new(), || call(false), effects)).await;
+    assert!(message.contains(&format!("DTQ_INTERRUPT={point}")), "{message}");
+    message
+}
+
+#[tokio::test]
+async fn a_charge_before_its_record() {
+    const LINE: u32 = line!();
+    #[dtq::task]
+    async fn pay(ctx: &Context, #[state] fake: &Fake, is_fixed: bool) {
+        if !fake.has("record").await {
+            ctx.log("not paid yet");
+            tracing::info!(cents = 500, "charging");
+            if is_fixed {
+                fake.add_with_key("charge", "order-1").await;
+            } else {
+                fake.add("charge").await;
+            }
+            fake.add("record").await;
+        }
+    }
+    let message = is_found(pay::enqueue, &["charge", "record"], "pay/after").await;
+    for part in [
+        &format!("`pay` is interrupted after the `.await` at {}:{}:", file!(), LINE + 9),
+        "left: 2",
+        "pay, attempt 1: charging cents=500\n  -- the interruption --\n  pay, attempt 2: not paid yet",
+    ] {
+        assert!(message.contains(part), "no {part:?} in {message}");
+    }
+}
+
+#[tokio::test]
+async fn a_record_before_its_email() {
+    #[dtq::task]
+    async fn remind(#[state] fake: &Fake, is_fixed: bool) {
+        if is_fixed {
+            fake.add_with_key("email", "reminder").await;
+        } else if !fake.has("sent").await {
+            fake.add("sent").await;
+            fake.add("email").await;
+        }
+    }
+    is_found(remind::enqueue, &["email"], "remind/after").await;
+}
+
+#[tokio::test]
+async fn a_counter_in_a_plain_function_with_one_attempt() {
+    #[dtq::task(max_attempts = 1)]
+    fn count(ctx: &Context, #[state] fake: &Fake, is_fixed: bool) {
+        tracing::warn!("counting");
+        let id = ctx.task_id().to_string();
+        if !is_fixed || fake.count(&id) == 0 {
+            fake.0.lock().unwrap().extend([id, "increment".into()]);
+        }
+    }
+    assert!(is_found(count::enqueue, &["increment"], "count/end/1").await.contains("count, attempt 1: counting"));
+}
+
+#[dtq::task]
+async fn apply(ctx: &Context, #[state] fake: &Fake, effect: String) {
+    fake.add_with_key(&effect, &ctx.task_id().to_string()).await;
+}
+
+#[tokio::test]
+async fn a_child_that_is_enqueued_twice() {
+    #[dtq::task]
+    async fn fan_out(is_fixed: bool) -> Result<(), TaskError> {
+        let child = apply::enqueue("child".into());
+        if is_fixed { child.idempotency_key("child-1") } else { child }.await?;
+        Ok(())
+    }
+    is_found(fan_out::enqueue, &["child"], "fan_out/after").await;
+}
+
+#[tokio::test]
+async fn a_key_that_changes_with_the_attempt() {
+    #[dtq::task]
+    async fn transfer(ctx: &Context, #[state] fake: &Fake, is_fixed: bool) {
+        let suffix = if is_fixed { 0 } else { ctx.attempt() };
+        fake.add_with_key("transfer", &format!("{}-{suffix}", ctx.task_id())).await;
+    }
+    is_found(transfer::enqueue, &["transfer"], "transfer/after").await;
+}
+
+#[tokio::test]
+async fn a_duplicate_that_counts_as_an_error() {
+    #[dtq::task]
+    async fn create_user(#[state] fake: &Fake, is_fixed: bool) -> Result<(), TaskError> {
+        let is_new = fake.add_with_key("user", "ada").await;
+        if is_new || is_fixed { Ok(()) } else { Err(TaskError::permanent("the user exists")) }
+    }
+    assert!(is_found(create_user::enqueue, &["user"], "create_user/after").await.contains("the user exists"));
+}
+
+#[tokio::test]
+async fn a_checkpoint_before_its_row() {
+    #[dtq::task]
+    async fn import(ctx: &Context, #[state] fake: &Fake, is_fixed: bool) -> Result<(), TaskError> {
+        for row in ctx.last_checkpoint()?.unwrap_or(0_u8)..2 {
+            ctx.checkpoint(&if is_fixed { row } else { row + 1 })?;
+            fake.add_with_key(&format!("row {row}"), &row.to_string()).await;
+        }
+        Ok(())
+    }
+    is_found(import::enqueue, &["row 0", "row 1"], "import/before").await;
+}
+
+#[tokio::test]
+async fn a_deletion_before_its_copy_in_a_helper() {
+    async fn move_file(fake: &Fake, steps: [&str; 2]) {
+        for step in steps {
+            fake.add_with_key(step, step).await;
+            tokio::task::yield_now().await;
+        }
+    }
+    #[dtq::task]
+    async fn archive(#[state] fake: &Fake, is_fixed: bool) {
+        if !fake.has("delete").await {
+            move_file(fake, if is_fixed { ["copy", "delete"] } else { ["delete", "copy"] }).await;
+        }
+    }
+    is_found(archive::enqueue, &["copy", "delete"], "archive/during").await;
+}
+
+#[tokio::test]
+async fn a_batch_that_appends() {
+    #[dtq::task(batch = 10)]
+    async fn append(#[state] fake: &Fake, #[each] rows: Vec<String>, is_fixed: bool) {
+        for row in rows {
+            if !is_fixed || !fake.has(&row).await {
+                fake.add(&row).await;
+            }
+        }
+    }
+    is_found(|is_fixed| append::enqueue("row".into(), is_fixed), &["row"], "append/after").await;
+}
+
+#[tokio::test]
+async fn an_effect_that_relies_on_once() {
+    #[dtq::task]
+    async fn text(ctx: &Context, #[state] fake: &Fake, is_fixed: bool) -> Result<(), TaskError> {
+        let key = if is_fixed { 0 } else { fastrand::u64(..) }.to_string();
+        ctx.once("sms", Duration::from_secs(60), || fake.add_with_key("sms", &key).map(Ok::<_, TaskError>)).await?;
+        Ok(())
+    }
+    assert!(is_found(text::enqueue, &["sms"], "text/during").await.contains("`trust_once`"));
+    has_effects(Interruptions::new().trust_once(), || text::enqueue(false), &["sms"]).await;
+}
+
+#[tokio::test]
+async fn a_step_that_is_assumed_to_run_once() {
+    #[dtq::task]
+    async fn reserve(#[state] fake: &Fake, is_fixed: bool) {
+        if !is_fixed || !fake.has("seat").await {
+            fake.add("seat").await;
+        }
+    }
+    #[dtq::task]
+    async fn book(flow: &Flow, is_fixed: bool) -> Result<(), TaskError> {
+        flow.run(apply::enqueue("ticket".into())).await?;
+        Ok(flow.run(reserve::enqueue(is_fixed)).await?)
+    }
+    is_found(book::enqueue, &["ticket", "seat"], "reserve/after").await;
+}
+
+#[dtq::task]
+async fn sell(flow: &Flow, refunds: bool) -> Result<(), TaskError> {
+    let charge = flow.run(apply::enqueue("charge".into()));
+    if refunds {
+        charge.compensate_with(|()| apply::enqueue("refund".into())).await?;
+    } else {
+        charge.await?;
+    }
+    Ok(flow.run(apply::enqueue("ship".into())).pivot().await?)
+}
+
+async fn customers_pay_for_what_they_get(t: &TestApp, refunds: bool) {
+    let fake = Fake::default();
+    t.state(fake.clone());
+    sell::enqueue(refunds).await.unwrap();
+    let _ = t.run_to_end().await;
+    assert_eq!(fake.count("charge"), fake.count("refund") + fake.count("ship"));
+}
+
+#[tokio::test]
+async fn a_workflow_without_a_compensation() {
+    let options = Interruptions::new;
+    for (options, point) in
+        [(options().fail_steps(), "=apply/fail/2"), (options().cancel_workflows(), "=apply/cancel/1")]
+    {
+        let message = failure_of(options.run(async |t| customers_pay_for_what_they_get(t, false).await)).await;
+        assert!(message.contains(point), "{message}");
+    }
+}
+
+#[dtq::test(interrupt(fail_steps, cancel_workflows))]
+async fn a_workflow_with_a_compensation(t: &TestApp) {
+    customers_pay_for_what_they_get(t, true).await;
+}
+
+#[dtq::test(interrupt, flavor = "multi_thread")]
+async fn reports_mocks_and_spawned_calls_are_the_same_in_each_run(t: &TestApp) -> anyhow::Result<()> {
+    let fake = Fake::default();
+    let of_mock = fake.clone();
+    t.state(fake.clone()).mock::<crate::shout>(move |call| {
+        of_mock.write("mock");
+        Ok(call.text)
+    });
+    tokio::spawn(async { apply::enqueue("a".into()).await }).await??;
+    crate::shout::enqueue(String::new()).await?;
+    t.drain().await.assert_ran::<apply>(1);
+    assert_eq!(fake.count("mock"), 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_test_that_proves_nothing_fails() {
+    assert!(failure_of(Interruptions::new().run(async |_| {})).await.contains("nothing to interrupt"));
+
+    #[dtq::task]
+    async fn set_up_once(#[state] fake: &Fake) {
+        if !fake.has("done").await {
+            fake.add("done").await;
+        }
+    }
+    let shared = Fake::default();
+    let test = Interruptions::new().run(async |t| {
+        t.state(shared.clone());
+        set_up_once::enqueue().await.unwrap();
+        t.drain().await.assert_all_succeeded();
+    });
+    assert!(failure_of(test).await.contains("the test has changed since its first run"));
+}
+
+#[test]
+fn the_variable_selects_one_point() {
+    let output_for = |point| {
+        let mut test = std::process::Command::new(std::env::current_exe().unwrap());
+        dtq_tests::run(test.arg("a_workflow_with_a_compensation").env("DTQ_INTERRUPT", point)).out
+    };
+    assert!(output_for("apply/end/2").contains("1 passed"));
+    assert!(output_for("apply/end/3").contains("choose one of:\n  apply/fail/1"));
+}

@@ -1,0 +1,173 @@
+//! Changes to a task. Each has its verdict, and then both versions with a call whose value shows the difference.
+//! A task with a new name has the suffix `_2`.
+
+changes! {
+    reorder_arguments: "compatible"
+        { [] (_a: u8, _b: bool) {} call(1, true) }
+        { [] (_b: bool, _a: u8) {} call(true, 1) }
+    add_option: "compatible"
+        { [] (_id: u32) {} call(1) }
+        { [] (_id: u32, _note: Option<u8>) {} call(1, Some(2)) }
+    add_default: "compatible"
+        { [] (_id: u32) {} call(1) }
+        { [] (_id: u32, #[arg(default)] _note: u8) {} call(1, 2) }
+    add_required: "breaking"
+        { [] (_id: u32) {} call(1) }
+        { [] (_id: u32, _note: u8) {} call(1, 2) }
+    remove_required: "prevents a rollback"
+        { [] (_id: u32) {} call(1) }
+        { [] () {} call() }
+    remove_default: "compatible"
+        { [] (#[arg(default)] _id: u32) {} call(1) }
+        { [] () {} call() }
+    rename_argument: "breaking"
+        { [] (_id: u32) {} call(1) }
+        { [] (_order: u32) {} call(1) }
+    rename_argument_with_alias: "prevents a rollback"
+        { [] (_id: u32) {} call(1) }
+        { [] (#[arg(alias = "id")] _order: u32) {} call(1) }
+    rename_argument_in_two_steps: "compatible"
+        { [] (#[arg(alias = "order")] _id: u32) {} call(1) }
+        { [] (#[arg(alias = "id")] _order: u32) {} call(1) }
+    rename_option: "breaking"
+        { [] (_id: Option<u32>) {} call(Some(1)) }
+        { [] (order: Option<u32>) { assert!(order.is_some()); } call(Some(1)) }
+    widen: "prevents a rollback"
+        { [] (_id: u32) {} call(u32::MAX) }
+        { [] (_id: i64) {} call(-1) }
+    narrow: "breaking"
+        { [] (_id: u32) {} call(u32::MAX) }
+        { [] (_id: i32) {} call(1) }
+    integer_to_float: "prevents a rollback"
+        { [] (_id: u32) {} call(1) }
+        { [] (_id: f64) {} call(0.5) }
+    integer_to_string: "breaking"
+        { [] (_id: u32) {} call(1) }
+        { [] (_id: String) {} call("a".into()) }
+    make_optional: "prevents a rollback"
+        { [] (_id: u32) {} call(1) }
+        { [] (_id: Option<u32>) {} call(None) }
+    make_required: "breaking"
+        { [] (_id: Option<u32>) {} call(None) }
+        { [] (_id: u32) {} call(1) }
+    wrap_in_newtype: "compatible"
+        { [] (_id: u32) {} call(1) }
+        { [] (_id: Id) {} call(Id(1)) struct Id(u32); }
+    make_secret: "prevents a rollback"
+        { [] (_id: u32) {} call(1) }
+        { [] (_id: Secret<u32>) {} call(1.into()) }
+    change_secret: "breaking"
+        { [] (_id: Secret<u32>) {} call(1.into()) }
+        { [] (_id: Secret<bool>) {} call(true.into()) }
+    validate_string: "breaking"
+        { [] (_host: String) {} call("a".into()) }
+        { [] (_host: std::net::IpAddr) {} call([127, 0, 0, 1].into()) }
+    stop_validating: "prevents a rollback"
+        { [] (_host: std::net::IpAddr) {} call([127, 0, 0, 1].into()) }
+        { [] (_host: String) {} call("a".into()) }
+    tuple_to_list: "prevents a rollback"
+        { [] (_at: (u8, u8)) {} call((1, 2)) }
+        { [] (_at: Vec<u8>) {} call(vec![]) }
+    change_map_values: "breaking"
+        { [] (_all: BTreeMap<u8, bool>) {} call([(1, true)].into()) }
+        { [] (_all: BTreeMap<u8, u8>) {} call([].into()) }
+    rename_type: "compatible"
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
+        { [] (_items: Vec<Line>) {} call(vec![Line { id: 1 }]) struct Line { id: u8 } }
+    add_field: "breaking"
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1, n: 2 }]) struct Item { id: u8, n: u8 } }
+    add_field_with_default: "compatible"
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1, n: 2 }]) struct Item { id: u8, #[serde(default)] n: u8 } }
+    add_field_to_strict_type: "prevents a rollback"
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) #[serde(deny_unknown_fields)] struct Item { id: u8 } }
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1, n: None }]) struct Item { id: u8, n: Option<u8> } }
+    rename_all_fields: "breaking"
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) #[serde(rename_all = "UPPERCASE")] struct Item { id: u8 } }
+    rename_field_with_alias: "prevents a rollback"
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
+        { [] (_items: Vec<Item>) {} call(vec![Item { sku: 1 }]) struct Item { #[serde(alias = "id")] sku: u8 } }
+    add_field_alias: "compatible"
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { #[serde(alias = "code")] id: u8 } }
+    add_variant: "prevents a rollback"
+        { [] (_pay: Pay) {} call(Pay::Cash) enum Pay { Cash } }
+        { [] (_pay: Pay) {} call(Pay::Card) enum Pay { Cash, Card } }
+    remove_variant: "breaking"
+        { [] (_pay: Pay) {} call(Pay::Card) enum Pay { Cash, Card } }
+        { [] (_pay: Pay) {} call(Pay::Cash) enum Pay { Cash } }
+    reorder_variants: "compatible"
+        { [] (_pay: Pay) {} call(Pay::Card) enum Pay { Cash, Card } }
+        { [] (_pay: Pay) {} call(Pay::Cash) enum Pay { Card, Cash } }
+    rename_variant_with_alias: "prevents a rollback"
+        { [] (_pay: Pay) {} call(Pay::Cash) enum Pay { Cash } }
+        { [] (_pay: Pay) {} call(Pay::Coins) enum Pay { #[serde(alias = "Cash")] Coins } }
+    add_field_to_variant: "breaking"
+        { [] (_pay: Pay) {} call(Pay::Card {}) enum Pay { Cash, Card {} } }
+        { [] (_pay: Pay) {} call(Pay::Cash) enum Pay { Cash, Card { n: u8 } } }
+    add_tag: "breaking"
+        { [] (_pay: Pay) {} call(Pay::Cash) enum Pay { Cash } }
+        { [] (_pay: Pay) {} call(Pay::Cash) #[serde(tag = "type")] enum Pay { Cash } }
+    remove_tagged_variant: "breaking"
+        { [] (_pay: Pay) {} call(Pay::Card) #[serde(tag = "type")] enum Pay { Cash, Card } }
+        { [] (_pay: Pay) {} call(Pay::Cash) #[serde(tag = "type")] enum Pay { Cash } }
+    change_recursive_type: "breaking"
+        { [] (_pay: Pay) {} call(Pay::Split(Pay::Cash.into(), 1)) enum Pay { Split(Box<Pay>, u8), Cash } }
+        { [] (_pay: Pay) {} call(Pay::Cash) enum Pay { Split(Box<Pay>, bool), Cash } }
+    add_result: "breaking"
+        { [] () {} call() }
+        { [] () -> u8 { 1 } call() }
+    widen_result: "prevents a rollback"
+        { [] () -> u8 { 1 } call() }
+        { [] () -> u32 { 300 } call() }
+    rename_task: "breaking"
+        { [] () {} call() }
+        { [name = "rename_task_2"] () {} call() }
+    rename_task_with_alias: "prevents a rollback"
+        { [] () {} call() }
+        { [name = "rename_task_with_alias_2", aliases = ["rename_task_with_alias"]] () {} call() }
+    rename_unique_task: "compatible"
+        { [unique] () {} call() }
+        { [name = "rename_unique_task_2", unique, aliases = ["rename_unique_task"]] () {} call() }
+    stay_in_queue: "compatible"
+        { [queue = "mail"] () {} call() }
+        { [queue = "mail", priority = 9] () {} call() }
+    move_to_known_queue: "compatible"
+        { [] () {} call() }
+        { [queue = "mail"] () {} call() }
+    move_to_new_queue: "prevents a rollback"
+        { [] () {} call() }
+        { [queue = "new"] () {} call() }
+    abandon_queue: "breaking"
+        { [queue = "old"] () {} call() }
+        { [] () {} call() }
+    move_unique_task: "breaking"
+        { [unique] () {} call() }
+        { [unique, queue = "mail"] () {} call() }
+    add_option_to_key: "compatible"
+        { [unique] (_id: u32) {} call(1) }
+        { [unique] (_id: u32, _note: Option<u8>) {} call(1, None) }
+    add_default_to_key: "breaking"
+        { [unique] (_id: u32) {} call(1) }
+        { [unique] (_id: u32, #[arg(default)] _note: u8) {} call(1, 0) }
+    add_field_to_key: "breaking"
+        { [unique] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
+        { [unique] (_items: Vec<Item>) {} call(vec![Item { id: 1, n: None }]) struct Item { id: u8, n: Option<u8> } }
+    add_default_beside_key: "compatible"
+        { [unique = "a-{id}"] (_id: u32) {} call(1) }
+        { [unique = "a-{id}"] (_id: u32, #[arg(default)] _note: u8) {} call(1, 0) }
+    rename_argument_of_key: "prevents a rollback"
+        { [unique = "a-{id}"] (_id: u32) {} call(1) }
+        { [unique = "a-{order}"] (#[arg(alias = "id")] _order: u32) {} call(1) }
+    change_template: "breaking"
+        { [idempotency_key = "a-{id}"] (_id: u32) {} call(1) }
+        { [idempotency_key = "b-{id}"] (_id: u32) {} call(1) }
+    change_display: "breaking"
+        { [unique = "a-{id}"] (_id: u32) {} call(1) }
+        { [unique = "a-{id}"] (_id: Id) {} call(Id(1)) #[derive(Debug, thiserror::Error)] #[error("#{0}")] struct Id(u32); }
+    change_unique_mode: "breaking"
+        { [unique] (_id: u32) {} call(1) }
+        { [unique(until = "finished")] (_id: u32) {} call(1) }
+}

@@ -1,0 +1,60 @@
+//! `worker --until-idle`.
+
+use std::time::Duration;
+
+use dtq::types::Status;
+use dtq::types::limits::{LimitChanges, Rate};
+use dtq_tests::{DEFAULT, Program, ProgramFixture, TaskBuilder, World, on_all_stores, task};
+
+async fn run_until_idle(fixture: &ProgramFixture) {
+    let arguments = ["worker", "--until-idle", "--queues", "default,paused", "--lease", "2s"];
+    let worker = Program::start(
+        Program::command_of(env!("CARGO_BIN_EXE_e2e_version_1"), &arguments).env("DTQ_URL", &fixture.url),
+    );
+    assert_eq!(worker.exits().await.0, Some(0), "{}", worker.log());
+}
+
+fn weigh() -> TaskBuilder {
+    task("weigh").payload(r#"{"grams": 1}"#)
+}
+
+async fn it_waits_for_steps_and_rates(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    fixture.client.queue(DEFAULT).set_limits(LimitChanges::new().rate(Rate::per_second(2)), "").await.unwrap();
+    let journey = fixture.send::<u64>(task("journey").payload(r#"{"photo": 1}"#).workflow().build()).await;
+    run_until_idle(&fixture).await;
+    assert_eq!(journey.record().await.unwrap().unwrap().waits_for.unwrap(), "signal go");
+}
+
+async fn it_reclaims_the_tasks_of_a_crashed_run(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let lost = fixture.send::<u64>(weigh().build()).await;
+    let claim = dtq::store::Claim { lease: Duration::from_secs(2), ..dtq_tests::claim_request(1) };
+    assert_eq!(fixture.client.store().claim(claim).await.unwrap().deliveries.len(), 1);
+    run_until_idle(&fixture).await;
+    assert_eq!(lost.status().await.unwrap(), Some(Status::Succeeded));
+}
+
+async fn it_leaves_the_tasks_that_cannot_start(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    fixture.client.queue("paused").pause("").await.unwrap();
+    fixture.client.queue(DEFAULT).group("paused").pause("").await.unwrap();
+    for call in [
+        weigh().queue("paused"),
+        weigh().group("paused"),
+        weigh().delay(Duration::from_secs(3600)),
+        task("unknown"),
+        weigh(),
+    ] {
+        fixture.send::<u64>(call.build()).await;
+    }
+    run_until_idle(&fixture).await;
+    let stats = w.stats().await;
+    assert_eq!((stats.succeeded, stats.unfinished()), (1, 3));
+}
+
+on_all_stores! {
+    it_waits_for_steps_and_rates,
+    it_reclaims_the_tasks_of_a_crashed_run,
+    it_leaves_the_tasks_that_cannot_start,
+}
