@@ -468,9 +468,12 @@ impl Task {
         }
         let private = &self.private;
         let types = self.arguments().map(|argument| &argument.ty);
+        // Unlike `Self::Output`, this causes no second error for an invalid return type.
+        let sig = handler::signature_for_one(&self.function.sig, self.arguments());
+        let output = function::item_of_output(&sig, quote!(#private::TaskReturn), "Output");
         Some(quote! {
             use #private::Opaque as _;
-            def.stored_types = &[#(<#private::TypeOf<#types>>::STORED,)* <#private::TypeOf<Self::Output>>::STORED];
+            def.stored_types = &[#(<#private::TypeOf<#types>>::STORED,)* <#private::TypeOf<#output>>::STORED];
         })
     }
 

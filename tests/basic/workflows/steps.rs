@@ -168,7 +168,7 @@ async fn flow_tokio(flow: &Flow) {
 /// Breaks the rule: its calls differ each time.
 #[dtq::task]
 async fn flow_random(flow: &Flow) -> Result<(), TaskError> {
-    flow.run(step_note::enqueue(fastrand::u64(..).to_string())).await?;
+    flow.run(step_note::enqueue(dtq::allow_nondeterminism!(fastrand::u64(..)).to_string())).await?;
     Ok(())
 }
 

@@ -10,8 +10,8 @@ use std::marker::PhantomData;
 
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess, SeqAccess, VariantAccess,
-    Visitor,
+    Deserialize, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess, SeqAccess,
+    VariantAccess, Visitor,
 };
 use serde_json::{Error, Result};
 
@@ -22,7 +22,8 @@ pub struct StoredType(fn(Probe<'_>));
 /// Generated code names `TypeOf::<T>::STORED`. That is the constant of [`Opaque`] only if `T` cannot be deserialized.
 pub struct TypeOf<T: ?Sized>(PhantomData<T>);
 
-impl<T: DeserializeOwned> TypeOf<T> {
+// With `DeserializeOwned`, a result such as `&'static str` would select this constant, and then fail to compile.
+impl<T: Deserialize<'static>> TypeOf<T> {
     /// The type `T`.
     pub const STORED: StoredType = StoredType(|probe| drop(probe.enter(PhantomData::<T>)));
 }
@@ -133,19 +134,19 @@ fn end() -> Error {
     Error::custom("the probe has ended")
 }
 
-fn decode<'de, S: DeserializeSeed<'de>>(seed: S, json: &'de str) -> Result<S::Value> {
-    // Workers use this deserializer, so its code exists already.
-    seed.deserialize(&mut serde_json::Deserializer::from_slice(json.as_bytes()))
+fn decode<S: DeserializeSeed<'static>>(seed: S, json: &str) -> Result<S::Value> {
+    // Workers use this deserializer, so its code exists already. The value may borrow the text, and only a test gets here.
+    seed.deserialize(&mut serde_json::Deserializer::from_slice(json.as_bytes().to_vec().leak()))
 }
 
 #[derive(Clone, Copy)]
-struct Probe<'de> {
+struct Probe<'a> {
     /// The rest of the path.
-    path: &'de [Segment],
-    question: Question<'de>,
+    path: &'a [Segment],
+    question: Question<'a>,
 }
 
-impl<'de> Probe<'de> {
+impl Probe<'_> {
     fn deeper(self) -> Self {
         Self { path: self.path.get(1..).unwrap_or_default(), ..self }
     }
@@ -157,7 +158,7 @@ impl<'de> Probe<'de> {
     }
 
     /// Continues with the type of `seed`.
-    fn enter<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
+    fn enter<S: DeserializeSeed<'static>>(self, seed: S) -> Result<S::Value> {
         self.arrive(type_name::<S::Value>());
         match (self.path, self.question) {
             ([], Question::Accepts(json)) => record_acceptance(decode(seed, json).map(drop)),
@@ -167,13 +168,13 @@ impl<'de> Probe<'de> {
     }
 
     /// Selects a field or a variant. Derived code turns its name into a variant of a private enum, which the aliases share.
-    fn select<S: DeserializeSeed<'de>>(seed: S, name: &'static str) -> Result<S::Value> {
+    fn select<S: DeserializeSeed<'static>>(seed: S, name: &'static str) -> Result<S::Value> {
         let member = seed.deserialize(BorrowedStrDeserializer::<Error>::new(name))?;
         record_member(type_name::<S::Value>(), &std::mem::discriminant(&member));
         Ok(member)
     }
 
-    fn sequence<V: Visitor<'de>>(self, kind: Kind, visitor: V) -> Result<V::Value> {
+    fn sequence<V: Visitor<'static>>(self, kind: Kind, visitor: V) -> Result<V::Value> {
         match self.path {
             [Segment::ItemAfter(earlier), ..] => {
                 visitor.visit_seq(Items { earlier: earlier.iter(), probe: self.deeper() })
@@ -194,13 +195,13 @@ fn record_member(rust_type: &str, discriminant: &dyn std::fmt::Debug) {
 
 macro_rules! scalars {
     ($($method:ident: $name:literal,)*) => {$(
-        fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
+        fn $method<V: Visitor<'static>>(self, _: V) -> Result<V::Value> {
             end_with(Kind::Scalar($name))
         }
     )*};
 }
 
-impl<'de> Deserializer<'de> for Probe<'de> {
+impl Deserializer<'static> for Probe<'_> {
     type Error = Error;
 
     scalars! {
@@ -210,21 +211,21 @@ impl<'de> Deserializer<'de> for Probe<'de> {
         deserialize_char: "char", deserialize_str: "String", deserialize_string: "String",
     }
 
-    serde::forward_to_deserialize_any! { bytes byte_buf identifier ignored_any }
+    serde::forward_to_deserialize_any! { <V: Visitor<'static>> bytes byte_buf identifier ignored_any }
 
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
+    fn deserialize_any<V: Visitor<'static>>(self, _: V) -> Result<V::Value> {
         end_with(Kind::Any)
     }
 
-    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+    fn deserialize_unit_struct<V: Visitor<'static>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
         self.deserialize_unit(visitor)
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+    fn deserialize_newtype_struct<V: Visitor<'static>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+    fn deserialize_option<V: Visitor<'static>>(self, visitor: V) -> Result<V::Value> {
         if self.path.is_empty() {
             return end_with(Kind::Option);
         }
@@ -232,23 +233,28 @@ impl<'de> Deserializer<'de> for Probe<'de> {
         visitor.visit_some(self.deeper())
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+    fn deserialize_seq<V: Visitor<'static>>(self, visitor: V) -> Result<V::Value> {
         self.sequence(Kind::Sequence, visitor)
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value> {
+    fn deserialize_tuple<V: Visitor<'static>>(self, length: usize, visitor: V) -> Result<V::Value> {
         self.sequence(Kind::Tuple(length), visitor)
     }
 
-    fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &'static str, length: usize, visitor: V) -> Result<V::Value> {
+    fn deserialize_tuple_struct<V: Visitor<'static>>(
+        self,
+        _: &'static str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value> {
         self.deserialize_tuple(length, visitor)
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+    fn deserialize_map<V: Visitor<'static>>(self, visitor: V) -> Result<V::Value> {
         if self.path.is_empty() { end_with(Kind::Map) } else { visitor.visit_map(self) }
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(
+    fn deserialize_struct<V: Visitor<'static>>(
         self,
         name: &'static str,
         fields: &'static [&'static str],
@@ -257,7 +263,7 @@ impl<'de> Deserializer<'de> for Probe<'de> {
         if self.path.is_empty() { end_with(Kind::Struct(name, fields)) } else { visitor.visit_map(self) }
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(
+    fn deserialize_enum<V: Visitor<'static>>(
         self,
         name: &'static str,
         variants: &'static [&'static str],
@@ -267,15 +273,15 @@ impl<'de> Deserializer<'de> for Probe<'de> {
     }
 }
 
-struct Items<'de> {
-    earlier: std::slice::Iter<'de, String>,
-    probe: Probe<'de>,
+struct Items<'a> {
+    earlier: std::slice::Iter<'a, String>,
+    probe: Probe<'a>,
 }
 
-impl<'de> SeqAccess<'de> for Items<'de> {
+impl SeqAccess<'static> for Items<'_> {
     type Error = Error;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+    fn next_element_seed<S: DeserializeSeed<'static>>(&mut self, seed: S) -> Result<Option<S::Value>> {
         match self.earlier.next() {
             Some(json) => decode(seed, json).map(Some),
             None => self.probe.enter(seed).map(Some),
@@ -283,10 +289,10 @@ impl<'de> SeqAccess<'de> for Items<'de> {
     }
 }
 
-impl<'de> MapAccess<'de> for Probe<'de> {
+impl MapAccess<'static> for Probe<'_> {
     type Error = Error;
 
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+    fn next_key_seed<S: DeserializeSeed<'static>>(&mut self, seed: S) -> Result<Option<S::Value>> {
         let key = match self.path {
             [Segment::Field(name), ..] => Self::select(seed, name),
             [Segment::ValueOf(key), ..] => decode(seed, key),
@@ -295,38 +301,38 @@ impl<'de> MapAccess<'de> for Probe<'de> {
         key.map(Some)
     }
 
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+    fn next_value_seed<S: DeserializeSeed<'static>>(&mut self, seed: S) -> Result<S::Value> {
         self.deeper().enter(seed)
     }
 }
 
-impl<'de> EnumAccess<'de> for Probe<'de> {
+impl EnumAccess<'static> for Probe<'_> {
     type Error = Error;
     type Variant = Self;
 
-    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self)> {
+    fn variant_seed<S: DeserializeSeed<'static>>(self, seed: S) -> Result<(S::Value, Self)> {
         let [Segment::Variant(name), ..] = self.path else { return Err(end()) };
         self.deeper().arrive(name);
         Ok((Self::select(seed, name)?, self.deeper()))
     }
 }
 
-impl<'de> VariantAccess<'de> for Probe<'de> {
+impl VariantAccess<'static> for Probe<'_> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<()> {
         end_with(Kind::UnitVariant)
     }
 
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
+    fn newtype_variant_seed<S: DeserializeSeed<'static>>(self, seed: S) -> Result<S::Value> {
         self.enter(seed)
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value> {
+    fn tuple_variant<V: Visitor<'static>>(self, length: usize, visitor: V) -> Result<V::Value> {
         self.deserialize_tuple(length, visitor)
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value> {
+    fn struct_variant<V: Visitor<'static>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value> {
         self.deserialize_struct("", fields, visitor)
     }
 }

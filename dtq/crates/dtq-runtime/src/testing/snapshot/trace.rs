@@ -303,7 +303,7 @@ fn scalar(at: &Position, name: &str, validator: &str) -> Traced<Type> {
     let extremes = match (integer_range(name), name) {
         (Some((least, greatest)), _) => vec![least.to_string(), "0".into(), greatest.to_string()],
         (_, "f32" | "f64") => vec!["-1e38".into(), "1e38".into()],
-        (_, "String") => vec![json!("").to_string(), json!(" Any text? é".repeat(1000)).to_string()],
+        (_, "String") => vec![json!("").to_string(), json!(" Any text? é".repeat(200)).to_string()],
         _ => Vec::new(),
     };
     let mut r#type = Type::Scalar(name.into());
