@@ -8,6 +8,9 @@ use quote::{quote, quote_spanned};
 use crate::function::Function;
 use crate::params::{self, Param};
 
+/// Functions that would never return if their future were stopped, and macros that show their arguments as text.
+const UNMARKED: &[&str] = &["block_on", "block_in_place", "assert", "debug_assert", "dbg", "ensure", "stringify"];
+
 /// Returns the function with `.__dtq_mark().await` in place of each `.await`.
 pub(crate) fn marked(function: &Function, params: &[Param], private: &TokenStream) -> Function {
     let mut function = function.clone();
@@ -45,6 +48,8 @@ fn mark(group: &Group) -> Option<Vec<TokenTree>> {
         match (&tokens[..], &token) {
             // A module does not see the import of the trait.
             ([.., TokenTree::Ident(keyword), _], TokenTree::Group(_)) if keyword == "mod" => {}
+            ([.., TokenTree::Ident(name)] | [.., TokenTree::Ident(name), TokenTree::Punct(_)], TokenTree::Group(_))
+                if UNMARKED.iter().any(|own| name == own) => {}
             (_, TokenTree::Group(inner)) => {
                 if let Some(marked) = mark(inner) {
                     token = with_tokens(inner, marked.into_iter().collect()).into();

@@ -22,16 +22,24 @@ const ENQUEUE_MANY: &str = "await these calls, because each replay would repeat 
 
 const SELECT: &str = "write `dtq::select!` in a workflow: other `select!` macros poll in random order, so a replay could take the wrong branch";
 
-pub(crate) fn check(group: &Group, errors: &mut Errors) {
+/// Macros that await their arguments.
+const AWAITING_MACROS: &[&str] = &["join", "try_join", "select"];
+
+pub(crate) fn check(body: &Group, errors: &mut Errors) {
+    check_group(body, false, errors);
+}
+
+/// `awaits_all`: the group has the arguments of one of the [`AWAITING_MACROS`].
+fn check_group(group: &Group, awaits_all: bool, errors: &mut Errors) {
     let tokens = Vec::from_iter(group.stream());
     for (index, token) in tokens.iter().enumerate() {
         let (before, after) = (&tokens[..index], &tokens[index + 1..]);
         match token {
-            TokenTree::Group(_) if matches!(before, [.., TokenTree::Ident(name), _] if name == ALLOW) => {}
-            TokenTree::Group(inner) => check(inner, errors),
+            TokenTree::Group(_) if ends_with_macro(before, &[ALLOW]) => {}
+            TokenTree::Group(inner) => check_group(inner, ends_with_macro(before, AWAITING_MACROS), errors),
             TokenTree::Ident(name) if name == "select" && is_random_select(before, after) => errors.at(name, SELECT),
             TokenTree::Ident(name) => {
-                if let Some(rule) = broken_rule(before, name, after) {
+                if let Some(rule) = broken_rule(before, name, after, awaits_all) {
                     errors.at(name, format!("a workflow cannot {rule}\nif this is a false alarm, wrap the expression in `dtq::{ALLOW}!(..)`"));
                 }
             }
@@ -40,29 +48,33 @@ pub(crate) fn check(group: &Group, errors: &mut Errors) {
     }
 }
 
-fn broken_rule(before: &[TokenTree], name: &Ident, after: &[TokenTree]) -> Option<&'static str> {
+fn broken_rule(before: &[TokenTree], name: &Ident, after: &[TokenTree], awaits_all: bool) -> Option<&'static str> {
     let is_called = match after {
         [TokenTree::Group(arguments), ..] => arguments.delimiter() == Delimiter::Parenthesis,
         [first, second, third, ..] => is(first, ':') && is(second, ':') && is(third, '<'),
         _ => false,
     };
-    Some(match (&*qualifier(before), &*name.to_string()) {
+    let qualifier = qualifier(before);
+    // A method may be `flow.enqueue`, in the body of a branch.
+    let is_awaited = is_called && (is_followed_by_await(&after[1..]) || awaits_all && qualifier != ".");
+    Some(match (&*qualifier, &*name.to_string()) {
         // These are often passed to another function, as in `unwrap_or_else(Utc::now)`.
         ("Instant" | "SystemTime" | "Utc" | "Local" | "Timestamp" | "Zoned" | "UtcDateTime", "now") => CLOCK,
         ("OffsetDateTime", "now_utc" | "now_local") => CLOCK,
-        ("Uuid", "new_v4" | "now_v1" | "now_v6" | "now_v7") | ("Ulid", "new") => RANDOM,
+        ("Uuid", "new_v4" | "now_v1" | "now_v6" | "now_v7") | ("Ulid" | "Rng", "new") => RANDOM,
         (_, "OsRng" | "SysRng" | "from_entropy" | "from_os_rng") => RANDOM,
-        ("tokio", "spawn") | ("JoinSet", "new") => SPAWN,
+        ("tokio", "spawn") | (_, "JoinSet") => SPAWN,
         ("rand", "random") => RANDOM,
         _ if !is_called => return None,
 
         (".", "elapsed") => CLOCK,
-        ("" | "time" | "thread", "sleep" | "sleep_until" | "interval" | "interval_at") => SLEEP,
-        ("" | "time", "timeout" | "timeout_at") => TIMEOUT,
+        ("" | "time" | "thread", "sleep" | "sleep_until") | ("time", "interval" | "interval_at") => SLEEP,
+        ("time", "timeout" | "timeout_at") => TIMEOUT,
+        ("", "timeout" | "timeout_at") if is_awaited => TIMEOUT,
         ("" | "task" | "thread", "spawn" | "spawn_blocking" | "spawn_local") => SPAWN,
         ("rand" | "fastrand" | "getrandom", _) | ("", "random" | "random_range" | "rng" | "thread_rng") => RANDOM,
-        (_, "enqueue") if is_awaited(&after[1..]) => ENQUEUE,
-        (_, "enqueue_many" | "enqueue_all") if is_awaited(&after[1..]) => ENQUEUE_MANY,
+        (_, "enqueue") if is_awaited => ENQUEUE,
+        (_, "enqueue_many" | "enqueue_all") if is_awaited => ENQUEUE_MANY,
         _ => return None,
     })
 }
@@ -78,12 +90,16 @@ fn qualifier(before: &[TokenTree]) -> String {
 }
 
 /// Returns true if these tokens begin with any number of method calls, and then `.await`.
-fn is_awaited(tokens: &[TokenTree]) -> bool {
+fn is_followed_by_await(tokens: &[TokenTree]) -> bool {
     match tokens {
         [dot, TokenTree::Ident(keyword), ..] if is(dot, '.') && keyword == "await" => true,
-        [dot, TokenTree::Ident(_), TokenTree::Group(_), rest @ ..] if is(dot, '.') => is_awaited(rest),
+        [dot, TokenTree::Ident(_), TokenTree::Group(_), rest @ ..] if is(dot, '.') => is_followed_by_await(rest),
         _ => false,
     }
+}
+
+fn ends_with_macro(tokens: &[TokenTree], names: &[&str]) -> bool {
+    matches!(tokens, [.., TokenTree::Ident(name), bang] if is(bang, '!') && names.iter().any(|own| name == own))
 }
 
 fn is_random_select(before: &[TokenTree], after: &[TokenTree]) -> bool {

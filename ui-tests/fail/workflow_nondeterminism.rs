@@ -18,8 +18,10 @@ async fn fulfill(flow: &dtq::Flow) -> Result<(), dtq::TaskError> {
     let order = rand::random::<u64>();
     ship::enqueue(order).priority(9).await?;
     ship::enqueue_many([order]).await?;
+    tokio::try_join!(ship::enqueue(2))?;
 
     // These are fine.
+    dtq::select! { _ = flow.run(ship::enqueue(3)) => flow.enqueue(ship::enqueue(4)) }
     let timeout = Duration::from_secs(dtq::allow_nondeterminism!(rand::random()));
     flow.sleep(timeout).await;
     flow.enqueue(ship::enqueue(order).at(flow.now()));

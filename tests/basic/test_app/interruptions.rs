@@ -131,8 +131,10 @@ async fn a_child_that_is_enqueued_twice() {
     #[dtq::task]
     async fn fan_out(is_fixed: bool) -> Result<(), TaskError> {
         let child = apply::enqueue("child".into());
-        if is_fixed { child.idempotency_key("child-1") } else { child }.await?;
-        Ok(())
+        match if is_fixed { child.idempotency_key("child-1") } else { child }.await {
+            Ok(_) | Err(EnqueueError::InProgress { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
     is_found(fan_out::enqueue, &["child"], "fan_out/after").await;
 }
@@ -275,6 +277,26 @@ async fn reports_mocks_and_spawned_calls_are_the_same_in_each_run(t: &TestApp) -
     crate::shout::enqueue(String::new()).await?;
     t.drain().await.assert_ran::<apply>(1);
     assert_eq!(fake.count("mock"), 1);
+    Ok(())
+}
+
+#[dtq::test(interrupt)]
+async fn an_interruption_changes_no_order_rate_or_count_of_attempts(t: &TestApp) -> anyhow::Result<()> {
+    #[dtq::task(rate = "1/m", burst = 2)]
+    async fn limited(n: u32) -> u32 {
+        n
+    }
+    #[dtq::task(batch = 10, max_attempts = 1)]
+    async fn batched(#[each] _rows: Vec<u32>) {}
+
+    limited::enqueue_many([1, 2]).await?;
+    for n in [1, 2] {
+        assert_eq!(t.run_next().await.unwrap().result::<u32>(), n);
+    }
+    crate::with_rates(t);
+    batched::enqueue_many([1, 2]).await?;
+    crate::charge::enqueue(1, 26).await?;
+    t.run_to_end().await.assert_all_succeeded().assert_ran::<batched>(2).assert_ran::<crate::charge>(2);
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use std::num::NonZeroU8;
 use dtq::prelude::*;
 use dtq::testing::assert_snapshot_of;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use crate::said;
 
@@ -111,4 +112,23 @@ fn a_compatible_change_asks_for_an_update() {
 #[test]
 fn a_snapshot_needs_tasks() {
     assert!(said(|| assert_snapshot_of(FILE, |_| false)).contains("no tasks are registered"));
+}
+
+#[test]
+fn what_earlier_versions_may_have_stored_must_be_accepted_by_name() {
+    for (field, value, remedy) in [
+        ("aliases", json!(["older"]), "under the alias \"older\""),
+        ("workflow", json!(true), "would start over"),
+        ("ordered", json!(true), "keep `ordered`"),
+        ("keys", json!({"group": {"template": "{text}", "examples": {}}}), "would not match the group"),
+        ("arguments", json!({"text": {"type": "String", "if_missing": "default"}}), "keep `#[arg(default)]`"),
+        ("arguments", json!({"text": {"type": "String", "aliases": ["a"], "if_missing": "error"}}), "keep that alias"),
+    ] {
+        let mut task = json!({"queue": "default", "arguments": {"text": "String"}, "result": "String"});
+        task[field] = value;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, json!({"tasks": {"testing_shout": task}}).to_string()).unwrap();
+        let message = said(|| assert_snapshot_of(&file, |task| task.name == "testing_shout"));
+        assert!(message.contains(remedy) && message.contains("=accept:testing_shout"), "{message}");
+    }
 }

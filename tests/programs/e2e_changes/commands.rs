@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtq::prelude::*;
+use dtq::types::ErrorKind;
 use dtq::{Worker, WorkerConfig};
 use futures_util::future::LocalBoxFuture;
 use serde::de::DeserializeOwned;
@@ -71,12 +72,13 @@ pub(crate) async fn main() {
             let mut output = json!({});
             for change in crate::table::CHANGES {
                 let id = || ids[change.name].clone();
+                let record = async || Client::current().unwrap().get(&id()).await.unwrap().unwrap();
                 output[change.name] = match command {
                     "enqueue" => json!((change.enqueue)().await.unwrap()),
                     "can-read-results" => json!((change.can_read_result)(id()).await),
-                    "have-keys" => {
-                        let task = Client::current().unwrap().get(&id()).await.unwrap().unwrap();
-                        json!(task.unique_key.or(task.idempotency_key).is_some())
+                    "have-keys" => json!(record().await.unique_key.or(record().await.idempotency_key).is_some()),
+                    "have-panicked" => {
+                        json!(record().await.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Panic))
                     }
                     _ => json!(change.verdict),
                 };

@@ -125,7 +125,7 @@ changes! {
     rename_task: "breaking"
         { [] () {} call() }
         { [name = "rename_task_2"] () {} call() }
-    rename_task_with_alias: "prevents a rollback"
+    rename_task_with_alias: "compatible"
         { [] () {} call() }
         { [name = "rename_task_with_alias_2", aliases = ["rename_task_with_alias"]] () {} call() }
     rename_unique_task: "compatible"
@@ -167,6 +167,27 @@ changes! {
     change_display: "breaking"
         { [unique = "a-{id}"] (_id: u32) {} call(1) }
         { [unique = "a-{id}"] (_id: Id) {} call(Id(1)) #[derive(Debug, thiserror::Error)] #[error("#{0}")] struct Id(u32); }
+    rename_option_with_alias: "breaking"
+        { [] (id: Option<u32>) { assert!(id.is_some()); } call(Some(1)) }
+        { [] (#[arg(alias = "id")] _order: Option<u64>) {} call(Some(1)) }
+    merge_arguments: "breaking"
+        { [] (_a: u8, _b: u8) {} call(1, 2) }
+        { [] (#[arg(alias = "b")] _a: u8) {} call(1) }
+    remove_field_default: "breaking"
+        { [] (_item: Item) {} call(Item { n: None }) struct Item { #[serde(skip_serializing_if = "Option::is_none")] n: Option<u8> } }
+        { [] (_item: Item) {} call(Item { n: None }) struct Item { #[serde(with = "Option")] n: Option<u8> } }
+    add_skipped_field_to_key: "compatible"
+        { [unique] (_item: Item) {} call(Item {}) struct Item {} }
+        { [unique] (_item: Item) {} call(Item { n: None }) struct Item { #[serde(skip_serializing_if = "Option::is_none")] n: Option<u8> } }
+    skip_field_of_key: "breaking"
+        { [unique] (_item: Item) {} call(Item { n: None }) struct Item { n: Option<u8> } }
+        { [unique] (_item: Item) {} call(Item { n: None }) struct Item { #[serde(skip_serializing_if = "Option::is_none")] n: Option<u8> } }
+    list_to_set_in_key: "breaking"
+        { [unique] (_ids: Vec<u8>) {} call([2, 1].into()) }
+        { [unique] (_ids: std::collections::BTreeSet<u8>) {} call([2, 1].into()) }
+    change_display_of_variant: "breaking"
+        { [unique = "{pay}"] (_pay: Pay) {} call(Pay::B) #[derive(Debug, thiserror::Error)] enum Pay { #[error("a")] A, #[error("b")] B } }
+        { [unique = "{pay}"] (_pay: Pay) {} call(Pay::B) #[derive(Debug, thiserror::Error)] enum Pay { #[error("a")] A, #[error("c")] B } }
     change_unique_mode: "breaking"
         { [unique] (_id: u32) {} call(1) }
         { [unique(until = "finished")] (_id: u32) {} call(1) }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use dtq::outbox::Relay;
 use dtq::prelude::*;
 use dtq::types::{Record, Status, UniqueMode};
-use dtq::{ClientLimits, Idempotency, SignalError};
-use dtq_tests::{DEFAULT, RecordingPool, TIMEOUT, World, on_all_stores};
+use dtq::{ClientLimits, Idempotency, SignalError, Worker};
+use dtq_tests::{DEFAULT, RecordingPool, TIMEOUT, WorkerFixture, World, on_all_stores};
 
 use crate::fixture::Fixture;
 use crate::program::numbered;
@@ -38,6 +38,20 @@ async fn a_commit_creates_one_task_and_a_rollback_none(w: &World) {
     open.commit().await.unwrap();
     f.relay().await;
     assert_eq!(f.numbers().await, [(0, 2), (0, 3)]);
+}
+
+async fn a_worker_is_not_idle_until_the_rows_have_run(w: &World) {
+    let f = Fixture::new(w).await;
+    let mut app = App::new();
+    app.state(f.probe.clone()).state(f.db.pool.clone()).outbox(f.db.pool.clone());
+    let config = WorkerFixture::config().outbox_poll(Duration::from_secs(1));
+    let worker = Worker::new(f.client.clone(), app, config).unwrap().start().await.unwrap();
+    worker.idle().await;
+
+    f.commit(hello()).await;
+    worker.idle().await;
+    assert_eq!(w.stats().await.succeeded, 1);
+    worker.stop().await;
 }
 
 async fn many_calls_keep_their_order(w: &World) {
@@ -268,6 +282,7 @@ async fn a_missing_table_is_an_error_with_a_remedy_and_the_error_of_the_driver(w
 
 on_all_stores! {
     a_commit_creates_one_task_and_a_rollback_none,
+    a_worker_is_not_idle_until_the_rows_have_run,
     many_calls_keep_their_order,
     a_task_has_the_same_options_as_after_a_plain_enqueue,
     keys_apply_when_the_row_is_relayed,

@@ -379,11 +379,29 @@ async fn after_a_rollback_a_call_runs_although_it_is_merged_into_a_renamed_task(
     let renamed = enqueue_as::<u64>(&fixture, NEW, &["sync_user", r#"{"user": 7, "revision": 1}"#]);
     assert_eq!(run_command(&fixture, NEW, &["--until-idle"]).code, Some(0));
     assert_eq!(w.status(renamed.id()).await, Status::Retrying);
-    assert!(!run_command(&fixture, OLD, &["tasks", "--check"]).out.contains("sync_user"));
+    enqueue::<u64>(&fixture, "added", json!({ "n": 1 })).await;
+    let check = run_command(&fixture, OLD, &["tasks", "--check"]).out;
+    assert!(check.contains("added") && !check.contains("sync_user"), "{check}");
 
     let _old = start_version(&fixture, OLD, &[]).await;
     let merged = enqueue_as::<u64>(&fixture, OLD, &["sync", r#"{"user": 7, "revision": 2}"#]);
     assert_eq!((merged.id(), merged.result(TIMEOUT).await.unwrap()), (renamed.id(), 2));
+}
+
+async fn a_renamed_task_is_left_to_new_workers_until_the_last_one_stops(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let new = start_version(&fixture, NEW, &["--concurrency", "1", "--drain-timeout", "100ms"]).await;
+    let file = fixture.folder.path().join("never");
+    enqueue::<u32>(&fixture, "waits_for", json!({ "file": file })).await;
+    eventually("the new worker is busy", || async { file.with_extension("attempt-1").exists().then_some(()) }).await;
+    let _old = start_version(&fixture, OLD, &[]).await;
+    let renamed = enqueue::<u64>(&fixture, "new_name", json!({ "n": 1 })).await;
+    let is_returned = || async { fixture.events(renamed.id()).await.contains(&EventKind::Released).then_some(()) };
+    eventually("the old worker returns it", is_returned).await;
+    assert_eq!(w.record(renamed.id()).await.task, "new_name");
+
+    new.signal("TERM");
+    assert_eq!(renamed.result(3 * TIMEOUT).await.unwrap(), 1);
 }
 
 async fn a_new_variant_waits_for_a_worker_that_can_decode_it(w: &World) {
@@ -411,6 +429,7 @@ async fn a_new_variant_waits_for_a_worker_that_can_decode_it(w: &World) {
 }
 
 on_all_stores! {
+    a_renamed_task_is_left_to_new_workers_until_the_last_one_stops,
     the_check_fails_if_a_key_would_change,
     after_a_rollback_a_call_runs_although_it_is_merged_into_a_renamed_task,
     a_new_variant_waits_for_a_worker_that_can_decode_it,

@@ -30,16 +30,23 @@ impl Site {
 
 /// Returns for each change whether the reader gets a result.
 fn outcomes(producer: &str, worker: &str, reader: &str) -> Value {
+    ask(producer, worker, reader, "can-read-results")
+}
+
+fn ask(producer: &str, worker: &str, reader: &str, question: &str) -> Value {
     let site = Site::new();
+    site.run(producer, &["work"]);
     let ids = site.run(producer, &["enqueue"]).to_string();
     site.run(worker, &["work"]);
-    site.run(reader, &["can-read-results", &ids])
+    site.run(reader, &[question, &ids])
 }
 
 #[test]
 fn each_verdict_agrees_with_two_real_versions() {
     let upgrade = [outcomes(BEFORE, AFTER, AFTER), outcomes(BEFORE, BEFORE, AFTER)];
     let rollback = [outcomes(AFTER, BEFORE, BEFORE), outcomes(AFTER, AFTER, BEFORE)];
+    // A function panics if it runs without a value that its call had.
+    let have_lost_values = ask(AFTER, BEFORE, BEFORE, "have-panicked");
     let site = Site::new();
     let [old_ids, new_ids] = [BEFORE, AFTER].map(|version| site.run(version, &["enqueue"]));
     let have_keys = site.run(BEFORE, &["have-keys", &old_ids.to_string()]);
@@ -51,7 +58,7 @@ fn each_verdict_agrees_with_two_real_versions() {
     for (name, expected) in table.as_object().unwrap() {
         let works = |outcomes: &[Value]| outcomes.iter().all(|outcome| outcome[name] == true);
         let has_other_key = have_keys[name] == true && old_ids[name] != new_ids[name];
-        let observed = match (works(&upgrade) && !has_other_key, works(&rollback)) {
+        let observed = match (works(&upgrade) && !has_other_key && have_lost_values[name] == false, works(&rollback)) {
             (false, _) => "breaking",
             (true, false) => "prevents a rollback",
             (true, true) => "compatible",

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
-use dtq_tests::{DEFAULT, Program, ProgramFixture, TaskBuilder, World, on_all_stores, task};
+use dtq_tests::{DEFAULT, Program, ProgramFixture, TIMEOUT, TaskBuilder, World, on_all_stores, task};
+
+fn start(fixture: &ProgramFixture) -> Program {
+    let arguments = ["worker", "--until-idle", "--queues", "default,paused", "--lease", "2s"];
+    Program::start(Program::command_of(env!("CARGO_BIN_EXE_e2e_version_1"), &arguments).env("DTQ_URL", &fixture.url))
+}
 
 async fn run_until_idle(fixture: &ProgramFixture) {
-    let arguments = ["worker", "--until-idle", "--queues", "default,paused", "--lease", "2s"];
-    let worker = Program::start(
-        Program::command_of(env!("CARGO_BIN_EXE_e2e_version_1"), &arguments).env("DTQ_URL", &fixture.url),
-    );
+    let worker = start(fixture);
     assert_eq!(worker.exits().await.0, Some(0), "{}", worker.log());
 }
 
@@ -53,7 +55,19 @@ async fn it_leaves_the_tasks_that_cannot_start(w: &World) {
     assert_eq!((stats.succeeded, stats.unfinished()), (1, 3));
 }
 
+async fn a_signal_is_not_reported_as_success(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    fixture.client.queue(DEFAULT).set_limits(LimitChanges::new().rate(Rate::per_hour(1)), "").await.unwrap();
+    let first = fixture.send::<u64>(weigh().build()).await;
+    fixture.send::<u64>(weigh().build()).await;
+    let worker = start(&fixture);
+    first.result(TIMEOUT).await.unwrap();
+    worker.signal("TERM");
+    assert_eq!(worker.exits().await.0, Some(4), "{}", worker.log());
+}
+
 on_all_stores! {
+    a_signal_is_not_reported_as_success,
     it_waits_for_steps_and_rates,
     it_reclaims_the_tasks_of_a_crashed_run,
     it_leaves_the_tasks_that_cannot_start,

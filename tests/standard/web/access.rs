@@ -274,7 +274,7 @@ async fn no_visitor_finds_a_value_in_a_decode_error(w: &World) {
     }
     let undecodable = w.enqueue(task("web_number").payload(r#"{"number":"t0ps3cret"}"#)).await;
     crate::sample_workflows::run_until(w, &workflow, "succeeded").await;
-    crate::sample_workflows::run_until(w, &undecodable, "dead_lettered").await;
+    crate::sample_workflows::run_until(w, &undecodable, "delayed").await;
 
     for (visitor, id) in [(SHOP, workflow), ("read", undecodable)] {
         let text = api.send_as(visitor, &format!("GET /tasks/{id}"), &Value::Null).await.text;

@@ -101,7 +101,17 @@ async fn a_renamed_task_keeps_its_keys_and_its_order(w: &World) {
     assert_eq!(w.claim_one().await.task, "new", "the next task of the ordered group");
 }
 
+async fn a_task_without_keys_can_get_any_name(w: &World) {
+    for new in [task("new"), task("new").group("g")] {
+        let first = w.running(new).await;
+        w.settle_to(&first, Transition::Rename("old".into()), Status::Queued).await;
+        let second = w.claim_with(Claim { unknown: vec!["new".into()], ..claim_request(1) }).await.deliveries.remove(0);
+        assert_eq!((second.lease.task_id, &*second.task), (first.lease.task_id, "old"));
+    }
+}
+
 on_all_stores! {
+    a_task_without_keys_can_get_any_name,
     a_renamed_task_keeps_its_keys_and_its_order,
     a_released_task_is_queued_again_at_once,
     a_release_is_as_if_it_never_started,

@@ -174,19 +174,20 @@ async fn asks_wrongly(ctx: &Context, how: String) -> Result<(), TaskError> {
     Ok(())
 }
 
-async fn what_can_never_work_is_permanent_and_says_why(w: &World) {
+async fn a_bad_key_or_type_fails_with_the_reason(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
-    for (how, why) in [
-        ("empty", "the ctx.once key is 0 bytes long, but must be 1 to 512"),
-        ("long", "the ctx.once key is 513 bytes long, but must be 1 to 512"),
-        ("type", "the stored result of \"typed\" has a different type"),
+    for (how, expected, why) in [
+        ("empty", ErrorKind::Permanent, "the ctx.once key is 0 bytes long, but must be 1 to 512"),
+        ("long", ErrorKind::Permanent, "the ctx.once key is 513 bytes long, but must be 1 to 512"),
+        // Another version may be able to read it.
+        ("type", ErrorKind::Error, "the stored result of \"typed\" has a different type"),
     ] {
-        let handle = asks_wrongly::enqueue(how.into()).on(&fixture.client).await.unwrap();
+        let handle = asks_wrongly::enqueue(how.into()).max_attempts(1).on(&fixture.client).await.unwrap();
         handle.result(TIMEOUT).await.unwrap_err();
         let record = w.record(handle.id()).await;
         let (_, kind, message) = failures(&record).remove(0);
-        assert_eq!(kind, ErrorKind::Permanent);
+        assert_eq!(kind, expected);
         assert!(message.starts_with(why), "{message}");
     }
     worker.stop().await;
@@ -199,7 +200,7 @@ on_all_stores! {
     tasks_that_share_a_key_wait_for_the_first_and_get_its_result,
     one_attempt_may_ask_twice_and_drop_a_run,
     what_a_shutdown_cut_off_is_done_again_in_the_same_attempt,
-    what_can_never_work_is_permanent_and_says_why,
+    a_bad_key_or_type_fails_with_the_reason,
 }
 
 on_simulated_time! {

@@ -145,7 +145,7 @@ async fn a_checkpoint_of_another_type_is_an_error_or_none_as_the_handler_wants(w
     let strict = changes_its_mind::enqueue(false).on(&fixture.client).await.unwrap();
     let record = fixture.runs_out(&strict).await;
     let (attempt, kind, message) = failures(&record)[1];
-    assert_eq!((record.status, attempt, kind), (Status::DeadLettered, 2, ErrorKind::Permanent));
+    assert_eq!((record.status, attempt, kind), (Status::DeadLettered, 2, ErrorKind::Error));
     assert!(message.contains("the last checkpoint is not of the requested type"), "{message}");
     worker.stop().await;
 }

@@ -457,8 +457,8 @@ pub enum Transition {
     ///
     /// The task waits as a suspect if [`Delivery::suspect`] is set, whether by the claim or by the worker.
     Release,
-    /// Like [`Transition::Release`], and the task swaps its name with this one of its [aliases](Record::aliases). It keeps its keys and
-    /// its position in an ordered group.
+    /// Like [`Transition::Release`], and the task gets this name. It stays a suspect if it was claimed as one. If it has a key or an
+    /// ordered group, the name must be one of its [aliases](Record::aliases). The two are then swapped, and it keeps both.
     Rename(String),
 }
 

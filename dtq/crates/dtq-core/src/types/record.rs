@@ -36,7 +36,7 @@ pub enum ErrorKind {
     Panic,
     /// The attempt ran longer than its timeout.
     Timeout,
-    /// The arguments, the checkpoint or a result of `once` cannot be decoded to the handler's types. The task first waits for a
+    /// The stored arguments cannot be decoded to the handler's types. The task first waits for a
     /// worker that can decode them, and uses no attempt.
     Undecodable,
     /// The result could not be encoded.

@@ -27,8 +27,8 @@ pub enum Directive {
     Permanent,
     /// End as cancelled.
     Cancel,
-    /// Wait for a worker that can read what is stored.
-    Postpone(super::ErrorKind),
+    /// See [`ErrorKind::MissingKey`](super::ErrorKind::MissingKey).
+    MissingKey,
 }
 
 /// A general-purpose error for task functions that also controls whether and when the task is retried.
@@ -112,10 +112,10 @@ impl TaskError {
         self.0.directive == Directive::Permanent
     }
 
-    /// Returns an error for a stored value that another worker may be able to read.
+    /// Returns an error for a secret whose encryption key is missing.
     #[doc(hidden)]
-    pub fn unreadable(kind: super::ErrorKind, message: String) -> Self {
-        Self::new(message).with(Directive::Postpone(kind))
+    pub fn missing_key(message: String) -> Self {
+        Self::new(message).with(Directive::MissingKey)
     }
 
     #[doc(hidden)]

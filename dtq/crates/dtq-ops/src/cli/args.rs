@@ -31,7 +31,8 @@ Exit codes:
   2    an option, a setting or a task is invalid, or a confirmation
        was needed without a terminal; nothing was done
   3    set-up failed
-  4    the worker stopped and released unfinished tasks
+  4    the worker stopped and released unfinished tasks, or a signal
+       stopped it before the end of --until-idle
   130  a second signal ended the worker's shutdown early";
 
 /// The command line of a program with tasks.

@@ -94,11 +94,12 @@ fn work(
 
 /// Runs the worker until a signal arrives, a service fails or `until_idle` applies. Returns the exit code.
 async fn run_and_stop(running: RunningWorker, mut signals: Signals, until_idle: bool) -> u8 {
-    tokio::select! {
-        () = signals.next() => {}
-        () = running.service_failed() => {}
-        () = running.idle(), if until_idle => tracing::info!("no task is ready or running"),
-    }
+    // A script must not mistake a signal for the end of the work.
+    let is_cut_short = tokio::select! {
+        () = signals.next() => until_idle,
+        () = running.service_failed() => false,
+        () = running.idle(), if until_idle => false,
+    };
     systemd::stopping();
     let second = async {
         // A signal to a process and its group arrives twice and must count once.
@@ -109,8 +110,8 @@ async fn run_and_stop(running: RunningWorker, mut signals: Signals, until_idle: 
     tokio::select! {
         stopped = boxed(running.stop()) => match stopped {
             ShutdownReport { service_failed: true, .. } => exit::FAILURE,
-            ShutdownReport { drained: true, .. } => 0,
-            ShutdownReport { drained: false, .. } => exit::NOT_DRAINED,
+            ShutdownReport { drained: true, .. } if !is_cut_short => 0,
+            ShutdownReport { .. } => exit::NOT_DRAINED,
         },
         () = second => {
             tracing::warn!("second signal: exiting at once; other workers reclaim unfinished tasks when their leases expire");

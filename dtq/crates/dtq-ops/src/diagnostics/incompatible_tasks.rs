@@ -110,11 +110,11 @@ impl Checker<'_> {
     }
 
     async fn check_tasks(&self, queue: &QueueName, report: &mut Report) -> Result<(), StoreError> {
-        let tasks = UNFINISHED
-            .into_iter()
-            .fold(self.client.queue(queue).tasks(), Tasks::status)
-            .status(Status::DeadLettered)
-            .status(Status::Succeeded);
+        let mut tasks =
+            UNFINISHED.into_iter().fold(self.client.queue(queue).tasks(), Tasks::status).status(Status::DeadLettered);
+        if self.registry.iter().any(Registration::has_result) {
+            tasks = tasks.status(Status::Succeeded);
+        }
         let mut after = None;
         loop {
             let mut page = tasks.page(after.as_deref(), PAGE_SIZE).await?;
@@ -182,28 +182,28 @@ impl Checker<'_> {
     async fn verdict(&self, id: &TaskId) -> Result<Option<Verdict>, StoreError> {
         let Some(mut task) = self.client.get(id).await? else { return Ok(None) };
         // A worker would run it under an alias that it knows.
-        let is_known = |name: &str| self.registry.get(name).is_some();
-        if !is_known(&task.task)
-            && let Some(alias) = task.aliases.iter().find(|alias| is_known(alias))
+        if self.registry.get(&task.task).is_none()
+            && let Some(alias) = self.registry.known_alias(&task, self.deployed(&task))
         {
-            task.task = alias.clone();
+            task.task = alias;
         }
         if task.status == Status::Succeeded {
             return Ok(self.verdict_on_result(&task));
         }
         let new_handler = self.registry.get(&task.task).and_then(|function| function.def.failure_handler());
-        let problem = self.task_problem(&task).await?.or_else(|| self.key_problem(&task));
+        let problem = self.task_problem(&task).await?;
         Ok(match (problem, task.status) {
             (Some(reason), Status::DeadLettered) => {
                 Some(Verdict::Warning(format!("this dead letter could not be requeued: {reason}")))
             }
             (_, status) if status.is_terminal() => None,
             (Some(reason), _) => Some(Verdict::Problem(reason)),
-            (None, _) => new_handler.filter(|_| task.on_failure.is_none()).map(|handler| {
-                Verdict::Warning(format!(
+            (None, _) => self.verdict_on_keys(&task).or_else(|| {
+                let handler = new_handler.filter(|_| task.on_failure.is_none())?;
+                Some(Verdict::Warning(format!(
                     "it was enqueued without `on_failure`, so `{}` will not run if it fails",
                     handler.task
-                ))
+                )))
             }),
         })
     }
@@ -215,17 +215,23 @@ impl Checker<'_> {
         Some(if has_key { Verdict::Problem(reason) } else { Verdict::Warning(reason) })
     }
 
-    fn key_problem(&self, task: &Record) -> Option<String> {
-        if task.status.is_terminal() {
-            return None;
-        }
+    fn deployed(&self, task: &Record) -> Option<&Definition> {
+        self.deployed.iter().find(|definition| definition.has_name(&task.task))
+    }
+
+    fn verdict_on_keys(&self, task: &Record) -> Option<Verdict> {
         let signature = self.registry.get(&task.task)?.signature();
-        let deployed = self.deployed.iter().find(|definition| definition.has_name(&task.task));
-        let part = self.client.with_secrets(|| signature.changed_key(task, deployed))?;
-        Some(format!(
-            "its {part} would change, so an equal call could run beside it; keep the template, make a new argument an `Option`, \
-             or let these tasks finish first"
-        ))
+        let change = self.client.with_secrets(|| signature.changed_key(task, self.deployed(task)))?;
+        let reason = format!(
+            "its {} would change, so an equal call could run beside it; keep the template, make a new argument an `Option`, \
+             or let these tasks finish first",
+            change.kind
+        );
+        Some(if change.is_certain {
+            Verdict::Problem(reason)
+        } else {
+            Verdict::Warning(format!("unless its caller has set it, {reason}"))
+        })
     }
 
     async fn task_problem(&self, task: &Record) -> Result<Option<String>, StoreError> {

@@ -218,8 +218,9 @@ impl Finding {
                     .into()
             }
             Kind::Undecodable => format!(
-                "deploy a version that can decode them; they resume within five minutes; list them with \
-                 `{program} list --queue {queue} --status delayed --error-kind undecodable`"
+                "deploy a version that can decode them before they become dead letters, by default after 24 hours; list them with \
+                 `{program} list --queue {queue} --status delayed --error-kind undecodable`; to abandon a task, run \
+                 `{program} cancel ID`"
             ),
             Kind::Full => format!(
                 "let the backlog drain, or raise the limit if the store has room: {program} queue limits {queue} --max-depth N"

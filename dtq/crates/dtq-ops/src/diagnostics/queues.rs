@@ -135,7 +135,7 @@ async fn postponed(client: &Client, overview: &Overview, queue: &QueueState) -> 
             examples: Vec::new(),
             main_kind: None,
         };
-        let detail = "Waiting does not use up attempts, and nothing is lost.";
+        let detail = "Waiting does not use up attempts.";
         found.push(Finding { cause: Some(cause), ..Finding::new(kind, headline, detail) });
     }
     Ok(found)

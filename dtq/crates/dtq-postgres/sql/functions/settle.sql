@@ -40,7 +40,7 @@ BEGIN
     ELSIF _outcome = 'retry' AND later_run(_task) IS NOT NULL THEN
         RETURN supersede_run(add_failure(_task, _failure), later_run(_task));
     ELSIF _outcome = 'release' THEN
-        IF _settlement.new_name = ANY (_task.names) THEN
+        IF _settlement.new_name IS NOT NULL THEN
             UPDATE tasks SET name = _settlement.new_name WHERE id = _task.id RETURNING name INTO _task.name;
         END IF;
         RETURN release_task(_task, _settlement.is_suspect IS TRUE);

@@ -158,11 +158,12 @@ local function follow_up(q, task, successor, outcome, delay, has_failed)
   return run_again(q, task, outcome, delay)
 end
 
--- Swaps the name of a task with one of its aliases. Does nothing for another name, or for nil.
+-- If the new name is an alias of the task, the old one takes its place.
 local function rename(task, name)
   for i, alias in ipairs(task.options.aliases or {}) do
-    if alias == name then task.name, task.options.aliases[i] = alias, task.name end
+    if alias == name then task.options.aliases[i] = task.name end
   end
+  task.name = name
 end
 
 -- Returns whether a step has created a task, or can share it.
@@ -174,7 +175,7 @@ end
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind, text kind and message of the failure, which a snooze may have, too. `text` is the reason for cancelled, the result or nil
---            for succeeded, `suspect` to release a task as one, `as <name>` to release it under that alias,
+--            for succeeded, `suspect` to release a task as one, `as <name>` to release it under that name,
 --            and for suspend `<wakes> <writes> <waits_for>`
 function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
@@ -199,7 +200,8 @@ function attempt.close(q, task, outcome, delay, kind, text)
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   if outcome == 'rate_limited' then limits.hold(q, task, delay) end
   if outcome == 'release' and text == 'suspect' then task.options.suspect = true end
-  if outcome == 'release' then rename(task, string.match(text, '^as (.+)$')) end
+  local new_name = outcome == 'release' and string.match(text, '^as (.+)$')
+  if new_name then rename(task, new_name) end
 
   local successor = merging.successor(q, task)
   local has_expired = successor and tasks.is_expired(q, successor)

@@ -72,29 +72,40 @@ pub(super) fn check_unchanged(definition: &Definition, task: &Record, payload: &
     Ok(())
 }
 
+/// A key of a stored task that differs from the one that this program builds.
+pub struct KeyChange {
+    /// Such as `unique key`.
+    pub kind: &'static str,
+    /// False if the caller may have set the stored key, in place of that from a template.
+    pub is_certain: bool,
+}
+
 impl Signature {
-    /// Returns the kind of a key that this program would build differently for the arguments of a stored task. `deployed` is the
+    /// Returns a key that this program would build differently for the arguments of a stored task. `deployed` is the
     /// definition that workers have stored.
-    pub fn changed_key(&self, task: &Record, deployed: Option<&Definition>) -> Option<&'static str> {
+    pub fn changed_key(&self, task: &Record, deployed: Option<&Definition>) -> Option<KeyChange> {
         let Keys { idempotency, unique, group } = self.keys(&task.payload).ok()?;
         let [(_, of_idempotency), (_, of_unique), (_, of_group)] =
             deployed.map(Definition::templates).unwrap_or_default();
         let mut parts = vec![
             ("idempotency key", of_idempotency, &task.idempotency_key, idempotency.map(|new| new.key)),
-            ("unique key", of_unique.or(Some(ALL_ARGUMENTS)), &task.unique_key, unique),
+            ("unique key", of_unique, &task.unique_key, unique),
         ];
         if self.def.ordered.is_some() {
             parts.push(("ordered group", of_group, &task.group, group));
         }
-        for (part, template, stored, new) in parts {
-            // Otherwise the caller has set the key.
-            let is_from_template =
-                stored.is_some() && *stored == template.and_then(|template| fill_in(template, &task.payload));
-            if is_from_template && new.is_some() && new != *stored {
-                return Some(part);
+        let mut changes = Vec::new();
+        for (kind, template, stored, new) in parts {
+            if stored.is_none() || *stored == new {
+                continue;
+            }
+            let is_certain =
+                template.into_iter().chain([ALL_ARGUMENTS]).any(|template| fill_in(template, &task.payload) == *stored);
+            if is_certain || new.is_some() {
+                changes.push(KeyChange { kind, is_certain });
             }
         }
-        None
+        changes.into_iter().max_by_key(|change| change.is_certain)
     }
 }
 

@@ -45,6 +45,12 @@ impl Completion {
         Ok(stored)
     }
 
+    /// Forgets a call that was not committed.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn forget(&self) {
+        *lock(&self.latest_result) = None;
+    }
+
     /// Returns the result of the latest call, which may not have been committed.
     pub(crate) fn latest_result(&self) -> Option<StoredResult> {
         lock(&self.latest_result).clone()

@@ -72,6 +72,9 @@ struct Inner {
     completion: Option<Completion>,
     /// The end of the task's time to live.
     expires: Option<Instant>,
+    /// Replaces the number of the attempt when a test repeats it.
+    #[cfg(feature = "test-util")]
+    repeated_as: std::sync::OnceLock<u32>,
 }
 
 impl fmt::Debug for Context {
@@ -106,6 +109,8 @@ impl Context {
             once: OnceResults { store: Some(store), keys: Mutex::default() },
             reporting,
             completion: Some(completion),
+            #[cfg(feature = "test-util")]
+            repeated_as: Default::default(),
             expires: left.and_then(|left| Instant::now().checked_add(left)),
         };
         Self { inner: Arc::new(inner) }
@@ -132,6 +137,8 @@ impl Context {
             reporting: Reporting::new(None, None, Metadata::new()),
             completion: None,
             expires: None,
+            #[cfg(feature = "test-util")]
+            repeated_as: Default::default(),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -159,6 +166,10 @@ impl Context {
     /// Returns the number of this attempt; the first is 1. It increases with each retry, and when the task of
     /// a lost worker is reclaimed.
     pub fn attempt(&self) -> u32 {
+        #[cfg(feature = "test-util")]
+        if let Some(&attempt) = self.inner.repeated_as.get() {
+            return attempt;
+        }
         self.inner.lease.attempt
     }
 
@@ -254,9 +265,9 @@ impl Context {
     /// Returns the task's last checkpoint, from this or an earlier attempt. Returns `None` if there is none.
     ///
     /// # Errors
-    /// Returns an error if the checkpoint has another type, for example during a deployment, or if the worker lacks the key for a
-    /// [secret](crate::Secret) in it. Returning that error makes the task wait for a worker that can read it. To start
-    /// from the beginning instead, use `ctx.last_checkpoint().unwrap_or_default()`.
+    /// Returns a retryable error if the checkpoint has another type, for example during a deployment. To start
+    /// from the beginning instead, use `ctx.last_checkpoint().unwrap_or_default()`. If the worker lacks the key for a
+    /// [secret](crate::Secret) in the checkpoint, returning the error makes the task wait for a worker that has it.
     pub fn last_checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, ClassifiedError> {
         self.inner.reporting.last_checkpoint()
     }
@@ -333,8 +344,8 @@ impl Context {
     ///
     /// # Errors
     /// Returns the error of `work`. Returns a permanent error if the key is empty or longer than 512 bytes, or the result
-    /// cannot be encoded. Returns a retryable error if this attempt has lost its lease. If the stored result has a different
-    /// type, returning the error makes the task wait for a worker that can decode it.
+    /// cannot be encoded. Returns a retryable error if this attempt has lost its lease, or if the stored result has a
+    /// different type.
     ///
     /// # Cancel safety
     /// This method is not cancel safe. If the future is dropped before the result is stored, a later attempt runs
@@ -353,6 +364,13 @@ impl Context {
         F: Future<Output = Result<T, E>> + Send + 'a,
     {
         Box::pin(self.inner.once.once(&self.inner.lease, key.into(), ttl, work))
+    }
+
+    /// Prepares this context for a second call of the function, as the attempt with this number.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn repeat_as(&self, attempt: u32) {
+        self.inner.repeated_as.get_or_init(|| attempt);
+        self.completion().inspect(|completion| completion.forget());
     }
 
     pub(crate) fn completion(&self) -> Option<&Completion> {

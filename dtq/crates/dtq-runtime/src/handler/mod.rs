@@ -69,6 +69,15 @@ fn decode<T: Task>(payload: &[u8]) -> Result<T, AttemptOutcome> {
     }
 }
 
+/// Returns how the attempt ends if the arguments do not fit the function.
+pub(crate) fn mismatch<T: Task>(payload: &[u8]) -> Option<AttemptOutcome> {
+    decode::<T>(payload).err().filter(is_mismatch)
+}
+
+fn is_mismatch(outcome: &AttemptOutcome) -> bool {
+    outcome.failure().is_some_and(|failure| failure.kind == ErrorKind::Undecodable)
+}
+
 /// Returns how the attempt ends if a secret could not be decrypted.
 fn secret_failure(observer: Observer) -> Option<AttemptOutcome> {
     let failure = Failure::from(observer.finish().error?);

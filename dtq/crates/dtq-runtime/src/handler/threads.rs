@@ -55,6 +55,12 @@ impl Drop for Threads {
 }
 
 impl Thread {
+    /// Returns a thread of the same pool, for a function whose end the worker does not track.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn another(&self) -> Self {
+        Self { pool: self.pool.clone(), running: None }
+    }
+
     /// Runs the handler of a plain function within the current runtime and span, and with the current client. A panic in it becomes a
     /// failed attempt. If the returned future is dropped before the function starts, the function never runs.
     pub(crate) fn run(self, handler: HandlerFuture) -> HandlerFuture {

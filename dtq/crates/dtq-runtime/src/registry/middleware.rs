@@ -93,6 +93,19 @@ impl Next {
         self.handler = task.handler;
     }
 
+    /// Returns a copy, to run the rest of the attempt a second time.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn again(&self) -> Self {
+        let ExecutionCall { ctx, payload, others, thread } = &self.call;
+        let call = ExecutionCall {
+            ctx: ctx.clone(),
+            payload: payload.clone(),
+            others: others.clone(),
+            thread: thread.another(),
+        };
+        Self { middleware: self.middleware.clone(), call, ..*self }
+    }
+
     fn start(mut self) -> HandlerFuture {
         let function = self.middleware.0.get(self.position).cloned();
         self.position += 1;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use dtq_core::schedule::RecurrenceError;
 use dtq_core::store::Strictest;
 use dtq_core::types::{
-    DeclaredQueueLimits, NameError, NewTask, Priority, PriorityError, QueueName, ScheduleSpec, check_task_name,
+    DeclaredQueueLimits, NameError, NewTask, Priority, PriorityError, QueueName, Record, ScheduleSpec, check_task_name,
 };
 
 use self::definition::Definition;
@@ -189,6 +189,18 @@ impl Registry {
     /// Returns the task with that name or alias.
     pub fn get(&self, name: &str) -> Option<&Registration> {
         self.tasks.get(self.aliases.get(name).copied().unwrap_or(name))
+    }
+
+    /// Returns an alias under which this program can run a task that another version has renamed. `stored` is the definition of
+    /// that version.
+    pub fn known_alias(&self, task: &Record, stored: Option<&Definition>) -> Option<String> {
+        // Keys and positions in an ordered group exist only under the aliases that the task itself has.
+        let has_key = task.idempotency_key.is_some() || task.unique_key.is_some();
+        let aliases = match stored {
+            Some(stored) if !has_key && stored.ordered.is_none() && task.aliases.is_empty() => &stored.aliases,
+            _ => &task.aliases,
+        };
+        aliases.iter().find(|alias| self.get(alias).is_some()).cloned()
     }
 
     /// Returns all tasks, ordered by name.

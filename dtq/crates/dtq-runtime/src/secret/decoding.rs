@@ -67,9 +67,10 @@ pub(crate) fn decode_in_handler<T>(
     let observer = Observer::start();
     let decoded = decode();
     let error = match observer.finish().error {
-        Some(error @ OpenError::MissingKey(_)) => TaskError::unreadable(ErrorKind::MissingKey, error.to_string()),
+        Some(error @ OpenError::MissingKey(_)) => TaskError::missing_key(error.to_string()),
         Some(error @ OpenError::Damaged) => TaskError::permanent(error),
-        None => return decoded.map_err(|error| TaskError::unreadable(ErrorKind::Undecodable, describe(error)).into()),
+        // A retry may reach a worker of the version that has stored it.
+        None => return decoded.map_err(|error| TaskError::new(describe(error)).into()),
     };
     Err(error.into())
 }

@@ -199,7 +199,7 @@ impl From<TaskError> for AttemptOutcome {
             Directive::Permanent => Self::Failed(failure(ErrorKind::Permanent)),
             Directive::Retry => Self::Retry { after: None, failure: failure(ErrorKind::Error) },
             Directive::RetryAfter(delay) => Self::Retry { after: Some(delay), failure: failure(ErrorKind::Error) },
-            Directive::Postpone(kind) => Self::Retry { after: None, failure: failure(kind) },
+            Directive::MissingKey => Self::Retry { after: None, failure: failure(ErrorKind::MissingKey) },
             Directive::Cancel => Self::Drop(failure(ErrorKind::Cancelled).message),
             Directive::Snooze(delay) => Self::Snooze(delay),
             Directive::RateLimited(delay) => Self::RateLimited { delay, failure: failure(ErrorKind::RateLimited) },

@@ -56,7 +56,7 @@ impl TestApp {
 
     /// Runs one attempt of the next ready task, and returns its report. Returns `None` if no task is ready.
     ///
-    /// Queues are served in the order of their names. Within a queue, tasks run in the order of a worker, and then the workflows
+    /// Queues are served in the order of their names. Within a queue, tasks run in the order in which a worker claims them, and then the workflows
     /// that can resume. A batch function gets only this one task.
     ///
     /// ```standalone_crate
@@ -182,10 +182,6 @@ impl TestApp {
             // their own task.
             for (settlement, reply) in ok(worker.settle(POLL_INTERVAL).await, caller) {
                 running.remove(&settlement.delivery.lease);
-                #[cfg(feature = "test-util")]
-                if self.run.as_ref().is_some_and(|run| run.has_interrupted(&settlement)) {
-                    continue;
-                }
                 report.ran.push(AttemptReport::of(settlement, reply));
             }
         }
@@ -234,7 +230,8 @@ impl TestApp {
             let name = task.def.name;
             let state = missing.name();
             panic!(
-                "{caller}: task `{name}` takes #[state] of type {state}, but the test provides none: call t.state(..) first"
+                "{caller}: task `{name}` takes #[state] of type {state}, but the test provides none: call t.state(..) first, \
+                 with exactly that type"
             );
         }
     }

@@ -33,7 +33,17 @@ impl IdleCheck {
                 tracing::warn!(%error, "remaining work could not be checked");
                 None
             });
-            if current.is_some() && current == previous {
+            if let Some(counts) = &current
+                && current == previous
+            {
+                let left = |status| counts.iter().map(|counts| counts.of(status)).sum::<u64>();
+                tracing::info!(
+                    delayed = left(Status::Delayed),
+                    retrying = left(Status::Retrying),
+                    waiting = left(Status::Waiting),
+                    unable_to_start = left(Status::Queued),
+                    "no task is ready or running"
+                );
                 return;
             }
             previous = current;
@@ -82,17 +92,17 @@ impl IdleCheck {
         loop {
             let page = ready.page(after.as_deref(), BATCH).await?;
             for task in page.tasks {
-                let is_stopped =
-                    limits.tasks.iter().any(|own| own.task == task.task && own.concurrency().bound() == Some(0));
-                if is_stopped || self.worker.registry.get(&task.task).is_none() {
+                let Some(function) = self.worker.registry.get(&task.task) else { continue };
+                let names = Vec::from_iter(function.def.names());
+                if limits.tasks.iter().any(|own| names.contains(&&*own.task) && own.concurrency().bound() == Some(0)) {
                     continue;
                 }
                 let Some(group) = task.group else { return Ok(true) };
                 if checked.insert((task.task.clone(), group.clone())) {
                     let overrides = queue.group(group).overrides().await?;
-                    if overrides
-                        .is_none_or(|own| own.limits_of(&task.task, GroupLimits::default()).concurrency != Some(0))
-                    {
+                    if overrides.is_none_or(|own| {
+                        own.limits_of_any(&names.iter().copied(), GroupLimits::default()).concurrency != Some(0)
+                    }) {
                         return Ok(true);
                     }
                 }

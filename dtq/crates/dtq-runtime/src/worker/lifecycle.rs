@@ -255,7 +255,8 @@ impl RunningWorker {
         let watching = worker.clone();
         worker.tracker.spawn(in_process(boxed(async move {
             let watch = join(watching.slots.watch(monitor, &watching.liveness), watching.liveness.watch_runtime());
-            watching.stopping.run_until_cancelled(watch).await;
+            let renamed = watching.unknown_tasks.watch_renamed(watching.store(), &watching.registry);
+            watching.stopping.run_until_cancelled(join(watch, renamed)).await;
         })));
 
         let settling = worker.clone();

@@ -20,7 +20,6 @@ pub(crate) mod state;
 mod subscriptions;
 mod unreadable_workflows;
 
-pub use attempt::undecodable::MAX_UNDECODABLE_DELAY;
 pub use errors::WorkerError;
 pub use health::liveness::Liveness;
 pub use health::readiness::Readiness;
@@ -28,5 +27,6 @@ pub use health::subscriber_stats::SubscriberStats;
 pub use lifecycle::{RunningWorker, ShutdownReport, Worker};
 #[cfg(feature = "sqlite")]
 pub(crate) use manual::{Amount, Claimed, ManualWorker, declare_for_producers, run_due_schedules};
+pub use state::postponements::MAX_UNDECODABLE_DELAY;
 
 pub use crate::environment::worker_config::{QueueOrder, WorkerConfig};

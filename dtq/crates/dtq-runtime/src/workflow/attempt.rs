@@ -36,20 +36,27 @@ const QUICK_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The delays of the later retries double from one second up to this.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
+/// [`handler::mismatch`] for one task.
+type ArgumentCheck = fn(&[u8]) -> Option<AttemptOutcome>;
+
 /// Runs an attempt of a workflow.
 pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
-    start(call, handler::decode_and_call::<T>)
+    start(call, handler::decode_and_call::<T>, handler::mismatch::<T::Task>)
 }
 
 /// Not generic over the task, so that it is compiled once.
-fn start(ExecutionCall { ctx, payload, .. }: ExecutionCall, entry_point: EntryPoint) -> HandlerFuture {
+fn start(
+    ExecutionCall { ctx, payload, .. }: ExecutionCall,
+    entry_point: EntryPoint,
+    check_arguments: ArgumentCheck,
+) -> HandlerFuture {
     Box::pin(async move {
         let (Some(store), Some(runtime)) = (ctx.store(), ctx.state::<Runtime>()) else {
             return retry(ErrorKind::Error, "a workflow needs a worker or a `TestApp`".to_owned(), None);
         };
         let (id, metadata) = (ctx.task_id().clone(), ctx.metadata().clone());
         let program = Program { id, task: ctx.task(), entry_point, payload, metadata, pulse: Arc::default() };
-        Attempt { ctx: &ctx, store: &*store, runtime, program }.outcome().await
+        Attempt { ctx: &ctx, store: &*store, runtime, program, check_arguments }.outcome().await
     })
 }
 
@@ -86,6 +93,7 @@ struct Attempt<'a> {
     store: &'a dyn Store,
     runtime: &'a Runtime,
     program: Program,
+    check_arguments: ArgumentCheck,
 }
 
 impl Attempt<'_> {
@@ -354,6 +362,12 @@ impl Attempt<'_> {
         }
         let journal = Journal::new(history)?;
         let Some(request) = journal.cancellation.as_ref().filter(|_| !journal.saga.has_passed_pivot) else {
+            // Before its start, a workflow has nothing to undo. It waits and times out like any task that cannot be decoded.
+            if journal.writes == 0
+                && let Some(outcome) = (self.check_arguments)(&self.program.payload)
+            {
+                return Ok(outcome);
+            }
             return Err(Stop::Blocked(reason).into());
         };
         if !journal.may_need_cleanup() {

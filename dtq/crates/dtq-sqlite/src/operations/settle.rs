@@ -110,7 +110,8 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
     }
 }
 
-/// Gives a ready task another name, and moves it to the lane of that name.
+/// Gives a released task another name, and moves it to the lane of that name. The release comes first, because it frees the permits
+/// of the old name. Since then, `started_at` is the time at which the task became ready.
 fn rename(txn: &mut QueueTxn<'_>, seq: i64, name: &str) -> JobResult<()> {
     let Some(mut head) = txn.by_row(seq)? else { return Ok(()) };
     txn.unpark(&head)?;

@@ -82,7 +82,7 @@ async fn each_task_can_have_its_own_end(w: &World) {
     assert_eq!(handles[0].result(TIMEOUT).await.unwrap(), 1);
     assert!(handles[1].result(TIMEOUT).await.unwrap_err().to_string().contains("it is empty"));
     assert_eq!(handles[2].result(TIMEOUT).await.unwrap(), 3);
-    eventually("it fails", || async { (w.status(&odd).await == Status::DeadLettered).then_some(()) }).await;
+    eventually("it is postponed", || async { (w.status(&odd).await == Status::Delayed).then_some(()) }).await;
     worker.stop().await;
 }
 

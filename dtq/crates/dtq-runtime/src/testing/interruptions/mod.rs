@@ -26,8 +26,8 @@ const MAX_POINTS: usize = 2000;
 /// Repeats a test once for each point at which its tasks can be interrupted. Needs the `test-util` feature.
 ///
 /// The first run is undisturbed, and finds the points. Each further run gets a new [`TestApp`], and interrupts one attempt: before,
-/// during or after an `.await`, or between the end of the function and its acknowledgement. The same drain then runs the task
-/// again, and leaves the interrupted attempt out of its report. This applies to every task that the test runs, including the steps
+/// during or after an `.await`, or between the end of the function and its acknowledgement. The task then runs again at
+/// once, even with `max_attempts = 1`, and the report shows only that second call. This applies to every task that the test runs, including the steps
 /// of workflows, but not to [mocks](TestApp::mock).
 ///
 /// `#[dtq::test(interrupt)]` is the short form. Use this type if the runs share something, such as a database.
@@ -112,10 +112,11 @@ impl Interruptions {
     pub fn run<R: TestReturn>(self, mut test: impl AsyncFnMut(&TestApp) -> R) -> impl Future<Output = ()> {
         let caller = Location::caller();
         async move {
-            let (first, outcome) = self.run_once(None, &mut test).await;
-            outcome.unwrap_or_else(|panic| resume_unwind(panic));
+            let first = Run::first(self.clone());
+            self.run_once(&first, &mut test).await.unwrap_or_else(|panic| resume_unwind(panic));
             for point in select(first.reached(), caller) {
-                let (run, outcome) = self.run_once(Some(point), &mut test).await;
+                let run = first.with_target(point);
+                let outcome = self.run_once(&run, &mut test).await;
                 check(point, &run, outcome, caller);
             }
         }
@@ -123,16 +124,15 @@ impl Interruptions {
 
     async fn run_once<R: TestReturn>(
         &self,
-        target: Option<Point>,
+        run: &Arc<Run>,
         test: &mut impl AsyncFnMut(&TestApp) -> R,
-    ) -> (Arc<Run>, thread::Result<()>) {
-        let run = Run::new(self.clone(), target);
+    ) -> thread::Result<()> {
         let app = TestApp { run: Some(run.clone()), ..Box::pin(self.new_app()).await };
         app.client.use_on_runtime(RuntimeUser::RepeatedTest);
         let body = Box::pin(app.scope(async { test(&app).await.check() }));
         let outcome = AssertUnwindSafe(body).catch_unwind().await;
         app.clear_tables().await;
-        (run, outcome)
+        outcome
     }
 
     async fn new_app(&self) -> TestApp {

@@ -17,7 +17,7 @@ pub(super) enum Fault {
 pub(super) struct Point {
     pub(super) task: &'static str,
     pub(super) fault: Fault,
-    /// How often the tasks with this name have had the chance of this fault, including this time.
+    /// How often the tasks with this name have reached this point, including this time.
     pub(super) occurrence: u32,
 }
 
@@ -48,7 +48,9 @@ impl Point {
                  service, or accept that risk with the `trust_once` option."
             }
             Fault::Drop(_) | Fault::LoseAcknowledgement => {
-                "A worker can stop here. Give each effect an idempotency key, or commit it together with its record."
+                "A worker can stop here, so each effect must be safe to repeat: pass a key that the other system deduplicates, \
+                 or write the effect and its record in one transaction. Enqueue a child with an idempotency key, and \
+                 treat `InProgress` as success."
             }
             Fault::FailStep | Fault::CancelWorkflow => {
                 "The workflow ends early here. Give each step a compensation that also works if there is nothing to undo, and assert \

@@ -2,12 +2,11 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use dtq_core::internal::lock;
-use dtq_core::store::{Settlement, StoreError};
+use dtq_core::store::StoreError;
 use dtq_core::types::task_error::TaskError;
-use dtq_core::types::{ErrorKind, Failure, Lease, StepKind, TaskId};
+use dtq_core::types::{StepKind, TaskId};
 use tracing::instrument::WithSubscriber;
 
 use super::Interruptions;
@@ -34,8 +33,9 @@ pub(in crate::testing) struct Run {
 struct State {
     reached: Vec<Point>,
     occurrences: HashMap<(&'static str, Fault), u32>,
-    /// The attempt that has reached the target.
-    victim: Option<Lease>,
+    has_reached_target: bool,
+    /// The tasks with a failed attempt, in this run or the first one.
+    failing_tasks: HashSet<&'static str>,
     log_before: Vec<String>,
     log_after: Vec<String>,
 }
@@ -50,8 +50,14 @@ enum Function {
 }
 
 impl Run {
-    pub(super) fn new(options: Interruptions, target: Option<Point>) -> Arc<Self> {
-        Arc::new(Self { options, target, state: Mutex::default() })
+    pub(super) fn first(options: Interruptions) -> Arc<Self> {
+        Arc::new(Self { options, target: None, state: Mutex::default() })
+    }
+
+    /// Returns a further run for a point of this first one.
+    pub(super) fn with_target(&self, point: Point) -> Arc<Self> {
+        let state = State { failing_tasks: lock(&self.state).failing_tasks.clone(), ..State::default() };
+        Arc::new(Self { options: self.options.clone(), target: Some(point), state: state.into() })
     }
 
     /// Returns the registry with this run as its outermost middleware.
@@ -62,7 +68,7 @@ impl Run {
                 Some(task) if task.def.blocking => Function::Plain,
                 _ => Function::Async,
             };
-            let log = self.clone().collector(&ctx);
+            let log = self.clone().collector(ctx.clone());
             let attempt = self.clone().attempt(ctx, next, function);
             async { attempt.await.unwrap_or_else(|error| TaskError::permanent(error).into()) }.with_subscriber(log)
         })
@@ -79,7 +85,14 @@ impl Run {
         if workflow.is_some() && self.options.fails_steps && self.reach(&ctx, Fault::FailStep) {
             return Ok(TaskError::permanent("the test has failed this step").into());
         }
-        let Some(outcome) = self.call(&ctx, next, function).await else { return Ok(run_again(&ctx)) };
+        let again = next.again();
+        let outcome = match self.call(&ctx, next, function).await {
+            Some(outcome) => outcome,
+            None => self.repeat(&client, &ctx, again).await?,
+        };
+        if outcome.failures().next().is_some() {
+            lock(&self.state).failing_tasks.insert(ctx.task());
+        }
         if let Some(workflow) = workflow
             && self.options.cancels_workflows
             && self.reach(&ctx, Fault::CancelWorkflow)
@@ -106,6 +119,20 @@ impl Run {
         if self.reach(ctx, Fault::LoseAcknowledgement) { None } else { Some(outcome) }
     }
 
+    /// Runs an interrupted task again. It keeps its lease, so that the test sees the same order, rates and reports in every run.
+    async fn repeat(&self, client: &Client, ctx: &Context, again: Next) -> Result<AttemptOutcome, StoreError> {
+        if let Some(store) = client.store().transactions()
+            && store.has_completed(ctx.lease()).await? != Some(false)
+        {
+            // The worker fills in the committed result.
+            return Ok(AttemptOutcome::Succeeded(None));
+        }
+        // The number rises as after a crash. If the test counts on it, it stays as after a shutdown.
+        let keeps_number = ctx.is_last_attempt() || lock(&self.state).failing_tasks.contains(ctx.task());
+        ctx.repeat_as(ctx.attempt() + u32::from(!keeps_number));
+        Ok(again.run().await)
+    }
+
     /// Records a point, and returns true if it is the target.
     fn reach(&self, ctx: &Context, fault: Fault) -> bool {
         let mut state = lock(&self.state);
@@ -113,33 +140,19 @@ impl Run {
         let point = Point { task: ctx.task(), fault, occurrence };
         state.reached.push(point);
         let is_target = self.target == Some(point);
-        if is_target {
-            state.victim = Some(ctx.lease().clone());
-        }
+        state.has_reached_target |= is_target;
         is_target
     }
 
-    fn collector(self: Arc<Self>, ctx: &Context) -> Collector {
-        let prefix = format!("{}, attempt {}", ctx.task(), ctx.attempt());
+    fn collector(self: Arc<Self>, ctx: Context) -> Collector {
         Collector(Box::new(move |line| {
             let mut state = lock(&self.state);
-            let log = if state.victim.is_some() { &mut state.log_after } else { &mut state.log_before };
-            log.push(format!("  {prefix}: {line}\n"));
+            let log = if state.has_reached_target { &mut state.log_after } else { &mut state.log_before };
+            log.push(format!("  {}, attempt {}: {line}\n", ctx.task(), ctx.attempt()));
             if log.len() > SHOWN_LINES {
                 log.remove(0);
             }
         }))
-    }
-
-    /// Returns true for the attempt that this run has interrupted, and for the others in its batch. Reports leave them out, so that
-    /// their assertions hold in every run.
-    pub(in crate::testing) fn has_interrupted(&self, Settlement { delivery, transition }: &Settlement) -> bool {
-        match transition.failure() {
-            Some(failure) => failure.kind == ErrorKind::WorkerLost,
-            None => {
-                !transition.status(true).is_terminal() && lock(&self.state).victim.as_ref() == Some(&delivery.lease)
-            }
-        }
     }
 
     pub(super) fn reached(&self) -> Vec<Point> {
@@ -147,7 +160,7 @@ impl Run {
     }
 
     pub(super) fn has_reached_target(&self) -> bool {
-        lock(&self.state).victim.is_some()
+        lock(&self.state).has_reached_target
     }
 
     /// Returns a paragraph with the last log lines, or nothing if there are none.
@@ -158,15 +171,6 @@ impl Run {
         }
         format!("The last log lines:\n{}  -- the interruption --\n{}\n", log_before.concat(), log_after.concat())
     }
-}
-
-/// Ends an attempt as a crash does. The last attempt ends as in a shutdown, which repeats even a task with `max_attempts = 1`.
-fn run_again(ctx: &Context) -> AttemptOutcome {
-    if ctx.is_last_attempt() {
-        return AttemptOutcome::Snooze(Duration::ZERO);
-    }
-    let failure = Failure::new(ErrorKind::WorkerLost, "the test has interrupted this attempt");
-    AttemptOutcome::Retry { after: Some(Duration::ZERO), failure }
 }
 
 /// Returns the workflow that waits for a task, directly or through child workflows. Returns `None` if the task is part of a

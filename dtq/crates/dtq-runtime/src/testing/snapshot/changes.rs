@@ -1,7 +1,9 @@
-//! Compares a recorded snapshot with the program, and words what the changes mean for a deployment.
+//! Compares a recorded snapshot with the program, and describes what the changes mean for a deployment.
 
 use std::collections::BTreeSet;
 use std::fmt;
+
+use serde_json::Map;
 
 use super::format::{Field, IfMissing, Key, KeyKind, Snapshot, TaskShape, Type, field};
 use super::program::{Program, SampleCall};
@@ -41,7 +43,9 @@ pub(super) fn between(recorded: &Snapshot, program: &Program) -> BTreeSet<Change
     let mut changes = BTreeSet::new();
     for (old_name, old) in &recorded.tasks {
         let Some((name, new)) = current.task(old_name) else {
-            let text = format!("no function runs its stored tasks; if it was renamed, add `aliases = [{old_name:?}]`");
+            let text = format!(
+                "no function runs its stored tasks; if it was renamed, add `aliases = [{old_name:?}]`, or `name = {old_name:?}` if it has a schedule"
+            );
             changes.insert(Change { verdict: Verdict::Breaking, task: old_name.clone(), text });
             continue;
         };
@@ -49,9 +53,8 @@ pub(super) fn between(recorded: &Snapshot, program: &Program) -> BTreeSet<Change
         changes.extend(TaskComparison { recorded, current, name, old, new, call, changes: Vec::new() }.run());
     }
     for (name, task) in current.tasks.iter().filter(|(name, _)| recorded.task(name).is_none()) {
-        // A worker runs such a task under an alias that it knows.
-        let runs_under_alias =
-            task.has_key_or_order() && task.aliases.iter().any(|alias| recorded.task(alias).is_some());
+        // After a rollback, a worker runs a renamed task under the alias that it knows.
+        let runs_under_alias = task.aliases.iter().any(|alias| recorded.task(alias).is_some());
         if !runs_under_alias {
             let text = "the previous version does not know this name, and leaves these tasks in their queue".into();
             changes.insert(Change { verdict: Verdict::PreventsRollback, task: name.clone(), text });
@@ -93,10 +96,12 @@ impl TaskComparison<'_> {
         // A rollback matters only once the change can be deployed.
         if self.changes.iter().all(|change| change.verdict != Verdict::Breaking) {
             for (path, difference) in differences((self.current, self.new), (self.recorded, self.old)) {
-                if let Some(text) = for_rollback(&path, &difference) {
-                    self.add(Verdict::PreventsRollback, format!("the previous version {text}"));
+                if let Some((verdict, text)) = for_rollback(&path, &difference) {
+                    self.add(verdict, format!("the previous version {text}"));
                 }
             }
+        } else {
+            self.changes.retain(|change| change.verdict == Verdict::Breaking);
         }
         if self.changes.is_empty() && self.old != self.new {
             self.add(Verdict::Compatible, "its definition has changed");
@@ -151,35 +156,41 @@ impl TaskComparison<'_> {
         let Some(new) = self.new.keys.get(&kind) else {
             return Some("the option was removed or has another mode; restore it".into());
         };
-        if old.template == ALL_ARGUMENTS {
-            if new.template != ALL_ARGUMENTS {
-                return Some("it consisted of all arguments; remove the template".into());
-            }
-            let path = self.first_rewritten_argument()?;
-            return Some(format!(
-                "it consists of all arguments, and `{path}` changes them; only a new `Option` argument keeps it"
-            ));
-        }
-
         let new_name = |name: &str| field(&self.new.arguments, name).map_or(name, |(own, _)| own).to_owned();
         let texts = |key: &Key| Vec::from_iter(key.template.split(['{', '}']).step_by(2).map(str::to_owned));
+        let has_all_arguments = old.template == ALL_ARGUMENTS;
         if texts(old) != texts(new) || keys::names_in(&old.template).map(new_name).ne(keys::names_in(&new.template)) {
-            return Some(format!("its template was {:?}; restore it", old.template));
+            return Some(if has_all_arguments {
+                "it consisted of all arguments; remove the template".into()
+            } else {
+                format!("its template was {:?}; restore it", old.template)
+            });
         }
 
-        let mut call = self.call.clone();
-        call.arguments.extend(old.example_arguments.iter().map(|(name, value)| (new_name(name), value.clone())));
-        let (before, after) = (old.example.as_ref()?, call.key(kind)?);
-        (*before != after).then(|| format!("{before:?} would become {after:?}; restore the `Display` of its arguments"))
+        let remedy = if has_all_arguments {
+            "it consists of all arguments, so they must be written as before; only a new `Option` keeps it, which inside a struct \
+             also needs `skip_serializing_if`"
+        } else {
+            "restore the `Display` of its arguments"
+        };
+        if has_all_arguments && let Some(path) = self.first_rewritten_argument(!old.examples.is_empty()) {
+            return Some(format!("`{path}` has changed; {remedy}"));
+        }
+        old.examples.iter().find_map(|(arguments, before)| {
+            let arguments: Map<_, _> = serde_json::from_str(arguments).ok()?;
+            let after =
+                self.call.key(kind, arguments.into_iter().map(|(name, value)| (new_name(&name), value)).collect())?;
+            (*before != after).then(|| format!("`{before}` would become `{after}`; {remedy}"))
+        })
     }
 
     /// Returns the path of a value that the two versions encode differently.
-    fn first_rewritten_argument(&self) -> Option<String> {
+    fn first_rewritten_argument(&self, has_examples: bool) -> Option<String> {
         let mut comparison = Comparison::new(self.recorded, self.current);
         comparison.fields("", &self.old.arguments, &self.new.arguments, false);
         let rewritten = comparison.differences.into_iter().find(|(path, difference)| match difference {
-            // The key leaves out arguments that are `None`.
-            Difference::MissingField(Field { r#type: Type::Option(_), .. }) => !is_argument(path),
+            // The key leaves out arguments that are `None`. For a field, only an example shows that.
+            Difference::MissingField(Field { r#type: Type::Option(_), .. }) => !is_argument(path) && !has_examples,
             Difference::MissingField(_)
             | Difference::ExtraField { .. }
             | Difference::RenamedField
@@ -240,7 +251,15 @@ fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Verdict, Stri
         Difference::ExtraField { is_denied: true } => {
             "is in stored values, which would be rejected; remove `deny_unknown_fields`".into()
         }
-        Difference::ReplacedField { written, read } => {
+        Difference::OtherTag => "is stored with another `#[serde(tag)]`; restore it".into(),
+        Difference::MergedField(read) => {
+            format!("is stored beside `{read}`, so it cannot be an alias of that; remove the alias")
+        }
+        Difference::ReplacedField { written, read, is_silent: true } => format!(
+            "would lose its stored values; to rename it, first deploy it with `#[{attribute}(alias = {read:?})]`, and then as `{read}` \
+             with the alias {written:?}"
+        ),
+        Difference::ReplacedField { written, read, .. } => {
             format!(
                 "would lose its stored values; if it was renamed, add `#[{attribute}(alias = {written:?})]` to `{read}`"
             )
@@ -255,25 +274,34 @@ fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Verdict, Stri
     Some((Verdict::Breaking, format!("`{path}` {problem}")))
 }
 
-/// Returns what goes wrong when the previous version reads.
-fn for_rollback(path: &str, difference: &Difference<'_>) -> Option<String> {
-    match difference {
+/// Judges a difference when the previous version reads.
+fn for_rollback(path: &str, difference: &Difference<'_>) -> Option<(Verdict, String)> {
+    let problem = match difference {
+        // Unlike the tasks that it cannot decode, these would not wait for a new worker.
+        Difference::ReplacedField { written, read, is_silent: true } => {
+            let text = format!(
+                "would run without the value of `{path}`; first deploy it as `{read}` with the alias {written:?}"
+            );
+            return Some((Verdict::Breaking, text));
+        }
+        Difference::ReplacedField { read, .. } => format!("knows `{path}` only as `{read}`"),
         Difference::OtherType { written, read } | Difference::Incomparable { written, read } => {
-            Some(format!("reads `{path}` as `{read}`, and cannot decode every `{written}`"))
+            format!("reads `{path}` as `{read}`, and cannot decode every `{written}`")
         }
-        Difference::UnknownVariant(name) => Some(format!("cannot decode the variant `{name}` of `{path}`")),
-        Difference::OtherVariantContent | Difference::ExtraField { is_denied: true } => {
-            Some(format!("rejects `{path}`"))
-        }
+        Difference::UnknownVariant(name) => format!("cannot decode the variant `{name}` of `{path}`"),
+        Difference::OtherVariantContent
+        | Difference::OtherTag
+        | Difference::MergedField(_)
+        | Difference::ExtraField { is_denied: true } => format!("rejects `{path}`"),
         Difference::MissingField(Field { if_missing: IfMissing::Error | IfMissing::Unchecked, .. }) => {
-            Some(format!("needs `{path}`"))
+            format!("needs `{path}`")
         }
-        Difference::ReplacedField { read, .. } => Some(format!("knows `{path}` only as `{read}`")),
         Difference::MissingField(_)
         | Difference::ExtraField { .. }
         | Difference::RenamedField
         | Difference::OtherVariantNames
         | Difference::LostAlias(_)
-        | Difference::LostDefault => None,
-    }
+        | Difference::LostDefault => return None,
+    };
+    Some((Verdict::PreventsRollback, problem))
 }

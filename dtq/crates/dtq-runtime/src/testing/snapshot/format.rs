@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Snapshot {
@@ -70,11 +69,8 @@ impl fmt::Display for KeyKind {
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Key {
     pub(super) template: String,
-    /// The key for the `example_arguments`. It reveals a change of `Display`, which no type shows.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) example: Option<String>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) example_arguments: BTreeMap<String, Value>,
+    /// Arguments as JSON, each with its key. They reveal a change of `Display` or `Serialize`, which no shape shows.
+    pub(super) examples: BTreeMap<String, String>,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -169,7 +165,7 @@ impl From<WrittenField> for Field {
 pub(super) enum Type {
     /// See [`is_scalar`].
     Scalar(String),
-    /// A type with this name that accepts only some values of a scalar, such as a UUID.
+    /// A type with this name that accepts only some values of a scalar or a list, such as a UUID.
     Validated(String, Box<Type>),
     Option(Box<Type>),
     Vec(Box<Type>),

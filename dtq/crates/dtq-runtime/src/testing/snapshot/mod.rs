@@ -27,11 +27,9 @@ const VARIABLE: &str = "DTQ_SNAPSHOT";
 /// The file has the names, aliases, queues and keys of all linked tasks and declarations, and the shapes of their arguments and
 /// results. `cargo test` resolves a relative path in the folder of the package.
 ///
-/// ```no_run,test_harness
-/// #[test]
-/// fn tasks_stay_compatible() {
-///     dtq::testing::assert_snapshot("tasks.snapshot.json");
-/// }
+/// ```no_run
+/// // The whole body of a test:
+/// dtq::testing::assert_snapshot("tasks.snapshot.json");
 /// ```
 ///
 /// | `DTQ_SNAPSHOT` | Effect |

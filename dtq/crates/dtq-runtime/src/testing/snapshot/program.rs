@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::format::{Field, Fields, IfMissing, Key, KeyKind, Snapshot, TaskShape, Type};
-use super::trace::{Position, Tracer};
+use super::trace::{FieldSamples, Position, Tracer};
 use crate::registry::signature::Signature;
 use crate::task::keys::{ALL_ARGUMENTS, names_in};
 
@@ -31,17 +31,19 @@ impl Program {
     }
 }
 
-/// A call of a task with the samples of its arguments.
-#[derive(Clone)]
+/// Builds the keys of a task.
 pub(super) struct SampleCall {
     signature: Signature,
-    pub(super) arguments: BTreeMap<String, Value>,
+    samples: FieldSamples,
 }
 
 impl SampleCall {
-    /// Returns a key as the task builds it, or `None` if it rejects the arguments.
-    pub(super) fn key(&self, kind: KeyKind) -> Option<String> {
-        let keys = self.signature.keys(json!(self.arguments).to_string().as_bytes()).ok()?;
+    /// Returns the key for some arguments, or `None` if the task rejects them. The others get their defaults, or else samples.
+    pub(super) fn key(&self, kind: KeyKind, arguments: Map<String, Value>) -> Option<String> {
+        let keys_for = |arguments| self.signature.keys(Value::Object(arguments).to_string().as_bytes());
+        let keys = keys_for(arguments.clone())
+            .or_else(|_| keys_for(self.samples.first().into_iter().chain(arguments).collect()))
+            .ok()?;
         match kind {
             KeyKind::IdempotencyKey => keys.idempotency.map(|idempotency| idempotency.key),
             KeyKind::UniqueMerging | KeyKind::UniqueSkipping => keys.unique,
@@ -53,12 +55,12 @@ impl SampleCall {
 fn trace_task(signature: Signature, tracer: &mut Tracer) -> (TaskShape, SampleCall) {
     let def = signature.def;
     let mut types = def.stored_types.iter().map(|root| tracer.trace(&Position::of(*root)));
-    let mut call = SampleCall { signature, arguments: BTreeMap::new() };
+    let mut call = SampleCall { signature, samples: FieldSamples::default() };
     let mut arguments = Fields::new();
-    for (&(names, _, has_default), (r#type, sample)) in def.argument_types.iter().zip(&mut types) {
+    for (&(names, _, has_default), (r#type, samples)) in def.argument_types.iter().zip(&mut types) {
         let name = names[0].to_owned();
         let if_missing = if has_default { IfMissing::Default } else { IfMissing::without_attribute(&r#type) };
-        call.arguments.extend(sample.map(|sample| (name.clone(), sample)));
+        call.samples.0.insert(name.clone(), samples);
         arguments.insert(name, Field { r#type, aliases: owned(&names[1..]), if_missing });
     }
     let result = types.next().map(|(result, _)| result).unwrap_or_else(|| {
@@ -86,17 +88,16 @@ fn keys_of(call: &SampleCall, unchecked: &mut BTreeSet<String>) -> BTreeMap<KeyK
         [(KeyKind::IdempotencyKey, def.idempotency_key), (unique, def.unique), (KeyKind::Group, def.group)]
     {
         let Some(template) = template else { continue };
-        let mut key = Key { template: template.to_owned(), example: None, example_arguments: BTreeMap::new() };
-        if template != ALL_ARGUMENTS {
-            key.example = call.key(kind);
-            if key.example.is_some() {
-                key.example_arguments.clone_from(&call.arguments);
-                key.example_arguments.retain(|name, _| names_in(template).any(|used| used == name));
-            } else {
-                unchecked.insert(format!("how `{}` formats the values in its {kind}", def.name));
-            }
+        let mut used = call.samples.clone();
+        used.0.retain(|name, _| template == ALL_ARGUMENTS || names_in(template).any(|own| own == name));
+        let examples: BTreeMap<_, _> = used
+            .variations()
+            .filter_map(|arguments| Some((json!(arguments).to_string(), call.key(kind, arguments)?)))
+            .collect();
+        if examples.is_empty() {
+            unchecked.insert(format!("how `{}` formats the values in its {kind}", def.name));
         }
-        keys.insert(kind, key);
+        keys.insert(kind, Key { template: template.to_owned(), examples });
     }
     keys
 }

@@ -1,7 +1,8 @@
 //! Finds the shape of a type with many [probes](crate::hooks::probe).
 //!
-//! It also builds a *sample*, a value that the type accepts. A decoder reaches the second item of a tuple only after a sample of the
-//! first, and a field has a default if the samples of the others are enough.
+//! It also builds *samples*, values that the type accepts. A decoder reaches the second item of a tuple only after a sample of the
+//! first, and a field has a default if the samples of the others are enough. Further samples vary one part at a time, and serve as
+//! the examples of keys.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -12,6 +13,7 @@ use crate::hooks::probe::{Answer, Kind, Question, Segment, StoredType};
 
 /// Texts for types that validate a string.
 const TEXTS: &[&str] = &[
+    " Ab ",
     "a",
     "1",
     "01890a5d-ac96-774b-bcce-b302099a8057",
@@ -30,6 +32,8 @@ const TEXTS: &[&str] = &[
     "AAAA",
     "default:5-1796025140123-7",
 ];
+
+const MAX_SAMPLES: usize = 32;
 
 /// Not the name of a field or a variant.
 const UNKNOWN_NAME: &str = "?";
@@ -82,8 +86,13 @@ impl Position {
         error.split('`').skip(1).step_by(2).map(str::to_owned).collect()
     }
 
-    fn first_accepted(&self, candidates: impl IntoIterator<Item = Value>) -> Option<Value> {
-        candidates.into_iter().find(|candidate| self.error_for(candidate).is_none())
+    fn accepted(&self, candidates: impl IntoIterator<Item = Value>) -> Vec<Value> {
+        candidates.into_iter().filter(|candidate| self.error_for(candidate).is_none()).take(MAX_SAMPLES).collect()
+    }
+
+    /// Returns at most one sample, for a type whose parts are unknown.
+    fn guess(&self) -> Vec<Value> {
+        Vec::from_iter(common_values().find(|candidate| self.error_for(candidate).is_none()))
     }
 
     /// Groups the names that select the same field or variant.
@@ -94,8 +103,28 @@ impl Position {
     }
 }
 
-/// A shape, and a sample if one was found.
-pub(super) type Traced<T> = (T, Option<Value>);
+/// A shape, and the samples that were found.
+pub(super) type Traced<T> = (T, Vec<Value>);
+
+/// The samples of each field of a struct, or of each argument of a task.
+#[derive(Clone, Default)]
+pub(super) struct FieldSamples(pub(super) BTreeMap<String, Vec<Value>>);
+
+impl FieldSamples {
+    pub(super) fn first(&self) -> Map<String, Value> {
+        self.0.iter().filter_map(|(name, samples)| Some((name.clone(), samples.first()?.clone()))).collect()
+    }
+
+    /// Returns the first samples, and then a copy for each further sample of a field.
+    pub(super) fn variations(&self) -> impl Iterator<Item = Map<String, Value>> {
+        let further = self
+            .0
+            .iter()
+            .flat_map(|(name, samples)| samples.iter().skip(1).map(|sample| (name.clone(), sample.clone())));
+        let copies = further.map(|field| self.first().into_iter().chain([field]).collect());
+        std::iter::once(self.first()).chain(copies).take(MAX_SAMPLES)
+    }
+}
 
 /// Traces the types of a program.
 #[derive(Default)]
@@ -106,7 +135,7 @@ pub(super) struct Tracer {
     /// The name of each container whose trace has begun, by its identity in Rust.
     names: HashMap<String, String>,
     /// The samples of containers, by the same identity.
-    samples: HashMap<String, Value>,
+    samples: HashMap<String, Vec<Value>>,
 }
 
 impl Tracer {
@@ -137,18 +166,16 @@ impl Tracer {
                 Some(scalar(at, name, validator))
             }
             Kind::Option => {
-                let (content, sample) = self.trace(&at.inside(Segment::Content));
-                Some((Type::Option(content.into()), sample.or(Some(Value::Null))))
+                let (content, samples) = self.trace(&at.inside(Segment::Content));
+                Some((Type::Option(content.into()), [samples, vec![Value::Null]].concat()))
             }
-            Kind::Sequence => {
-                let (item, sample) = self.trace(&at.inside(Segment::ItemAfter(Vec::new())));
-                Some((Type::Vec(item.into()), at.first_accepted([json!([]), json!([sample])])))
-            }
+            Kind::Sequence => Some(self.sequence(at, rust_type)),
             Kind::Secret(root) => {
-                let (content, sample) = self.trace(&Position { root, path: Vec::new(), ..at.inside(Segment::Content) });
-                Some((Type::Secret(content.into()), sample))
+                let (content, samples) =
+                    self.trace(&Position { root, path: Vec::new(), ..at.inside(Segment::Content) });
+                Some((Type::Secret(content.into()), samples))
             }
-            Kind::FailedTask(task) => Some((Type::FailedTask(task.into()), None)),
+            Kind::FailedTask(task) => Some((Type::FailedTask(task.into()), Vec::new())),
             Kind::Tuple(length) => Some(self.tuple(at, length, rust_type)),
             Kind::Map => self.map(at),
             Kind::Struct(name, fields) => {
@@ -172,7 +199,17 @@ impl Tracer {
             Some(Segment::Field(field)) => format!("the type `{name}` of the field `{field}`"),
             _ => format!("the type `{name}`"),
         });
-        (Type::Unchecked(name), at.first_accepted(common_values()))
+        (Type::Unchecked(name), at.guess())
+    }
+
+    fn sequence(&mut self, at: &Position, rust_type: &str) -> Traced<Type> {
+        let (item, items) = self.trace(&at.inside(Segment::ItemAfter(Vec::new())));
+        let mut r#type = Type::Vec(item.into());
+        if at.error_for("[]").is_some() {
+            r#type = Type::Validated(short_name(rust_type), r#type.into());
+        }
+        // A repeated item tells a list from a set.
+        (r#type, at.accepted([json!([])].into_iter().chain(items.iter().map(|item| json!([item, item])))))
     }
 
     fn tuple(&mut self, at: &Position, length: usize, rust_type: &str) -> Traced<Type> {
@@ -186,9 +223,9 @@ impl Tracer {
             let (item, sample) =
                 self.trace(&at.inside(Segment::ItemAfter(samples.iter().map(Value::to_string).collect())));
             items.push(item);
-            samples.extend(sample);
+            samples.extend(sample.into_iter().next());
         }
-        (Type::Tuple(items), at.first_accepted([samples.into()]))
+        (Type::Tuple(items), at.accepted([samples.into()]))
     }
 
     /// Returns `None` for a struct with a flattened field, which also asks for a map.
@@ -197,9 +234,9 @@ impl Tracer {
         if let Kind::Any = key_position.examine().kind? {
             return None;
         }
-        let (key, sample) = self.trace(&key_position);
-        let (value, _) = self.trace(&at.inside(Segment::ValueOf(sample?.to_string())));
-        Some((Type::Map(key.into(), value.into()), at.first_accepted([json!({})])))
+        let (key, samples) = self.trace(&key_position);
+        let (value, _) = self.trace(&at.inside(Segment::ValueOf(samples.first()?.to_string())));
+        Some((Type::Map(key.into(), value.into()), at.accepted([json!({})])))
     }
 
     /// Traces a struct or an enum when it first occurs. Types with the same name are numbered.
@@ -216,29 +253,29 @@ impl Tracer {
             let name = free.next().unwrap_or_default();
             self.names.insert(identity.clone(), name.clone());
 
-            let (container, sample) = trace(self);
+            let (container, samples) = trace(self);
             self.containers.insert(name, container);
-            if let Some(sample) = sample {
-                self.samples.entry(identity.clone()).or_insert(sample);
+            if !samples.is_empty() {
+                self.samples.entry(identity.clone()).or_insert(samples);
             }
         }
-        (Type::Container(self.names[&identity].clone()), self.samples.get(&identity).cloned())
+        (Type::Container(self.names[&identity].clone()), self.samples.get(&identity).cloned().unwrap_or_default())
     }
 
     fn structure(&mut self, at: &Position, type_name: &str, names: &[&'static str]) -> Traced<Container> {
         let mut members = Vec::new();
-        let mut samples = Map::new();
+        let mut samples = FieldSamples::default();
         for names in at.members(names, Segment::Field) {
-            let (r#type, sample) = self.trace(&at.inside(Segment::Field(names[0])));
-            let name = written_name(at, &names, sample.as_ref(), &samples);
+            let (r#type, own_samples) = self.trace(&at.inside(Segment::Field(names[0])));
+            let name = written_name(at, &names, own_samples.first(), &samples.first());
             let aliases = names.iter().filter(|alias| **alias != name).map(ToString::to_string).collect();
-            samples.extend(sample.map(|sample| (name.clone(), sample)));
+            samples.0.insert(name.clone(), own_samples);
             members.push((name, r#type, aliases));
         }
 
         let mut fields = Fields::new();
         for (name, r#type, aliases) in members {
-            let mut others = samples.clone();
+            let mut others = samples.first();
             others.remove(&name);
             // The decoder reports the first missing field in the order of their declaration.
             let if_missing = match at.names_in_error(Value::from(others), "missing field").pop() {
@@ -253,7 +290,7 @@ impl Tracer {
         }
 
         let deny_unknown_fields = !at.names_in_error(json!({ UNKNOWN_NAME: null }), "unknown field").is_empty();
-        (Container::Struct { fields, deny_unknown_fields }, at.first_accepted([samples.into()]))
+        (Container::Struct { fields, deny_unknown_fields }, at.accepted(samples.variations().map(Value::from)))
     }
 
     fn enumeration(&mut self, at: &Position, names: &[&'static str]) -> Traced<Container> {
@@ -265,12 +302,12 @@ impl Tracer {
                 variants.insert(names.join(OR), None);
                 samples.push(json!(names[0]));
             } else {
-                let (content, sample) = self.trace(&variant);
+                let (content, contents) = self.trace(&variant);
                 variants.insert(names.join(OR), Some(content));
-                samples.push(json!({ names[0]: sample }));
+                samples.extend(contents.iter().map(|content| json!({ names[0]: content })));
             }
         }
-        (Container::Enum { tag: None, variants }, at.first_accepted(samples))
+        (Container::Enum { tag: None, variants }, at.accepted(samples))
     }
 
     /// Such an enum buffers its input, so only its errors reveal the tag and the variants. Their fields stay hidden.
@@ -282,7 +319,7 @@ impl Tracer {
         self.unchecked.insert(format!("the fields of `{name}`"));
 
         let variants = names.iter().map(|name| (name.clone(), Some(Type::Unchecked("fields".into())))).collect();
-        let sample = at.first_accepted(names.iter().map(|name| json!({ &tag: name })));
+        let sample = at.accepted(names.iter().map(|name| json!({ &tag: name })));
         Some(self.container(&name, format!("{name} {tag} {names:?}"), |_| {
             (Container::Enum { tag: Some(tag), variants }, sample)
         }))
@@ -310,7 +347,7 @@ fn scalar(at: &Position, name: &str, validator: &str) -> Traced<Type> {
     if extremes.iter().any(|json| at.error_for(json).is_some()) {
         r#type = Type::Validated(short_name(validator), r#type.into());
     }
-    (r#type, at.first_accepted(common_values()))
+    (r#type, at.guess())
 }
 
 fn common_values() -> impl Iterator<Item = Value> {

@@ -21,8 +21,12 @@ pub(super) enum Difference<'a> {
     MissingField(&'a Field),
     /// Only the writer has the field.
     ExtraField { is_denied: bool },
-    /// Only the writer has the field, and only the reader has a similar one.
-    ReplacedField { written: &'a str, read: &'a str },
+    /// Only the writer has the field, and only the reader has a similar one. `is_silent`: that one has a default.
+    ReplacedField { written: &'a str, read: &'a str, is_silent: bool },
+    /// The reader takes the field for an alias of this one, which is written too.
+    MergedField(&'a str),
+    /// An enum has the name of its variant in another place.
+    OtherTag,
     /// The reader knows the field by an alias.
     RenamedField,
     /// Only the writer accepts the field under this name.
@@ -57,11 +61,14 @@ impl<'a> Comparison<'a> {
             (Type::Scalar(name), Type::Option(_)) if name == "()" => {}
             (_, Type::Option(read) | Type::Secret(read)) => self.types(path, written, read),
 
-            (Type::Unchecked(_) | Type::Validated(..), _) if written == read => {}
+            (Type::Unchecked(_), _) if written == read => {}
+            (Type::Validated(one, written), Type::Validated(other, read)) if one == other => {
+                self.types(path, written, read)
+            }
             (Type::Unchecked(_), _) | (_, Type::Unchecked(_)) | (Type::Validated(..), Type::Validated(..)) => {
                 self.add(path, Difference::Incomparable { written, read });
             }
-            (Type::Validated(_, scalar), Type::Scalar(_)) => self.types(path, scalar, read),
+            (Type::Validated(_, written), _) => self.types(path, written, read),
             (Type::Scalar(written), Type::Scalar(read)) if is_widened(written, read) => {}
 
             (Type::Vec(written), Type::Vec(read)) => self.types(&format!("{path}[]"), written, read),
@@ -104,8 +111,12 @@ impl<'a> Comparison<'a> {
             (
                 Some(Container::Enum { tag: written_tag, variants: written }),
                 Some(Container::Enum { tag, variants: read }),
-            ) if written_tag == tag => {
-                self.variants(path, written, read);
+            ) => {
+                if written_tag == tag {
+                    self.variants(path, written, read);
+                } else {
+                    self.add(path, Difference::OtherTag);
+                }
             }
             _ => return false,
         }
@@ -121,21 +132,31 @@ impl<'a> Comparison<'a> {
             let path = format!("{prefix}{name}");
             if let Some((read_name, counterpart)) = field(read, name) {
                 if read_name != name {
-                    self.add(&path, Difference::RenamedField);
+                    let is_merged = written.contains_key(read_name);
+                    self.add(
+                        &path,
+                        if is_merged { Difference::MergedField(read_name) } else { Difference::RenamedField },
+                    );
                 }
                 for alias in own.aliases.iter().filter(|alias| field(read, alias).is_none()) {
                     self.add(&path, Difference::LostAlias(alias));
                 }
-                // For an `Option`, the types show the difference.
-                let is_option = matches!(own.r#type, Type::Option(_));
-                if (own.if_missing, counterpart.if_missing) == (IfMissing::Default, IfMissing::Error) && !is_option {
+                // The types show that difference already.
+                let was_option =
+                    matches!(own.r#type, Type::Option(_)) && !matches!(counterpart.r#type, Type::Option(_));
+                if (own.if_missing, counterpart.if_missing) == (IfMissing::Default, IfMissing::Error) && !was_option {
                     self.add(&path, Difference::LostDefault);
                 }
                 self.types(&path, &own.r#type, &counterpart.r#type);
-            } else if let Some(index) =
-                missing.iter().position(|(_, other)| self.is_similar(&own.r#type, &other.r#type))
+            } else if let Some(index) = missing
+                .iter()
+                .position(|(name, other)| own.aliases.contains(name) || self.is_similar(&own.r#type, &other.r#type))
             {
-                self.add(&path, Difference::ReplacedField { written: name, read: missing.remove(index).0 });
+                let (read, other) = missing.remove(index);
+                self.add(
+                    &path,
+                    Difference::ReplacedField { written: name, read, is_silent: other.if_missing != IfMissing::Error },
+                );
             } else {
                 self.add(&path, Difference::ExtraField { is_denied: denies_unknown });
             }
@@ -190,6 +211,7 @@ fn is_string(r#type: &Type) -> bool {
 
 /// Returns true if one scalar has every value of another.
 fn is_widened(written: &str, read: &str) -> bool {
+    // A float has every integer that fits into its sign and its mantissa.
     let integers = match read {
         "f32" => integer_range("i25"),
         "f64" => integer_range("i54"),

@@ -20,7 +20,7 @@ use tracing::field::Empty;
 use super::batches::{Batches, Member};
 use super::blocking::Handler;
 use super::settle::Finished;
-use super::{policy, run_handler, undecodable};
+use super::{policy, run_handler};
 use crate::context::Context;
 use crate::context::completion::Completion;
 use crate::context::progress::Reporting;
@@ -227,7 +227,7 @@ impl Executor {
                 self.release(delivery);
                 continue;
             };
-            let ended = undecodable::wait_or_fail(worker, &delivery, ended).await;
+            let ended = worker.plan_postponement(&delivery, ended).await;
             let decided = panics::catch(async { self.decide(&delivery, &registration.def.backoff, ended) }).await;
             let transition = decided.unwrap_or_else(|panicked| self.decide(&delivery, &Backoff::DEFAULT, panicked));
             self.finish(delivery, transition, None);
@@ -260,7 +260,7 @@ impl Executor {
         let Some(slot) = slot else { return Transition::Release };
         match self.run(delivery, &[], registration, token, slot).await {
             Some(ended) => {
-                let ended = undecodable::wait_or_fail(&self.worker, delivery, ended).await;
+                let ended = self.worker.plan_postponement(delivery, ended).await;
                 self.decide(delivery, &registration.def.backoff, ended)
             }
             // If the lease is lost, the store rejects this settlement.

@@ -6,7 +6,6 @@ pub(crate) mod blocking;
 pub(crate) mod execute;
 pub(crate) mod policy;
 pub(crate) mod settle;
-pub(crate) mod undecodable;
 
 use std::future::poll_fn;
 use std::pin::pin;

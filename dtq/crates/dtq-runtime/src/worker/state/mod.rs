@@ -4,6 +4,7 @@ pub(crate) mod capacity;
 pub(crate) mod isolation;
 pub(crate) mod leases;
 pub(crate) mod manifest;
+pub(crate) mod postponements;
 pub(crate) mod slots;
 mod unknown_tasks;
 
@@ -21,6 +22,7 @@ use tokio_util::task::TaskTracker;
 use self::isolation::Isolation;
 use self::leases::HeldLeases;
 use self::manifest::Manifest;
+use self::postponements::Postponements;
 use self::slots::Slots;
 use self::unknown_tasks::UnknownTasks;
 use super::health::contact::StoreContact;
@@ -50,6 +52,7 @@ pub(crate) struct WorkerState {
     pub(crate) slots: Arc<Slots>,
     pub(crate) pending_reports: Arc<PendingReports>,
     pub(crate) unknown_tasks: UnknownTasks,
+    postponements: Postponements,
     pub(crate) contact: StoreContact,
     pub(crate) counts: Arc<AttemptMetrics>,
     pub(crate) shared_outage: Arc<SharedOutage>,
@@ -98,6 +101,7 @@ impl WorkerState {
             slots: Slots::new(config.concurrency, config.threads)?,
             pending_reports: Arc::default(),
             unknown_tasks,
+            postponements: Postponements::default(),
             contact: StoreContact::new(config.heartbeat_timeout()),
             counts: Arc::default(),
             shared_outage: Arc::default(),

@@ -1,5 +1,8 @@
 //! Tasks without a task function in this worker, because a newer version or another program enqueued them.
 //! The worker returns them to their queue, and its next claims skip their names.
+//!
+//! After a rollback, no worker knows the new name of a renamed task, and its keys would hold up the calls of this version. So the
+//! worker gives such a task its old name back.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -7,14 +10,15 @@ use std::time::Duration;
 
 use dtq_core::internal::lock;
 use dtq_core::store::{Result, Store, Transition};
-use dtq_core::types::{Delivery, ErrorKind, Failure};
+use dtq_core::types::{Delivery, ErrorKind, Failure, QueueName, TaskId, WorkerInfo};
 use tokio::time::Instant;
 
 use crate::registry::Registry;
+use crate::registry::definition::Definition;
 use crate::worker::health::outage::format_millis;
 
 /// How often the worker checks the tasks of an unknown name within the timeout.
-const CHECKS_PER_TIMEOUT: u32 = 24;
+pub(super) const CHECKS_PER_TIMEOUT: u32 = 24;
 
 /// The shortest and the longest time for which claims skip an unknown name.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3600));
@@ -24,6 +28,9 @@ const MAX_NAMES: usize = 1000;
 
 /// The delay of such a snooze.
 const SNOOZE_DELAY: Duration = Duration::from_secs(60);
+
+/// How often the worker checks whether the rename of a skipped task was rolled back.
+const ROLLBACK_CHECK: Duration = Duration::from_secs(10);
 
 /// The names of claimed tasks that this worker does not know.
 #[derive(Debug)]
@@ -38,10 +45,12 @@ pub(crate) struct UnknownTasks {
 }
 
 /// When the worker claimed tasks with an unknown name.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Seen {
     first: Instant,
     last: Instant,
+    queue: QueueName,
+    is_skipped: bool,
 }
 
 impl UnknownTasks {
@@ -56,16 +65,18 @@ impl UnknownTasks {
         let mut names = lock(&self.names);
         // Forget names that were not claimed again.
         names.retain(|_, seen| seen.last.elapsed() < self.pause + PAUSE.1);
-        let recent = names.iter().filter(|(_, seen)| seen.last.elapsed() < self.pause).map(|(name, _)| name);
+        let recent =
+            names.iter().filter(|(_, seen)| seen.is_skipped && seen.last.elapsed() < self.pause).map(|(name, _)| name);
         recent.chain(&self.unimplemented).cloned().collect()
     }
 
     /// Returns how to settle a task that this worker has no function for.
     pub(crate) async fn transition(&self, store: &dyn Store, registry: &Registry, delivery: &Delivery) -> Transition {
-        // After a rollback, a renamed task with a key or an order would hold up the calls of this version.
-        let Ok(record) = store.get(&delivery.lease.task_id).await else { return Transition::Snooze { delay: PAUSE.0 } };
-        if let Some(alias) =
-            record.into_iter().flat_map(|task| task.aliases).find(|alias| registry.get(alias).is_some())
+        let queue = delivery.lease.task_id.queue();
+        // If the store does not reply, `watch_renamed` checks again.
+        let alias = alias_of_task(store, registry, &delivery.lease.task_id).await.unwrap_or_default();
+        if let Some(alias) = alias
+            && !is_known(store, queue, &delivery.task).await.unwrap_or(true)
         {
             tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, alias, meta = delivery.metadata.log_field(),
                 "unknown task renamed to an alias that this worker knows");
@@ -76,11 +87,40 @@ impl UnknownTasks {
         // If the store does not reply, assume that a worker has the function, and check again later.
         if waited >= self.timeout
             && self.may_give_up(&delivery.task)
-            && !is_known(store, delivery).await.unwrap_or(true)
+            && !is_known(store, queue, &delivery.task).await.unwrap_or(true)
         {
             return Transition::Failed { failure: self.failure(&delivery.task) };
         }
         if self.skip(delivery) { Transition::Release } else { Transition::Snooze { delay: SNOOZE_DELAY } }
+    }
+
+    /// Stops skipping the new name of a renamed task once no live worker knows it. Never returns.
+    pub(crate) async fn watch_renamed(&self, store: &dyn Store, registry: &Registry) {
+        loop {
+            tokio::time::sleep(ROLLBACK_CHECK).await;
+            if let Err(error) = self.stop_skipping_renamed(store, registry).await {
+                tracing::debug!(%error, "unknown tasks could not be checked for a rollback");
+            }
+        }
+    }
+
+    async fn stop_skipping_renamed(&self, store: &dyn Store, registry: &Registry) -> Result<()> {
+        let mut names = lock(&self.names).clone();
+        if names.is_empty() {
+            return Ok(());
+        }
+        let workers = store.fleet().await?.workers;
+        names.retain(|name, seen| seen.is_skipped && !any_knows(&workers, &seen.queue, name));
+        for name in names.keys() {
+            if stored_definition(store, name)
+                .await?
+                .is_some_and(|stored| stored.aliases.iter().any(|alias| registry.get(alias).is_some()))
+                && let Some(seen) = lock(&self.names).get_mut(name)
+            {
+                seen.is_skipped = false;
+            }
+        }
+        Ok(())
     }
 
     /// Returns false for a while after the first claim of the name: after a deployment, workers that have the
@@ -95,6 +135,7 @@ impl UnknownTasks {
         let now = Instant::now();
         if let Some(seen) = names.get_mut(&delivery.task) {
             seen.last = now;
+            seen.is_skipped = true;
             return true;
         }
         if names.len() >= MAX_NAMES {
@@ -102,7 +143,10 @@ impl UnknownTasks {
         }
         tracing::warn!(task = %delivery.task, queue = %delivery.lease.task_id.queue(), meta = delivery.metadata.log_field(),
             "unknown task returned to its queue");
-        names.insert(delivery.task.clone(), Seen { first: now, last: now });
+        names.insert(
+            delivery.task.clone(),
+            Seen { first: now, last: now, queue: delivery.lease.task_id.queue().clone(), is_skipped: true },
+        );
         true
     }
 
@@ -117,9 +161,20 @@ impl UnknownTasks {
     }
 }
 
-/// Returns true if a live worker of the task's queue may have its task function.
-async fn is_known(store: &dyn Store, delivery: &Delivery) -> Result<bool> {
-    let queue = delivery.lease.task_id.queue();
-    let workers = store.fleet().await?.workers;
-    Ok(workers.iter().any(|worker| worker.queues.contains(queue) && worker.may_have_task(&delivery.task)))
+async fn is_known(store: &dyn Store, queue: &QueueName, name: &str) -> Result<bool> {
+    Ok(any_knows(&store.fleet().await?.workers, queue, name))
+}
+
+/// Returns true if a worker of the queue may have the function of a task.
+fn any_knows(workers: &[WorkerInfo], queue: &QueueName, name: &str) -> bool {
+    workers.iter().any(|worker| worker.queues.contains(queue) && worker.may_have_task(name))
+}
+
+async fn alias_of_task(store: &dyn Store, registry: &Registry, id: &TaskId) -> Result<Option<String>> {
+    let Some(task) = store.get(id).await? else { return Ok(None) };
+    Ok(registry.known_alias(&task, stored_definition(store, &task.task).await?.as_ref()))
+}
+
+async fn stored_definition(store: &dyn Store, name: &str) -> Result<Option<Definition>> {
+    Ok(store.definitions(Some(name)).await?.get(name).and_then(|json| serde_json::from_str(json).ok()))
 }
