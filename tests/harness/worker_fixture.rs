@@ -140,8 +140,16 @@ impl<'w> WorkerFixture<'w> {
     /// end its lease.
     pub async fn runs_out<T>(&self, handle: &Handle<T>) -> Record {
         let waited = Cell::new(None);
+        let status = Cell::new(None);
         eventually(&format!("{} ends", handle.id()), || async {
             let record = self.w.get(handle.id()).await?;
+            if status.replace(Some(record.status)) != Some(record.status) {
+                // Shown if the test fails.
+                eprintln!(
+                    "{} is {} in attempt {}, due at {:?}",
+                    record.id, record.status, record.attempt, record.due_at
+                );
+            }
             let waits = matches!(record.status, Status::Retrying | Status::Delayed | Status::Waiting);
             if waits && waited.replace(record.due_at) != record.due_at {
                 self.w.advance(Duration::from_secs(3600));

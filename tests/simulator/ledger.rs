@@ -147,6 +147,7 @@ pub(crate) struct TaskEntry {
     pub(crate) revivals: usize,
     /// True if an operator or such a call may have made it run again from its beginning.
     pub(crate) was_restarted: bool,
+    pub(crate) has_checkpoint: bool,
     /// If it has called `complete_in`: how many of these transactions have committed.
     pub(crate) completions: Option<usize>,
     /// True if a version of its function has run that does not call `complete_in`.

@@ -10,4 +10,6 @@ macro_rules! version {
 mod commands;
 mod table;
 
-use commands::main;
+fn main() {
+    commands::main();
+}

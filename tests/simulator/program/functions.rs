@@ -156,6 +156,7 @@ impl Process {
                 ctx.progress(0.5, "half");
                 ctx.log("half");
                 ctx.checkpoint(&id)?;
+                self.run.ledger().task(ctx.task_id()).has_checkpoint = true;
                 ctx.flush().await?;
                 if is_first_run {
                     return Err("interrupted".into());

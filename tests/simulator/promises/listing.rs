@@ -15,7 +15,7 @@ pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary]) {
     let unfinished = listing.iter().filter(|task| !task.status.is_terminal());
     let tasks: Vec<_> = unfinished.filter_map(|task| Some((task, ledger.call_of(&task.id)?))).collect();
 
-    let mut violations = [keys(run, &tasks), steps(&ledger, &tasks)].concat();
+    let mut violations = [keys(run, &ledger, &tasks), steps(&ledger, &tasks)].concat();
     for task in listing.iter().filter(|task| task.max_attempts.is_some_and(|limit| task.attempt > limit)) {
         violations.push(Violation::new(Promise::LimitsHold, format!("{} is in attempt {}", task.id, task.attempt)));
     }
@@ -29,7 +29,7 @@ pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary]) {
 /// An unfinished task, and the call that created it.
 type Unfinished<'a> = (&'a TaskSummary, &'a CallEntry);
 
-fn keys(run: &Run, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
+fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
     let key_in = |mode, (task, call): Unfinished<'_>| {
         let has_mode =
             run.versions_of(call.function.id).all(|function| function.unique().is_none_or(|own| own == mode));
@@ -51,7 +51,7 @@ fn keys(run: &Run, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
             let share = |key: &dyn Fn(Unfinished<'_>) -> Option<String>| key(one).is_some() && key(one) == key(other);
             let promise = if share(&held_idempotency_key) || share(&held_unique_key) || share(&running_key) {
                 Promise::KeysHaveOneHolder
-            } else if share(&awaited_key) {
+            } else if share(&awaited_key) && !continues_first(ledger, one, other) {
                 Promise::OneTaskWaitsForEachKey
             } else {
                 continue;
@@ -60,6 +60,12 @@ fn keys(run: &Run, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
         }
     }
     violations
+}
+
+/// Returns true if two tasks have the arguments of one call, and the earlier one has a checkpoint.
+fn continues_first(ledger: &Ledger, one: Unfinished<'_>, other: Unfinished<'_>) -> bool {
+    let earlier = if one.0.enqueued_at < other.0.enqueued_at { one.0 } else { other.0 };
+    std::ptr::eq(one.1, other.1) && ledger.tasks[&earlier.id].has_checkpoint
 }
 
 /// Returns true if two tasks are in one queue, and share a name or an alias.

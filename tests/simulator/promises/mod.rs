@@ -52,7 +52,7 @@ pub(crate) enum Promise {
     DeadLettersHoldTheirGroup,
     /// No two unfinished tasks hold the same key.
     KeysHaveOneHolder,
-    /// For a key that is held until its task starts, at most one task waits.
+    /// For a key that is held until its task starts, at most one task waits. A task with a checkpoint continues before an equal call.
     OneTaskWaitsForEachKey,
     /// If calls replace each other, older arguments never run after newer ones.
     NewestArgumentsRunLast,

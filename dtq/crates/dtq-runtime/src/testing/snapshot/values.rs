@@ -56,14 +56,14 @@ impl<'a> Comparison<'a> {
     pub(super) fn types(&mut self, path: &str, written: &'a Type, read: &'a Type) {
         match (written, read) {
             (Type::Option(written), Type::Option(read)) | (Type::Secret(written), Type::Secret(read)) => {
-                self.types(path, written, read)
+                self.types(path, written, read);
             }
             (Type::Scalar(name), Type::Option(_)) if name == "()" => {}
             (_, Type::Option(read) | Type::Secret(read)) => self.types(path, written, read),
 
             (Type::Unchecked(_), _) if written == read => {}
             (Type::Validated(one, written), Type::Validated(other, read)) if one == other => {
-                self.types(path, written, read)
+                self.types(path, written, read);
             }
             (Type::Unchecked(_), _) | (_, Type::Unchecked(_)) | (Type::Validated(..), Type::Validated(..)) => {
                 self.add(path, Difference::Incomparable { written, read });
@@ -73,7 +73,7 @@ impl<'a> Comparison<'a> {
 
             (Type::Vec(written), Type::Vec(read)) => self.types(&format!("{path}[]"), written, read),
             (Type::Tuple(items), Type::Vec(read)) => {
-                items.iter().for_each(|item| self.types(&format!("{path}[]"), item, read))
+                items.iter().for_each(|item| self.types(&format!("{path}[]"), item, read));
             }
             (Type::Tuple(written), Type::Tuple(read)) if written.len() == read.len() => {
                 for (index, (written, read)) in written.iter().zip(read).enumerate() {

@@ -9,10 +9,11 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use dtq_core::internal::lock;
-use dtq_core::store::{Result, Store, Transition};
-use dtq_core::types::{Delivery, ErrorKind, Failure, QueueName, TaskId, WorkerInfo};
+use dtq_core::store::{BATCH, Result, Store, Transition};
+use dtq_core::types::{Delivery, ErrorKind, Failure, QueueName, Status, TaskId, WorkerInfo};
 use tokio::time::Instant;
 
+use crate::client::Client;
 use crate::registry::Registry;
 use crate::registry::definition::Definition;
 use crate::worker::health::outage::format_millis;
@@ -51,6 +52,8 @@ struct Seen {
     last: Instant,
     queue: QueueName,
     is_skipped: bool,
+    /// The name that this worker knows the task by, once it has found a rollback.
+    alias: Option<String>,
 }
 
 impl UnknownTasks {
@@ -74,7 +77,7 @@ impl UnknownTasks {
     pub(crate) async fn transition(&self, store: &dyn Store, registry: &Registry, delivery: &Delivery) -> Transition {
         let queue = delivery.lease.task_id.queue();
         // If the store does not reply, `watch_renamed` checks again.
-        let alias = alias_of_task(store, registry, &delivery.lease.task_id).await.unwrap_or_default();
+        let alias = self.alias_of_task(store, registry, &delivery.lease.task_id).await.unwrap_or_default();
         if let Some(alias) = alias
             && !is_known(store, queue, &delivery.task).await.unwrap_or(true)
         {
@@ -95,32 +98,42 @@ impl UnknownTasks {
     }
 
     /// Stops skipping the new name of a renamed task once no live worker knows it. Never returns.
-    pub(crate) async fn watch_renamed(&self, store: &dyn Store, registry: &Registry) {
+    pub(crate) async fn watch_renamed(&self, client: &Client, registry: &Registry) {
         loop {
             tokio::time::sleep(ROLLBACK_CHECK).await;
-            if let Err(error) = self.stop_skipping_renamed(store, registry).await {
+            if let Err(error) = self.stop_skipping_renamed(client, registry).await {
                 tracing::debug!(%error, "unknown tasks could not be checked for a rollback");
             }
         }
     }
 
-    async fn stop_skipping_renamed(&self, store: &dyn Store, registry: &Registry) -> Result<()> {
+    async fn stop_skipping_renamed(&self, client: &Client, registry: &Registry) -> Result<()> {
         let mut names = lock(&self.names).clone();
         if names.is_empty() {
             return Ok(());
         }
-        let workers = store.fleet().await?.workers;
+        let workers = client.store().fleet().await?.workers;
         names.retain(|name, seen| seen.is_skipped && !any_knows(&workers, &seen.queue, name));
-        for name in names.keys() {
-            if stored_definition(store, name)
-                .await?
-                .is_some_and(|stored| stored.aliases.iter().any(|alias| registry.get(alias).is_some()))
+        for (name, Seen { queue, .. }) in &names {
+            let aliases = aliases_of_name(client, queue, name).await?;
+            if let Some(alias) = aliases.into_iter().find(|alias| registry.get(alias).is_some())
                 && let Some(seen) = lock(&self.names).get_mut(name)
             {
                 seen.is_skipped = false;
+                seen.alias = Some(alias);
             }
         }
         Ok(())
+    }
+
+    async fn alias_of_task(&self, store: &dyn Store, registry: &Registry, id: &TaskId) -> Result<Option<String>> {
+        let Some(task) = store.get(id).await? else { return Ok(None) };
+        let stored = stored_definition(store, &task.task).await?;
+        let has_key = task.idempotency_key.is_some() || task.unique_key.is_some();
+        if stored.is_none() && !has_key && task.aliases.is_empty() {
+            return Ok(lock(&self.names).get(&task.task).and_then(|seen| seen.alias.clone()));
+        }
+        Ok(registry.known_alias(&task, stored.as_ref()))
     }
 
     /// Returns false for a while after the first claim of the name: after a deployment, workers that have the
@@ -145,7 +158,13 @@ impl UnknownTasks {
             "unknown task returned to its queue");
         names.insert(
             delivery.task.clone(),
-            Seen { first: now, last: now, queue: delivery.lease.task_id.queue().clone(), is_skipped: true },
+            Seen {
+                first: now,
+                last: now,
+                queue: delivery.lease.task_id.queue().clone(),
+                is_skipped: true,
+                alias: None,
+            },
         );
         true
     }
@@ -170,9 +189,16 @@ fn any_knows(workers: &[WorkerInfo], queue: &QueueName, name: &str) -> bool {
     workers.iter().any(|worker| worker.queues.contains(queue) && worker.may_have_task(name))
 }
 
-async fn alias_of_task(store: &dyn Store, registry: &Registry, id: &TaskId) -> Result<Option<String>> {
-    let Some(task) = store.get(id).await? else { return Ok(None) };
-    Ok(registry.known_alias(&task, stored_definition(store, &task.task).await?.as_ref()))
+/// Returns the aliases that a worker has declared for a name. If none has run yet, only the tasks with a key have them.
+async fn aliases_of_name(client: &Client, queue: &QueueName, name: &str) -> Result<Vec<String>> {
+    if let Some(stored) = stored_definition(client.store().as_ref(), name).await? {
+        return Ok(stored.aliases);
+    }
+    let ready = client.queue(queue).tasks().task(name).status(Status::Queued).page(None, BATCH).await?.tasks;
+    let Some(with_key) = ready.iter().find(|task| task.idempotency_key.is_some() || task.unique_key.is_some()) else {
+        return Ok(Vec::new());
+    };
+    Ok(client.get(&with_key.id).await?.map(|task| task.aliases).unwrap_or_default())
 }
 
 async fn stored_definition(store: &dyn Store, name: &str) -> Result<Option<Definition>> {
