@@ -277,7 +277,7 @@ pub use dtq_macros::implement;
 /// | `name = "orders"` | the function's name | the name in logs |
 /// | `crate = path` | `::dtq` | the path of the dtq crate, if it is renamed or re-exported |
 ///
-/// Use [`App::subscribe_with`] for values that are only known at run time. The "Consuming external streams" chapter of
+/// Use [`App::subscribe_with`] for values that are only known at run time. The "Subscribers in detail" chapter of
 /// the dtq book lists the Redis commands that settle each outcome.
 ///
 pub use dtq_macros::subscriber;

@@ -4,7 +4,7 @@ import os
 
 from shop import ROOT, running
 
-OF_DOCS = [("overview", 1440, "light"), ("queue", 1440, "dark"), ("failures", 1440, "light"), ("overview", 390, "dark")]
+OF_DOCS = [("overview", 1440, "light"), ("queue", 1440, "dark"), ("failures", 1440, "light")]
 
 with running() as shop:
     paths = {name: name for name in ("overview", "failures", "tasks", "workers", "schedules", "activity")}
