@@ -178,8 +178,8 @@ async fn other_changes_do_not_restart_a_rate(w: &World) {
             .await;
         assert_eq!(started(w).await, 0);
     }
-    w.set_limits(at_most(Rate::per_second(10))).await;
-    w.advance(Duration::from_secs(1));
+    w.set_limits(at_most(Rate::per_hour(12))).await;
+    w.advance(6 * MINUTE);
     assert_eq!(started(w).await, 1, "a faster rate applies at once");
 }
 
