@@ -1,6 +1,7 @@
 //! With the `test-util` feature, each `.await` in a task function becomes a point at which a test can interrupt it.
 //!
-//! A fake is usually ready at once, so the future of the function would show no suspension between two calls.
+//! Waiting for the function to return `Pending` would miss most of these points, because the fake services of a test
+//! are usually ready at once.
 
 use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 use quote::{quote, quote_spanned};
@@ -8,7 +9,8 @@ use quote::{quote, quote_spanned};
 use crate::function::Function;
 use crate::params::{self, Param};
 
-/// Functions that would never return if their future were stopped, and macros that show their arguments as text.
+/// The calls whose arguments stay unchanged: functions that would never return if their future were stopped, and
+/// macros that show their arguments as text.
 const UNMARKED: &[&str] = &["block_on", "block_in_place", "assert", "debug_assert", "dbg", "ensure", "stringify"];
 
 /// Returns the function with `.__dtq_mark().await` in place of each `.await`.
@@ -21,6 +23,7 @@ pub(crate) fn marked(function: &Function, params: &[Param], private: &TokenStrea
         && !has_fragment(body)
         && let Some(tokens) = mark(body)
     {
+        // Inner attributes (`#![..]`) must stay first in the body, so the import goes after them.
         let mut statements = &tokens[..];
         while let [TokenTree::Punct(hash), TokenTree::Punct(_), _, rest @ ..] = statements
             && hash.as_char() == '#'
@@ -45,6 +48,7 @@ fn mark(group: &Group) -> Option<Vec<TokenTree>> {
     let mut tokens = Vec::new();
     let mut has_await = false;
     for mut token in group.stream() {
+        // The patterns match the preceding tokens and the current one.
         match (&tokens[..], &token) {
             // A module does not see the import of the trait.
             ([.., TokenTree::Ident(keyword), _], TokenTree::Group(_)) if keyword == "mod" => {}
@@ -64,7 +68,7 @@ fn mark(group: &Group) -> Option<Vec<TokenTree>> {
         }
         tokens.push(token);
     }
-    has_await.then_some(tokens)
+    if has_await { Some(tokens) } else { None }
 }
 
 fn with_tokens(group: &Group, tokens: TokenStream) -> Group {

@@ -34,16 +34,20 @@ pub(crate) fn backoff(
     };
     let variant = match (form.to_token_stream().to_string().as_str(), arguments) {
         ("exponential", arguments) => {
-            let [base, factor, cap, jitter] =
+            let Fields { first: base, factor, cap, jitter } =
                 fields(arguments.unwrap_or_default(), EXPONENTIAL, default_cap, private, errors)?;
             quote!(Exponential { base: #base, factor: #factor, cap: #cap, jitter: #jitter })
         }
         ("linear", arguments) => {
-            let [step, _, cap, _] = fields(arguments.unwrap_or_default(), LINEAR, default_cap, private, errors)?;
+            let Fields { first: step, cap, .. } =
+                fields(arguments.unwrap_or_default(), LINEAR, default_cap, private, errors)?;
             quote!(Linear { step: #step, cap: #cap })
         }
         ("fixed", Some(delay)) if !delay.is_empty() => {
-            let delay = syn::parse2(delay).map_err(|_| errors.at(value, format!("invalid backoff: {FORMS}"))).ok()?;
+            let Ok(delay) = syn::parse2(delay) else {
+                errors.at(value, format!("invalid backoff: {FORMS}"));
+                return None;
+            };
             let delay = values::duration(&delay, 0, private, errors)?;
             quote!(Fixed(#delay))
         }
@@ -63,38 +67,64 @@ fn is_named_in_capitals(expr: &Expr) -> bool {
     path.path.segments.last().is_some_and(|last| !last.ident.to_string().contains(char::is_lowercase))
 }
 
-/// The first delay, its factor, the longest delay, and the jitter.
+/// The arguments of `exponential(..)` or `linear(..)`, as expressions.
+struct Fields {
+    /// The first delay: `base` or `step`.
+    first: TokenStream,
+    factor: TokenStream,
+    cap: TokenStream,
+    jitter: TokenStream,
+}
+
+/// Parses the arguments, and fills in the defaults.
 fn fields(
     arguments: TokenStream,
     known: &OptionTable,
     default_cap: u64,
     private: &TokenStream,
     errors: &mut Errors,
-) -> Option<[TokenStream; 4]> {
+) -> Option<Fields> {
     let before = errors.count();
-    let (mut first, mut first_millis) = (quote!(#private::millis(1000)), Some(1000));
+    let mut first = quote!(#private::millis(1000));
+    // `None` if the first delay is a constant.
+    let mut first_millis = Some(1000);
     let mut factor = quote!(2.0);
     let mut cap = None;
     let mut jitter = quote!(0.2);
 
     for entry in entries::parse(arguments, known, errors) {
-        let Some(value) = entry.set(errors) else { continue };
+        let Some(value) = entry.require_value(errors) else { continue };
         match entry.name().as_str() {
             "factor" => factor = values::number(value, 1.0..=1000.0, "a factor from 1 to 1000", errors)?,
             "jitter" => jitter = values::number(value, 0.0..=1.0, "a fraction of the delay, from 0.0 to 1.0", errors)?,
             "cap" => cap = Some((values::duration(value, 1, private, errors)?, value.clone())),
-            _ => (first, first_millis) = (values::duration(value, 1, private, errors)?, values::literal_millis(value)),
+            // `base` or `step`.
+            _ => {
+                first = values::duration(value, 1, private, errors)?;
+                first_millis = values::literal_millis(value);
+            }
         }
     }
 
-    if let Some((cap, value)) = &mut cap {
-        match values::literal_millis(value).zip(first_millis) {
-            Some((cap, first)) if cap < first => errors.at(value, "`cap` is shorter than the first delay: increase it"),
-            Some(_) => {}
-            None => *cap = values::at_least(value, cap, &first, "a `cap` that is at least the first delay"),
+    let cap = match cap {
+        Some((cap, written)) => {
+            if let Some(cap_millis) = values::literal_millis(&written)
+                && let Some(first_millis) = first_millis
+            {
+                if cap_millis < first_millis {
+                    errors.at(&written, "`cap` is shorter than the first delay: increase it");
+                }
+                cap
+            } else {
+                // Only the compiler can compare constants.
+                values::at_least(&written, &cap, &first, "a `cap` that is at least the first delay")
+            }
         }
+        // A first delay above the default cap replaces it.
+        None => quote!(#private::longer(#first, #private::millis(#default_cap))),
+    };
+    if errors.count() > before {
+        return None;
     }
-    // A first delay above the default cap replaces it.
-    let cap = cap.map_or_else(|| quote!(#private::longer(#first, #private::millis(#default_cap))), |(cap, _)| cap);
-    (errors.count() == before).then_some([first, factor, cap, jitter])
+    Some(Fields { first, factor, cap, jitter })
 }

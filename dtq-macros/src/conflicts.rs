@@ -13,8 +13,8 @@ use crate::{determinism, values};
 pub(crate) struct OptionEffects {
     /// A call may be merged into another one.
     pub(crate) merges: bool,
-    /// A dead letter holds its ordered group.
-    pub(crate) holds_group: bool,
+    /// A dead letter blocks its ordered group.
+    pub(crate) blocks_group: bool,
 }
 
 /// Reports the errors that concern several options or parameters of a task.
@@ -136,13 +136,16 @@ pub(crate) fn check_batch_function(params: &[Param], errors: &mut Errors) {
 
 pub(crate) fn check_limits(settings: &[Entry], errors: &mut Errors) {
     let find = |name| find(settings, name);
-    if let (Some(unique), Some(_)) = (find("unique"), find("debounce")) {
+    if let Some(unique) = find("unique")
+        && find("debounce").is_some()
+    {
         errors.at(
             &unique.key,
             "`debounce` already makes the task unique: keep only one of the two options, with your `key`",
         );
     }
-    if let (Some(burst), None) = (find("burst"), find("rate").or(find("group_rate"))) {
+    let has_rate = find("rate").is_some() || find("group_rate").is_some();
+    if !has_rate && let Some(burst) = find("burst") {
         errors.at(&burst.key, "`burst` requires a rate limit: add `rate = \"100/m\"`");
     }
     if find("group").is_none() {
@@ -160,14 +163,19 @@ fn check_order(settings: &[Entry], effects: OptionEffects, errors: &mut Errors) 
     for entry in find_all(settings, &["group_concurrency", "batch"]) {
         errors.at(&entry.key, "an ordered group runs one task at a time: remove this option, or `ordered`");
     }
-    if let Some(entry) = find("debounce").or(find("unique")).filter(|_| effects.merges) {
+    if effects.merges
+        && let Some(entry) = find("debounce").or(find("unique"))
+    {
         errors.at(
             &entry.key,
             "a later call cannot change an ordered task: remove `ordered`, or skip such calls with `until = \"finished\"` \
              inside `unique(..)`",
         );
     }
-    if let Some(entry) = find("dead_letter").filter(|entry| effects.holds_group && is_false(entry)) {
+    if effects.blocks_group
+        && let Some(entry) = find("dead_letter")
+        && is_false(entry)
+    {
         errors.at(
             &entry.key,
             "only a dead letter can hold an ordered group: remove this option, or `on_dead_letter = \"hold\"`",
@@ -184,28 +192,14 @@ fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
     let cron = find(settings, "cron");
     let every = find(settings, "every");
     for (option, schedule) in [("tz", cron), ("missed", cron.or(every)), ("overlap", cron.or(every))] {
-        if let (Some(entry), None) = (find(settings, option), schedule) {
+        if schedule.is_none()
+            && let Some(entry) = find(settings, option)
+        {
             errors.at(&entry.key, format!("`{option}` requires a schedule: add `cron = \"..\"`"));
         }
     }
     let Some(schedule) = cron.or(every) else { return };
-    let set_to = |option, word| {
-        find(settings, option).filter(|entry| matches!(&entry.value, Value::Set(value) if values::is_word(value, word)))
-    };
-    match (set_to("missed", "all"), set_to("overlap", "skip"), params::is_workflow(params)) {
-        (Some(_), Some(overlap), true) => {
-            errors.at(&overlap.key, "`missed = \"all\"` says that no run may be skipped: keep only one of the two options");
-        }
-        (Some(_), Some(overlap), false) => {
-            errors.at(&overlap.key, "`missed = \"all\"` says that no run may be skipped: write `concurrency = 1` instead");
-        }
-        (None, None, true) => errors.at(
-            &schedule.key,
-            "the runs of a workflow would pile up while a step fails: write `overlap = \"skip\"`, or `missed = \"all\"` if every \
-             run counts",
-        ),
-        _ => {}
-    }
+    check_overlap(schedule, params, settings, errors);
     if let Some(aliases) = find(settings, "aliases") {
         errors.at(
             &aliases.key,
@@ -214,7 +208,8 @@ fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
     }
 
     let keys = find_all(settings, &["unique", "debounce", "idempotency_key", "group"]);
-    for entry in cron.and(every).into_iter().chain(keys) {
+    let second_schedule = if cron.is_some() { every } else { None };
+    for entry in second_schedule.into_iter().chain(keys) {
         let remedy = match &*entry.name() {
             "unique" => "write `overlap = \"skip\"` instead, or let it enqueue a unique task",
             _ => "remove this option; a group or a second schedule can be added at run time",
@@ -223,5 +218,27 @@ fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
     }
     for Argument { ident, .. } in params::arguments(params).filter(|argument| !argument.default) {
         errors.at(ident, format!("a schedule calls the task without arguments: write `#[arg(default)] {ident}`"));
+    }
+}
+
+/// Checks the `missed` and `overlap` options of a scheduled task.
+fn check_overlap(schedule: &Entry, params: &[Param], settings: &[Entry], errors: &mut Errors) {
+    let set_to = |option, word| {
+        find(settings, option).filter(|entry| matches!(&entry.value, Value::Set(value) if values::is_word(value, word)))
+    };
+    let every_run_counts = set_to("missed", "all").is_some();
+    let skip = set_to("overlap", "skip");
+    let is_workflow = params::is_workflow(params);
+
+    if every_run_counts && let Some(skip) = skip {
+        let remedy = if is_workflow { "keep only one of the two options" } else { "write `concurrency = 1` instead" };
+        errors.at(&skip.key, format!("`missed = \"all\"` says that no run may be skipped: {remedy}"));
+    }
+    if is_workflow && !every_run_counts && skip.is_none() {
+        errors.at(
+            &schedule.key,
+            "the runs of a workflow would pile up while a step fails: write `overlap = \"skip\"`, or \
+             `missed = \"all\"` if every run counts",
+        );
     }
 }

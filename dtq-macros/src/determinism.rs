@@ -10,6 +10,7 @@ use crate::errors::Errors;
 /// The macro whose argument is not checked.
 const ALLOW: &str = "allow_nondeterminism";
 
+// Each of these rules completes the sentence "a workflow cannot ...".
 const CLOCK: &str = "read the clock, because a replay would get another time: use `flow.now()`";
 const SLEEP: &str = "use a timer of its process, because it is suspended while it waits: use `flow.sleep(..)` or `flow.sleep_until(..)`";
 const TIMEOUT: &str = "use a timer of its process, because it is suspended while it waits: add `flow.sleep(..)` as a branch of `dtq::select!`";
@@ -48,25 +49,46 @@ fn check_group(group: &Group, awaits_all: bool, errors: &mut Errors) {
     }
 }
 
+/// Returns the rule that `name` breaks, given the tokens before and after it.
 fn broken_rule(before: &[TokenTree], name: &Ident, after: &[TokenTree], awaits_all: bool) -> Option<&'static str> {
     let is_called = match after {
         [TokenTree::Group(arguments), ..] => arguments.delimiter() == Delimiter::Parenthesis,
+        // A turbofish, as in `random::<u8>()`.
         [first, second, third, ..] => is(first, ':') && is(second, ':') && is(third, '<'),
         _ => false,
     };
     let qualifier = qualifier(before);
-    // A method may be `flow.enqueue`, in the body of a branch.
-    let is_awaited = is_called && (is_followed_by_await(&after[1..]) || awaits_all && qualifier != ".");
-    Some(match (&*qualifier, &*name.to_string()) {
-        // These are often passed to another function, as in `unwrap_or_else(Utc::now)`.
+    let name = name.to_string();
+    if let Some(rule) = rule_for_mention(&qualifier, &name) {
+        return Some(rule);
+    }
+    if !is_called {
+        return None;
+    }
+
+    // Methods do not count, because the body of a `select!` branch may call `flow.enqueue(..)`.
+    let is_awaited_by_macro = awaits_all && qualifier != ".";
+    let is_awaited = is_followed_by_await(&after[1..]) || is_awaited_by_macro;
+    rule_for_call(&qualifier, &name, is_awaited)
+}
+
+/// Returns the rule that a name breaks even without a call. These functions are often passed to another one, as in
+/// `unwrap_or_else(Utc::now)`.
+fn rule_for_mention(qualifier: &str, name: &str) -> Option<&'static str> {
+    Some(match (qualifier, name) {
         ("Instant" | "SystemTime" | "Utc" | "Local" | "Timestamp" | "Zoned" | "UtcDateTime", "now") => CLOCK,
         ("OffsetDateTime", "now_utc" | "now_local") => CLOCK,
         ("Uuid", "new_v4" | "now_v1" | "now_v6" | "now_v7") | ("Ulid" | "Rng", "new") => RANDOM,
         (_, "OsRng" | "SysRng" | "from_entropy" | "from_os_rng") => RANDOM,
         ("tokio", "spawn") | (_, "JoinSet") => SPAWN,
         ("rand", "random") => RANDOM,
-        _ if !is_called => return None,
+        _ => return None,
+    })
+}
 
+/// Returns the rule that a call of this function or method breaks.
+fn rule_for_call(qualifier: &str, name: &str, is_awaited: bool) -> Option<&'static str> {
+    Some(match (qualifier, name) {
         (".", "elapsed") => CLOCK,
         ("" | "time" | "thread", "sleep" | "sleep_until") | ("time", "interval" | "interval_at") => SLEEP,
         ("time", "timeout" | "timeout_at") => TIMEOUT,
@@ -102,6 +124,7 @@ fn ends_with_macro(tokens: &[TokenTree], names: &[&str]) -> bool {
     matches!(tokens, [.., TokenTree::Ident(name), bang] if is(bang, '!') && names.iter().any(|own| name == own))
 }
 
+/// Returns true if the word `select` between these tokens is a macro that is neither dtq's nor `biased`.
 fn is_random_select(before: &[TokenTree], after: &[TokenTree]) -> bool {
     let [bang, TokenTree::Group(branches), ..] = after else { return false };
     let start = Vec::from_iter(branches.stream().into_iter().take(2));

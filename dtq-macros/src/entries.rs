@@ -1,5 +1,6 @@
 //! Lists of settings: `flag, key = value, key(..)`, the grammar of all attributes.
 
+use dtq_syntax::suggest;
 use proc_macro2::{Delimiter, Ident, TokenStream, TokenTree};
 use quote::{quote, quote_spanned};
 use syn::Expr;
@@ -7,9 +8,11 @@ use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 
 use crate::errors::Errors;
-use crate::{function, suggest, values};
+use crate::{function, values};
 
-/// The settings of an attribute: the name of each, followed by its names in other frameworks, and an example.
+/// The settings of an attribute, each as its names and an example: `("dead_letter dlq", "dead_letter = false")`.
+///
+/// Only the first name is accepted. The others are used by other frameworks, and their error suggests the first.
 pub(crate) type OptionTable = [(&'static str, &'static str)];
 
 /// One setting.
@@ -41,7 +44,8 @@ impl Entry {
         if let Value::List(fields) = &self.value { parse(fields.clone(), known, errors) } else { Vec::new() }
     }
 
-    /// Returns the value of `option = value`, or of the first known field in `option(..)`. The error keeps the other fields.
+    /// Returns the value of `option = value`, or of the first known field in `option(..)`.
+    /// For example, `batch = 100` is short for `batch(size = 100)`.
     pub(crate) fn main_value<'a>(
         &'a self,
         fields: &'a [Entry],
@@ -49,21 +53,25 @@ impl Entry {
         errors: &mut Errors,
     ) -> Option<&'a Expr> {
         let (names, example) = known.first()?;
-        match fields.iter().find(|field| field.key == own(names)) {
-            Some(field) => field.set(errors),
+        match fields.iter().find(|field| field.key == accepted_name(names)) {
+            Some(field) => field.require_value(errors),
             None if matches!(self.value, Value::List(_)) => {
                 errors.at(
                     &self.key,
-                    format!("`{}` needs a `{}`: add `{example}` inside the parentheses", self.name(), own(names)),
+                    format!(
+                        "`{}` needs a `{}`: add `{example}` inside the parentheses",
+                        self.name(),
+                        accepted_name(names)
+                    ),
                 );
                 None
             }
-            None => self.set(errors),
+            None => self.require_value(errors),
         }
     }
 
     /// The value after `=`. Without one, adds an error that shows the example.
-    pub(crate) fn set(&self, errors: &mut Errors) -> Option<&Expr> {
+    pub(crate) fn require_value(&self, errors: &mut Errors) -> Option<&Expr> {
         if let Value::Set(value) = &self.value {
             return Some(value);
         }
@@ -88,9 +96,10 @@ fn parse_suggesting(
     for setting in tokens.split(|token| matches!(token, TokenTree::Punct(comma) if comma.as_char() == ',')) {
         let Some(mut entry) = entry(setting, errors) else { continue };
         let name = entry.name();
-        match known.iter().find(|(names, _)| own(names) == name) {
+        match known.iter().find(|(names, _)| accepted_name(names) == name) {
             None => {
-                let suggested: Vec<_> = known.iter().copied().filter(|(names, _)| is_suggested(own(names))).collect();
+                let suggested: Vec<_> =
+                    known.iter().copied().filter(|(names, _)| is_suggested(accepted_name(names))).collect();
                 errors.at(&entry.key, format!("unknown option `{name}`: {}", hint(&name, &suggested)));
             }
             Some(_) if entries.iter().any(|other| other.key == entry.key) => {
@@ -118,15 +127,15 @@ pub(crate) fn parse_with_crate(
     errors: &mut Errors,
 ) -> (Vec<Entry>, TokenStream) {
     let mut settings = parse_suggesting(args, known, is_suggested, errors);
-    let krate = settings.iter().position(|entry| entry.key == "crate").map(|at| settings.remove(at));
-    let krate = krate.and_then(|entry| {
-        let value = entry.set(errors)?;
-        values::path(value, "the path to dtq, such as `crate = \"::renamed_dtq\"`", errors)
-    });
-    let private = match krate {
-        Some(path) => quote_spanned!(function::at(path.span())=> #path::__private),
-        None => quote!(::dtq::__private),
-    };
+    let mut private = quote!(::dtq::__private);
+    if let Some(index) = settings.iter().position(|entry| entry.key == "crate") {
+        let entry = settings.remove(index);
+        if let Some(value) = entry.require_value(errors)
+            && let Some(path) = values::path(value, "the path to dtq, such as `crate = \"::renamed_dtq\"`", errors)
+        {
+            private = quote_spanned!(function::at(path.span())=> #path::__private);
+        }
+    }
     (settings, private)
 }
 
@@ -141,7 +150,7 @@ fn entry(tokens: &[TokenTree], errors: &mut Errors) -> Option<Entry> {
             match syn::parse2(value.iter().cloned().collect()) {
                 Ok(value) => (key, Value::Set(value)),
                 Err(error) => {
-                    let span = value.first().map_or(equals.span(), |_| error.span());
+                    let span = if value.is_empty() { equals.span() } else { error.span() };
                     errors
                         .at_span(span, format!("write `{key} = value`, with a comma before the next option ({error})"));
                     return None;
@@ -157,14 +166,14 @@ fn entry(tokens: &[TokenTree], errors: &mut Errors) -> Option<Entry> {
 }
 
 /// The name of a setting, without those in other frameworks.
-fn own(names: &'static str) -> &'static str {
+fn accepted_name(names: &'static str) -> &'static str {
     names.split(' ').next().unwrap_or(names)
 }
 
 fn hint(name: &str, known: &OptionTable) -> String {
     let meant = known.iter().find(|(names, _)| names.split(' ').any(|other| other == name));
-    let keys: Vec<_> = known.iter().map(|(names, _)| own(names)).collect();
-    suggest::hint(meant.map_or(name, |(names, _)| own(names)), &keys)
+    let keys: Vec<_> = known.iter().map(|(names, _)| accepted_name(names)).collect();
+    suggest::hint(meant.map_or(name, |(names, _)| accepted_name(names)), &keys)
 }
 
 pub(crate) fn find<'a>(settings: &'a [Entry], name: &str) -> Option<&'a Entry> {

@@ -20,12 +20,12 @@ impl Errors {
         self.found.push(syn::Error::new(span, message));
     }
 
-    /// The number of errors so far, to check whether a step has added one.
+    /// The number of errors so far. Callers compare two counts to learn whether a check has added one.
     pub(crate) fn count(&self) -> usize {
         self.found.len()
     }
 
-    /// One `compile_error!` each, under the conditions of the item.
+    /// One `compile_error!` each, under the item's `#[cfg]` attributes.
     pub(crate) fn into_tokens(self, cfgs: &[TokenStream]) -> TokenStream {
         let errors = self.found.iter().map(syn::Error::to_compile_error);
         errors.map(|error| quote!(#(#cfgs)* #error)).collect()

@@ -1,4 +1,7 @@
-//! The function under an attribute, and tokens at its locations.
+//! Parses the function under an attribute, and generates tokens whose spans point into it.
+//!
+//! The compiler reports an error in generated code at the span of its tokens, which by default is the whole attribute.
+//! The helpers here give such tokens the location of the user's type or name that would cause the error.
 
 use proc_macro2::{Group, Ident, Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
@@ -39,7 +42,7 @@ pub(crate) struct Input {
     pub(crate) is_broken: bool,
     /// All settings but `crate`.
     pub(crate) settings: Vec<Entry>,
-    /// The only module of dtq that generated code names.
+    /// The path of `dtq::__private`, the only module of dtq that generated code names.
     pub(crate) private: TokenStream,
 }
 
@@ -113,9 +116,9 @@ pub(crate) fn stripped(function: &Function) -> TokenStream {
     quote!(#(#attrs)* #vis #sig #body)
 }
 
-/// The code next to errors in `main` or a test: the function inside a plain one with its name. So the program has an
-/// entry point, and the compiler checks the body.
-pub(crate) fn plain(function: &Function, errors: Errors) -> TokenStream {
+/// Returns the expansion of a `main` or a test that has errors: the function inside an empty one with the same name.
+/// The program then still has an entry point, and the compiler still checks the body.
+pub(crate) fn stub(function: &Function, errors: Errors) -> TokenStream {
     let errors = errors.into_tokens(&[]);
     let ident = &function.sig.ident;
     let inner = stripped(function);
@@ -138,7 +141,8 @@ pub(crate) fn inherited_attributes(attrs: &[Attribute]) -> TokenStream {
     // The lint of an `expect` fires only in the user's code.
     let expected = attrs.iter().filter(|attr| attr.path().is_ident("expect"));
     let expected = expected.filter_map(|attr| Some(&attr.meta.require_list().ok()?.tokens));
-    let deprecated = attributes(attrs, "deprecated").first().map(|_| quote!(#[allow(deprecated)]));
+    let deprecated =
+        if attributes(attrs, "deprecated").is_empty() { TokenStream::new() } else { quote!(#[allow(deprecated)]) };
     quote!(#(#cfgs)* #(#allowed)* #(#[allow(#expected)])* #deprecated)
 }
 
@@ -148,8 +152,8 @@ pub(crate) fn at(span: Span) -> Span {
     Span::call_site().located_at(span)
 }
 
-/// The locations of the first and the last token of the user's code. Generated tokens that begin and end there are
-/// shown as the whole code.
+/// The locations of the first and the last token of the user's code. If generated code begins and ends
+/// with these spans, an error in it underlines all of the user's code.
 pub(crate) fn ends(tokens: &impl ToTokens) -> (Span, Span) {
     let mut spans = tokens.to_token_stream().into_iter().map(|token| token.span());
     let first = spans.next().unwrap_or_else(Span::call_site);
@@ -164,14 +168,14 @@ pub(crate) fn respan(tokens: TokenStream, span: Span) -> TokenStream {
 /// Generated code that counts as the user's own, for the locations that `Location::caller` returns and for errors in
 /// constants.
 pub(crate) fn respan_as_user_code(tokens: TokenStream, span: Span) -> TokenStream {
-    let spanned_private = tokens.into_iter().map(|mut token| {
+    let moved = tokens.into_iter().map(|mut token| {
         token.set_span(span);
         token
     });
-    spanned_private.collect()
+    moved.collect()
 }
 
-/// A name of the user's on a generated item, without lints about naming and dead code.
+/// Marks one of the user's names as generated, so that lints about naming and dead code ignore the item that has it.
 pub(crate) fn without_lints(ident: &Ident) -> Ident {
     let mut ident = ident.clone();
     ident.set_span(at(ident.span()));

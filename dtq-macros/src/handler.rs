@@ -21,7 +21,7 @@ pub(crate) struct Handler<'a> {
     pub(crate) declaration: Option<&'a Type>,
 }
 
-/// The signature with the return type for one task. With `batch`, a `Vec` contains one for each.
+/// The signature with the return type for one task. That is `T` if a batch function returns `Vec<T>`.
 pub(crate) fn signature_for_one<'a>(sig: &Signature, mut arguments: impl Iterator<Item = &'a Argument>) -> Signature {
     let mut sig = sig.clone();
     if let ReturnType::Type(_, ty) = &mut sig.output
@@ -71,7 +71,9 @@ impl Handler<'_> {
         Some(quote!(const DEFINITION: #private::TaskDef = #def #implemented;))
     }
 
-    /// The functions `handler` and `batch`.
+    /// Generates `handler`, which runs one task, and for a batch function also `batch`, which `handler` then calls.
+    ///
+    /// `batch` collects the `#[each]` argument of all calls, and takes the other arguments from the first call.
     fn functions(&self) -> TokenStream {
         let private = self.private;
         let sig = &self.function.sig;

@@ -12,6 +12,7 @@ use crate::params::{self, Param};
 use crate::{awaits, conflicts, task, types};
 
 pub(crate) fn implement(args: TokenStream, item: TokenStream) -> TokenStream {
+    // The path of the declared task comes before the first comma, and the options after it.
     let mut args = args.into_iter();
     let task =
         args.by_ref().take_while(|token| !matches!(token, TokenTree::Punct(comma) if comma.as_char() == ',')).collect();
@@ -27,24 +28,29 @@ pub(crate) fn implement(args: TokenStream, item: TokenStream) -> TokenStream {
         let mut permanent_if = None;
         for entry in &settings {
             if entry.key == "permanent_if" {
-                permanent_if = entry.set(&mut errors).and_then(|path| options::permanent_if(path, &mut errors));
+                permanent_if =
+                    entry.require_value(&mut errors).and_then(|path| options::permanent_if(path, &mut errors));
             } else {
                 errors.at(&entry.key, "this option belongs on the declaration: move it there");
             }
         }
         let errors = errors.into_tokens(&function::attributes(&function.attrs, "cfg"));
         let stripped = function::stripped(&awaits::marked(&function, &params, &private));
-        let code = declaration.filter(|_| function.sig.receiver().is_none()).map(|task| {
+        let mut code = TokenStream::new();
+        // A method is inside an `impl`, which cannot contain the generated type.
+        if let Some(task) = declaration
+            && function.sig.receiver().is_none()
+        {
             let permanent_if = permanent_if.as_ref();
-            expand(&Handler {
+            code = expand(&Handler {
                 function: &function,
                 params: &params,
                 is_broken,
                 private: &private,
                 permanent_if,
                 declaration: Some(&task),
-            })
-        });
+            });
+        }
         quote!(#errors #stripped #code)
     })
 }
@@ -99,7 +105,7 @@ fn expand(handler: &Handler<'_>) -> TokenStream {
     let conflict =
         quote!(#private::implementation_conflict(&<#ident as #private::Implementation>::DEFINITION, #count, #each));
     let check = function::reject_conflict(conflict, &sig.ident);
-    let check = (!handler.is_broken).then(|| quote!(#attributes #check));
+    let check = if handler.is_broken { TokenStream::new() } else { quote!(#attributes #check) };
 
     quote! {
         #docs #attributes

@@ -1,5 +1,6 @@
 //! The options that build a key from the arguments: `idempotency_key`, `unique`, `debounce` and `group`.
 
+use dtq_syntax::suggest;
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote, quote_spanned};
 use syn::Expr;
@@ -9,7 +10,7 @@ use crate::entries::{Entry, OptionTable, Value, find};
 use crate::errors::Errors;
 use crate::options::{set, some};
 use crate::params::{self, Argument, Param};
-use crate::{function, suggest, types, values};
+use crate::{function, types, values};
 
 const IDEMPOTENCY: &OptionTable = &[("key", "key = \"order-{order}\""), ("keep", "keep = \"24h\"")];
 
@@ -31,6 +32,13 @@ pub(crate) struct Key {
     pub(crate) merges: bool,
 }
 
+/// Whether a template may name no argument, so that all calls have the same key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FixedText {
+    Allowed,
+    Refused,
+}
+
 /// Generates the keys of a task.
 pub(crate) struct Keys<'a> {
     pub(crate) params: &'a [Param],
@@ -48,7 +56,7 @@ impl Keys<'_> {
 
     fn group(&self, entry: &Entry, errors: &mut Errors) -> Option<Key> {
         let fields = entry.fields(GROUP, errors);
-        let (template, key) = self.template(entry.main_value(&fields, GROUP, errors)?, false, errors)?;
+        let (template, key) = self.template(entry.main_value(&fields, GROUP, errors)?, FixedText::Allowed, errors)?;
         let function = key_function(&quote!(group), &quote!(::std::string::String), &key);
         Some(Key { function, def: set(&entry.key, &some(template)), merges: false })
     }
@@ -56,11 +64,16 @@ impl Keys<'_> {
     fn idempotency(&self, entry: &Entry, errors: &mut Errors) -> Option<Key> {
         let private = self.private;
         let fields = entry.fields(IDEMPOTENCY, errors);
-        let (template, key) = self.template(entry.main_value(&fields, IDEMPOTENCY, errors)?, true, errors)?;
-        let keep = find(&fields, "keep").and_then(|keep| self.duration(keep, 1, errors));
+        let (template, key) =
+            self.template(entry.main_value(&fields, IDEMPOTENCY, errors)?, FixedText::Refused, errors)?;
         let mut def = set(&entry.key, &some(template));
-        def.extend(keep.as_ref().map(|time| quote!(def.idempotency_keep = #time;)));
-        let keep = keep.map(|_| quote!(.keep(<Self as #private::Task>::DEF.idempotency_keep)));
+        let mut keep = TokenStream::new();
+        if let Some(field) = find(&fields, "keep")
+            && let Some(time) = self.duration(field, 1, errors)
+        {
+            def.extend(quote!(def.idempotency_keep = #time;));
+            keep = quote!(.keep(<Self as #private::Task>::DEF.idempotency_keep));
+        }
         let ty = quote!(#private::Idempotency);
         let function = key_function(&quote!(idempotency), &ty, &quote!(#ty::new(#key) #keep));
         Some(Key { function, def, merges: false })
@@ -73,23 +86,25 @@ impl Keys<'_> {
         let fields = entry.fields(if is_debounced { DEBOUNCE } else { UNIQUE }, errors);
         let mode = if is_debounced { self.debounce(entry, &fields, errors) } else { self.mode(&fields, errors) };
         let (template, key) = match (&entry.value, find(&fields, "key")) {
-            (Value::Set(time), _) if !is_debounced && values::literal_millis(time) > Some(0) => {
+            (Value::Set(time), _) if !is_debounced && values::literal_millis(time).is_some_and(|millis| millis > 0) => {
                 let remedy = format!("write `unique(period = {})`", time.to_token_stream());
                 errors.at(time, format!("this is a key that all calls would share, not a duration: {remedy}"));
                 return None;
             }
-            (Value::Set(template), _) => self.template(template, false, errors)?,
-            (_, Some(field)) => self.template(field.set(errors)?, false, errors)?,
+            (Value::Set(template), _) => self.template(template, FixedText::Allowed, errors)?,
+            (_, Some(field)) => self.template(field.require_value(errors)?, FixedText::Allowed, errors)?,
             _ => self.all_arguments(entry, errors),
         };
-        let (template, mode) = (some(template), mode?);
+        let template = some(template);
+        let mode = mode?;
         Some(Key {
             function: key_function(&quote!(unique), &quote!(::std::string::String), &key),
             def: quote!(def.unique = #template; def.unique_mode = #private::UniqueMode::#mode;),
-            merges: find(&fields, "until").or(find(&fields, "period")).is_none(),
+            merges: find(&fields, "until").is_none() && find(&fields, "period").is_none(),
         })
     }
 
+    /// Returns the variant of `UniqueMode` for the fields of `unique(..)`.
     fn mode(&self, fields: &[Entry], errors: &mut Errors) -> Option<TokenStream> {
         match (find(fields, "until"), find(fields, "period")) {
             (None, None) => return Some(quote!(Latest)),
@@ -97,7 +112,7 @@ impl Keys<'_> {
             (Some(_), Some(period)) => {
                 errors.at(&period.key, "a key takes either `until` or `period`: remove one of the two");
             }
-            (Some(until), None) => match until.set(errors)? {
+            (Some(until), None) => match until.require_value(errors)? {
                 value if values::is_word(value, "finished") => return Some(quote!(UntilFinished)),
                 value => errors.at(
                     value,
@@ -109,6 +124,7 @@ impl Keys<'_> {
         None
     }
 
+    /// Returns the variant or constructor of `UniqueMode` for the fields of `debounce(..)`.
     fn debounce(&self, entry: &Entry, fields: &[Entry], errors: &mut Errors) -> Option<TokenStream> {
         let Some(wait) = find(fields, "wait") else {
             let remedy = match entry.value {
@@ -118,24 +134,28 @@ impl Keys<'_> {
             errors.at(&entry.key, format!("`debounce` needs a time to wait: {remedy}"));
             return None;
         };
-        let shortest = values::literal_millis(wait.set(errors)?).unwrap_or(1);
+        let shortest = values::literal_millis(wait.require_value(errors)?).unwrap_or(1);
         let wait = self.duration(wait, 1, errors)?;
         let Some(max_wait) = find(fields, "max_wait") else { return Some(quote!(debounce(#wait))) };
         let duration = self.duration(max_wait, shortest, errors)?;
-        let max_wait =
-            values::at_least(max_wait.set(errors)?, &duration, &wait, "a `max_wait` that is at least the `wait`");
+        let max_wait = values::at_least(
+            max_wait.require_value(errors)?,
+            &duration,
+            &wait,
+            "a `max_wait` that is at least the `wait`",
+        );
         Some(quote!(Debounce { wait: #wait, max_wait: #max_wait }))
     }
 
     fn duration(&self, field: &Entry, min: u64, errors: &mut Errors) -> Option<TokenStream> {
-        values::duration(field.set(errors)?, min, self.private, errors)
+        values::duration(field.require_value(errors)?, min, self.private, errors)
     }
 
     /// Returns a template, and the expression that fills it in.
-    fn template(&self, value: &Expr, needs_argument: bool, errors: &mut Errors) -> Option<(TokenStream, TokenStream)> {
+    fn template(&self, value: &Expr, fixed_text: FixedText, errors: &mut Errors) -> Option<(TokenStream, TokenStream)> {
         let private = self.private;
         let (template, names) = values::template(value, errors)?;
-        if names.is_empty() && needs_argument {
+        if names.is_empty() && fixed_text == FixedText::Refused {
             errors.at(
                 &template,
                 "the key contains no argument, so all calls would share one task: include an argument, as in \
@@ -145,7 +165,7 @@ impl Keys<'_> {
 
         let known: Vec<_> = params::arguments(self.params).map(Argument::name).collect();
         let known: Vec<_> = known.iter().map(String::as_str).collect();
-        if !needs_argument && known.contains(&&*template.value()) {
+        if fixed_text == FixedText::Allowed && known.contains(&&*template.value()) {
             let name = template.value();
             errors.at(
                 &template,
@@ -172,11 +192,12 @@ impl Keys<'_> {
         Some((template.to_token_stream(), quote!(#private::key(#template, &[#(#parts),*]))))
     }
 
-    /// The same for an option without a template.
+    /// Like [`Self::template`], for an option without a template. Its key is made from all arguments.
     fn all_arguments(&self, entry: &Entry, errors: &mut Errors) -> (TokenStream, TokenStream) {
         let private = self.private;
         if let Some(secret) = params::arguments(self.params).find(|argument| types::mentions(&argument.ty, "Secret")) {
-            let (option, name) = (entry.name(), secret.name());
+            let option = entry.name();
+            let name = secret.name();
             errors.at(
                 &entry.key,
                 format!(

@@ -22,7 +22,6 @@
 mod awaits;
 mod backoff;
 mod conflicts;
-mod cron;
 mod determinism;
 mod entries;
 mod errors;
@@ -37,7 +36,6 @@ mod shared;
 #[cfg(test)]
 mod snapshots;
 mod subscriber;
-mod suggest;
 mod task;
 mod test_attr;
 mod types;

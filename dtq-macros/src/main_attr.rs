@@ -23,11 +23,11 @@ pub(crate) fn main(args: TokenStream, item: TokenStream) -> TokenStream {
         }
         let connect = settings.iter().find_map(|entry| {
             let expected = "a function `fn(&str) -> Result<Client, StoreError>`, such as `connect = my_client`";
-            values::path(entry.set(&mut errors)?, expected, &mut errors)
+            values::path(entry.require_value(&mut errors)?, expected, &mut errors)
         });
         let connect = connect.map_or_else(|| quote!(#private::DEFAULT_CONNECT), |path| quote!(#path));
         if errors.count() > 0 {
-            return function::plain(&function, errors);
+            return function::stub(&function, errors);
         }
         let cfgs = function::attributes(attrs, "cfg");
         let ident = &sig.ident;

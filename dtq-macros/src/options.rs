@@ -1,5 +1,8 @@
 //! The values of the options that set a field of `TaskDef` or `SubscriberDef`. The field has the name of the option.
+//!
+//! Generated code builds the definition in a local variable, `def`: `priority = 9` becomes `def.priority = 9;`.
 
+use dtq_syntax::cron::Cron;
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote};
 use syn::{Expr, Path};
@@ -7,11 +10,11 @@ use syn::{Expr, Path};
 use crate::backoff::{SUBSCRIBER_CAP, backoff};
 use crate::entries::Entry;
 use crate::errors::Errors;
-use crate::{cron, function, values};
+use crate::{function, values};
 
 /// Returns the statement that sets the option's field of `def`.
 pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
-    let value = value(&entry.name(), entry.set(errors)?, private, errors)?;
+    let value = value(&entry.name(), entry.require_value(errors)?, private, errors)?;
     Some(set(&entry.key, &value))
 }
 
@@ -21,7 +24,7 @@ pub(crate) fn set(field: &Ident, value: &TokenStream) -> TokenStream {
     quote!(def.#field = #value;)
 }
 
-/// Sets a field that may be missing.
+/// Wraps a value in `Some`.
 pub(crate) fn some(value: impl ToTokens) -> TokenStream {
     quote!(::core::option::Option::Some(#value))
 }
@@ -34,14 +37,14 @@ pub(crate) fn permanent_if(value: &Expr, errors: &mut Errors) -> Option<Path> {
 /// Parses the value of an option.
 pub(crate) fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
     let text = |wanted: &str, errors: &mut Errors| values::text(value, wanted, errors);
-    let time = |min, errors: &mut Errors| values::duration(value, min, private, errors);
+    let time = |min_millis, errors: &mut Errors| values::duration(value, min_millis, private, errors);
     let word = |ty: &str, words: &[&str], errors: &mut Errors| {
         let ty = Ident::new(ty, Span::call_site());
         let word = values::one_of(value, words, errors)?;
         Some(quote!(#private::#ty::#word))
     };
     match name {
-        // The worker checks a name and a cron expression in a constant when it starts.
+        // A macro cannot read a constant, so the worker checks such a name or cron expression when it starts.
         "queue" if values::is_constant(value) => Some(value.to_token_stream()),
         "cron" | "rate" | "group_rate" if values::is_constant(value) => Some(some(value)),
         "queue" => values::name(value, "queue", errors).map(ToTokens::to_token_stream),
@@ -111,7 +114,10 @@ fn rate(value: &Expr, private: &TokenStream, errors: &mut Errors) -> Option<Toke
 /// A cron expression.
 fn schedule(value: &Expr, errors: &mut Errors) -> Option<TokenStream> {
     let text = values::string(value, "a cron expression such as \"*/5 * * * *\"", errors)?;
-    cron::check(&text.value()).map_err(|problem| errors.at(text, problem)).ok()?;
+    if let Err(problem) = Cron::parse(&text.value()) {
+        errors.at(text, format!("invalid cron expression: {problem}"));
+        return None;
+    }
     Some(text.to_token_stream())
 }
 

@@ -4,7 +4,7 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
-use syn::{Attribute, FnArg, Meta, Pat, PatType, ReturnType, Signature, Type};
+use syn::{Attribute, FnArg, Meta, Pat, PatType, ReturnType, Signature, Type, TypeReference};
 
 use crate::entries::{self, OptionTable, Value};
 use crate::errors::Errors;
@@ -48,7 +48,8 @@ impl Argument {
 
     /// The name in the payload and its aliases, separated by commas.
     pub(crate) fn names(&self) -> TokenStream {
-        let (name, aliases) = (self.name(), &self.aliases);
+        let name = self.name();
+        let aliases = &self.aliases;
         quote!(#name #(, #aliases)*)
     }
 
@@ -56,12 +57,15 @@ impl Argument {
     pub(crate) fn field(&self) -> Ident {
         let name = self.name();
         let span = function::at(self.ident.span());
+        // `gen` is reserved from edition 2024 on.
+        let is_keyword = name == "gen" || (name != "_" && syn::parse_str::<Ident>(&name).is_err());
         if ["self", "Self", "super", "crate"].contains(&name.as_str()) {
+            // These cannot be raw identifiers.
             Ident::new(&format!("_{name}"), span)
-        } else if name == "_" || syn::parse_str::<Ident>(&name).is_ok() && name != "gen" {
-            Ident::new(&name, span)
-        } else {
+        } else if is_keyword {
             Ident::new_raw(&name, span)
+        } else {
+            Ident::new(&name, span)
         }
     }
 }
@@ -105,71 +109,74 @@ fn param(input: &PatType, context_type: &str, errors: &mut Errors) -> Option<Par
         errors.at(&attr.meta, "a parameter cannot have `#[cfg]`: write one function for each case");
     }
     let ty = &*input.ty;
-    let reference = types::reference(&input.ty);
-    let state = input.attrs.iter().any(|attr| attr.path().is_ident("state"));
-    match reference {
-        Some(reference)
-            if !state
-                && context_type == "Context"
-                && reference.mutability.is_none()
-                && types::is_called(&reference.elem, &["Flow"]) =>
-        {
-            Some(Param::Flow(ty.span()))
-        }
-        Some(reference) if !state && context_type == "Context" && types::is_called(&reference.elem, &["Flow"]) => {
-            errors.at(ty, "the branches of a workflow share its `Flow`: take `&Flow`");
-            None
-        }
-        Some(reference) if state || types::is_called(&reference.elem, &[context_type]) => {
-            let is_static = reference.lifetime.as_ref().is_some_and(|lifetime| lifetime.ident == "static");
-            if reference.mutability.is_some() || is_static {
-                let elem = types::plain(&reference.elem);
-                errors.at(
-                    ty,
-                    format!(
-                        "this parameter must be a shared reference: take `&{elem}` (with a `Mutex` inside to change \
-                         it)"
-                    ),
-                );
-                return None;
-            }
-            Some(if state {
-                Param::State(types::without_parentheses(&reference.elem).clone())
-            } else {
-                Param::Context(ty.span())
-            })
-        }
-        Some(reference) if context_type == "Message" && types::is_called(&reference.elem, &["Context"]) => {
-            errors.at(ty, "a subscriber has no task and so no `Context`: take `&Message`");
-            None
-        }
-        Some(reference) => {
-            let owned = types::owned(&reference.elem);
-            errors.at(
-                reference.and_token,
-                format!(
-                    "an argument must be an owned type: take `{owned}`, or mark it `#[state]` if it is shared state"
-                ),
-            );
-            None
-        }
-        None if state => {
-            errors.at(ty, format!("shared state is passed by reference: take `&{}`", types::plain(ty)));
-            None
-        }
-        // Other types of this name can be written with their path.
-        None if matches!(types::peel(ty), Type::Path(path) if path.path.is_ident(context_type)) => {
-            errors.at(
-                ty,
-                format!(
-                    "this parameter is passed by reference: take `&{context_type}` (for a type of your own, write \
-                     `self::{context_type}`)"
-                ),
-            );
-            None
-        }
-        None => argument(input, errors).map(Param::Argument),
+    if let Some(reference) = types::reference(ty) {
+        return reference_param(input, reference, context_type, errors);
     }
+    if is_state(input) {
+        errors.at(ty, format!("shared state is passed by reference: take `&{}`", types::plain(ty)));
+        return None;
+    }
+    // Other types of this name can be written with their path.
+    if matches!(types::peel(ty), Type::Path(path) if path.path.is_ident(context_type)) {
+        errors.at(
+            ty,
+            format!(
+                "this parameter is passed by reference: take `&{context_type}` (for a type of your own, write \
+                 `self::{context_type}`)"
+            ),
+        );
+        return None;
+    }
+    argument(input, errors).map(Param::Argument)
+}
+
+/// Returns true if a parameter has `#[state]`.
+pub(crate) fn is_state(input: &PatType) -> bool {
+    input.attrs.iter().any(|attr| attr.path().is_ident("state"))
+}
+
+/// Validates a parameter that is a reference. Only shared state, the context and the flow may be one.
+fn reference_param(
+    input: &PatType,
+    reference: &TypeReference,
+    context_type: &str,
+    errors: &mut Errors,
+) -> Option<Param> {
+    let ty = &*input.ty;
+    let target = &*reference.elem;
+    let is_mutable = reference.mutability.is_some();
+
+    if is_state(input) || types::is_called(target, &[context_type]) {
+        let is_static = reference.lifetime.as_ref().is_some_and(|lifetime| lifetime.ident == "static");
+        if is_mutable || is_static {
+            let remedy = format!("take `&{}` (with a `Mutex` inside to change it)", types::plain(target));
+            errors.at(ty, format!("this parameter must be a shared reference: {remedy}"));
+            return None;
+        }
+        if is_state(input) {
+            return Some(Param::State(types::without_parentheses(target).clone()));
+        }
+        return Some(Param::Context(ty.span()));
+    }
+
+    if context_type == "Context" && types::is_called(target, &["Flow"]) {
+        if is_mutable {
+            errors.at(ty, "the branches of a workflow share its `Flow`: take `&Flow`");
+            return None;
+        }
+        return Some(Param::Flow(ty.span()));
+    }
+
+    if context_type == "Message" && types::is_called(target, &["Context"]) {
+        errors.at(ty, "a subscriber has no task and so no `Context`: take `&Message`");
+    } else {
+        let owned = types::owned(target);
+        errors.at(
+            reference.and_token,
+            format!("an argument must be an owned type: take `{owned}`, or mark it `#[state]` if it is shared state"),
+        );
+    }
+    None
 }
 
 fn argument(input: &PatType, errors: &mut Errors) -> Option<Argument> {
@@ -203,7 +210,7 @@ fn argument(input: &PatType, errors: &mut Errors) -> Option<Argument> {
         };
         for entry in entries::parse(list.tokens.clone(), ARG, errors) {
             if entry.key == "alias" {
-                let alias = entry.set(errors).and_then(|value| values::string(value, "the old name", errors));
+                let alias = entry.require_value(errors).and_then(|value| values::string(value, "the old name", errors));
                 argument.aliases.extend(alias.map(syn::LitStr::value));
             } else if matches!(entry.value, Value::Flag) {
                 argument.default = true;
@@ -212,7 +219,7 @@ fn argument(input: &PatType, errors: &mut Errors) -> Option<Argument> {
             }
         }
     }
-    (errors.count() == before).then_some(argument)
+    if errors.count() > before { None } else { Some(argument) }
 }
 
 /// The arguments among the parameters.
@@ -228,18 +235,21 @@ pub(crate) fn is_workflow(params: &[Param]) -> bool {
     params.iter().any(|param| matches!(param, Param::Flow(_)))
 }
 
-/// The types of shared state; without any, the default of the trait.
+/// Generates the `STATE` constant, which lists the types of shared state. Without any, the trait's default applies.
 pub(crate) fn states(params: &[Param], private: &TokenStream) -> Option<TokenStream> {
     let states = params.iter().filter_map(|param| match param {
         Param::State(ty) => Some(function::item_of(ty, quote!(#private::SharedState), "TYPE")),
         _ => None,
     });
     let states: Vec<_> = states.collect();
-    (!states.is_empty()).then(|| quote!(const STATE: &'static [#private::StateType] = &[#(#states),*];))
+    if states.is_empty() {
+        return None;
+    }
+    Some(quote!(const STATE: &'static [#private::StateType] = &[#(#states),*];))
 }
 
 /// The call of the user's function in a handler, which passes `__ctx` by reference. `of` is the function that finds shared
-/// state in it, and `argument` returns the value of an argument.
+/// state in it, and `argument` returns the value of an argument. The result is bound to `__it`.
 pub(crate) fn call(
     sig: &Signature,
     params: &[Param],
@@ -257,6 +267,6 @@ pub(crate) fn call(
         Param::Argument(one) => argument(one),
     });
     let name = &sig.ident;
-    let wait = sig.asyncness.map(|_| quote!(.await));
+    let wait = if sig.asyncness.is_some() { quote!(.await) } else { TokenStream::new() };
     quote!(let __it = #name(#(#given),*) #wait;)
 }

@@ -59,7 +59,9 @@ pub(crate) fn queue(args: TokenStream) -> TokenStream {
     if names.is_empty() {
         errors.at_span(Span::call_site(), "a queue needs a name: add `name = \"index\"`");
     }
-    let name = names.first().and_then(|entry| options::value("queue", entry.set(&mut errors)?, &private, &mut errors));
+    let name = names
+        .first()
+        .and_then(|entry| options::value("queue", entry.require_value(&mut errors)?, &private, &mut errors));
     let name = name.unwrap_or(quote!(""));
     let statements = limits.iter().filter_map(|entry| options::assign(entry, &private, &mut errors)).collect();
     conflicts::check_limits(&limits, &mut errors);
@@ -72,6 +74,7 @@ pub(crate) fn queue(args: TokenStream) -> TokenStream {
     })
 }
 
+/// Generates a `const` block that creates `def` with `new`, runs the statements, and evaluates to `value`.
 fn constant(errors: Errors, new: &TokenStream, statements: &TokenStream, value: &TokenStream) -> TokenStream {
     let errors = errors.into_tokens(&[]);
     quote!(const { #errors let mut def = #new; #statements #value })
@@ -92,8 +95,9 @@ pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) 
         );
         return None;
     }
-    let given = entry.set(errors)?;
+    let given = entry.require_value(errors)?;
     let name = entry.name();
+    // The arms that do not return give the value of a field of `def.policy`, which is stored with each task.
     let stored = match &*name {
         "policy" => return Some(quote!(#private::TaskPolicy::apply(#given, &mut def);)),
         "queue" => {
@@ -115,13 +119,21 @@ pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) 
         "max_crashes" => options::value(&name, given, private, errors)?,
         "dead_letter" => values::boolean(given, errors)?,
         "retention" => values::duration(given, 0, private, errors)?,
-        _ if values::is_word(given, "none") => quote!(::core::option::Option::None),
-        _ if matches!(values::peel(given), Expr::Path(path) if path.path.is_ident("None")) => {
-            errors.at(given, format!("write `{name} = \"none\"`"));
-            return None;
-        }
-        _ => some(values::duration(given, 1, private, errors)?),
+        // `timeout` or `ttl`.
+        _ => optional_duration(&name, given, private, errors)?,
     };
     let field = function::without_lints(&entry.key);
     Some(quote!(def.policy.#field = #stored;))
+}
+
+/// Parses a duration or `"none"` to an expression of the type `Option<Duration>`.
+fn optional_duration(name: &str, given: &Expr, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
+    if values::is_word(given, "none") {
+        return Some(quote!(::core::option::Option::None));
+    }
+    if matches!(values::peel(given), Expr::Path(path) if path.path.is_ident("None")) {
+        errors.at(given, format!("write `{name} = \"none\"`"));
+        return None;
+    }
+    values::duration(given, 1, private, errors).map(some)
 }

@@ -10,7 +10,7 @@ use crate::function::{self, Function, Input};
 use crate::params::{self, Argument, Param};
 use crate::{options, values};
 
-/// The options that say where messages come from, with the variants of `Form`.
+/// The options that say where messages come from, with the variants of `SubscriptionForm`.
 const SOURCES: [(&str, &str); 7] = [
     ("stream", "Stream"),
     ("claiming", "Claiming"),
@@ -48,6 +48,14 @@ const OPTIONS: &OptionTable = &[
     ("crate", "crate = \"path::to::dtq\""),
 ];
 
+/// The option that says where messages come from, such as `stream = "orders"`.
+struct Source<'a> {
+    key: &'a Ident,
+    /// The variant of `SubscriptionForm`.
+    form: &'a str,
+    name: &'a LitStr,
+}
+
 pub(crate) fn subscriber(args: TokenStream, item: TokenStream) -> TokenStream {
     function::expand((args, item), "a subscriber", OPTIONS, |input, mut errors| {
         let Input { function, settings, private, .. } = input;
@@ -55,7 +63,7 @@ pub(crate) fn subscriber(args: TokenStream, item: TokenStream) -> TokenStream {
         let mut permanent_if = None;
         let mut def = TokenStream::new();
         for entry in &settings {
-            let Some(value) = entry.set(&mut errors) else { continue };
+            let Some(value) = entry.require_value(&mut errors) else { continue };
             match SOURCES.iter().find(|(name, _)| entry.key == name) {
                 Some(_) if source.is_some() => {
                     errors.at(
@@ -63,9 +71,10 @@ pub(crate) fn subscriber(args: TokenStream, item: TokenStream) -> TokenStream {
                         "a subscriber can read from only one source: write one function for each source",
                     );
                 }
-                Some((_, form)) => {
+                Some(&(_, form)) => {
                     let wanted = format!("the source of the messages, as in `{}`,", entry.example);
-                    source = values::string(value, &wanted, &mut errors).map(|name| (&entry.key, *form, name));
+                    source =
+                        values::string(value, &wanted, &mut errors).map(|name| Source { key: &entry.key, form, name });
                 }
                 None if entry.key == "permanent_if" => permanent_if = options::permanent_if(value, &mut errors),
                 None => def.extend(options::assign(entry, &private, &mut errors)),
@@ -87,18 +96,18 @@ pub(crate) fn subscriber(args: TokenStream, item: TokenStream) -> TokenStream {
         }
         let cfgs = function::attributes(&function.attrs, "cfg");
         let user = function::stripped(&function);
-        let source = source.filter(|_| errors.count() == 0);
+        let source = if errors.count() == 0 { source } else { None };
         let errors = errors.into_tokens(&cfgs);
         let code = expand(&function, source, &def, permanent_if.as_ref(), &params, &private);
         quote!(#errors #user #code)
     })
 }
 
-/// The type of the subscriber, its implementation of `Subscriber`, and its registration. Without a source, it has
-/// errors: then the type only prevents further errors in the code that uses it.
+/// The type of the subscriber, its implementation of `Subscriber`, and its registration. `source` is `None` after an
+/// error. The type is then a stub that prevents further errors in the code that uses it.
 fn expand(
     Function { attrs, vis, sig, .. }: &Function,
-    source: Option<(&Ident, &str, &LitStr)>,
+    source: Option<Source<'_>>,
     def: &TokenStream,
     permanent_if: Option<&Path>,
     params: &[Param],
@@ -116,7 +125,7 @@ fn expand(
         #vis struct #ident {}
     };
 
-    let Some((key, form, source)) = source else {
+    let Some(Source { key, form, name: source }) = source else {
         return quote! {
             #structure
             #inherited_attributes

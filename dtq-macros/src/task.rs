@@ -1,4 +1,7 @@
 //! `#[dtq::task]`.
+//!
+//! The function stays as it is. Next to it, the macro generates a struct with the same name, whose fields are the
+//! arguments, and implements `Task` for it. `snapshots/task.expanded` shows an example.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{quote, quote_spanned};
@@ -75,49 +78,47 @@ struct Task {
 }
 
 pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
-    function::expand(
-        (args, item),
-        function::TASK,
-        OPTIONS,
-        |Input { function, is_broken, settings, private }, mut errors| {
-            let before = errors.count();
-            let name = function.sig.ident.unraw().to_string();
-            let params = params::validate_task(&function.sig, &mut errors);
-            let is_broken = is_broken || errors.count() > before;
-            let mut task = Task {
-                function,
-                params,
-                is_broken,
-                private,
-                name,
-                def: Default::default(),
-                keys: Default::default(),
-                permanent_if: None,
-                on_failure: None,
-                effects: OptionEffects::default(),
-                is_unique: find(&settings, "unique").or(find(&settings, "debounce")).is_some(),
-            };
-            // Both options would generate the function `unique`. This is reported as a conflict.
-            let is_debounced = settings.iter().any(|entry| entry.key == "debounce");
-            for entry in shared::policy_first(&settings).filter(|entry| entry.key != "unique" || !is_debounced) {
-                let assigned = task.option(entry, &mut errors);
-                task.def.extend(assigned);
-            }
-            conflicts::check(&task.function, &task.params, &settings, task.effects, &mut errors);
-            if !values::is_name(&task.name, true) {
-                let rule = values::name_rule("task");
-                errors.at(
-                    &task.function.sig.ident,
-                    format!("invalid task name: {rule}, in `#[dtq::task(name = \"..\")]`"),
-                );
-            }
-            let check = task.check_constants(&settings).filter(|_| errors.count() == 0);
-            let errors = errors.into_tokens(&function::attributes(&task.function.attrs, "cfg"));
-            let function = function::stripped(&awaits::marked(&task.function, &task.params, &task.private));
-            let task = task.expand();
-            quote!(#errors #function #task #check)
-        },
-    )
+    function::expand((args, item), function::TASK, OPTIONS, validate_and_expand)
+}
+
+fn validate_and_expand(input: Input, mut errors: Errors) -> TokenStream {
+    let Input { function, is_broken, settings, private } = input;
+    let is_debounced = find(&settings, "debounce").is_some();
+    let before = errors.count();
+    let name = function.sig.ident.unraw().to_string();
+    let params = params::validate_task(&function.sig, &mut errors);
+    let is_broken = is_broken || errors.count() > before;
+    let mut task = Task {
+        function,
+        params,
+        is_broken,
+        private,
+        name,
+        def: Default::default(),
+        keys: Default::default(),
+        permanent_if: None,
+        on_failure: None,
+        effects: OptionEffects::default(),
+        is_unique: is_debounced || find(&settings, "unique").is_some(),
+    };
+    for entry in shared::policy_first(&settings) {
+        // Both options would generate the function `unique`. `conflicts::check` reports the pair.
+        if is_debounced && entry.key == "unique" {
+            continue;
+        }
+        let assigned = task.option(entry, &mut errors);
+        task.def.extend(assigned);
+    }
+    conflicts::check(&task.function, &task.params, &settings, task.effects, &mut errors);
+    if !values::is_name(&task.name, "task") {
+        let rule = values::name_rule("task");
+        errors.at(&task.function.sig.ident, format!("invalid task name: {rule}, in `#[dtq::task(name = \"..\")]`"));
+    }
+    let check = if errors.count() == 0 { task.check_constants(&settings) } else { None };
+    let errors = errors.into_tokens(&function::attributes(&task.function.attrs, "cfg"));
+    let function = function::stripped(&awaits::marked(&task.function, &task.params, &task.private));
+    let task = task.expand();
+    quote!(#errors #function #task #check)
 }
 
 impl Task {
@@ -125,11 +126,11 @@ impl Task {
     fn option(&mut self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
         match entry.name().as_str() {
             "name" => {
-                self.name = values::name(entry.set(errors)?, "task", errors)?.value();
+                self.name = values::name(entry.require_value(errors)?, "task", errors)?.value();
                 None
             }
             "permanent_if" => {
-                self.permanent_if = options::permanent_if(entry.set(errors)?, errors);
+                self.permanent_if = options::permanent_if(entry.require_value(errors)?, errors);
                 None
             }
             "idempotency_key" | "unique" | "group" | "debounce" => self.key(entry, errors),
@@ -138,7 +139,7 @@ impl Task {
             "on_failure" => self.on_failure(entry, errors),
             name if shared::OPTIONS.contains(&name) => shared::assign(entry, &self.private, errors),
             "aliases" => {
-                let Expr::Array(names) = values::peel(entry.set(errors)?) else {
+                let Expr::Array(names) = values::peel(entry.require_value(errors)?) else {
                     errors.at(&entry.key, format!("write a list of names: `{}`", entry.example));
                     return None;
                 };
@@ -164,12 +165,12 @@ impl Task {
         let size = entry.main_value(&fields, BATCH, errors)?;
         let size = values::integer(size, 2..=u32::MAX, "the maximum number of tasks in a batch, 2 or more", errors)?;
         let wait = match find(&fields, "wait") {
-            Some(wait) => values::duration(wait.set(errors)?, 1, private, errors)?,
+            Some(wait) => values::duration(wait.require_value(errors)?, 1, private, errors)?,
             None => quote!(#private::millis(1000)),
         };
         let limit = find(&fields, "concurrency").and_then(|limit| {
             let limit = values::integer(
-                limit.set(errors)?,
+                limit.require_value(errors)?,
                 1..=100_u32,
                 "the number of batches that may run at once, 1 to 100",
                 errors,
@@ -194,17 +195,18 @@ impl Task {
             }
         };
         let on_dead_letter = match fields.first() {
-            Some(field) => values::one_of(field.set(errors)?, &["release", "hold"], errors)?,
+            Some(field) => values::one_of(field.require_value(errors)?, &["release", "hold"], errors)?,
             None => Ident::new("Release", entry.key.span()),
         };
-        self.effects.holds_group = on_dead_letter == "Hold";
+        self.effects.blocks_group = on_dead_letter == "Hold";
         Some(set(&entry.key, &some(quote!(#private::OnDeadLetter::#on_dead_letter))))
     }
 
     /// `on_failure`: the path of a task that takes the failure of this one.
     fn on_failure(&mut self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
         let private = &self.private;
-        let path = values::path(entry.set(errors)?, "the path of a task, such as `on_failure = alert`", errors)?;
+        let path =
+            values::path(entry.require_value(errors)?, "the path of a task, such as `on_failure = alert`", errors)?;
         let handler: Type = syn::parse_quote!(#path);
         let handler =
             function::item_of(&handler, quote!(#private::HandlesFailure<#private::FailedTask<Self>>), "HANDLER");
@@ -230,11 +232,12 @@ impl Task {
             let name = argument.field();
             let ty = &argument.ty;
             let docs = &argument.docs;
-            let about = docs
-                .is_empty()
-                .then(|| format!("The argument `{}`.", argument.name()))
-                .map(|text| quote!(#[doc = #text]));
-            quote!(#about #(#docs)* #vis #name: #ty)
+            if docs.is_empty() {
+                let text = format!("The argument `{}`.", argument.name());
+                quote!(#[doc = #text] #vis #name: #ty)
+            } else {
+                quote!(#(#docs)* #vis #name: #ty)
+            }
         });
 
         let output = self.output();
@@ -245,9 +248,13 @@ impl Task {
         let enqueue = self.enqueue();
         let tasks = self.tasks();
         let by_key = self.by_key();
-        let by_arguments = self.is_unique.then(|| self.by_arguments());
-        let can_be_step = !self.effects.merges && !self.effects.holds_group;
-        let step = can_be_step.then(|| quote!(#inherited_attributes impl #private::StepTask for #ident {}));
+        let by_arguments = if self.is_unique { self.by_arguments() } else { TokenStream::new() };
+        let can_be_step = !self.effects.merges && !self.effects.blocks_group;
+        let step = if can_be_step {
+            quote!(#inherited_attributes impl #private::StepTask for #ident {})
+        } else {
+            TokenStream::new()
+        };
 
         quote! {
             #docs #inherited_attributes #(#deprecated)*
@@ -309,7 +316,13 @@ impl Task {
     /// Lets the compiler find the conflicts of options whose values are constants.
     fn check_constants(&self, settings: &[Entry]) -> Option<TokenStream> {
         let private = &self.private;
-        let entry = find(settings, "dead_letter").filter(|_| self.effects.holds_group).or(find(settings, "policy"))?;
+        let entry = if self.effects.blocks_group
+            && let Some(dead_letter) = find(settings, "dead_letter")
+        {
+            dead_letter
+        } else {
+            find(settings, "policy")?
+        };
         let ident = function::without_lints(&self.function.sig.ident);
         let attributes = function::inherited_attributes(&self.function.attrs);
         let check = function::reject_conflict(
@@ -321,7 +334,8 @@ impl Task {
 
     /// The arguments, if all of them are valid.
     fn arguments(&self) -> impl Iterator<Item = &Argument> + Clone {
-        params::arguments(&self.params).filter(|_| !self.is_broken)
+        let params: &[Param] = if self.is_broken { &[] } else { &self.params };
+        params::arguments(params)
     }
 
     /// `enqueue` and `enqueue_many`.
@@ -334,9 +348,9 @@ impl Task {
         if self.is_broken {
             let is_argument = |input: &&FnArg| match input {
                 FnArg::Typed(input) => {
-                    let context_type =
+                    let is_context =
                         types::reference(&input.ty).is_some_and(|ty| types::is_called(&ty.elem, &["Context"]));
-                    !context_type && !input.attrs.iter().any(|attr| attr.path().is_ident("state"))
+                    !is_context && !params::is_state(input)
                 }
                 FnArg::Receiver(_) => false,
             };
@@ -424,16 +438,19 @@ impl Task {
         errors.count() == 0 && self.function.sig.generics.params.is_empty()
     }
 
-    /// The options.
+    /// The body of the `DEF` constant, which describes the options and the arguments.
     fn definition(&self) -> TokenStream {
         let Self { function: Function { sig, .. }, private, name, def, .. } = self;
         let names = self.arguments().map(Argument::name);
         let aliases = self.arguments().flat_map(|argument| &argument.aliases);
         let secrets = self.arguments().filter(|argument| types::mentions(&argument.ty, "Secret"));
         let secrets: Vec<_> = secrets.map(Argument::names).collect();
-        let secrets = (!secrets.is_empty()).then(|| quote!(def.secret_arguments = &[#(#secrets),*];));
+        let secrets =
+            if secrets.is_empty() { TokenStream::new() } else { quote!(def.secret_arguments = &[#(#secrets),*];) };
         let types = self.arguments().map(|argument| {
-            let (names, written, has_default) = (argument.names(), types::plain(&argument.ty), argument.default);
+            let names = argument.names();
+            let written = types::plain(&argument.ty);
+            let has_default = argument.default;
             quote!((&[#names], #written, #has_default))
         });
         let stored_types = self.stored_types();
@@ -442,7 +459,8 @@ impl Task {
             Some(_) => quote!(def.blocking = #blocking;),
             None => quote!(def.is_declaration = true;),
         };
-        let workflow = params::is_workflow(&self.params).then(|| quote!(def.workflow = true;));
+        let workflow =
+            if params::is_workflow(&self.params) { quote!(def.workflow = true;) } else { TokenStream::new() };
         // The location of this call is that of the task in messages, so it must be that of the function's name.
         let new = function::respan_as_user_code(quote!(#private::TaskDef::new(#name)), sig.ident.span());
 

@@ -3,7 +3,7 @@
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
-use syn::{FnArg, ReturnType};
+use syn::{FnArg, ReturnType, Signature, Type};
 
 use crate::entries::{Entry, OptionTable, Value, find};
 use crate::errors::Errors;
@@ -24,21 +24,16 @@ pub(crate) fn test(args: TokenStream, item: TokenStream) -> TokenStream {
     function::expand((args, item), "a test", OPTIONS, |Input { function, settings, private, .. }, mut errors| {
         let Function { attrs, vis, sig, .. } = &function;
         let flavor = find(&settings, "flavor").and_then(|entry| {
-            let value = entry.set(&mut errors)?;
+            let value = entry.require_value(&mut errors)?;
             values::one_of(value, &["current_thread", "multi_thread"], &mut errors)
         });
         let interruptions = find(&settings, "interrupt").map(|entry| interruptions(entry, &private, &mut errors));
-        let app = match sig.inputs.first() {
-            Some(FnArg::Typed(app)) if types::reference(&app.ty).is_some_and(|app| app.mutability.is_none()) => {
-                Some(&app.ty)
-            }
-            _ => None,
-        };
-        let (Some(app), Some(_), 1, 0) = (app, sig.asyncness, sig.inputs.len(), errors.count()) else {
-            if errors.count() == 0 {
-                errors.at(&sig.ident, "the test must be an `async fn` whose only parameter is `t: &TestApp`");
-            }
-            return function::plain(&function, errors);
+        if errors.count() > 0 {
+            return function::stub(&function, errors);
+        }
+        let Some(app) = app_type(sig) else {
+            errors.at(&sig.ident, "the test must be an `async fn` whose only parameter is `t: &TestApp`");
+            return function::stub(&function, errors);
         };
         let several_threads = flavor.is_some_and(|flavor| flavor == "MultiThread");
         let ident = &sig.ident;
@@ -67,6 +62,16 @@ pub(crate) fn test(args: TokenStream, item: TokenStream) -> TokenStream {
             }
         }
     })
+}
+
+/// Returns the type of the parameter, if the test is an `async fn` that takes one shared reference.
+fn app_type(sig: &Signature) -> Option<&Type> {
+    if sig.asyncness.is_none() || sig.inputs.len() != 1 {
+        return None;
+    }
+    let FnArg::Typed(app) = sig.inputs.first()? else { return None };
+    let reference = types::reference(&app.ty)?;
+    if reference.mutability.is_some() { None } else { Some(&*app.ty) }
 }
 
 /// Returns the `Interruptions` of the `interrupt` option.

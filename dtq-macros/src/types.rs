@@ -56,11 +56,14 @@ pub(crate) fn item(ty: &Type) -> Option<&Type> {
 
 /// The owned type to use instead of a reference to `elem`, as the user writes it.
 pub(crate) fn owned(elem: &Type) -> String {
-    match peel(elem) {
-        Type::Slice(slice) => format!("Vec<{}>", plain(&slice.elem)),
-        _ if is_called(elem, &["str"]) => "String".into(),
-        _ if is_called(elem, &["Path"]) => "PathBuf".into(),
-        other => plain(other),
+    if let Type::Slice(slice) = peel(elem) {
+        format!("Vec<{}>", plain(&slice.elem))
+    } else if is_called(elem, &["str"]) {
+        "String".into()
+    } else if is_called(elem, &["Path"]) {
+        "PathBuf".into()
+    } else {
+        plain(peel(elem))
     }
 }
 
@@ -70,7 +73,8 @@ pub(crate) fn plain(ty: &Type) -> String {
     [" :: ", " < ", " >", " ,", "& ", "< ", " <"].iter().fold(text, |text, part| text.replace(part, part.trim()))
 }
 
-/// Reports what a stored type cannot be or contain: borrowed data, and types without a name or a size. `what` is stored.
+/// Reports what a stored type cannot be or contain: borrowed data, and types without a name or a size.
+/// `what` begins the message, as in `an argument`.
 pub(crate) fn check_stored(ty: &Type, what: &str, errors: &mut Errors) {
     match peel(ty) {
         Type::Reference(_) | Type::Slice(_) | Type::TraitObject(_) | Type::Never(_) => refuse(ty, what, errors),
@@ -86,10 +90,11 @@ fn refuse(tokens: impl ToTokens, what: &str, errors: &mut Errors) {
     );
 }
 
+/// Reports each `impl`, `_` and `Self` within a type, and each lifetime that is elided or not `'static`.
 fn check_tokens(tokens: TokenStream, what: &str, errors: &mut Errors) {
     let tokens: Vec<_> = tokens.into_iter().collect();
     for (n, token) in tokens.iter().enumerate() {
-        // The name of the lifetime that follows `&`, `Cow<` or the token itself.
+        // The name of the lifetime whose `'` is `after` tokens ahead, or an empty text: 1 in `&'a`, and 2 in `Cow<'a`.
         let lifetime = |after: usize| match (tokens.get(n + after), tokens.get(n + after + 1)) {
             (Some(TokenTree::Punct(quote)), Some(name)) if quote.as_char() == '\'' => name.to_string(),
             _ => String::new(),

@@ -1,16 +1,20 @@
 //! Values of settings: literals and constants, without the invisible groups that `macro_rules!` puts around
 //! `$e:expr`.
+//!
+//! The macro checks a literal itself. It cannot read a constant, so it generates a `const` block that panics if the
+//! value is invalid, which is a compile error too. A parser that takes `errors` adds one before it returns `None`.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use dtq_syntax::suggest;
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
 use syn::{Expr, ExprLit, Lit, LitStr, Path};
 
 use crate::errors::Errors;
-use crate::{function, suggest};
+use crate::function;
 
 /// The expression without groups and parentheses around it.
 pub(crate) fn peel(expr: &Expr) -> &Expr {
@@ -58,7 +62,8 @@ pub(crate) fn at_least(expr: &Expr, duration: &TokenStream, min: &TokenStream, w
 fn panic_at(expr: &Expr, wanted: &str) -> TokenStream {
     let (first, last) = function::ends(expr);
     let message = format!("write {wanted}");
-    let (panic, arguments) = (quote_spanned!(first=> ::core::panic!), quote_spanned!(last=> (#message)));
+    let panic = quote_spanned!(first=> ::core::panic!);
+    let arguments = quote_spanned!(last=> (#message));
     quote!(#panic #arguments)
 }
 
@@ -69,7 +74,10 @@ pub(crate) fn is_word(expr: &Expr, word: &str) -> bool {
 
 /// A string literal or a constant.
 pub(crate) fn text(expr: &Expr, wanted: &str, errors: &mut Errors) -> Option<TokenStream> {
-    (is_constant(expr) || string(expr, wanted, errors).is_some()).then(|| peel(expr).to_token_stream())
+    if !is_constant(expr) {
+        string(expr, wanted, errors)?;
+    }
+    Some(peel(expr).to_token_stream())
 }
 
 /// A string literal with text. `wanted` describes it, as in `a queue name such as "high"`.
@@ -113,7 +121,8 @@ pub(crate) fn integer<T: FromStr<Err: Display> + PartialOrd + ToTokens>(
 
 fn in_range<T: ToTokens>(expr: &Expr, range: &RangeInclusive<T>, wanted: &str) -> TokenStream {
     let ty = Ident::new(std::any::type_name::<T>(), Span::call_site());
-    let (min, max) = (range.start(), range.end());
+    let min = range.start();
+    let max = range.end();
     checked(expr, &quote!(::core::primitive::#ty), &quote!(::core::matches!(__value, #min..=#max)), wanted)
 }
 
@@ -146,7 +155,8 @@ pub(crate) fn duration(expr: &Expr, min: u64, private: &TokenStream, errors: &mu
     const CENTURY: u64 = 36_525 * 86_400_000;
 
     if is_constant(expr) {
-        let (min, max) = (u128::from(min), u128::from(CENTURY));
+        let min = u128::from(min);
+        let max = u128::from(CENTURY);
         let is_valid = quote!(::core::matches!(__value.as_millis(), #min..=#max));
         return Some(checked(
             expr,
@@ -187,7 +197,7 @@ fn parse_millis(text: &str) -> Option<u64> {
 /// The name of a task or a queue (`what`). The library checks the same rule at run time.
 pub(crate) fn name<'a>(expr: &'a Expr, what: &str, errors: &mut Errors) -> Option<&'a LitStr> {
     let text = string(expr, &format!("the name of a {what} such as \"charge\""), errors)?;
-    if is_name(&text.value(), what == "task") {
+    if is_name(&text.value(), what) {
         return Some(text);
     }
     errors.at(text, format!("invalid {what} name: {}", name_rule(what)));
@@ -195,9 +205,10 @@ pub(crate) fn name<'a>(expr: &'a Expr, what: &str, errors: &mut Errors) -> Optio
 }
 
 /// True for 1 to 64 of the allowed characters.
-pub(crate) fn is_name(name: &str, of_task: bool) -> bool {
-    let allowed = |char: char| char.is_ascii_alphanumeric() || "_-.".contains(char) || of_task && char == ':';
-    let begins = |char: char| char.is_ascii_alphanumeric() || of_task && char == '_';
+pub(crate) fn is_name(name: &str, what: &str) -> bool {
+    let of_task = what == "task";
+    let allowed = |char: char| char.is_ascii_alphanumeric() || "_-.".contains(char) || (of_task && char == ':');
+    let begins = |char: char| char.is_ascii_alphanumeric() || (of_task && char == '_');
     name.len() <= 64 && name.starts_with(begins) && name.chars().all(allowed)
 }
 
@@ -213,7 +224,7 @@ pub(crate) fn one_of(expr: &Expr, words: &[&str], errors: &mut Errors) -> Option
     let text = string(expr, &listed, errors)?;
     let word = text.value();
     if !words.contains(&word.as_str()) {
-        let meant = suggest::nearest(&word, words).map(|word| format!("did you mean {word:?}? "));
+        let meant = suggest::nearest(&word.to_lowercase(), words).map(|word| format!("did you mean {word:?}? "));
         errors.at(text, format!("{}write {listed}", meant.unwrap_or_default()));
         return None;
     }
@@ -238,15 +249,15 @@ pub(crate) fn path(expr: &Expr, wanted: &str, errors: &mut Errors) -> Option<Pat
 pub(crate) fn template(expr: &Expr, errors: &mut Errors) -> Option<(LitStr, Vec<String>)> {
     let literal = string(expr, "text with names in braces, such as \"order-{order}\",", errors)?;
     let text = literal.value();
-    // Text and names alternate.
+    // Text and names alternate: "a{b}:{c}" has the pieces "a", "b", ":", "c" and "".
     let pieces: Vec<&str> = text.split(['{', '}']).collect();
     let names: Vec<_> = pieces.iter().skip(1).step_by(2).map(|name| (*name).to_owned()).collect();
-    let between = pieces.iter().step_by(2).skip(1).take(names.len().saturating_sub(1));
+    let mut separators = pieces.iter().step_by(2).skip(1).take(names.len().saturating_sub(1));
     let braces: String = text.matches(['{', '}']).collect();
 
     if braces != "{}".repeat(names.len()) || names.contains(&String::new()) {
         errors.at(literal, "write each name in braces, as in \"order-{order}\"");
-    } else if between.into_iter().any(|text| text.is_empty() || text.starts_with('\\')) {
+    } else if separators.any(|text| text.is_empty() || text.starts_with('\\')) {
         // Otherwise different values could give the same key.
         errors.at(literal, "put a separator between the names, as in \"{order}:{part}\"");
     } else {

@@ -25,6 +25,7 @@ pub mod __private {
 // The project's own tests use the following hidden items. They are not public API either.
 #[doc(hidden)]
 pub mod store {
+    pub use dtq_core::internal::ids::worker_id;
     pub use dtq_core::store::*;
     #[cfg(feature = "postgres")]
     pub use dtq_postgres as postgres;
@@ -334,7 +335,7 @@ pub use dtq_macros::subscriber;
 /// | `--log-format` | `text` | `text` or `json` |
 /// | `--config` | `dtq.toml`, if it exists | the configuration file |
 ///
-/// Logs go to standard error, and `RUST_LOG` sets their level (`info` by default). `DTQ_ENCRYPTION_KEYS` holds the
+/// Logs go to standard error, and `RUST_LOG` sets their level (`info` by default). `DTQ_ENCRYPTION_KEYS` contains the
 /// [`KeyRing`], and `DTQ_KEYS` the API keys. The "Configuration" chapter of the dtq book has the details.
 ///
 /// # Exit codes

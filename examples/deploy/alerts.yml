@@ -18,13 +18,14 @@ groups:
         annotations:
           summary: "Unreadable queues: {{ $value }}. A node is down, or data is corrupt. Run `dtq doctor` to list them."
 
+      # If your workers scale to zero, raise `for` above the time that one needs to start.
       - alert: DtqNoWorker
-        expr: dtq_fleet_workers == 0 and sum without (queue) (dtq_queue_desired_slots) > 0
-        for: 5m
+        expr: dtq_queue_workers == 0 and dtq_queue_desired_slots > 0
+        for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "Tasks are waiting, and no worker is running."
+          summary: "Tasks are waiting, and no worker is serving {{ $labels.queue }}."
 
       - alert: DtqTasksWait
         expr: >-
@@ -37,7 +38,31 @@ groups:
         annotations:
           summary: "The oldest ready task in {{ $labels.queue }} has waited {{ $value | humanizeDuration }}."
 
-      # Tasks are retried for hours before they become dead letters.
+      # Tasks are retried for hours before they become dead letters. `dtq failures` shows the errors behind the next four rules.
+      - alert: DtqVersionFailing
+        expr: dtq_failing_tasks{suspected_version!=""} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Version {{ $labels.suspected_version }} is failing in {{ $labels.queue }}. Affected tasks: {{ $value }}."
+
+      - alert: DtqGroupFailing
+        expr: dtq_failing_tasks{group!=""} > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The group {{ $labels.group }} is failing in {{ $labels.queue }}. Affected tasks: {{ $value }}."
+
+      - alert: DtqTasksFailing
+        expr: dtq_failing_tasks{group="", suspected_version=""} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tasks keep failing in {{ $labels.queue }}. Affected tasks: {{ $value }}."
+
       - alert: DtqTasksFailingForLong
         expr: dtq_queue_oldest_failing_seconds > 1800
         for: 5m

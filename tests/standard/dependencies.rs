@@ -67,5 +67,10 @@ fn the_quickstart_and_the_basic_tier_compile_no_optional_feature() {
 #[test]
 fn the_macros_depend_on_what_macros_need_and_no_more() {
     let tree = tree("-p dtq-macros --all-features --depth 1");
-    assert_eq!(names(&tree), ["dtq-macros", "proc-macro2", "quote", "strsim", "syn"].into());
+    assert_eq!(names(&tree), ["dtq-macros", "dtq-syntax", "proc-macro2", "quote", "syn"].into());
+}
+
+#[test]
+fn the_crate_that_the_macros_share_with_the_library_stays_small() {
+    assert_eq!(names(&tree("-p dtq-syntax")), ["dtq-syntax", "strsim"].into());
 }

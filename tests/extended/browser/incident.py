@@ -127,7 +127,7 @@ def selected_tasks_are_cancelled(shop):
     page = shop.open("tasks?filter=queue:emails")
     for index in (0, 2):
         page.get_by_label("Select", exact=True).nth(index).check()
-    page.locator("summary", has_text="Selected").click()
+    page.locator("summary", has_text="Act on selected").click()
     page.locator("#selected [name=reason]").fill("sent by hand")
     page.get_by_role("button", name="Cancel selected").click()
     expect(page.locator("h1")).to_have_text("2 cancelled.")

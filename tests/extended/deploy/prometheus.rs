@@ -3,12 +3,18 @@
 use std::fs;
 use std::time::Duration;
 
+use dtq::store::Transition;
 use dtq::types::Status;
 use dtq::{Client, NewSchedule, Recurrence};
-use dtq_tests::{ProgramFixture, TIMEOUT, World, eventually, http, on_all_stores, stdout_of, task, temp_dir};
+use dtq_tests::{
+    ProgramFixture, TIMEOUT, World, claim_request, eventually, failure, http, info, on_all_stores, stdout_of, task,
+    temp_dir, with,
+};
 use serde_json::{Value, json};
 
 use crate::installed::tool;
+
+const HOUR: Duration = Duration::from_secs(3600);
 
 const ALERTS: &str = include_str!("../../../examples/deploy/alerts.yml");
 const CONFIG: &str = include_str!("../../../examples/deploy/prometheus.yml");
@@ -70,25 +76,53 @@ async fn prometheus_accepts_the_metrics_of_a_store_with_many_queues(w: &World) {
     assert_accepted(&http::serve(client).await, "/metrics/fleet", r#"queue="other""#).await;
 }
 
-async fn a_long_failure_fires_its_alert(w: &World) {
-    let hour = Duration::from_secs(3600);
-    w.retry(&w.running(task("a")).await, 2 * hour).await;
-    w.advance(hour);
+/// Checks that exactly these alerts fire if the metrics of the store stay as they are for some minutes.
+async fn assert_firing(w: &World, minutes: u32, alerts: &[&str]) {
     let metrics = scrape(&http::serve(w.client()).await, "/metrics/fleet").await;
-    let sample = metrics.lines().find(|line| line.starts_with("dtq_queue_oldest_failing_seconds")).unwrap();
-    let (series, seconds) = sample.rsplit_once(' ').unwrap();
+    let samples = metrics.lines().filter(|line| !line.starts_with('#')).map(|line| line.rsplit_once(' ').unwrap());
+    let input: Value =
+        samples.map(|(series, value)| json!({ "series": series, "values": format!("{value}+0x{minutes}") })).collect();
+    let expected: Value =
+        alerts.iter().map(|name| json!({ "labels": format!("{{alertname={name:?}}}"), "value": 1 })).collect();
 
-    let firing = r#"count(ALERTS{alertname="DtqTasksFailingForLong", alertstate="firing", queue="default"})"#;
+    let firing = r#"count by (alertname) (ALERTS{alertstate="firing"})"#;
     let test = json!({ "rule_files": ["alerts.yml"], "tests": [{
         "interval": "1m",
-        "input_series": [{ "series": series, "values": format!("{seconds}+60x10") }],
-        "promql_expr_test": [{ "expr": firing, "eval_time": "10m", "exp_samples": [{ "labels": "{}", "value": 1 }] }],
+        "input_series": input,
+        "promql_expr_test": [{ "expr": firing, "eval_time": format!("{minutes}m"), "exp_samples": expected }],
     }] });
     promtool(&["test", "rules", "test.yml"], &[("test.yml", &test.to_string()), ("alerts.yml", ALERTS)]);
 }
 
+async fn a_long_failure_fires_its_alert(w: &World) {
+    w.retry(&w.running(task("a")).await, 2 * HOUR).await;
+    w.advance(HOUR);
+    assert_firing(w, 10, &["DtqTasksFailingForLong"]).await;
+}
+
+async fn each_cause_of_an_incident_fires_its_own_alert(w: &World) {
+    w.enqueue_many(5, || task("charge")).await;
+    assert_firing(w, 1, &["DtqNoWorker"]).await;
+
+    // The attempts run on `w1`.
+    for (worker, version) in [("w0", "1.0"), ("w1", "2.0")] {
+        w.heartbeat(with!(info(worker), version = version.into()), HOUR).await;
+        w.advance(Duration::from_secs(1));
+    }
+    w.enqueue_many(5, || task("hook").group("acme")).await;
+    for delivery in w.drain(claim_request(10)).await {
+        let failure = failure(&format!("{} is broken", delivery.task));
+        w.settle_to(&delivery, Transition::Retry { delay: HOUR, failure }, Status::Retrying).await;
+    }
+    assert_firing(w, 2, &["DtqGroupFailing", "DtqVersionFailing"]).await;
+
+    w.pause("default").await;
+    assert_firing(w, 10, &[]).await;
+}
+
 on_all_stores! {
     a_long_failure_fires_its_alert,
+    each_cause_of_an_incident_fires_its_own_alert,
     prometheus_accepts_the_metrics_of_a_worker,
     prometheus_accepts_the_metrics_of_a_store_with_many_queues,
 }

@@ -61,9 +61,18 @@ impl Fixtures {
             fs::remove_dir_all(&packages).unwrap();
         }
         let manifest = workspace.join("Cargo.toml");
-        let crates =
-            ["dtq", "dtq-core", "dtq-macros", "dtq-ops", "dtq-postgres", "dtq-redis", "dtq-runtime", "dtq-sqlite"]
-                .map(|name| ["-p", name]);
+        let crates = [
+            "dtq",
+            "dtq-core",
+            "dtq-macros",
+            "dtq-ops",
+            "dtq-postgres",
+            "dtq-redis",
+            "dtq-runtime",
+            "dtq-sqlite",
+            "dtq-syntax",
+        ]
+        .map(|name| ["-p", name]);
         let options = ["--no-verify", "--allow-dirty", "--manifest-path", manifest.to_str().unwrap()];
         self.cargo("package", &[crates.as_flattened(), &options].concat());
         for package in fs::read_dir(&packages).unwrap() {

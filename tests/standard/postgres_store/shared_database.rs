@@ -54,7 +54,7 @@ fn statements_with_the_search_path_of_the_application_use_no_overload() {
     for sql in [
         all.insert,
         all.read_due,
-        all.read_waiting,
+        all.read_pending,
         all.first_failing,
         all.read_owner,
         all.insert_owner,

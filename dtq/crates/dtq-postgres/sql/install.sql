@@ -52,7 +52,7 @@ FOR _attempt IN 1..2 LOOP
     END;
 END LOOP;
 
--- Migrations take turns. For any further lock they wait only briefly, because other statements queue up behind them.
+-- Migrations run one at a time. For any further lock they wait only briefly, because other statements queue up behind them.
 LOCK @schema@.schema_version IN SHARE UPDATE EXCLUSIVE MODE;
 SET LOCAL lock_timeout = '3s';
 SELECT newest, functions, types INTO _installed, _functions, _types FROM @schema@.schema_version;
@@ -68,7 +68,7 @@ IF _installed < @version@ OR _lacks_tables OR _lacks_functions THEN
 CREATE OR REPLACE VIEW schema_version AS
 SELECT @oldest_version@ AS oldest, @version@ AS newest, '@routines@'::text[] AS functions, '@types@'::text[] AS types;
 
--- These hold no data, so each version replaces them all. That fails if an object of the application depends on one.
+-- Functions and their types contain no data, so each version replaces them all. That fails if an object of the application depends on one.
 FOR _text IN
     SELECT 'DROP ROUTINE ' || string_agg(oid::regprocedure::text, ', ') FROM pg_proc
     WHERE pronamespace = _namespace AND proname = ANY (_functions) HAVING count(*) > 0

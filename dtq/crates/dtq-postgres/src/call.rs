@@ -61,7 +61,7 @@ impl PostgresStore {
     /// Returns the time in milliseconds if a test has replaced the server's clock.
     pub(crate) fn test_time(&self) -> Option<i64> {
         let clock = &self.target.options.clock;
-        matches!(clock, Clock::Manual(_)).then(|| clock.now().as_millis())
+        if matches!(clock, Clock::Manual(_)) { Some(clock.now().as_millis()) } else { None }
     }
 
     pub(crate) fn corrupt(&self, operation: &'static str, detail: impl ToString) -> StoreError {
@@ -87,10 +87,16 @@ impl Call {
     }
 
     pub(crate) async fn send_for_attachments<T: DeserializeOwned>(self) -> Result<(T, Attachments)> {
-        let (began, store, label) = (Instant::now(), self.store.clone(), self.label);
+        let began = Instant::now();
+        let store = self.store.clone();
+        let label = self.label;
         let unreadable = |detail: String| partially_applied(store.corrupt(label, detail));
-        let row = self.start().await.unwrap_or_else(|_| Err(unreadable("the call has panicked".into())));
-        counted(label, began, row.and_then(|row| read(&row).map_err(|error| unreadable(error.to_string()))))
+        let reply = match self.start().await {
+            Ok(Ok(row)) => read(&row).map_err(|error| unreadable(error.to_string())),
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(unreadable("the call has panicked".into())),
+        };
+        counted(label, began, reply)
     }
 
     /// Runs the call on the store's thread. If the caller gives up, the call is either not sent, or runs to its end.
@@ -123,9 +129,11 @@ impl Call {
         }
     }
 
+    /// Sends the call, and repeats it once if the schema had to be installed first. Discards the connection if it is no longer usable.
     async fn exchange(&self, connection: Borrowed<'_>) -> Result<Row> {
         let PostgresStore { pool, target, location, notifications, .. } = &self.store;
-        let (operation, store) = (self.label, &location.address);
+        let operation = self.label;
+        let store = &location.address;
         let mut reply = self.run(&connection.session).await;
         if matches!(&reply, Some(Err(error)) if errors::needs_migration(error)) {
             Box::pin(self.store.install_on_first_use(&connection.session)).await?;
@@ -183,6 +191,8 @@ impl Call {
         session.unless_silent(self.longest_silence(), session.client.query_typed_one(&sql, &parameters)).await
     }
 
+    /// Returns how long the connection may be silent before the call times out.
+    ///
     /// The end of a large request waits in the buffer of the socket, where its progress cannot be seen. This allows for a line of
     /// about 1 Mbit/s.
     fn longest_silence(&self) -> Duration {
@@ -233,11 +243,15 @@ pub(crate) async fn in_batches<'a, I, T, F: Future<Output = Result<Vec<T>>>>(
 /// Returns how many items of these sizes fit into a batch: at least one.
 fn batch_length(sizes: impl Iterator<Item = usize>) -> usize {
     let mut total = 0;
-    let fits = |size: &usize| {
+    let mut length: usize = 0;
+    for size in sizes.take(BATCH) {
         total += size;
-        total <= BATCH_BYTES
-    };
-    sizes.take(BATCH).take_while(fits).count().max(1)
+        if total > BATCH_BYTES {
+            break;
+        }
+        length += 1;
+    }
+    length.max(1)
 }
 
 /// Converts the error of a call that has followed a successful one.

@@ -19,7 +19,8 @@ impl PostgresStore {
     ) -> Result<ImportOutcome> {
         let session = self.io.handle.block_on(self.open_session("import"))?;
         self.io.handle.block_on(self.install(&session, &[]))?;
-        let (client, summary) = (&session.client, source.summary()?);
+        let client = &session.client;
+        let summary = source.summary()?;
         let run = |script: &str| self.block_on(client.batch_execute(script));
         run(&format!(
             "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL search_path = {}, pg_temp; SET LOCAL statement_timeout = 0;

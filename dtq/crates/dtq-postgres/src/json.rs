@@ -26,7 +26,7 @@ pub(crate) fn without_nulls(mut object: Value) -> Value {
     object
 }
 
-/// Returns an object with the fields of two.
+/// Returns an object with the fields of both. If `other` is `null`, as a converted `None` is, it adds nothing.
 pub(crate) fn merge(mut object: Value, other: Value) -> Value {
     if let (Value::Object(fields), Value::Object(more)) = (&mut object, other) {
         fields.extend(more);
@@ -46,9 +46,11 @@ fn replace_escapes<'a>(json: &'a str, pairs: [(&str, &str); 2]) -> Cow<'a, str> 
     if !json.contains(r"\u000") {
         return json.into();
     }
-    let (mut replaced, mut rest) = (String::new(), json);
+    let mut replaced = String::new();
+    let mut rest = json;
     while let Some(start) = rest.find('\\') {
         let (before, escape) = rest.split_at(start);
+        // Other escapes are copied. An escaped backslash is copied whole, so that its second half starts no escape.
         let other = if escape.starts_with(r"\\") { r"\\" } else { r"\" };
         let (from, to) = pairs.into_iter().find(|(from, _)| escape.starts_with(from)).unwrap_or((other, other));
         replaced.extend([before, to]);

@@ -30,6 +30,7 @@ pub struct PostgresStore {
     pool: Arc<Pool>,
     notifications: Arc<Notifications>,
     io: Arc<IoThread>,
+    /// The time and the error of the last refused migration on first use. Locked while such a migration runs.
     refused_migration: Arc<Mutex<Option<(Instant, StoreError)>>>,
     for_transactions: Arc<operations::transactions::Cache>,
 }

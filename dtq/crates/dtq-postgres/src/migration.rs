@@ -78,7 +78,8 @@ impl PostgresStore {
         opened.map_err(|error| error.convert(operation, &self.location.address))
     }
 
-    /// Installs the tables for a call that has missed them. Calls take turns, and pause after a refusal.
+    /// Installs the tables for a call that has missed them. Only one call at a time does so. After a refusal, calls
+    /// return the same error for [`PAUSE_AFTER_REFUSAL`].
     pub(crate) async fn install_on_first_use(&self, session: &Session) -> Result<()> {
         let mut refusal = self.refused_migration.lock().await;
         if let Some((at, error)) = &*refusal

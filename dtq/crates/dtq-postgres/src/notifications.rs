@@ -108,19 +108,20 @@ impl Notifications {
 
     /// Returns how often a waiting call must check the store, or `None` if it can rely on messages.
     pub(crate) fn poll_interval(&self) -> Option<Duration> {
-        match *lock(&self.listener.listens_since) {
-            None => Some(self.listener.pool.target.options.poll_interval),
-            Some(since) => (since.elapsed() < SILENCE).then_some(INITIAL_POLL_INTERVAL),
-        }
+        let listens_since = lock(&self.listener.listens_since);
+        let Some(since) = *listens_since else { return Some(self.listener.pool.target.options.poll_interval) };
+        if since.elapsed() < SILENCE { Some(INITIAL_POLL_INTERVAL) } else { None }
     }
 
     /// Returns a random time until the next claim if a queue is busy.
     pub(crate) fn pause_if_busy(&self, queue: &QueueName, claims: ClaimKind) -> Option<Duration> {
         let busy_queues = lock(&self.listener.busy_queues);
-        let busy = busy_queues
-            .get(&Topic { queue: queue.to_string(), claims })
-            .filter(|busy| busy.since.elapsed() < SILENCE)?;
-        Some((FLEET_POLL_INTERVAL * busy.workers.max(1)).min(SILENCE).mul_f64(0.5 + fastrand::f64()))
+        let busy = busy_queues.get(&Topic { queue: queue.to_string(), claims })?;
+        if busy.since.elapsed() >= SILENCE {
+            return None;
+        }
+        let mean_pause = (FLEET_POLL_INTERVAL * busy.workers.max(1)).min(SILENCE);
+        Some(mean_pause.mul_f64(0.5 + fastrand::f64()))
     }
 }
 
@@ -144,11 +145,13 @@ impl Listener {
             Box::pin(Session::open(target, &name)).await.map_err(|error| error.convert("listen", &target.address()))?;
         let limit = target.options.response_timeout;
         if timeout(limit, connection.client.query_typed(IS_DIRECT, &[(&name, Type::TEXT)])).await??.is_empty() {
+            // LISTEN is unreliable through a pooler, so this process polls from now on.
             drop(connection);
             return std::future::pending().await;
         }
         let statement = format!("LISTEN \"{}\"", target.channel());
         loop {
+            // Repeating LISTEN has no effect, so it also serves as the ping.
             timeout(limit, connection.client.batch_execute(&statement)).await??;
             self.set_listening(true);
             while let Ok(notification) = timeout(PING_INTERVAL, connection.notifications.recv()).await {
@@ -161,7 +164,7 @@ impl Listener {
     fn set_listening(&self, is_listening: bool) {
         let mut since = lock(&self.listens_since);
         if since.is_some() != is_listening {
-            *since = is_listening.then(Instant::now);
+            *since = if is_listening { Some(Instant::now()) } else { None };
             self.publish(Message::Unknown);
         }
     }

@@ -41,9 +41,12 @@ pub(crate) fn script(target: &Target, users: &[String]) -> String {
         ("@name@", &target.options.schema),
         ("@users@", &Vec::from_iter(users.iter().map(|user| literal(user))).join(", ")),
     ];
-    placeholders
-        .into_iter()
-        .fold(include_str!("../sql/install.sql").to_owned(), |script, (name, text)| script.replace(name, text))
+    let mut script = include_str!("../sql/install.sql").to_owned();
+    // The order matters, because the inserted files contain the later placeholders.
+    for (name, text) in placeholders {
+        script = script.replace(name, text);
+    }
+    script
 }
 
 pub(crate) fn tables() -> impl Iterator<Item = &'static str> {
@@ -63,7 +66,7 @@ fn created_names(sql: &str, keywords: &[&str]) -> String {
     format!("{{{}}}", Vec::from_iter(names_after(sql, keywords)).join(","))
 }
 
-/// A dollar sign is escaped too, because it could end the script's own quotes.
+/// Quotes text as an SQL string. A dollar sign is escaped too, because it could end the script's own quotes.
 fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''").replace('$', r"\x24"))
 }

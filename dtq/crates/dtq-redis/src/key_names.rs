@@ -79,7 +79,7 @@ impl Keys {
         self.root(queue) + "others"
     }
 
-    /// Returns a key that exists once the queue has held a task.
+    /// Returns a key that exists once the queue has had its first task.
     pub(crate) fn priorities(&self, queue: &QueueName) -> String {
         self.root(queue) + "priorities"
     }

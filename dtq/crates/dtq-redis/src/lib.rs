@@ -61,7 +61,7 @@ pub struct RedisStore {
     replicated: Arc<Router>,
     exchanges: Arc<transfers::Exchanges>,
     keys: Keys,
-    waiting: wait::Waiters,
+    waiters: wait::Waiters,
     /// The queues that this handle has added to the set of queues.
     listed: Mutex<HashSet<QueueName>>,
     senders: enqueue::Senders,
@@ -112,7 +112,7 @@ impl RedisStore {
             replicas => Router::new(url, Settings { replicas, ..settings }),
         };
 
-        let waiting = wait::Waiters::new(router.clone(), keys.clone());
+        let waiters = wait::Waiters::new(router.clone(), keys.clone());
         let exchanges = transfers::Exchanges::new(router.clone(), keys.clone());
         let address = router.url().address.to_string();
         let unique_name = format!("{address} with the prefix {}", router.options().prefix);
@@ -122,7 +122,7 @@ impl RedisStore {
             replicated,
             exchanges,
             keys,
-            waiting,
+            waiters,
             listed: Mutex::default(),
             senders: Default::default(),
             location,
@@ -133,7 +133,7 @@ impl RedisStore {
 /// Combines the options with those of the URL. The error describes the problem and its solution.
 fn merge_options(options: &mut RedisOptions, url: &mut Url) -> Result<(), String> {
     if let Some(prefix) = url.prefix.take() {
-        if ![DEFAULT_PREFIX, &prefix].contains(&options.prefix.as_str()) {
+        if options.prefix != DEFAULT_PREFIX && options.prefix != prefix {
             return Err(format!(
                 "its URL has the prefix {prefix:?}, but RedisOptions has {:?}: set only one",
                 options.prefix

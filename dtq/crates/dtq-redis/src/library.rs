@@ -177,7 +177,7 @@ impl Text {
     }
 
     /// Returns the file and line of a line in the joined code.
-    fn place(&self, line: usize) -> Option<String> {
+    fn location(&self, line: usize) -> Option<String> {
         let mut files = self.files.iter().map(|(start, file)| (self.code[..*start].lines().count() + 1, file));
         let (first, file) = files.rfind(|(first, _)| *first <= line)?;
         Some(format!("{file}:{}", line - first + 1))
@@ -206,7 +206,9 @@ fn functions() -> Loadable {
 
     let header = format!("#!lua name={prefix}\n");
     text.code.insert_str(0, &header);
-    text.files.iter_mut().for_each(|(start, _)| *start += header.len());
+    for (start, _) in &mut text.files {
+        *start += header.len();
+    }
     Loadable { prefix, text }
 }
 
@@ -239,10 +241,10 @@ impl Library {
         while let Some(at) = rest.find(MARK) {
             let (before, from) = rest.split_at(at);
             let digits = from[MARK.len()..].bytes().take_while(u8::is_ascii_digit).count();
-            let (line, behind) = from[MARK.len()..].split_at(digits);
-            let place = line.parse().ok().and_then(|line| LOADABLE.text.place(line));
-            named.extend([before, place.as_deref().unwrap_or(line)]);
-            rest = behind;
+            let (line, after) = from[MARK.len()..].split_at(digits);
+            let location = line.parse().ok().and_then(|line| LOADABLE.text.location(line));
+            named.extend([before, location.as_deref().unwrap_or(line)]);
+            rest = after;
         }
         named + rest
     }
@@ -268,9 +270,8 @@ impl Function {
         self.call_with(root, 0)
     }
 
-    /// Begins a call with payloads of so many bytes.
+    /// Starts a call, and reserves `bytes` for its payloads.
     pub(crate) fn call_with(&self, root: &str, bytes: usize) -> Cmd {
-        // The command does not grow bit by bit.
         let mut command = Cmd::with_capacity(ARGUMENTS, BYTES + bytes);
         let name = self.name.get_or_init(|| self.name_with(&LOADABLE.prefix));
         command.arg("FCALL").arg(name).arg(1).arg(root);

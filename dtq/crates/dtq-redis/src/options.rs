@@ -62,8 +62,8 @@ impl RedisOptions {
         Self { connect_timeout, ..self }
     }
 
-    /// Sets the approximate maximum number of entries in each event log. An entry holds the events of one transition.
-    /// Default: 4096.
+    /// Sets the approximate maximum number of entries in each event log. An entry contains the events of one
+    /// transition. Default: 4096.
     #[must_use]
     pub fn event_log_size(self, event_log_size: usize) -> Self {
         Self { event_log_size, ..self }

@@ -65,20 +65,31 @@ pub(crate) fn field(fields: &[(String, Bytes)], name: &str) -> Option<String> {
     Some(String::from_utf8_lossy(value).into_owned())
 }
 
-/// A stream entry whose field names may be binary: its id, its fields in order, and any values after the fields.
-pub(crate) type Entry = (String, Vec<(Bytes, Bytes)>, Vec<Value>);
+/// A stream entry that another program may have written, so its field names may be binary.
+pub(crate) enum Entry {
+    Present {
+        id: String,
+        fields: Vec<(Bytes, Bytes)>,
+        /// The values after the fields, such as the delivery count of a claimed entry.
+        extras: Vec<Value>,
+    },
+    /// The entry was deleted from its stream while it was pending.
+    Deleted { id: String },
+}
 
-/// Parses such an entry. The inner `None` is an entry that was deleted while it was pending.
-pub(crate) fn any_entry(value: Value) -> Option<Option<Entry>> {
+/// Parses an [`Entry`].
+pub(crate) fn any_entry(value: Value) -> Option<Entry> {
     let mut parts = list(value)?.into_iter();
     let id = text(parts.next()?)?;
-    let Some(fields) = parts.next().filter(|fields| !matches!(fields, Value::Nil)) else { return Some(None) };
-    let mut rest = list(fields)?.into_iter();
+    let mut rest = match parts.next() {
+        None | Some(Value::Nil) => return Some(Entry::Deleted { id }),
+        Some(fields) => list(fields)?.into_iter(),
+    };
     let mut fields = Vec::with_capacity(rest.len() / 2);
     while let (Some(name), Some(value)) = (rest.next(), rest.next()) {
         fields.push((bytes(name)?, bytes(value)?));
     }
-    Some(Some((id, fields, parts.collect())))
+    Some(Entry::Present { id, fields, extras: parts.collect() })
 }
 
 /// Returns the elements of an array of strings.

@@ -1,4 +1,10 @@
 //! The stored format of tasks, described in `lua/tasks.lua`. Only this file parses records and ids.
+//!
+//! - [`Options`] are stored with a task.
+//! - [`EnqueueOptions`] only tell the server how to enqueue it. Requests call them `how`.
+//! - [`SuccessOptions`] serve the *fast path*, on which the worker encodes the record of a success itself. On the *general
+//!   path*, the server does.
+//! - A [`Description`] is the server's reply when a task is read.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -21,14 +27,19 @@ use super::lease_token::Token;
 /// The maximum duration that can be stored: a hundred years.
 const MAX_MILLIS: u64 = 100 * 366 * 24 * 3600 * 1000;
 /// The maximum instant that can be stored. Lua writes numbers with up to 14 digits exactly.
-const LAST: i64 = Timestamp::NEVER.as_millis();
-/// The number of attempts of a task without stored options. This is part of the format and does not depend on the
-/// default policy.
-const MAX_ATTEMPTS: u32 = 30;
-const MAX_CRASHES: u32 = 5;
+const MAX_INSTANT: i64 = Timestamp::NEVER.as_millis();
 /// The stored number of attempts if there is no limit.
 const UNLIMITED: u32 = 0;
-const RETENTION: u64 = 3_600_000;
+
+// The values of options that are not stored. They are part of the format, and must not follow the default policy.
+const DEFAULT_MAX_ATTEMPTS: u32 = 30;
+const DEFAULT_MAX_CRASHES: u32 = 5;
+const DEFAULT_RETENTION: u64 = 3_600_000;
+
+/// Returns `None` for the default value, which is not stored.
+fn unless_default<T: PartialEq>(value: T, default: T) -> Option<T> {
+    if value == default { None } else { Some(value) }
+}
 
 /// Converts to milliseconds, rounded up, so that a short duration does not become zero.
 pub(crate) fn millis(duration: Duration) -> u64 {
@@ -37,17 +48,17 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 
 /// Converts to an instant that can be stored.
 pub(crate) fn instant(at: Timestamp) -> i64 {
-    at.as_millis().clamp(0, LAST)
+    at.as_millis().clamp(0, MAX_INSTANT)
 }
 
 /// Returns the part of an id that identifies the task within its queue, such as `5-1796025140123-7`.
-pub(crate) fn place(id: &TaskId) -> String {
+pub(crate) fn local_id(id: &TaskId) -> String {
     format!("{}-{}-{}", id.priority().level(), id.time(), id.number())
 }
 
-/// Parses that part of an id.
-pub(crate) fn task_id(queue: &QueueName, place: &str) -> Option<TaskId> {
-    let mut parts = place.splitn(3, '-');
+/// Returns the full id for a [`local_id`] in this queue.
+pub(crate) fn task_id(queue: &QueueName, local_id: &str) -> Option<TaskId> {
+    let mut parts = local_id.splitn(3, '-');
     let priority = Priority::new(parts.next()?.parse().ok()?).ok()?;
     Some(TaskId::new(queue.clone(), priority, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
@@ -59,8 +70,9 @@ pub(crate) fn payload_hash(payload: &[u8]) -> String {
 
 /// Splits the head of a task into its name and its options, which may be empty. See `lua/ready.lua`.
 pub(crate) fn split_head(head: &str) -> (&str, &str) {
-    head.find('{')
-        .map_or((head, ""), |brace| (head[..brace].strip_suffix(' ').unwrap_or(&head[..brace]), &head[brace..]))
+    let Some(brace) = head.find('{') else { return (head, "") };
+    let (name, options) = head.split_at(brace);
+    (name.strip_suffix(' ').unwrap_or(name), options)
 }
 
 /// Returns the time in the id of a stream entry.
@@ -68,7 +80,8 @@ pub(crate) fn entry_time(id: &str) -> Option<Timestamp> {
     id.split('-').next()?.parse().ok().map(Timestamp::from_millis)
 }
 
-/// The options of a task. Fields with default values are left out. Times are in milliseconds.
+/// The options of a task. Fields with default values are left out. Times are in milliseconds. `lua/tasks.lua` describes
+/// the fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Options {
@@ -162,7 +175,7 @@ impl Handler {
             name: handler.task.clone(),
             argument: handler.argument.clone(),
             priority: handler.priority.level(),
-            options: Some(Options::of_policy(&handler.policy)).filter(|options| *options != Options::default()),
+            options: unless_default(Options::of_policy(&handler.policy), Options::default()),
         })
     }
 
@@ -173,7 +186,8 @@ impl Handler {
     }
 }
 
-/// The queue and the id of the workflow, the number of the step, and the position of one of many tasks.
+/// A workflow's step, stored as the array `[workflow's queue, workflow's id, step number]`. If the step has many tasks,
+/// a fourth element is the position of this one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 enum Step {
@@ -184,7 +198,7 @@ enum Step {
 impl Step {
     fn of(step: &WorkflowStep) -> Self {
         let queue = step.workflow.queue().to_string();
-        let id = place(&step.workflow);
+        let id = local_id(&step.workflow);
         match step.part {
             None => Self::Of(queue, id, step.number),
             Some(part) => Self::PartOf(queue, id, step.number, part),
@@ -202,11 +216,11 @@ impl Options {
         let &Policy { max_attempts, max_crashes, timeout, retention, ttl, dead_letter, workflow, _non_exhaustive } =
             policy;
         Self {
-            max_attempts: Some(max_attempts.unwrap_or(UNLIMITED)).filter(|&attempts| attempts != MAX_ATTEMPTS),
-            max_crashes: (max_crashes != MAX_CRASHES).then_some(max_crashes),
+            max_attempts: unless_default(max_attempts.unwrap_or(UNLIMITED), DEFAULT_MAX_ATTEMPTS),
+            max_crashes: unless_default(max_crashes, DEFAULT_MAX_CRASHES),
             timeout: timeout.map(millis),
-            retention: Some(millis(retention)).filter(|&retention| retention != RETENTION),
-            dead_letter: (!dead_letter).then_some(false),
+            retention: unless_default(millis(retention), DEFAULT_RETENTION),
+            dead_letter: unless_default(dead_letter, true),
             ttl: ttl.map(millis),
             workflow,
             ..Self::default()
@@ -285,12 +299,12 @@ impl Options {
     fn of_task(task: &NewTask) -> Self {
         let options = Self::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
         Self {
-            payload_hash: task.has_keys().then(|| payload_hash(&task.payload)),
+            payload_hash: if task.has_keys() { Some(payload_hash(&task.payload)) } else { None },
             aliases: if task.uses_aliases() { task.aliases.clone() } else { Vec::new() },
             group: task.group.clone(),
             schedule: task.schedule.clone(),
             step: task.awaited_step().map(Step::of),
-            step_kind: task.awaited_step().map(|step| step.kind).filter(|kind| *kind != StepKind::Run),
+            step_kind: task.awaited_step().and_then(|step| unless_default(step.kind, StepKind::Run)),
             inherits_protection: task.awaited_step().is_some_and(|step| step.inherits_protection),
             ordered: task.ordered,
             on_failure: task.on_failure.as_deref().map(Handler::of),
@@ -328,12 +342,13 @@ impl Options {
     }
 
     pub(crate) fn policy(&self) -> Policy {
+        let max_attempts = self.max_attempts.unwrap_or(DEFAULT_MAX_ATTEMPTS);
         Policy {
-            max_attempts: Some(self.max_attempts.unwrap_or(MAX_ATTEMPTS)).filter(|&attempts| attempts != UNLIMITED),
-            max_crashes: self.max_crashes.unwrap_or(MAX_CRASHES),
+            max_attempts: if max_attempts == UNLIMITED { None } else { Some(max_attempts) },
+            max_crashes: self.max_crashes.unwrap_or(DEFAULT_MAX_CRASHES),
             workflow: self.workflow,
             timeout: self.timeout.map(Duration::from_millis),
-            retention: Duration::from_millis(self.retention.unwrap_or(RETENTION)),
+            retention: Duration::from_millis(self.retention.unwrap_or(DEFAULT_RETENTION)),
             dead_letter: self.dead_letter.unwrap_or(true),
             ttl: self.ttl.map(Duration::from_millis),
             _non_exhaustive: NonExhaustive,
@@ -353,9 +368,15 @@ impl Options {
     }
 }
 
-/// Returns the id of the task whose first entry this is. A stream for parked tasks has a 2 before its priority.
+/// Returns the id of the task whose first entry this is.
+///
+/// That is the entry's name, unless the task was parked. Parked tasks of priority 5 are in stream 25, so the entry
+/// `25-100-0` belongs to the task `5-100-0`. The entry `2-100-0` just has priority 2.
 pub(crate) fn first_id(entry: &str) -> &str {
-    entry.strip_prefix('2').filter(|id| !id.starts_with('-')).unwrap_or(entry)
+    match entry.strip_prefix('2') {
+        Some(id) if !id.starts_with('-') => id,
+        _ => entry,
+    }
 }
 
 /// Returns the options of a new task.
@@ -367,8 +388,11 @@ pub(crate) fn options(task: &NewTask) -> String {
 pub(crate) fn enqueue_arguments(task: &NewTask) -> (String, Cow<'static, str>) {
     let options = Options::of_task(task);
     let how = enqueue_options(task);
+    let is_simple = how.is_empty() && !options.has_key_or_order() && options.ttl.is_none();
+    if !is_simple {
+        return (options.write(), how.into());
+    }
     let how = match &task.group {
-        _ if !how.is_empty() || options.has_key_or_order() || options.ttl.is_some() => how.into(),
         Some(group) => format!("simple {group}").into(),
         None => "simple".into(),
     };
@@ -378,7 +402,7 @@ pub(crate) fn enqueue_arguments(task: &NewTask) -> (String, Cow<'static, str>) {
 /// The options of a task that has succeeded on the fast path.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SuccessOptions<'a> {
-    /// As its record has them.
+    /// The options as JSON, in the form that the record stores.
     text: Cow<'a, str>,
     /// In milliseconds.
     pub(crate) retention: u64,
@@ -388,23 +412,34 @@ pub(crate) struct SuccessOptions<'a> {
 impl<'a> SuccessOptions<'a> {
     /// Parses the options of a delivery. Returns `None` if they need the general path.
     pub(crate) fn read(text: &'a str) -> Option<Self> {
-        let options = Options::read(text.as_bytes()).filter(Options::has_plain_success)?;
-        // A field that does not survive a round trip is unknown to this version. Most texts are as a client wrote them.
-        let written = options.write();
-        let fields =
-            |text: &str| serde_json::from_str::<BTreeMap<&str, IgnoredAny>>(text).ok().map(|fields| fields.len());
-        if written != text && fields(&written) != fields(text) {
+        let options = Options::read(text.as_bytes())?;
+        if !options.has_plain_success() {
             return None;
         }
-        Some(Self {
-            retention: options.retention.unwrap_or(RETENTION),
-            has_key_or_order: options.has_key_or_order(),
-            text: match options {
-                Options { id: None, ready: None, .. } => text.into(),
-                _ => Options { id: None, ready: None, ..options }.write().into(),
-            },
-        })
+
+        // A field that is lost in a round trip, such as one of a newer version, needs the general path. Usually the
+        // texts are equal. If Lua has rewritten the options, their order and escapes may differ, so the fields are
+        // counted.
+        let rewritten = options.write();
+        if rewritten != text && count_fields(&rewritten) != count_fields(text) {
+            return None;
+        }
+
+        let retention = options.retention.unwrap_or(DEFAULT_RETENTION);
+        let has_key_or_order = options.has_key_or_order();
+        // `id` and `ready` describe the stream entry, so the record leaves them out.
+        let text = if options.id.is_none() && options.ready.is_none() {
+            Cow::Borrowed(text)
+        } else {
+            Cow::Owned(Options { id: None, ready: None, ..options }.write())
+        };
+        Some(Self { text, retention, has_key_or_order })
     }
+}
+
+fn count_fields(object: &str) -> Option<usize> {
+    let fields: BTreeMap<&str, IgnoredAny> = serde_json::from_str(object).ok()?;
+    Some(fields.len())
 }
 
 /// The JSON object in the record of a task that succeeded, without `ended` and `failures`.
@@ -421,8 +456,8 @@ struct StoredSuccess<'a> {
     result: Option<usize>,
 }
 
-/// Encodes the record of a task that has succeeded, and returns it from the field after `ended`. `buffer`
-/// is overwritten.
+/// Encodes the record of a task that has succeeded, and overwrites `buffer` with it. The returned bytes lack the
+/// opening brace, so that the server can put the `ended` field in front.
 pub(crate) fn success_record<'a>(
     buffer: &'a mut Vec<u8>,
     delivery: &Delivery,
@@ -432,10 +467,10 @@ pub(crate) fn success_record<'a>(
 ) -> &'a [u8] {
     let fields = StoredSuccess {
         name: &delivery.task,
-        options: Some(&*options.text).filter(|text| !text.is_empty()).and_then(|text| serde_json::from_str(text).ok()),
+        options: if options.text.is_empty() { None } else { serde_json::from_str(&options.text).ok() },
         started: token.started.as_millis(),
         worker: token.worker,
-        from: (!token.is_first_entry()).then_some(token.entry),
+        from: if token.is_first_entry() { None } else { Some(token.entry) },
         result: result.map(<[u8]>::len),
     };
     buffer.clear();
@@ -446,7 +481,6 @@ pub(crate) fn success_record<'a>(
         buffer.extend_from_slice(&delivery.payload);
     }
     buffer.extend_from_slice(result.unwrap_or_default());
-    // The store writes the opening brace.
     &buffer[1..]
 }
 
@@ -487,7 +521,7 @@ pub(crate) fn enqueue_options(task: &NewTask) -> String {
     if how == EnqueueOptions::default() { String::new() } else { json(&how) }
 }
 
-/// The same for a task that a workflow in the queue `caller` enqueues on a cluster.
+/// Like [`enqueue_options`], for a task that a workflow in the queue `caller` enqueues on a cluster.
 pub(crate) fn enqueue_options_on_cluster(task: &NewTask, caller: &QueueName) -> String {
     let how = options_of(task);
     // If a deployment changed the queue of a failed step, one call cannot use both queues. The step is a new task then.
@@ -506,13 +540,14 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
         _ => None,
     });
     let step = task.step.as_ref();
-    let previous = step.and_then(|step| step.previous.as_ref()).map(|id| (id.queue().to_string(), place(id)));
-    let first_after_requeue = step.map(|step| step.first_after_requeue).filter(|&number| number > 0);
+    let previous = step.and_then(|step| step.previous.as_ref()).map(|id| (id.queue().to_string(), local_id(id)));
+    let first_after_requeue = step.and_then(|step| unless_default(step.first_after_requeue, 0));
     let detached = step.filter(|step| step.kind == StepKind::Detached && task.idempotency.is_some()).map(Step::of);
-    let age = (task.policy.ttl.is_some() && !task.age.is_zero()).then(|| millis(task.age));
-    let origin = task.merge_key().map(|_| task.origin).unwrap_or_default();
+    let age = if task.policy.ttl.is_some() && !task.age.is_zero() { Some(millis(task.age)) } else { None };
+    let origin = if task.merge_key().is_some() { task.origin } else { Default::default() };
     let stamp = origin.stamp.map(|stamp| format!("{:x}:{}", stamp.sender, stamp.number));
-    let (row_seq, inserted_at) = origin.row.map(|row| (row.seq.to_string(), row.inserted_at.as_millis())).unzip();
+    let row_seq = origin.row.map(|row| row.seq.to_string());
+    let inserted_at = origin.row.map(|row| row.inserted_at.as_millis());
     EnqueueOptions {
         delay,
         at,
@@ -532,24 +567,33 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
 
 /// Parses a failure, see `tasks.add_failure` in `lua/tasks.lua`. If it is damaged, all of it is the message.
 fn failed_attempt(text: &str) -> Attempt {
-    let parse = || {
-        let mut words = text.splitn(6, ' ');
-        let mut next = || words.next();
-        let (number, started, ended) = (next()?.parse().ok()?, next()?.parse().ok()?, next()?.parse().ok()?);
-        let (kind, worker_len) = (ErrorKind::from_name(next()?), next()?.parse().ok()?);
-        let (worker, message) = next()?.split_at_checked(worker_len)?;
-        Some((number, started, ended, kind, worker, message))
-    };
-    let (number, started, ended, kind, worker, message) =
-        parse().unwrap_or((0, 0, 0, ErrorKind::Undecodable, "", text));
-    Attempt {
+    parse_failed_attempt(text).unwrap_or_else(|| Attempt {
+        number: 0,
+        started_at: Timestamp::from_millis(0),
+        ended_at: Timestamp::from_millis(0),
+        worker: None,
+        failure: Failure::new(ErrorKind::Undecodable, text),
+        _non_exhaustive: NonExhaustive,
+    })
+}
+
+/// Parses `<attempt> <started> <ended> <kind> <length of worker> <worker><message>`.
+fn parse_failed_attempt(text: &str) -> Option<Attempt> {
+    let mut words = text.splitn(6, ' ');
+    let number = words.next()?.parse().ok()?;
+    let started_at = Timestamp::from_millis(words.next()?.parse().ok()?);
+    let ended_at = Timestamp::from_millis(words.next()?.parse().ok()?);
+    let kind = ErrorKind::from_name(words.next()?);
+    let worker_len = words.next()?.parse().ok()?;
+    let (worker, message) = words.next()?.split_at_checked(worker_len)?;
+    Some(Attempt {
         number,
-        started_at: Timestamp::from_millis(started),
-        ended_at: Timestamp::from_millis(ended),
-        worker: (!worker.is_empty()).then(|| WorkerId::named(worker)),
+        started_at,
+        ended_at,
+        worker: if worker.is_empty() { None } else { Some(WorkerId::named(worker)) },
         failure: Failure::new(kind, message),
         _non_exhaustive: NonExhaustive,
-    }
+    })
 }
 
 /// A task as `tasks.describe` in `lua/tasks.lua` returns it.
@@ -580,7 +624,8 @@ impl Description {
     }
 
     fn record(self, id: &TaskId) -> Option<Record> {
-        let (status, options) = (status(&self.status)?, self.options);
+        let status = status(&self.status)?;
+        let options = self.options;
         let instant = |millis: Option<i64>| millis.map(Timestamp::from_millis);
         let mut policy = options.policy();
         if self.is_started_workflow {
@@ -594,6 +639,8 @@ impl Description {
             _ => None,
         };
         let waits_for = self.suspended.or_else(|| earlier_tasks.map(str::to_owned));
+        let due = instant(self.due);
+        let waits_without_deadline = waits_for.is_some() && due.is_some_and(|due| due >= Timestamp::NEVER);
         Some(Record {
             id: id.clone(),
             task: self.name,
@@ -604,14 +651,12 @@ impl Description {
             payload: Bytes::new(),
             result: None,
             enqueued_at: options.enqueued_at(id),
-            due_at: instant(self.due)
-                .filter(|_| status.has_due_time())
-                .filter(|due| waits_for.is_none() || *due < Timestamp::NEVER),
+            due_at: if status.has_due_time() && !waits_without_deadline { due } else { None },
             waits_for,
             parent: options.step.as_ref().or(options.was_step.as_ref()).and_then(Step::workflow),
             is_shared: self.has_waiters,
             step_kind: options.step_kind,
-            started_at: instant(self.started).filter(|_| self.worker.is_some()),
+            started_at: if self.worker.is_some() { instant(self.started) } else { None },
             worker: self.worker.map(WorkerId::named),
             finished_at: instant(self.ended),
             attempts: self.failures.iter().map(|text| failed_attempt(text)).collect(),
@@ -657,7 +702,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_survive_and_usual_ones_take_no_room() {
+    fn options_survive_and_usual_ones_take_no_space() {
         let policy = Policy {
             max_attempts: Some(7),
             timeout: Some(Duration::from_millis(1500)),
@@ -680,10 +725,10 @@ mod tests {
         let fast = |text: &'static str, retention, has_key_or_order| {
             Some(SuccessOptions { text: text.into(), retention, has_key_or_order })
         };
-        assert_eq!(SuccessOptions::read(""), fast("", RETENTION, false));
+        assert_eq!(SuccessOptions::read(""), fast("", DEFAULT_RETENTION, false));
         assert_eq!(SuccessOptions::read(r#"{"retention":0,"id":"5-100-0"}"#), fast(r#"{"retention":0}"#, 0, false));
         let keyed = r#"{"merges":true,"unique_key":"a\/b"}"#;
-        assert_eq!(SuccessOptions::read(keyed), fast(keyed, RETENTION, true));
+        assert_eq!(SuccessOptions::read(keyed), fast(keyed, DEFAULT_RETENTION, true));
         for text in [r#"{"newer":1}"#, r#"{"requeued":[1,1,1]}"#, "?"] {
             assert_eq!(SuccessOptions::read(text), None, "{text}");
         }
@@ -692,8 +737,8 @@ mod tests {
     #[test]
     fn an_id_survives() {
         let id: TaskId = "high:5-1796025140123-7".parse().unwrap();
-        assert_eq!(place(&id), "5-1796025140123-7");
-        assert_eq!(task_id(id.queue(), &place(&id)), Some(id));
+        assert_eq!(local_id(&id), "5-1796025140123-7");
+        assert_eq!(task_id(id.queue(), &local_id(&id)), Some(id));
         assert_eq!(task_id(&QueueName::default(), "5-7"), None);
     }
 

@@ -50,8 +50,12 @@ pub(crate) fn to_open_error(fault: &JobError, store: &str) -> StoreError {
         Some(ErrorCode::ReadOnly) => "; the file and its directory must be writable by this user",
         Some(ErrorCode::NotADatabase) => "; choose another path, or move that file away",
         Some(ErrorCode::DatabaseCorrupt) => "; restore a backup, or recover with `sqlite3 FILE .recover`",
-        _ if matches!(converted, StoreError::Refused { .. }) => return converted,
-        _ => "",
+        _ => {
+            if matches!(converted, StoreError::Refused { .. }) {
+                return converted;
+            }
+            ""
+        }
     };
     unusable(store, format!("{error}{remedy}"))
 }

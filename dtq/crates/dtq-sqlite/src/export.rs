@@ -85,7 +85,8 @@ impl Export {
         let mut statement = self.prepare(sql)?;
         let columns = statement.column_count();
         let mut rows = statement.raw_query();
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Some(row) = self.checked(rows.next())? {
             batch.extend(self.checked(read(row))?);
             bytes +=
@@ -111,7 +112,7 @@ impl ImportSource for Export {
         let was_imported = self.checked(is_retired(&self.conn))?;
         Ok(SourceSummary {
             identity: self.value("SELECT id FROM identity")?,
-            imported_into: was_imported.then(|| self.value("SELECT target FROM imported")).transpose()?,
+            imported_into: if was_imported { Some(self.value("SELECT target FROM imported")?) } else { None },
             rows: rows.unsigned_abs(),
             last_number: self.value(
                 "SELECT coalesce(max(seq), 1) FROM (
@@ -158,20 +159,28 @@ fn queries() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 /// Returns the value of a parameter, which names a constant, a flag or a status.
 fn parameter(name: &str) -> JobResult<i64> {
-    macro_rules! named {
-        ($($constant:ident)*; $($flag:ident)*) => { [$((stringify!($constant), i64::from($constant)),)* $((stringify!($flag), TaskFlags::$flag),)*] };
+    let bare_name = name.trim_start_matches(':');
+    if let Some(flag) = TaskFlags::from_name(bare_name) {
+        return Ok(flag.bits());
     }
-    const NEVER: i64 = Timestamp::NEVER.as_millis();
-    const IDEMPOTENCY: i64 = Kind::Idempotency as i64;
-    const EVENT_SIZE: i64 = event_log::ENTRY as i64;
-    let constants = named! {
-        NEVER IDEMPOTENCY EVENT_SIZE MERGED UNTIL_PERIOD_ENDS NO_WORKER PARKED CANCELLED RESUMED SEQUENCE_BITS SEQUENCE_MASK FIRST_SEQUENCE;
-        CHECKPOINT CLEANUP COMMITTED CONTINUED DROPPED FORCED HOLDS_GROUP INHERITS_PROTECTION KNOWN_AS_WORKFLOW MERGES ONLY_FOR_STEPS
-        INTERRUPTED ORDERED PIVOT RECLAIMED RESUMING SHARED STARTED STEP SUSPECT SUSPENDED UNDOABLE
-    };
-    let mut known = constants.into_iter().chain(Status::ALL.map(|status| (status.as_str(), status_code(status))));
-    let found = known.find(|(own, _)| name.strip_prefix(':') == Some(own));
-    found.map(|(_, value)| value).ok_or_else(|| JobError::Data(format!("the export has the unknown parameter {name}")))
+    if let Some(status) = Status::ALL.into_iter().find(|status| status.as_str() == bare_name) {
+        return Ok(status_code(status));
+    }
+    Ok(match bare_name {
+        "NEVER" => Timestamp::NEVER.as_millis(),
+        "IDEMPOTENCY" => Kind::Idempotency as i64,
+        "EVENT_SIZE" => event_log::ENTRY as i64,
+        "MERGED" => MERGED,
+        "UNTIL_PERIOD_ENDS" => UNTIL_PERIOD_ENDS,
+        "NO_WORKER" => NO_WORKER,
+        "PARKED" => PARKED,
+        "CANCELLED" => CANCELLED,
+        "RESUMED" => RESUMED,
+        "SEQUENCE_BITS" => SEQUENCE_BITS.into(),
+        "SEQUENCE_MASK" => SEQUENCE_MASK,
+        "FIRST_SEQUENCE" => FIRST_SEQUENCE,
+        _ => return Err(JobError::Data(format!("the export has the unknown parameter {name}"))),
+    })
 }
 
 fn read_labelled(row: &Row<'_>) -> JobResult<Value> {
@@ -193,7 +202,8 @@ fn read_labelled(row: &Row<'_>) -> JobResult<Value> {
     Ok(columns.into())
 }
 
-/// Postgres rejects damaged text, so that is copied as the store reads it.
+/// Converts a column to JSON. `conversion` is the suffix of its label; a blob without one is written in hexadecimal.
+/// Invalid UTF-8 is replaced, because Postgres rejects it.
 fn convert(stored: ValueRef<'_>, conversion: &str) -> JobResult<Value> {
     let text = String::from_utf8_lossy;
     Ok(match (stored, conversion) {
@@ -222,7 +232,9 @@ fn convert(stored: ValueRef<'_>, conversion: &str) -> JobResult<Value> {
 }
 
 fn read_events(row: &Row<'_>) -> JobResult<Vec<Value>> {
-    let (log, at, batch): (i64, i64, Vec<u8>) = (row.get("queue")?, row.get("at")?, row.get("batch")?);
+    let log: i64 = row.get("queue")?;
+    let at: i64 = row.get("at")?;
+    let batch: Vec<u8> = row.get("batch")?;
     let mut events = Vec::new();
     match row.get::<_, Option<String>>("name")? {
         Some(queue) => event_log::decode(&batch, Timestamp::from_millis(at), &queue_name(&queue)?, &mut events)?,

@@ -59,7 +59,7 @@ SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || pr
        flags & :CHECKPOINT <> 0 AS has_checkpoint, flags & :RECLAIMED <> 0 AS is_reclaimed, flags & :SUSPECT <> 0 AS is_suspect,
        flags & :STARTED <> 0 AS workflow_started, flags & :RESUMING <> 0 AS is_resumption,
        flags & :STEP <> 0 AS is_step, flags & :SHARED <> 0 AS is_shared, is_pruned,
-       CASE WHEN flags & :MERGES THEN 'merge' WHEN flags & :HOLDS_GROUP THEN 'hold' WHEN flags & :ORDERED THEN 'release' END AS ordering,
+       CASE WHEN flags & :MERGES THEN 'merge' WHEN flags & :BLOCKS_GROUP THEN 'hold' WHEN flags & :ORDERED THEN 'release' END AS ordering,
        (SELECT nullif(json_group_array(alias), '[]') FROM (
            SELECT alias FROM own_keys WHERE task = derived.seq UNION SELECT rtrim(name, '/') FROM group_order WHERE task = derived.seq)) AS "names:json",
        (SELECT bare_key FROM own_keys WHERE task = derived.seq AND kind = :IDEMPOTENCY) AS idempotency_key,

@@ -125,7 +125,8 @@ impl SqliteStore {
             let work = work.clone();
             answers.push(self.write(operation, move |txn| work(txn, &batch)));
         }
-        let (mut all, mut errors) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut errors = Vec::new();
         for answer in answers {
             match answer.await {
                 Ok(outputs) if all.is_empty() => all = outputs,
@@ -142,6 +143,16 @@ impl SqliteStore {
         work: impl Fn(&View<'_>) -> JobResult<T> + Send + 'static,
     ) -> Reply<'_, T> {
         self.submit(operation, Work::Read(Box::new(move |view| Ok(Box::new(work(view)?))))).reply()
+    }
+
+    /// Passes a notification from the store to its caller. This is immediate, except in a simulation, where it must
+    /// cross the simulated network like any other reply.
+    async fn deliver_notification<T>(&self, notification: T) -> Result<T> {
+        #[cfg(feature = "simulation")]
+        if dtq_core::internal::simulation::is_active() {
+            self.read("wait", |_| Ok(())).await?;
+        }
+        Ok(notification)
     }
 
     fn submit(&self, operation: &'static str, work: Work) -> Call<'_> {
@@ -166,8 +177,11 @@ fn batches<I>(items: Vec<I>) -> Vec<Vec<I>> {
         return if items.is_empty() { Vec::new() } else { vec![items] };
     }
     let mut items = items.into_iter();
-    std::iter::from_fn(|| Some(items.by_ref().take(BATCH).collect::<Vec<_>>()).filter(|batch| !batch.is_empty()))
-        .collect()
+    let mut batches = Vec::new();
+    while !items.as_slice().is_empty() {
+        batches.push(items.by_ref().take(BATCH).collect());
+    }
+    batches
 }
 
 impl std::fmt::Debug for SqliteStore {

@@ -1,6 +1,6 @@
 //! Parses the columns that store limits.
 
-use crate::database::row::Row;
+use crate::database::row::{Column, Row};
 use crate::errors::JobResult;
 
 use dtq_core::store::{DeclaredLimits, QueueManifest};
@@ -15,13 +15,13 @@ fn numbers<const N: usize>(text: &str) -> Option<[u32; N]> {
     text.split(' ').map(str::parse).collect::<Result<Vec<_>, _>>().ok()?.try_into().ok()
 }
 
-/// Parses a stored rate.
+/// Parses a stored rate: `<starts> <seconds> <burst>`. Returns `None` for `-1`, which means no limit.
 pub(crate) fn read_rate(text: &str) -> Option<Rate> {
     numbers(text).map(Rate::of_parts)
 }
 
 /// Reads a column with a rate.
-pub(crate) fn rate_at(row: &Row<'_>, column: usize) -> JobResult<Option<Rate>> {
+pub(crate) fn rate_at(row: &Row<'_>, column: impl Column) -> JobResult<Option<Rate>> {
     Ok(row.get::<Option<String>>(column)?.as_deref().and_then(read_rate))
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn write_declared(manifest: &QueueManifest) -> String {
     serde_json::json!([queue, Vec::from_iter(tasks)]).to_string()
 }
 
-/// Decodes them.
+/// Decodes the JSON of [`write_declared`].
 pub(crate) fn read_declared(name: &QueueName, json: &str) -> Option<QueueManifest> {
     let (queue, tasks): (Option<StoredQueue>, Vec<StoredTask>) = serde_json::from_str(json).ok()?;
     let queue_limits = queue.map(|(max_depth, concurrency, rate)| DeclaredQueueLimits {
@@ -68,7 +68,8 @@ pub(crate) fn read_declared(name: &QueueName, json: &str) -> Option<QueueManifes
         _non_exhaustive: NonExhaustive,
     });
     let limits = tasks.into_iter().map(|(name, concurrency, rate, groups, batch_size, counted_as)| {
-        let (rate, groups) = (rate.map(Rate::of_parts), groups.map(GroupLimits::read));
+        let rate = rate.map(Rate::of_parts);
+        let groups = groups.map(GroupLimits::read);
         (name, DeclaredLimits { concurrency, rate, groups, batch_size, counted_as })
     });
     Some(QueueManifest { queue_limits, limits: limits.collect(), ..QueueManifest::new(name.clone()) })

@@ -21,7 +21,7 @@ CREATE TABLE queue_states (
     sequence      INTEGER NOT NULL, -- the last number assigned, for the order of ready tasks and for grants
     last_dead     INTEGER NOT NULL DEFAULT 0, -- the key of the newest dead letter
     events        INTEGER NOT NULL DEFAULT 0, -- the number of the newest event
-    written_at    INTEGER NOT NULL DEFAULT 0, -- the time of a recent write, see clock_steps.rs
+    written_at    INTEGER NOT NULL DEFAULT 0, -- the time of a recent write, see clock_changes.rs
     restart_after INTEGER,                    -- while claims restart its delays: the last tasks.seq that is done
     delayed       INTEGER NOT NULL DEFAULT 0, -- the first five are current counts, the others totals
     queued        INTEGER NOT NULL DEFAULT 0,
@@ -61,7 +61,7 @@ CREATE TABLE tasks (
     status        INTEGER NOT NULL, -- codes: task_format.rs
     key           INTEGER NOT NULL, -- the order within the status: the order of start (queued), or the instant at which the
                                     -- status ends by itself: due (delayed, retrying, waiting), end of the lease (running),
-                                    -- end of retention (finished)
+                                    -- end of retention (finished). task_format.rs has the details.
     token         INTEGER NOT NULL, -- the number of the latest grant
     settled       INTEGER NOT NULL, -- the transition that ended that grant, to recognize a repeated settlement
     attempt       INTEGER NOT NULL,
@@ -84,7 +84,7 @@ CREATE TABLE tasks (
     flags         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
     meta          TEXT,             -- its metadata: a JSON object of strings
     on_failure    TEXT,             -- JSON: `FailureHandler` in types/on_failure.rs
-    wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a delayed or
+    wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_changes.rs: the delay of a delayed or
                                     -- retrying task (NULL if it waits for an instant), or the lease of a running one
                                     -- (NULL until it is renewed)
     ttl_from      INTEGER,          -- when the time to live began, if at a merged call or at the insert into an outbox
@@ -100,7 +100,8 @@ CREATE TABLE tasks (
 ) STRICT;
 -- Serves ready tasks, delayed tasks, leases, retention and dead letters. Like every index, it ends with the row number.
 CREATE INDEX tasks_by_status ON tasks (queue, status, key);
--- The ready tasks that can expire, by the end of their time to live: see expiry.rs.
+-- The ready tasks that can expire, by the end of their time to live: see expiry.rs. A partial index needs literals:
+-- status 3 is `queued`, and 640 is the flags RECLAIMED and STARTED.
 CREATE INDEX tasks_by_expiry ON tasks
     (queue, (coalesce(ttl_from, CASE WHEN requeued_at > enqueued_at THEN requeued_at ELSE enqueued_at END) + ttl_ms), seq)
     WHERE ttl_ms < 99999999999999 AND status = 3 AND flags & 640 = 0;
@@ -135,12 +136,12 @@ CREATE TABLE keys (
     queue       INTEGER NOT NULL, -- queues.id
     kind        INTEGER NOT NULL, -- idempotency or unique; codes: task_keys.rs
     key         TEXT    NOT NULL, -- '<task name>/<key>'
-    held        INTEGER NOT NULL, -- 1: the task holds the key; at most one row of each key
+    held        INTEGER NOT NULL, -- 1: the task owns the key; at most one row of each key
     task        INTEGER NOT NULL, -- tasks.seq
     orphaned    INTEGER NOT NULL DEFAULT 0, -- 1: the task is deleted
     priority    INTEGER NOT NULL, -- the task's
     enqueued_at INTEGER NOT NULL, -- the task's
-    until       INTEGER NOT NULL, -- how long it is held; codes: task_keys.rs
+    until       INTEGER NOT NULL, -- how long the task owns it; codes: task_keys.rs
     time_ms     INTEGER NOT NULL, -- retention of the key, or its period
     expires_at  INTEGER NOT NULL  -- when the key becomes free; the last possible instant if it does not expire
 ) STRICT;
@@ -157,7 +158,7 @@ CREATE TABLE group_order (
     grp        TEXT    NOT NULL,
     queue      INTEGER NOT NULL, -- queues.id
     position   INTEGER,          -- see queue_states.sequence; NULL once the task has left the group
-    held_until INTEGER,          -- of a dead letter that holds the group: the end of its retention
+    held_until INTEGER,          -- of a dead letter that blocks the group: the end of its retention
     PRIMARY KEY (task, name)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX group_order_by_position ON group_order (queue, name, grp, position) WHERE position IS NOT NULL;
@@ -309,8 +310,8 @@ CREATE TABLE relays (
 CREATE TABLE limits (
     queue         INTEGER NOT NULL, -- queues.id
     name          TEXT    NOT NULL,
-    declared      INTEGER,          -- by workers; NULL: none
-    setting       INTEGER,          -- by hand; -1: no limit; NULL: the declared limit applies
+    declared      INTEGER,          -- the concurrency limit that workers declare; NULL: none
+    setting       INTEGER,          -- an operator's override; -1: no limit; NULL: the declared limit applies
     declared_rate TEXT,             -- the same for the rate: starts, seconds and burst
     rate          TEXT,             -- the same; '-1': no limit
     tat           INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
@@ -406,7 +407,7 @@ CREATE TABLE schedules (
 CREATE UNIQUE INDEX schedules_by_name ON schedules (queue, name);
 CREATE INDEX schedules_by_check ON schedules (queue, check_at) WHERE check_at IS NOT NULL;
 
--- A row holds the events that one transaction wrote for a queue, or one worker event. The newest row of each log is always kept.
+-- A row contains the events that one transaction wrote for a queue, or one worker event. The newest row of each log is always kept.
 CREATE TABLE events (
     seq   INTEGER PRIMARY KEY, -- the order in which several logs are merged
     queue INTEGER NOT NULL, -- queues.id, or 0 for worker events
@@ -465,8 +466,8 @@ CREATE TABLE series (
     queue      TEXT    NOT NULL, -- the name
     span       TEXT    NOT NULL,
     task       TEXT    NOT NULL, -- the name; empty for the whole queue
-    at         INTEGER NOT NULL, -- the start of the step
-    expires_at INTEGER NOT NULL, -- when the step leaves its span
+    at         INTEGER NOT NULL, -- the start of the interval
+    expires_at INTEGER NOT NULL, -- when the interval leaves its span
     numbers    TEXT    NOT NULL, -- format: point_text.rs
     PRIMARY KEY (queue, span, task, at)
 ) STRICT, WITHOUT ROWID;

@@ -1,13 +1,35 @@
 //! Rows of the table `tasks`, and conversions to and from them.
 //!
+//! A row is read in two parts. Every transition needs the [`Head`]; a delivery also needs the [`Body`].
+//!
+//! # The column `key`
+//!
+//! One index on `(queue, status, key)` finds the next task of any status, so the meaning of `key` depends on the status:
+//!
+//! | status | key |
+//! |---|---|
+//! | delayed, retrying, waiting | the due time or the end of the time to live, whichever is earlier |
+//! | running | the end of the lease |
+//! | finished | the end of the retention |
+//! | queued | the task's *place* in the order of starts, possibly with the [`PARKED`] bit |
+//!
+//! A place is `rank << SEQUENCE_BITS | sequence`, where `sequence` is a counter of the queue. Lower places start first.
+//!
+//! | rank | queued tasks |
+//! |---|---|
+//! | 0 | reclaimed and rate-limited tasks, unless parked in the lane of a group; suspects |
+//! | 1 to 10 | priorities 9 to 0 |
+//! | 11, 12 | resumptions: see [`CANCELLED`] and [`RESUMED`] |
+//!
+//! # Damaged rows
+//!
 //! The tables reject values of the wrong type, but another program can still store text that is not UTF-8, or a number that is
 //! out of range. Such a value is read as the nearest valid one, so that it does not fail a call for the other tasks.
 
-use dtq_core::internal::codec::json;
-use rusqlite::params;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtq_core::internal::codec::json;
 use dtq_core::store::{ActionOutcome, Report, Transition};
 use dtq_core::types::{
     Delivery, ErrorKind, Lease, Metadata, NewTask, NonExhaustive, OnDeadLetter, Policy, Priority, QueueName, Status,
@@ -16,32 +38,37 @@ use dtq_core::types::{
 
 use super::errors::{JobError, JobResult};
 use super::lease_token::Token;
+use crate::database::columns::{insert_row, position_in};
 use crate::database::connection::Connection;
-use crate::database::row::Row;
+use crate::database::row::{Column, Row};
 
 /// The columns of a [`Head`], in order, as text for `concat!`.
 macro_rules! head {
     () => {
         "seq, status, key, token, settled, attempt, priority, started_at, enqueued_at, max_attempts, timeout_ms,
          retention_ms, dead_letter, ttl_ms, cancel_reason, worker, keyed, flags, requeued_at, ttl_from, max_crashes,
-         new_priority, crashes, length(payload), coalesce(length(result), 0)"
+         new_priority, crashes, length(payload) AS payload_len, coalesce(length(result), 0) AS result_len"
     };
 }
 /// The columns of a [`Head`] and a [`Body`]. A large payload is left out, because a claim may read many more rows
 /// than it delivers.
 macro_rules! head_and_body {
     () => {
-        concat!($crate::task_format::head!(), ", name, CASE WHEN length(payload) <= 65536 THEN payload END, grp, meta")
+        concat!(
+            $crate::task_format::head!(),
+            ", name, CASE WHEN length(payload) <= 65536 THEN payload END AS small_payload, grp, meta"
+        )
     };
 }
 pub(crate) use head;
 pub(crate) use head_and_body;
 
-/// The number of columns in [`head!`].
-pub(crate) const HEAD: usize = 25;
-
-/// The number of columns in [`head_and_body!`].
-pub(crate) const HEAD_AND_BODY: usize = HEAD + 4;
+/// Returns the position of a column in `head_and_body!`.
+macro_rules! col {
+    ($name:literal) => {
+        const { position_in(head_and_body!(), $name) }
+    };
+}
 
 /// A bit in the key of a queued task that waits in a lane. It is higher than all other bits, so parked tasks sort last.
 pub(crate) const PARKED: i64 = 1 << 46;
@@ -80,217 +107,233 @@ impl LocalId {
     }
 }
 
-/// The bits in the column `flags`. Most state which rows the task has in other tables, so that others need no query.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct TaskFlags(pub(crate) i64);
+bitflags::bitflags! {
+    /// The bits in the column `flags`. Most state which rows the task has in other tables, so that others need no query.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub(crate) struct TaskFlags: i64 {
+        /// The task has a row in `reports`.
+        const REPORTS = 1;
+        /// The task has rows in `log`.
+        const LOG = 1 << 1;
+        /// The task's row in `reports` has a checkpoint.
+        const CHECKPOINT = 1 << 2;
+        /// The task is a workflow with rows in `workflows` and `history`.
+        const WORKFLOW = 1 << 3;
+        /// The workflow is suspended: a new entry of its history resumes it.
+        const SUSPENDED = 1 << 4;
+        /// The task was created by a step of a workflow, and has a row in `parents`.
+        const STEP = 1 << 5;
+
+        /// The task has rows in `attempts`, although its attempt number may not have increased, as after a rate limit.
+        const HAS_FAILURES = 1 << 6;
+        /// The last worker was lost. This is cleared when the attempt ends.
+        const RECLAIMED = 1 << 7;
+        /// The reclaimed task is a suspect, see `suspects.rs`. This is cleared with [`Self::RECLAIMED`].
+        const SUSPECT = 1 << 8;
+        /// The workflow has started.
+        const STARTED = 1 << 9;
+        /// The running task was claimed as a resumption, so it counts towards no limit.
+        const RESUMING = 1 << 10;
+        /// Steps that did not create the task wait for it, or did so.
+        const SHARED = 1 << 11;
+        /// The cancellation of the workflow was requested during this attempt, so a retry has no delay.
+        const INTERRUPTED = 1 << 12;
+        /// The workflow has continued as new.
+        const CONTINUED = 1 << 13;
+        /// The task has rows in `group_order`.
+        const ORDERED = 1 << 14;
+        /// The ordered task blocks its group while it is a dead letter.
+        const BLOCKS_GROUP = 1 << 15;
+        /// The task has a value in the column `on_failure`.
+        const ON_FAILURE = 1 << 16;
+        /// Only steps need the task: no other caller has enqueued or requeued it.
+        const ONLY_FOR_STEPS = 1 << 17;
+        /// The task is being cancelled only because its last step has dropped it.
+        const DROPPED = 1 << 18;
+        /// The caller or a worker has said that the task is a workflow.
+        const KNOWN_AS_WORKFLOW = 1 << 19;
+        /// The ordered task has a unique key that merges calls.
+        const MERGES = 1 << 20;
+        /// The task has a row in `failing`.
+        const FAILING = 1 << 21;
+        /// The task has a value in the column `grp`.
+        const GROUPED = 1 << 22;
+        /// The task has a value in the column `schedule`.
+        const SCHEDULED = 1 << 23;
+        /// These three are the [`StepKind`] of the step that created the task.
+        const UNDOABLE = 1 << 24;
+        const PIVOT = 1 << 25;
+        const CLEANUP = 1 << 26;
+        /// The workflow has [committed](dtq_core::store::Milestone::Committed).
+        const COMMITTED = 1 << 27;
+        /// See [`WorkflowStep::inherits_protection`].
+        const INHERITS_PROTECTION = 1 << 28;
+        /// The cancellation of the workflow was forced.
+        const FORCED = 1 << 29;
+        /// The bits that apply to one attempt.
+        const OF_ATTEMPT =
+            Self::RECLAIMED.bits() | Self::SUSPECT.bits() | Self::RESUMING.bits() | Self::INTERRUPTED.bits();
+    }
+}
 
 impl TaskFlags {
-    const REPORTS: i64 = 1;
-    const LOG: i64 = 2;
-    pub(crate) const CHECKPOINT: i64 = 4;
-    /// The task is a workflow with rows in `workflows` and `history`.
-    pub(crate) const WORKFLOW: i64 = 8;
-    /// The workflow is suspended: a new entry of its history resumes it.
-    pub(crate) const SUSPENDED: i64 = 16;
-    /// The task was created by a step of a workflow, and has a row in `parents`.
-    pub(crate) const STEP: i64 = 32;
-
-    /// The task has rows in `attempts`, although its attempt number may not have increased, as after a rate limit.
-    pub(crate) const HAS_FAILURES: i64 = 64;
-    /// The last worker was lost. This is cleared when the attempt ends.
-    pub(crate) const RECLAIMED: i64 = 128;
-    /// The reclaimed task is a suspect, see `suspects.rs`. This is cleared with [`Self::RECLAIMED`].
-    pub(crate) const SUSPECT: i64 = 256;
-    /// The workflow has started.
-    pub(crate) const STARTED: i64 = 512;
-    /// The running task was claimed as a resumption, so it counts towards no limit.
-    pub(crate) const RESUMING: i64 = 1024;
-    /// Steps that did not create the task wait for it, or did so.
-    pub(crate) const SHARED: i64 = 2048;
-    /// The cancellation of the workflow was requested during this attempt, so a retry has no delay.
-    pub(crate) const INTERRUPTED: i64 = 4096;
-    /// The workflow has continued as new.
-    pub(crate) const CONTINUED: i64 = 8192;
-    /// The task has rows in `group_order`.
-    pub(crate) const ORDERED: i64 = 16384;
-    /// The ordered task holds its group while it is a dead letter.
-    pub(crate) const HOLDS_GROUP: i64 = 32768;
-    /// The task has a value in the column `on_failure`.
-    pub(crate) const ON_FAILURE: i64 = 65536;
-    /// Only steps need the task: no other caller has enqueued or requeued it.
-    pub(crate) const ONLY_FOR_STEPS: i64 = 131_072;
-    /// The task is being cancelled only because its last step has dropped it.
-    pub(crate) const DROPPED: i64 = 262_144;
-    /// The caller or a worker has said that the task is a workflow.
-    pub(crate) const KNOWN_AS_WORKFLOW: i64 = 524_288;
-    /// The ordered task has a unique key that merges calls.
-    pub(crate) const MERGES: i64 = 1 << 20;
-    /// The task has a row in `failing`.
-    pub(crate) const FAILING: i64 = 1 << 21;
-    /// The task has a value in the column `grp`.
-    pub(crate) const GROUPED: i64 = 1 << 22;
-    /// The task has a value in the column `schedule`.
-    const SCHEDULED: i64 = 1 << 23;
-    /// These three are the [`StepKind`] of the step that created the task.
-    pub(crate) const UNDOABLE: i64 = 1 << 24;
-    pub(crate) const PIVOT: i64 = 1 << 25;
-    pub(crate) const CLEANUP: i64 = 1 << 26;
-    /// The workflow has [committed](dtq_core::store::Milestone::Committed).
-    pub(crate) const COMMITTED: i64 = 1 << 27;
-    /// See [`WorkflowStep::inherits_protection`].
-    pub(crate) const INHERITS_PROTECTION: i64 = 1 << 28;
-    /// The cancellation of the workflow was forced.
-    pub(crate) const FORCED: i64 = 1 << 29;
-    /// The bits that apply to one attempt.
-    pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
-
-    /// Decodes the stored bits.
-    pub(crate) const fn read(bits: i64) -> Self {
-        Self(bits)
-    }
-
     /// Returns the bits of a new task.
     pub(crate) fn of(task: &NewTask) -> Self {
-        let order = match task.ordered {
-            Some(OnDeadLetter::Hold) => Self::ORDERED | Self::HOLDS_GROUP,
+        let mut flags = match task.ordered {
+            Some(OnDeadLetter::Hold) => Self::ORDERED | Self::BLOCKS_GROUP,
             Some(OnDeadLetter::Release) => Self::ORDERED,
             None if task.merge_key().is_some() => Self::ORDERED | Self::MERGES,
-            None => 0,
+            None => Self::empty(),
         };
-        let workflow = if task.policy.workflow { Self::KNOWN_AS_WORKFLOW } else { 0 };
-        let grouped = if task.group.is_some() { Self::GROUPED } else { 0 };
-        let scheduled = if task.schedule.is_some() { Self::SCHEDULED } else { 0 };
-        Self(order | workflow | grouped | scheduled | if task.on_failure.is_some() { Self::ON_FAILURE } else { 0 })
+        flags.set(Self::KNOWN_AS_WORKFLOW, task.policy.workflow);
+        flags.set(Self::GROUPED, task.group.is_some());
+        flags.set(Self::SCHEDULED, task.schedule.is_some());
+        flags.set(Self::ON_FAILURE, task.on_failure.is_some());
+        flags
     }
 
     /// Returns the bits of a task that a step creates.
-    pub(crate) const fn of_step(step: &WorkflowStep) -> i64 {
+    pub(crate) fn of_step(step: &WorkflowStep) -> Self {
         let kind = match step.kind {
             StepKind::Undoable => Self::UNDOABLE,
             StepKind::Pivot => Self::PIVOT,
             StepKind::Cleanup => Self::CLEANUP,
-            StepKind::Run | StepKind::Detached => 0,
+            StepKind::Run | StepKind::Detached => Self::empty(),
         };
-        Self::STEP | Self::ONLY_FOR_STEPS | kind | if step.inherits_protection { Self::INHERITS_PROTECTION } else { 0 }
+        let mut flags = Self::STEP | Self::ONLY_FOR_STEPS | kind;
+        flags.set(Self::INHERITS_PROTECTION, step.inherits_protection);
+        flags
     }
 
     /// Returns the part that the task plays in a saga.
     pub(crate) fn step_kind(self) -> Option<StepKind> {
-        [(Self::UNDOABLE, StepKind::Undoable), (Self::PIVOT, StepKind::Pivot), (Self::CLEANUP, StepKind::Cleanup)]
-            .into_iter()
-            .find_map(|(bit, kind)| (self.0 & bit != 0).then_some(kind))
+        if self.contains(Self::UNDOABLE) {
+            Some(StepKind::Undoable)
+        } else if self.contains(Self::PIVOT) {
+            Some(StepKind::Pivot)
+        } else if self.contains(Self::CLEANUP) {
+            Some(StepKind::Cleanup)
+        } else {
+            None
+        }
     }
 
     pub(crate) const fn is_undoable(self) -> bool {
-        self.0 & Self::UNDOABLE != 0
+        self.contains(Self::UNDOABLE)
     }
 
     pub(crate) const fn was_forced(self) -> bool {
-        self.0 & Self::FORCED != 0
+        self.contains(Self::FORCED)
     }
 
     pub(crate) const fn has_committed(self) -> bool {
-        self.0 & Self::COMMITTED != 0
+        self.contains(Self::COMMITTED)
     }
 
     pub(crate) const fn has_group(self) -> bool {
-        self.0 & Self::GROUPED != 0
+        self.contains(Self::GROUPED)
     }
 
     pub(crate) const fn is_ordered(self) -> bool {
-        self.0 & Self::ORDERED != 0
+        self.contains(Self::ORDERED)
     }
 
     pub(crate) const fn merges_calls(self) -> bool {
-        self.0 & Self::MERGES != 0
+        self.contains(Self::MERGES)
     }
 
     pub(crate) const fn is_failing(self) -> bool {
-        self.0 & Self::FAILING != 0
+        self.contains(Self::FAILING)
     }
 
-    pub(crate) const fn holds_group(self) -> bool {
-        self.0 & Self::HOLDS_GROUP != 0
+    pub(crate) const fn blocks_group(self) -> bool {
+        self.contains(Self::BLOCKS_GROUP)
     }
 
     pub(crate) const fn has_failure_handler(self) -> bool {
-        self.0 & Self::ON_FAILURE != 0
+        self.contains(Self::ON_FAILURE)
     }
 
     pub(crate) const fn has_checkpoint(self) -> bool {
-        self.0 & Self::CHECKPOINT != 0
+        self.contains(Self::CHECKPOINT)
     }
 
     pub(crate) const fn is_workflow(self) -> bool {
-        self.0 & Self::WORKFLOW != 0
+        self.contains(Self::WORKFLOW)
     }
 
     pub(crate) const fn is_started_workflow(self) -> bool {
-        self.0 & Self::STARTED != 0
+        self.contains(Self::STARTED)
     }
 
     pub(crate) const fn is_interrupted(self) -> bool {
-        self.0 & Self::INTERRUPTED != 0
+        self.contains(Self::INTERRUPTED)
     }
 
     pub(crate) const fn has_continued(self) -> bool {
-        self.0 & Self::CONTINUED != 0
+        self.contains(Self::CONTINUED)
     }
 
     pub(crate) const fn is_resuming(self) -> bool {
-        self.0 & Self::RESUMING != 0
+        self.contains(Self::RESUMING)
     }
 
     /// Returns true if the task may have rows in `steps`.
     pub(crate) const fn is_awaited(self) -> bool {
-        self.0 & (Self::STEP | Self::SHARED) != 0
+        self.is_step() || self.is_shared()
     }
 
     pub(crate) const fn is_suspended(self) -> bool {
-        self.0 & Self::SUSPENDED != 0
+        self.contains(Self::SUSPENDED)
     }
 
     pub(crate) const fn is_shared(self) -> bool {
-        self.0 & Self::SHARED != 0
+        self.contains(Self::SHARED)
     }
 
     pub(crate) const fn is_step(self) -> bool {
-        self.0 & Self::STEP != 0
+        self.contains(Self::STEP)
     }
 
     pub(crate) const fn is_only_for_steps(self) -> bool {
-        self.0 & Self::ONLY_FOR_STEPS != 0
+        self.contains(Self::ONLY_FOR_STEPS)
     }
 
     pub(crate) const fn is_dropped(self) -> bool {
-        self.0 & Self::DROPPED != 0
+        self.contains(Self::DROPPED)
     }
 
     pub(crate) const fn has_failures(self) -> bool {
-        self.0 & Self::HAS_FAILURES != 0
+        self.contains(Self::HAS_FAILURES)
     }
 
     pub(crate) const fn was_reclaimed(self) -> bool {
-        self.0 & Self::RECLAIMED != 0
+        self.contains(Self::RECLAIMED)
     }
 
     pub(crate) const fn is_suspect(self) -> bool {
-        self.0 & Self::SUSPECT != 0
+        self.contains(Self::SUSPECT)
     }
 
     pub(crate) const fn has_reports(self) -> bool {
-        self.0 & Self::REPORTS != 0
+        self.contains(Self::REPORTS)
     }
 
     pub(crate) const fn has_log(self) -> bool {
-        self.0 & Self::LOG != 0
+        self.contains(Self::LOG)
     }
 
+    /// Returns the flags after a report has been stored.
     pub(crate) fn with(self, report: &Report) -> Self {
-        // The number of log lines is stored in `reports`.
-        let log = if report.lines.is_empty() { 0 } else { Self::LOG };
-        let checkpoint = if report.checkpoint.is_some() { Self::CHECKPOINT } else { 0 };
-        Self(self.0 | Self::REPORTS | log | checkpoint)
+        // A log also needs the row in `reports`, which counts its lines.
+        let mut flags = self | Self::REPORTS;
+        if !report.lines.is_empty() {
+            flags.insert(Self::LOG);
+        }
+        if report.checkpoint.is_some() {
+            flags.insert(Self::CHECKPOINT);
+        }
+        flags
     }
 }
 
@@ -301,8 +344,11 @@ pub(crate) struct Head {
     pub(crate) status: Status,
     /// True for a discarded dead letter.
     pub(crate) discarded: bool,
+    /// A place or an instant, depending on the status: see the module comment.
     pub(crate) key: i64,
+    /// The number of the latest grant.
     pub(crate) token: i64,
+    /// The [`transition_code`] with which that grant was settled, or [`OPEN`].
     pub(crate) settled: i64,
     pub(crate) attempt: u32,
     pub(crate) priority: Priority,
@@ -320,7 +366,7 @@ pub(crate) struct Head {
     pub(crate) flags: TaskFlags,
     /// When the task was last requeued by hand; the epoch if never.
     pub(crate) requeued_at: Timestamp,
-    /// When the latest call was merged into the task, unless it was requeued since.
+    /// When the time to live began, if at a merged call or in an outbox. A requeue clears it.
     pub(crate) ttl_from: Option<Timestamp>,
     /// How many attempts were lost with their worker.
     pub(crate) crashes: u32,
@@ -342,29 +388,30 @@ pub(crate) struct Body {
 impl Head {
     /// Reads the columns of [`head!`].
     pub(crate) fn read(row: &Row<'_>) -> JobResult<Self> {
-        let flags = TaskFlags::read(row.get(17)?);
+        let flags = TaskFlags::from_bits_retain(row.get(col!("flags"))?);
+        let has_new_priority = row.get::<Option<i64>>(col!("new_priority"))?.is_some();
         Ok(Self {
-            seq: row.get(0)?,
-            status: status_of(row.get(1)?)?,
-            discarded: row.get::<i64>(1)? == DISCARDED,
-            key: row.get(2)?,
-            token: row.get(3)?,
-            settled: row.get(4)?,
-            attempt: count_at(row, 5)?.max(1),
-            priority: priority_at(row, if row.get::<Option<i64>>(21)?.is_none() { 6 } else { 21 })?,
-            first_priority: priority_at(row, 6)?,
-            started_at: Timestamp::from_millis(row.get(7)?),
-            enqueued_at: Timestamp::from_millis(row.get(8)?),
+            seq: row.get(col!("seq"))?,
+            status: status_of(row.get(col!("status"))?)?,
+            discarded: row.get::<i64>(col!("status"))? == DISCARDED,
+            key: row.get(col!("key"))?,
+            token: row.get(col!("token"))?,
+            settled: row.get(col!("settled"))?,
+            attempt: count_at(row, col!("attempt"))?.max(1),
+            priority: priority_at(row, if has_new_priority { col!("new_priority") } else { col!("priority") })?,
+            first_priority: priority_at(row, col!("priority"))?,
+            started_at: Timestamp::from_millis(row.get(col!("started_at"))?),
+            enqueued_at: Timestamp::from_millis(row.get(col!("enqueued_at"))?),
             policy: read_policy(row, flags)?,
-            cancel_reason: row.get(14)?,
-            worker: row.get(15)?,
-            keyed: row.get(16)?,
+            cancel_reason: row.get(col!("cancel_reason"))?,
+            worker: row.get(col!("worker"))?,
+            keyed: row.get(col!("keyed"))?,
             flags,
-            requeued_at: Timestamp::from_millis(row.get(18)?),
-            ttl_from: row.get::<Option<i64>>(19)?.map(Timestamp::from_millis),
-            crashes: count_at(row, 22)?,
-            payload_len: row.get(23)?,
-            result_len: row.get(24)?,
+            requeued_at: Timestamp::from_millis(row.get(col!("requeued_at"))?),
+            ttl_from: row.get::<Option<i64>>(col!("ttl_from"))?.map(Timestamp::from_millis),
+            crashes: count_at(row, col!("crashes"))?,
+            payload_len: row.get(col!("payload_len"))?,
+            result_len: row.get(col!("result_len"))?,
         })
     }
 
@@ -374,10 +421,12 @@ impl Head {
 
     /// Returns the key with which the task becomes ready again, behind all tasks of its kind.
     pub(crate) fn ready_key(&self, sequence: i64) -> i64 {
-        match self.cancel_reason {
-            _ if !self.flags.is_started_workflow() => place(self.priority, sequence),
-            Some(_) => CANCELLED | sequence,
-            None => RESUMED | sequence,
+        if !self.flags.is_started_workflow() {
+            place(self.priority, sequence)
+        } else if self.cancel_reason.is_some() {
+            CANCELLED | sequence
+        } else {
+            RESUMED | sequence
         }
     }
 
@@ -390,13 +439,16 @@ impl Head {
     pub(crate) fn due_at(&self) -> Option<Timestamp> {
         let due = Timestamp::from_millis(self.key);
         let is_indefinite = (self.flags.is_suspended() || self.waits_for_group()) && due >= Timestamp::NEVER;
-        (self.status.has_due_time() && !is_indefinite).then_some(due)
+        if self.status.has_due_time() && !is_indefinite { Some(due) } else { None }
     }
 
     /// Returns when the time to live ends. A requeue or a merged call starts it again.
     pub(crate) fn expires_at(&self) -> Option<Timestamp> {
         let began = self.ttl_from.unwrap_or(self.enqueued_at.max(self.requeued_at));
-        self.policy.ttl.filter(|_| !self.flags.is_started_workflow()).map(|ttl| began.plus(ttl))
+        if self.flags.is_started_workflow() {
+            return None;
+        }
+        self.policy.ttl.map(|ttl| began.plus(ttl))
     }
 
     /// Returns true if the time to live has ended. A reclaimed task does not expire.
@@ -406,7 +458,7 @@ impl Head {
 
     /// Returns true if a later run of the task's schedule supersedes its retries.
     pub(crate) fn yields_to_later_runs(&self) -> bool {
-        self.flags.0 & TaskFlags::SCHEDULED != 0 && !self.was_requeued() && !self.flags.is_started_workflow()
+        self.flags.contains(TaskFlags::SCHEDULED) && !self.was_requeued() && !self.flags.is_started_workflow()
     }
 
     /// Returns true if a worker has ever claimed the task.
@@ -429,9 +481,10 @@ impl Head {
     pub(crate) fn protection(&self) -> Option<ActionOutcome> {
         if self.flags.has_committed() {
             Some(ActionOutcome::TooLate)
+        } else if self.is_protected() || self.flags.contains(TaskFlags::INHERITS_PROTECTION) {
+            Some(ActionOutcome::Protected)
         } else {
-            (self.is_protected() || self.flags.0 & TaskFlags::INHERITS_PROTECTION != 0)
-                .then_some(ActionOutcome::Protected)
+            None
         }
     }
 
@@ -440,12 +493,12 @@ impl Head {
         self.requeued_at != Timestamp::default()
     }
 
-    /// Returns true if the task is queued and was skipped.
+    /// Returns true if the task is queued with the [`PARKED`] bit. That includes suspects and resumptions.
     pub(crate) fn is_parked(&self) -> bool {
         self.status == Status::Queued && self.key >= PARKED
     }
 
-    /// Returns the key that determines the order; for a skipped task, the key that it had before.
+    /// Returns the key, without the [`PARKED`] bit if the task is queued.
     pub(crate) fn place(&self) -> i64 {
         if self.is_parked() { self.key & !PARKED } else { self.key }
     }
@@ -461,17 +514,10 @@ impl Head {
     }
 
     /// Returns true if the lease is the task's current lease.
-    pub(crate) fn held_by(&self, lease: &Lease, token: &Token) -> bool {
+    pub(crate) fn has_lease(&self, lease: &Lease, token: &Token) -> bool {
         self.status == Status::Running && self.attempt == lease.attempt && self.token == token.grant
     }
 }
-
-const INSERT: &str =
-    "INSERT INTO tasks (queue, status, key, token, settled, attempt, priority, started_at, finished_at,
-        enqueued_at, max_attempts, timeout_ms, retention_ms, dead_letter, ttl_ms, name, payload, keyed, grp, meta,
-        wait_ms, flags, on_failure, ttl_from, max_crashes, schedule)
-    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21,
-        ?22, ?23)";
 
 /// The row of a new task.
 pub(crate) struct NewRow<'a> {
@@ -490,51 +536,53 @@ impl NewRow<'_> {
     pub(crate) fn insert(self, conn: &Connection) -> JobResult<i64> {
         let Self { task, queue, status, key, sequence, now, wait } = self;
         let policy = &task.policy;
-        conn.execute(
-            INSERT,
-            params![
-                queue,
-                status_code(status),
-                key,
-                sequence, // a placeholder of the same stored width; no grant yet
-                OPEN,
-                task.priority.level(),
-                now.as_millis(),
-                policy.max_attempts,
-                policy.timeout.map(millis),
-                millis(policy.retention),
-                policy.dead_letter,
-                policy.ttl.map(millis),
-                task.task,
-                &task.payload[..],
-                task.has_keys(),
-                task.group,
-                stored_metadata(task),
-                wait.map(millis),
-                TaskFlags::of(task).0,
-                task.on_failure.as_deref().map(json),
-                policy.ttl.filter(|_| !task.age.is_zero()).map(|_| now.minus(task.age).as_millis()),
-                policy.max_crashes,
-                task.schedule,
-            ],
-        )?;
+        let ttl_began_earlier = policy.ttl.is_some() && !task.age.is_zero();
+        insert_row!(conn, "INSERT INTO tasks", {
+            queue: queue,
+            status: status_code(status),
+            key: key,
+            token: sequence, // a placeholder of the same stored width; no grant yet
+            settled: OPEN,
+            priority: task.priority.level(),
+            attempt: 1,
+            enqueued_at: now.as_millis(),
+            started_at: now.as_millis(),
+            finished_at: now.as_millis(), // also a placeholder
+            max_attempts: policy.max_attempts,
+            timeout_ms: policy.timeout.map(millis),
+            retention_ms: millis(policy.retention),
+            dead_letter: policy.dead_letter,
+            ttl_ms: policy.ttl.map(millis),
+            name: task.task,
+            payload: &task.payload[..],
+            keyed: task.has_keys(),
+            grp: task.group,
+            meta: stored_metadata(task),
+            wait_ms: wait.map(millis),
+            flags: TaskFlags::of(task).bits(),
+            on_failure: task.on_failure.as_deref().map(json),
+            ttl_from: if ttl_began_earlier { Some(now.minus(task.age).as_millis()) } else { None },
+            max_crashes: policy.max_crashes,
+            schedule: task.schedule,
+        })?;
         Ok(conn.raw.last_insert_rowid())
     }
 }
 
 pub(crate) fn stored_metadata(task: &NewTask) -> Option<String> {
-    (!task.metadata.is_empty()).then(|| json(&task.metadata))
+    if task.metadata.is_empty() { None } else { Some(json(&task.metadata)) }
 }
 
 fn read_policy(row: &Row<'_>, flags: TaskFlags) -> JobResult<Policy> {
+    let has_attempt_limit = row.get::<Option<i64>>(col!("max_attempts"))?.is_some();
     let policy = Policy {
-        max_attempts: row.get::<Option<i64>>(9)?.map(|_| count_at(row, 9)).transpose()?,
-        max_crashes: count_at(row, 20)?,
-        workflow: flags.0 & TaskFlags::KNOWN_AS_WORKFLOW != 0,
-        timeout: row.get::<Option<i64>>(10)?.map(duration),
-        retention: duration(row.get(11)?),
-        dead_letter: row.get(12)?,
-        ttl: row.get::<Option<i64>>(13)?.map(duration),
+        max_attempts: if has_attempt_limit { Some(count_at(row, col!("max_attempts"))?) } else { None },
+        max_crashes: count_at(row, col!("max_crashes"))?,
+        workflow: flags.contains(TaskFlags::KNOWN_AS_WORKFLOW),
+        timeout: row.get::<Option<i64>>(col!("timeout_ms"))?.map(duration),
+        retention: duration(row.get(col!("retention_ms"))?),
+        dead_letter: row.get(col!("dead_letter"))?,
+        ttl: row.get::<Option<i64>>(col!("ttl_ms"))?.map(duration),
         _non_exhaustive: NonExhaustive,
     };
     Ok(if policy.workflow || flags.is_started_workflow() { policy.for_workflow() } else { policy })
@@ -543,37 +591,46 @@ fn read_policy(row: &Row<'_>, flags: TaskFlags) -> JobResult<Policy> {
 impl Body {
     /// Returns the payload. A large one needs another query.
     pub(crate) fn payload(&self, conn: &Connection, head: &Head) -> JobResult<Bytes> {
-        let read = || conn.query_one("SELECT payload FROM tasks WHERE seq = ?1", [head.seq], |row| row.get(0));
-        self.payload.clone().map_or_else(read, Ok)
+        match &self.payload {
+            Some(payload) => Ok(payload.clone()),
+            None => conn.query_one("SELECT payload FROM tasks WHERE seq = ?1", [head.seq], |row| row.get(0)),
+        }
     }
 
     /// Reads the columns after [`head!`].
     pub(crate) fn read(row: &Row<'_>) -> JobResult<Self> {
-        let payload = row.get(HEAD + 1)?;
-        let metadata = valid_metadata_at(row, HEAD + 3)?;
-        let parts = [
-            ("name", row.is_invalid_text(HEAD)),
-            ("group", row.is_invalid_text(HEAD + 2)),
-            ("metadata", metadata.is_none()),
-        ];
+        let payload = row.get(col!("small_payload"))?;
+        let metadata = valid_metadata_at(row, col!("meta"))?;
+        let damaged = if row.is_invalid_text(col!("name")) {
+            Some("name")
+        } else if row.is_invalid_text(col!("grp")) {
+            Some("group")
+        } else if metadata.is_none() {
+            Some("metadata")
+        } else {
+            None
+        };
         Ok(Self {
-            name: row.get(HEAD)?,
+            name: row.get(col!("name"))?,
             payload,
-            group: row.get(HEAD + 2)?,
+            group: row.get(col!("grp"))?,
             metadata: metadata.unwrap_or_default(),
-            damaged: parts.into_iter().find_map(|(part, is_damaged)| is_damaged.then_some(part)),
+            damaged,
         })
     }
 }
 
 /// Reads the column `meta`. Damaged metadata is empty.
-pub(crate) fn metadata_at(row: &Row<'_>, column: usize) -> JobResult<Metadata> {
+pub(crate) fn metadata_at(row: &Row<'_>, column: impl Column) -> JobResult<Metadata> {
     Ok(valid_metadata_at(row, column)?.unwrap_or_default())
 }
 
-fn valid_metadata_at(row: &Row<'_>, column: usize) -> JobResult<Option<Metadata>> {
+fn valid_metadata_at(row: &Row<'_>, column: impl Column) -> JobResult<Option<Metadata>> {
     let Some(text) = row.get::<Option<String>>(column)? else { return Ok(Some(Metadata::default())) };
-    Ok(serde_json::from_str(&text).ok().filter(|_| !row.is_invalid_text(column)))
+    if row.is_invalid_text(column) {
+        return Ok(None);
+    }
+    Ok(serde_json::from_str(&text).ok())
 }
 
 /// A grant of one task to one worker.
@@ -601,7 +658,7 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, payload: Bytes, gran
         suspect: head.flags.is_suspect(),
         last_chance: head.flags.is_suspect() && head.policy.is_last_chance(head.attempt, head.crashes),
         resumes: head.flags.has_checkpoint(),
-        protects_steps: head.flags.0 & (TaskFlags::CLEANUP | TaskFlags::PIVOT | TaskFlags::INHERITS_PROTECTION) != 0,
+        protects_steps: head.flags.intersects(TaskFlags::CLEANUP | TaskFlags::PIVOT | TaskFlags::INHERITS_PROTECTION),
         metadata: body.metadata,
     }
 }
@@ -676,13 +733,13 @@ pub(crate) fn status_of(code: i64) -> JobResult<Status> {
     known.ok_or_else(|| JobError::Data(format!("{code} is not a status")))
 }
 
-fn priority_at(row: &Row<'_>, column: usize) -> JobResult<Priority> {
+fn priority_at(row: &Row<'_>, column: impl Column) -> JobResult<Priority> {
     let level = u8::try_from(count_at(row, column)?).ok();
     Ok(level.and_then(|level| Priority::new(level).ok()).unwrap_or(Priority::HIGHEST))
 }
 
 /// Reads a number, and limits it to the range of its type.
-pub(crate) fn count_at(row: &Row<'_>, column: usize) -> JobResult<u32> {
+pub(crate) fn count_at(row: &Row<'_>, column: impl Column) -> JobResult<u32> {
     Ok(u32::try_from(row.get::<i64>(column)?.max(0)).unwrap_or(u32::MAX))
 }
 

@@ -109,7 +109,7 @@ async fn a_failing_job_spoils_only_itself() {
 }
 
 #[tokio::test]
-async fn who_looks_without_room_wakes_another() {
+async fn a_claim_without_free_slots_wakes_another_worker() {
     let (store, _) = by_hand();
     store.enqueue(vec![task()]).await.unwrap();
     let listener = store.shared.waiters.listen(&[queue()]);
@@ -327,7 +327,7 @@ async fn reassign_keys(store: &SqliteStore, id: &TaskId) {
 }
 
 #[tokio::test]
-async fn a_task_that_is_set_back_holds_its_keys_again() {
+async fn a_requeued_task_owns_its_keys_again() {
     let (store, clock) = by_hand();
     let keyed = || NewTask { unique: Some(Unique::new("u", UniqueMode::UntilFinished)), ..task().idempotent("k") };
     let first = add(&store, keyed()).await;

@@ -156,7 +156,7 @@ async fn a_reclaimed_task_has_what_the_lost_worker_reported(w: &World) {
 async fn a_redelivered_task_has_its_checkpoint(w: &World) {
     let held = w.running(task("a")).await;
     w.report_everything(&held).await;
-    let claim = dtq::store::Claim { holding: Some(vec![]), ..dtq_tests::claim_request(1) };
+    let claim = dtq::store::Claim { owned_leases: Some(vec![]), ..dtq_tests::claim_request(1) };
     let again = w.claim_with(claim).await.deliveries.remove(0);
     assert!(again.resumes);
     w.succeed(&again).await;

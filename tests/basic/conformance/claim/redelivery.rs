@@ -10,9 +10,9 @@ use dtq_tests::{LEASE, World, claim_request, on_all_stores, task, worker};
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Claims for worker `w1`, which only knows of these leases.
-async fn ask(w: &World, max: usize, holding: &[&Delivery]) -> Vec<Delivery> {
-    let holding: Vec<Lease> = holding.iter().map(|one| one.lease.clone()).collect();
-    w.claim_with(Claim { holding: Some(holding), ..claim_request(max) }).await.deliveries
+async fn ask(w: &World, max: usize, owned_leases: &[&Delivery]) -> Vec<Delivery> {
+    let owned_leases: Vec<Lease> = owned_leases.iter().map(|one| one.lease.clone()).collect();
+    w.claim_with(Claim { owned_leases: Some(owned_leases), ..claim_request(max) }).await.deliveries
 }
 
 async fn a_task_of_a_lost_reply_is_redelivered_with_its_attempt(w: &World) {
@@ -66,8 +66,8 @@ async fn it_comes_before_ready_tasks_and_counts_toward_the_limit(w: &World) {
     w.enqueue_many(5, || task("lost").priority(2)).await;
     w.claim(5).await;
     w.enqueue_many(3, || task("ready").priority(9)).await;
-    let holding = Some(Vec::new());
-    let first = w.claim_with(Claim { holding: holding.clone(), ..claim_request(4) }).await;
+    let owned_leases = Some(Vec::new());
+    let first = w.claim_with(Claim { owned_leases: owned_leases.clone(), ..claim_request(4) }).await;
     assert!(first.more);
     assert!(first.deliveries.iter().all(|delivery| delivery.task == "lost"));
     let mine: Vec<_> = first.deliveries.iter().collect();
@@ -88,8 +88,8 @@ async fn the_lease_starts_again(w: &World) {
 async fn a_run_out_lease_that_was_not_reclaimed_is_still_its_workers(w: &World) {
     w.running(task("a").max_attempts(1)).await;
     w.advance(LEASE * 2);
-    let holding = Some(Vec::new());
-    let again = w.claim_with(Claim { holding, sweep: true, ..claim_request(1) }).await.deliveries.remove(0);
+    let owned_leases = Some(Vec::new());
+    let again = w.claim_with(Claim { owned_leases, sweep: true, ..claim_request(1) }).await.deliveries.remove(0);
     assert_eq!(again.lease.attempt, 1);
     w.succeed(&again).await;
 }

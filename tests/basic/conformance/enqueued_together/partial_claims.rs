@@ -148,8 +148,8 @@ async fn tasks_of_a_lost_reply_are_redelivered(w: &World) {
         let queued = w.enqueue_many(ROW, || task("a").retention(retention)).await;
         let received = w.claim(2).await;
         w.claim(3).await;
-        let holding = Some(received.iter().map(|delivery| delivery.lease.clone()).collect());
-        let again = w.claim_with(Claim { holding, ..claim_request(ROW) }).await.deliveries;
+        let owned_leases = Some(received.iter().map(|delivery| delivery.lease.clone()).collect());
+        let again = w.claim_with(Claim { owned_leases, ..claim_request(ROW) }).await.deliveries;
         assert_eq!(ids(&again), queued[2..]);
         assert!(again.iter().all(|delivery| delivery.lease.attempt == 1 && !delivery.reclaimed));
         succeed_all(w, &[again, received].concat()).await;

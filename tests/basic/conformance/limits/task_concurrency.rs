@@ -160,7 +160,7 @@ async fn a_task_of_a_lost_reply_has_its_slot(w: &World) {
     w.set_limits(at_most(1)).await;
     w.enqueue_many(2, || task("a")).await;
     w.claim(1).await;
-    let again = w.claim_with(Claim { holding: Some(Vec::new()), ..claim_request(10) }).await.deliveries;
+    let again = w.claim_with(Claim { owned_leases: Some(Vec::new()), ..claim_request(10) }).await.deliveries;
     assert_eq!((again.len(), counts(w).await.0), (1, 1));
     w.succeed(&again[0]).await;
     assert_eq!(w.claim(10).await.len(), 1);

@@ -89,7 +89,7 @@ async fn a_lost_task_is_reclaimed_after_the_resume(w: &World) {
 async fn a_task_of_a_lost_reply_is_redelivered_even_then(w: &World) {
     w.running(task("a").max_attempts(1)).await;
     w.pause(DEFAULT).await;
-    let claimed = w.claim_with(Claim { holding: Some(Vec::new()), ..claim_request(10) }).await;
+    let claimed = w.claim_with(Claim { owned_leases: Some(Vec::new()), ..claim_request(10) }).await;
     assert!(claimed.paused);
     let [lost] = &claimed.deliveries[..] else { panic!("{claimed:?}") };
     assert_eq!(lost.lease.attempt, 1);

@@ -61,7 +61,7 @@ async fn newest_arguments_run(w: &World) {
 async fn newest_arguments_are_kept_by_every_later_step(w: &World) {
     let id = replaced(w, Status::Queued).await;
     let lost = w.claim_one().await;
-    let again = Claim { holding: Some(vec![]), ..claim_request(1) };
+    let again = Claim { owned_leases: Some(vec![]), ..claim_request(1) };
     let held = w.claim_with(again).await.deliveries.remove(0);
     assert_eq!((&held.lease.task_id, &held.payload), (&lost.lease.task_id, &lost.payload));
     w.cancel(&id).await;

@@ -411,7 +411,7 @@ async fn a_child_that_has_continued_as_new_is_not_rewound(w: &World) {
     worker.stop().await;
 }
 
-/// Enqueues a task in the turn that handles a failure.
+/// Enqueues a task in the activation that handles a failure.
 #[dtq::task]
 async fn flow_payout(flow: &Flow) -> Result<(), TaskError> {
     let _ = flow.run(step_gated::enqueue(1)).await;

@@ -28,8 +28,12 @@ pub fn delay(backoff: &Backoff, attempt: u32, roll: f64) -> Duration {
 
 /// Returns the sum of the delays between `attempts` attempts, or `None` if there are too many to add up. `roll`: see [`delay`].
 pub fn span(backoff: &Backoff, attempts: u32, roll: f64) -> Option<Duration> {
+    const MAX_ATTEMPTS: u32 = 100_000;
+    if attempts > MAX_ATTEMPTS {
+        return None;
+    }
     let delays = (1..attempts).map(|attempt| delay(backoff, attempt, roll));
-    (attempts <= 100_000).then(|| delays.fold(Duration::ZERO, Duration::saturating_add))
+    Some(delays.fold(Duration::ZERO, Duration::saturating_add))
 }
 
 /// Returns the pause after failed attempt `tries` (0 for the first) of an operation that is repeated until it succeeds.

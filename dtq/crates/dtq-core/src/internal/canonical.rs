@@ -58,19 +58,26 @@ impl Fingerprint {
     }
 }
 
+/// Which differences between two texts are ignored. Each variant ignores more than the one before it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Comparison {
+    /// Whitespace, escapes and the order of fields.
     Exact,
+    /// Also the spelling of numbers, and `null` fields of the outermost object.
     SameKey,
+    /// Also `null` fields at any depth.
     SameCall,
 }
 
 impl Comparison {
     fn text(self, json: &[u8]) -> Vec<u8> {
         let mut text = String::with_capacity(json.len());
-        // The object that holds the arguments adds one level.
-        let written = serde_json::from_slice(json).ok().and_then(|value| self.write(value, MAX_DEPTH + 1, &mut text));
-        written.map_or_else(|| json.to_vec(), |()| text.into_bytes())
+        let Ok(value) = serde_json::from_slice::<&RawValue>(json) else { return json.to_vec() };
+        // The object that contains the arguments adds one level.
+        match self.write(value, MAX_DEPTH + 1, &mut text) {
+            Some(()) => text.into_bytes(),
+            None => json.to_vec(),
+        }
     }
 
     /// Returns `None` if no worker could decode the value. `levels` is the nesting that it may have.
@@ -81,12 +88,21 @@ impl Comparison {
                 let levels = levels.checked_sub(1)?;
                 let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
                 let are_arguments = levels == MAX_DEPTH;
-                if self == Self::SameCall || self == Self::SameKey && are_arguments {
+                let ignores_null = match self {
+                    Self::Exact => false,
+                    Self::SameKey => are_arguments,
+                    Self::SameCall => true,
+                };
+                if ignores_null {
                     fields.retain(|_, value| value.get() != "null");
                 }
                 to.push('{');
                 for (index, (name, value)) in fields.into_iter().enumerate() {
-                    to.extend([if index > 0 { "," } else { "" }, &json(&name), ":"]);
+                    if index > 0 {
+                        to.push(',');
+                    }
+                    to.push_str(&json(&name));
+                    to.push(':');
                     self.write(value, levels, to)?;
                 }
                 to.push('}');
@@ -96,7 +112,9 @@ impl Comparison {
                 let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
                 to.push('[');
                 for (index, item) in items.into_iter().enumerate() {
-                    to.push_str(if index > 0 { "," } else { "" });
+                    if index > 0 {
+                        to.push(',');
+                    }
                     self.write(item, levels, to)?;
                 }
                 to.push(']');

@@ -58,7 +58,7 @@ fn read<T: PemObject>(option: &str, file: &str, what: &str) -> Result<Vec<T>, St
 fn valid(certificates: Vec<CertificateDer<'static>>) -> Option<RootCertStore> {
     let mut trusted = RootCertStore::empty();
     let (valid, _) = trusted.add_parsable_certificates(certificates);
-    (valid > 0).then_some(trusted)
+    if valid > 0 { Some(trusted) } else { None }
 }
 
 fn trusted_by_system(option: &str) -> Result<RootCertStore, String> {

@@ -34,7 +34,7 @@ impl Clock {
     }
 
     /// Returns a future that resolves when a manual clock is set after this call. For the system clock, it never resolves.
-    pub fn next_step(&self) -> impl Future<Output = ()> {
+    pub fn next_change(&self) -> impl Future<Output = ()> {
         use futures_util::future::{Either, pending};
 
         match self {
@@ -52,8 +52,10 @@ pub struct ManualClock(Arc<ManualState>);
 
 #[derive(Debug, Default)]
 struct ManualState {
-    millis: AtomicI64,
+    /// The time of the clock minus [`ManualClock::base`].
+    offset_millis: AtomicI64,
     was_set: Notify,
+    /// True if the clock also follows the system time.
     is_running: bool,
 }
 
@@ -75,13 +77,14 @@ impl ManualClock {
         Self(Arc::new(ManualState { is_running: true, ..ManualState::default() }))
     }
 
+    /// Returns the part of the time that passes by itself, in milliseconds.
     fn base(&self) -> i64 {
         if self.0.is_running { Clock::System.now().as_millis() } else { simulated_millis() }
     }
 
     /// Returns the time of this clock.
     pub fn now(&self) -> Timestamp {
-        Timestamp::from_millis(self.0.millis.load(Ordering::SeqCst) + self.base())
+        Timestamp::from_millis(self.0.offset_millis.load(Ordering::SeqCst) + self.base())
     }
 
     /// Moves the clock forward.
@@ -91,7 +94,7 @@ impl ManualClock {
 
     /// Sets the clock to any time, also an earlier one.
     pub fn set(&self, time: Timestamp) {
-        self.0.millis.store(time.as_millis() - self.base(), Ordering::SeqCst);
+        self.0.offset_millis.store(time.as_millis() - self.base(), Ordering::SeqCst);
         self.0.was_set.notify_waiters();
     }
 }

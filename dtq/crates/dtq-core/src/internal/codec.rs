@@ -81,17 +81,23 @@ pub fn is_deeper_than(json: &[u8], limit: usize) -> bool {
     let mut depth = 0_usize;
     let mut in_text = false;
     let mut escaped = false;
-    json.iter().any(|byte| {
+    for byte in json {
+        if escaped {
+            escaped = false;
+            continue;
+        }
         match byte {
-            _ if escaped => escaped = false,
             b'\\' => escaped = true,
             b'"' => in_text = !in_text,
             b'[' | b'{' if !in_text => depth += 1,
             b']' | b'}' if !in_text => depth = depth.saturating_sub(1),
             _ => {}
         }
-        depth > limit
-    })
+        if depth > limit {
+            return true;
+        }
+    }
+    false
 }
 
 /// Decodes a value. The error does not quote it.
@@ -102,7 +108,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 /// Encodes a result. JSON `null` gives `None`, so that it takes no space in a store.
 pub fn encode_result<T: Serialize>(value: &T) -> Result<Option<Bytes>, String> {
     let json = to_json(value).map_err(|error| error.to_string())?;
-    Ok((json != b"null").then(|| json.into()))
+    if json == b"null" { Ok(None) } else { Ok(Some(json.into())) }
 }
 
 /// Decodes a result. `None` is decoded as JSON `null`.

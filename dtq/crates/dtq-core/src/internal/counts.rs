@@ -1,4 +1,4 @@
-//! Counts in messages. Unlike the other phrases, they are needed with every set of features.
+//! Formats counts for messages.
 
 /// Formats a number such as `12,831`.
 pub fn number(number: u64) -> String {

@@ -67,17 +67,20 @@ fn cause_without_values(message: &str) -> String {
     mismatch(text).unwrap_or_else(|| WITHHELD.to_owned()) + position
 }
 
-/// Rewrites a message of the form `PROBLEM VALUE, expected TYPE`.
+/// Rewrites a message of the form `PROBLEM VALUE, expected TYPE`, and returns `None` for any other.
+///
+/// `invalid type: string "4111", expected u8` becomes `invalid type: string, expected u8`.
 fn mismatch(text: &str) -> Option<String> {
-    // The value may contain the separator too, so the last one counts, unless the message has none of its own.
+    // The value may contain the separator too, so the last one counts. Serde writes no `expected` part for a type
+    // without variants or fields, so any separator in such a message belongs to the value.
     let is_empty_type = text.ends_with(", there are no variants") || text.ends_with(", there are no fields");
     let (found, expected) = match text.rsplit_once(", expected ") {
         Some((found, expected)) if !is_empty_type => (found, format!(", expected {expected}")),
         _ => (text, String::new()),
     };
 
-    if found.strip_prefix("invalid length ").is_some_and(|length| length.parse::<u32>().is_ok()) && !expected.is_empty()
-    {
+    let shows_only_length = found.strip_prefix("invalid length ").is_some_and(|length| length.parse::<u32>().is_ok());
+    if shows_only_length && !expected.is_empty() {
         return Some(text.to_owned());
     }
     let problems = ["invalid type", "invalid value", "unknown variant", "unknown field"];

@@ -34,6 +34,7 @@ struct Armed {
     name: String,
     /// How often the point must still be reached before it acts, including the time when it acts.
     left: AtomicU32,
+    /// True for `=lose`: the reply is dropped, and the thread does not block.
     loses: bool,
 }
 
@@ -46,7 +47,8 @@ impl Armed {
         Some(Self { name: name.to_owned(), left: AtomicU32::new(left.parse().ok()?), loses })
     }
 
-    fn is(&self, operation: &str, moment: &str) -> bool {
+    /// Counts a visit if this is the armed point. Returns true for the one visit at which the point acts.
+    fn visit(&self, operation: &str, moment: &str) -> bool {
         self.name.split_once('.') == Some((operation, moment)) && self.left.fetch_sub(1, Ordering::AcqRel) == 1
     }
 }
@@ -56,7 +58,10 @@ pub fn reach(operation: &str, moment: &str) -> bool {
     if !ENABLED {
         return false;
     }
-    let Some(armed) = ARMED.as_ref().filter(|armed| armed.is(operation, moment)) else { return false };
+    let Some(armed) = ARMED.as_ref() else { return false };
+    if !armed.visit(operation, moment) {
+        return false;
+    }
     // Standard error may be closed. The fail point acts anyway.
     let _ = writeln!(std::io::stderr(), "dtq: fail point {}", armed.name);
     if armed.loses {
@@ -74,15 +79,15 @@ mod tests {
     #[test]
     fn a_point_acts_once_at_the_nth_time() {
         let armed = Armed::read("settle.applied:3=lose").unwrap();
-        assert!(armed.loses && !armed.is("settle", "before") && !armed.is("claim", "applied"));
-        let acts: Vec<_> = (0..5).map(|_| armed.is("settle", "applied")).collect();
+        assert!(armed.loses && !armed.visit("settle", "before") && !armed.visit("claim", "applied"));
+        let acts: Vec<_> = (0..5).map(|_| armed.visit("settle", "applied")).collect();
         assert_eq!(acts, [false, false, true, false, false]);
     }
 
     #[test]
     fn without_a_number_it_acts_the_first_time_and_freezes() {
         let armed = Armed::read("claim.before").unwrap();
-        assert!(!armed.loses && armed.is("claim", "before"));
+        assert!(!armed.loses && armed.visit("claim", "before"));
         assert!(Armed::read("claim.before:often").is_none());
     }
 }

@@ -1,5 +1,8 @@
 //! Random ids. In a simulation, the seed decides them.
 
+use std::hash::Hasher;
+
+use fnv::FnvHasher;
 use uuid::Uuid;
 
 use super::simulation;
@@ -13,10 +16,30 @@ pub fn unique_id() -> Uuid {
 impl WorkerId {
     /// Creates the id of a new worker on this host.
     pub fn random() -> Self {
-        let host = hostname::get().unwrap_or_default();
-        let host = host.to_string_lossy();
-        let (number, _) = unique_id().as_u64_pair();
-        let separator = if host.trim().is_empty() { "" } else { "-" };
-        Self::named(format!("{}{separator}{number:016x}", host.trim()))
+        worker_id("")
     }
+}
+
+/// Creates the id of a new worker on this host: the host name, twelve random digits, and four that are a hash of its version.
+///
+/// Each attempt records its worker's id. So the version of a failed attempt is still known after its worker has crashed or been
+/// rolled back, at no cost to the store.
+pub fn worker_id(version: &str) -> WorkerId {
+    let host = hostname::get().unwrap_or_default();
+    let host = host.to_string_lossy();
+    let separator = if host.trim().is_empty() { "" } else { "-" };
+    // The first 48 bits of a UUID are all random.
+    let number = unique_id().as_u128() >> 80;
+    WorkerId::named(format!("{}{separator}{number:012x}{}", host.trim(), version_hash(version)))
+}
+
+/// Returns true if [`worker_id`] may have made this id for this version. One in 65,536 other versions also matches.
+pub fn is_of_version(worker: &WorkerId, version: &str) -> bool {
+    worker.as_str().ends_with(&version_hash(version))
+}
+
+fn version_hash(version: &str) -> String {
+    let mut hash = FnvHasher::default();
+    hash.write(version.as_bytes());
+    format!("{:04x}", hash.finish() & 0xffff)
 }

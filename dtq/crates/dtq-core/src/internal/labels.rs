@@ -45,9 +45,14 @@ impl Names {
 
     /// Returns the label value of a name.
     pub fn value<'a>(&mut self, name: &'a str) -> &'a str {
-        let is_known = self.reserved.contains(name) || self.others.contains(name);
-        let has_space = self.reserved.len() + self.others.len() < self.max;
-        if is_known || has_space && self.others.insert(name.to_owned()) { name } else { "other" }
+        if self.reserved.contains(name) || self.others.contains(name) {
+            return name;
+        }
+        if self.reserved.len() + self.others.len() >= self.max {
+            return "other";
+        }
+        self.others.insert(name.to_owned());
+        name
     }
 }
 

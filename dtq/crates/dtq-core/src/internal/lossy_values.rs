@@ -150,6 +150,7 @@ impl ser::Serializer for Walk {
     }
 }
 
+/// Implements serde's traits for sequences and structs, by checking each element or field.
 macro_rules! walks {
     ($($trait:ident $method:ident($($key:ty)?)),+) => {
         $(impl ser::$trait for Walk {

@@ -18,12 +18,12 @@ pub mod simulation;
 #[cfg(not(feature = "simulation"))]
 #[path = "no_simulation.rs"]
 pub mod simulation;
-pub mod suggest;
 pub mod times;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
+pub use dtq_syntax::suggest;
 pub use futures::{boxed, boxed_local, join_boxed};
 use futures_util::FutureExt;
 

@@ -49,7 +49,7 @@ impl std::str::FromStr for TimeBound {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        when(text)
+        time_bound(text)
     }
 }
 
@@ -86,14 +86,21 @@ pub fn rfc3339(text: &str) -> Result<Timestamp, String> {
 
 fn instant(text: &str) -> Option<Timestamp> {
     let text = text.to_ascii_uppercase();
-    let zone_start = text.rfind(['Z', '+', '-']).filter(|&start| start > "2026-05-01".len())?;
+    let zone_start = text.rfind(['Z', '+', '-'])?;
+    // A dash within the date is not the sign of an offset.
+    if zone_start <= "2026-05-01".len() {
+        return None;
+    }
     let (local, zone) = text.split_at(zone_start);
     let local = local.trim_end();
     let seconds = if local.len() == "2026-05-01T08:00".len() { ":00" } else { "" };
     let local = Timestamp::from(humantime::parse_rfc3339_weak(&format!("{local}{seconds}Z")).ok()?);
     match zone.as_bytes() {
         [b'Z'] => Some(local),
-        [b'+', offset @ ..] => Some(local.minus(utc_offset(offset)?)).filter(|time| time.as_millis() >= 0),
+        [b'+', offset @ ..] => {
+            let utc = local.minus(utc_offset(offset)?);
+            if utc.as_millis() < 0 { None } else { Some(utc) }
+        }
         [b'-', offset @ ..] => Some(local.plus(utc_offset(offset)?)),
         _ => None,
     }
@@ -107,11 +114,14 @@ fn utc_offset(text: &[u8]) -> Option<Duration> {
         [h1, h2, b':', m1, m2] | [h1, h2, m1, m2] => (number(h1, h2)?, number(m1, m2)?),
         _ => return None,
     };
-    (hours < 24 && minutes < 60).then(|| Duration::from_secs(u64::from(hours * 3600 + minutes * 60)))
+    if hours >= 24 || minutes >= 60 {
+        return None;
+    }
+    Some(Duration::from_secs(u64::from(hours * 3600 + minutes * 60)))
 }
 
 /// Parses a duration such as `2h`, or an instant such as `2026-11-30T13:22:16Z` or a part of it.
-fn when(text: &str) -> Result<TimeBound, String> {
+fn time_bound(text: &str) -> Result<TimeBound, String> {
     if let Ok(ago) = duration(text) {
         return Ok(TimeBound::Ago(ago));
     }
@@ -130,12 +140,12 @@ mod tests {
     #[test]
     fn an_instant_is_given_as_such_or_as_a_time_ago() {
         let noon = Timestamp::from_millis(1_733_000_000_000);
-        assert_eq!(when("2h").unwrap().resolve(noon).as_millis(), noon.as_millis() - 7_200_000);
-        assert_eq!(when("2024-11-30T20:53:20Z").unwrap().resolve(noon), noon);
-        assert_eq!(when("2024-11-30 20:53:20").unwrap().resolve(noon), noon);
-        assert_eq!(when("2024-11-30T22:53:20+02:00").unwrap().resolve(noon), noon);
-        assert_eq!(when("1970-01-02").unwrap().resolve(noon).as_millis(), 86_400_000);
-        assert!(when("yesterday").unwrap_err().contains("2h"));
+        assert_eq!(time_bound("2h").unwrap().resolve(noon).as_millis(), noon.as_millis() - 7_200_000);
+        assert_eq!(time_bound("2024-11-30T20:53:20Z").unwrap().resolve(noon), noon);
+        assert_eq!(time_bound("2024-11-30 20:53:20").unwrap().resolve(noon), noon);
+        assert_eq!(time_bound("2024-11-30T22:53:20+02:00").unwrap().resolve(noon), noon);
+        assert_eq!(time_bound("1970-01-02").unwrap().resolve(noon).as_millis(), 86_400_000);
+        assert!(time_bound("yesterday").unwrap_err().contains("2h"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::cron::Cron;
+use dtq_syntax::cron::Cron;
 
 /// The maximum number of times of day to list individually. More are described by their hours and minutes.
 const MAX_LISTED: usize = 6;
@@ -40,15 +40,16 @@ pub(super) fn cron(cron: &Cron, zone: &str) -> String {
     if cron.every_hour() && days.is_empty() && months.len() == 12 { text } else { text + ", " + zone }
 }
 
+/// Describes the times of day, such as `at 02:30` or `every 15 minutes in the hours 09 to 17`.
 fn times(cron: &Cron) -> String {
     let minutes = values(cron.minutes, 0, 59);
     let hours = values(cron.hours, 0, 23);
     let past = |minute: &u32| format!(":{minute:02}");
 
     if hours.len() == 24 {
-        return match (even_step(&minutes, 60), &minutes[..]) {
+        return match (even_interval(&minutes, 60), &minutes[..]) {
             (Some(1), _) => "every minute".to_owned(),
-            (Some(step), _) => format!("every {step} minutes"),
+            (Some(interval), _) => format!("every {interval} minutes"),
             (None, [0]) => "every hour".to_owned(),
             (None, _) => format!("every hour at {}", and(minutes.iter().map(past).collect())),
         };
@@ -58,14 +59,14 @@ fn times(cron: &Cron) -> String {
         return format!("at {}", and(times.collect()));
     }
 
-    let often = match even_step(&minutes, 60) {
+    let often = match even_interval(&minutes, 60) {
         Some(1) => "every minute".to_owned(),
-        Some(step) => format!("every {step} minutes"),
+        Some(interval) => format!("every {interval} minutes"),
         None => format!("at {}", and(minutes.iter().map(past).collect())),
     };
-    match even_step(&hours, 24) {
-        Some(step) if minutes == [0] => format!("every {step} hours"),
-        Some(step) => format!("{often} of every {step} hours"),
+    match even_interval(&hours, 24) {
+        Some(interval) if minutes == [0] => format!("every {interval} hours"),
+        Some(interval) => format!("{often} of every {interval} hours"),
         None => {
             let word = if hours.len() == 1 { "hour" } else { "hours" };
             format!("{often} in the {word} {}", names(&hours, |hour| format!("{hour:02}")))
@@ -73,19 +74,29 @@ fn times(cron: &Cron) -> String {
     }
 }
 
+/// Describes the days, such as `on the 1st`. The text is empty if every day matches.
 fn days(cron: &Cron) -> String {
     let days = values(cron.days, 1, 31);
     let weekdays = values(cron.weekdays, 0, 6);
-    let of_month = (days.len() < 31).then(|| format!("on the {}", names(&days, ordinal)));
+    let has_all_days = days.len() == 31;
+    let has_all_weekdays = weekdays.len() == 7;
+    let is_daily = if cron.either_day { has_all_days || has_all_weekdays } else { has_all_days && has_all_weekdays };
+    if is_daily {
+        return String::new();
+    }
+
+    let of_month = names(&days, ordinal);
     // Weeks start on Monday, so that Saturday and Sunday are adjacent.
     let from_monday: Vec<u32> = (1..=7).filter(|day| weekdays.contains(&(day % 7))).collect();
-    let of_week = (weekdays.len() < 7).then(|| names(&from_monday, |day| DAYS[day as usize % 7].to_owned()));
-    match (of_month, of_week) {
-        (Some(of_month), Some(of_week)) if cron.either_day => format!("{of_month} and on {of_week}"),
-        (Some(of_month), Some(of_week)) => format!("{of_month} if that is a {of_week}"),
-        (Some(of_month), None) => of_month,
-        (None, Some(of_week)) => format!("on {of_week}"),
-        (None, None) => String::new(),
+    let of_week = names(&from_monday, |day| DAYS[day as usize % 7].to_owned());
+    if has_all_weekdays {
+        format!("on the {of_month}")
+    } else if has_all_days {
+        format!("on {of_week}")
+    } else if cron.either_day {
+        format!("on the {of_month} and on {of_week}")
+    } else {
+        format!("on the {of_month} if that is a {of_week}")
     }
 }
 
@@ -99,11 +110,15 @@ fn ordinal(number: u32) -> String {
     format!("{number}{ending}")
 }
 
-/// Returns the step if the values divide the range from 0 to `round` evenly.
-fn even_step(values: &[u32], round: u32) -> Option<u32> {
-    let step = round / u32::try_from(values.len()).ok()?;
-    let even = step * u32::try_from(values.len()).ok()? == round && step < round;
-    (even && values.iter().zip(0..).all(|(value, place)| *value == place * step)).then_some(step)
+/// Returns the interval between values that divide a cycle evenly, such as 20 for `[0, 20, 40]` in a cycle of 60.
+fn even_interval(values: &[u32], cycle: u32) -> Option<u32> {
+    let count = u32::try_from(values.len()).ok()?;
+    if count < 2 || !cycle.is_multiple_of(count) {
+        return None;
+    }
+    let interval = cycle / count;
+    let are_multiples = values.iter().zip(0..).all(|(value, index)| *value == index * interval);
+    if are_multiples { Some(interval) } else { None }
 }
 
 /// Lists the names of values. Three or more consecutive values are shown as a range.
@@ -115,6 +130,7 @@ fn names(values: &[u32], name: impl Fn(u32) -> String) -> String {
     and(runs.collect())
 }
 
+/// Joins items as `a, b and c`.
 fn and(mut text: Vec<String>) -> String {
     let last = text.pop().unwrap_or_default();
     if text.is_empty() { last } else { format!("{} and {last}", text.join(", ")) }

@@ -20,16 +20,19 @@ pub struct Due {
 const MAX_COUNT: usize = 10_000;
 
 /// A cron schedule repeats no run if the clock is set back by at most this much.
-const SMALL_STEP: Duration = Duration::from_secs(5 * 60);
+const SMALL_SETBACK: Duration = Duration::from_secs(5 * 60);
 
 /// Returns the first run after `after`. `last` is the latest run that enqueued a task. It is later than `after` if the
 /// clock was set back. The schedule then continues after `last` if that costs only one run, or if it is a cron schedule
-/// and the step was small. Otherwise it follows the clock, because it would be idle for as long as the step.
+/// and the setback was small. Otherwise it follows the clock, so that it is not idle until the clock has caught up.
 pub fn first_run(recurrence: &Recurrence, after: Timestamp, last: Option<Timestamp>) -> Option<Timestamp> {
     let first = recurrence.next_after(after)?;
-    let Some(last) = last.filter(|last| first <= *last) else { return Some(first) };
-    let is_small_step = matches!(recurrence.timing(), Timing::Cron { .. }) && last.since(after) <= SMALL_STEP;
-    if first == last || is_small_step { recurrence.next_after(last) } else { Some(first) }
+    let Some(last) = last else { return Some(first) };
+    if first > last {
+        return Some(first);
+    }
+    let is_small_setback = matches!(recurrence.timing(), Timing::Cron { .. }) && last.since(after) <= SMALL_SETBACK;
+    if first == last || is_small_setback { recurrence.next_after(last) } else { Some(first) }
 }
 
 /// Returns the latest `max` runs from `from` (inclusive) to `now`.

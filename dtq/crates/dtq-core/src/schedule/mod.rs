@@ -8,7 +8,6 @@
 //! - A schedule that runs in every hour ignores the change: it does not run at skipped times, and runs twice
 //!   at repeated ones.
 
-mod cron;
 mod description;
 mod due;
 mod next_run;
@@ -20,7 +19,7 @@ mod zone;
 use std::fmt;
 use std::time::Duration;
 
-use cron::Cron;
+use dtq_syntax::cron::Cron;
 pub use due::{Due, due, first_run};
 use zone::Zone;
 
@@ -121,10 +120,11 @@ impl Recurrence {
     /// Returns [`RecurrenceError::Interval`] if the interval is shorter than a second, longer than 100 years, or has a
     /// fraction of a millisecond.
     pub fn every(interval: Duration) -> Result<Self, RecurrenceError> {
-        let whole = interval.subsec_nanos().is_multiple_of(1_000_000);
-        let millis = i64::try_from(interval.as_millis()).ok();
-        let millis = millis.filter(|_| whole && (MIN_INTERVAL..=MAX_INTERVAL).contains(&interval));
-        let millis = millis.ok_or(RecurrenceError::Interval(interval))?;
+        let is_whole_millis = interval.subsec_nanos().is_multiple_of(1_000_000);
+        if !is_whole_millis || !(MIN_INTERVAL..=MAX_INTERVAL).contains(&interval) {
+            return Err(RecurrenceError::Interval(interval));
+        }
+        let millis = i64::try_from(interval.as_millis()).map_err(|_| RecurrenceError::Interval(interval))?;
         Ok(Self { timing: Timing::Every(interval), kind: Kind::Every(millis) })
     }
 

@@ -7,9 +7,11 @@ pub(super) struct Zone;
 
 impl Zone {
     pub(super) fn find(name: &str) -> Result<Self, String> {
+        if name == "UTC" {
+            return Ok(Self);
+        }
         let shown: String = name.chars().take(60).collect();
-        let unknown = || format!("{shown:?} is not \"UTC\": this program was built without dtq's `time-zones` feature");
-        (name == "UTC").then_some(Self).ok_or_else(unknown)
+        Err(format!("{shown:?} is not \"UTC\": this program was built without dtq's `time-zones` feature"))
     }
 
     pub(super) fn offset(&self, _at: i64) -> i64 {

@@ -1,4 +1,3 @@
-use super::cron::Cron;
 use super::*;
 
 /// Parses a time such as `2026-03-08T07:00Z`.
@@ -43,12 +42,11 @@ fn invalid_expressions_are_rejected_with_a_reason() {
         ("1-2-3 * * * *", "not a minute"),
         ("* * L * *", "day of the month"),
         ("* * ? * *", "day of the month"),
-        ("* * * FOO *", "JAN or FEB"),
+        ("* * * FOO *", "FEB"),
         ("@reboot", "@hourly"),
         ("99999999999 * * * *", "not a minute"),
     ] {
         let problem = Cron::parse(junk).unwrap_err();
-        let part = if part == "JAN or FEB" { "FEB" } else { part };
         assert!(problem.contains(part), "{junk:?}: {problem}");
     }
     let long = format!("{}1 * * * *", "1,".repeat(5_000));
@@ -124,6 +122,12 @@ mod zones {
         let also_at_the_change = recurrence("0,30 2,3 * * *", NEW_YORK);
         let expected = ["2026-03-08T07:00Z", "2026-03-08T07:30Z"];
         assert_eq!(runs(&also_at_the_change, "2026-03-07T12:00Z", "2026-03-08T12:00Z"), expected);
+    }
+
+    #[test]
+    fn a_skipped_time_is_due_at_the_moment_of_the_change() {
+        let change = at("2026-03-08T07:00Z");
+        assert_eq!(due(&recurrence("30 2 * * *", NEW_YORK), change, change, 1).runs, [change]);
     }
 
     #[test]
@@ -297,6 +301,8 @@ fn recurrences_are_described_in_english() {
             "0 0 */2 * TUE",
             "at 00:00 on the 1st, 3rd, 5th, 7th, 9th, 11th, 13th, 15th, 17th, 19th, 21st, 23rd, 25th, 27th, 29th and 31st if that is a Tuesday, UTC",
         ),
+        ("0 0 1-31 * MON", "at 00:00, UTC"),
+        ("0 0 1 * 0-6", "at 00:00, UTC"),
         ("*/5 * * * SUN", "every 5 minutes on Sunday, UTC"),
     ] {
         assert_eq!(recurrence(expression, "UTC").to_string(), words);

@@ -26,16 +26,20 @@ impl Zone {
     /// Finds a zone by name. Returns a description of the problem if the name is unknown.
     pub(super) fn find(name: &str) -> Result<Self, String> {
         // The database ignores case. Accept only the exact name, because it is stored.
-        let known = DATABASE.get(name).ok().filter(|zone| zone.iana_name() == Some(name));
-        known.map(Self).ok_or_else(|| {
-            let same = names().find(|known| known.eq_ignore_ascii_case(name));
-            let near = || suggest::nearest(name, &names().collect::<Vec<_>>());
-            let suggestion = same.or_else(|| if name.len() <= MAX_NAME_LEN { near() } else { None });
-            let suggestion = suggestion.map(|suggestion| format!("; did you mean {suggestion:?}?")).unwrap_or_default();
-            // Do not show a long invalid name in full.
-            let shown: String = name.chars().take(MAX_NAME_LEN).collect();
-            format!("{shown:?} is not an IANA time zone name such as \"Europe/Berlin\"{suggestion}")
-        })
+        if let Ok(zone) = DATABASE.get(name)
+            && zone.iana_name() == Some(name)
+        {
+            return Ok(Self(zone));
+        }
+
+        let mut suggestion = names().find(|known| known.eq_ignore_ascii_case(name));
+        if suggestion.is_none() && name.len() <= MAX_NAME_LEN {
+            suggestion = suggest::nearest(name, &names().collect::<Vec<_>>());
+        }
+        let suggestion = suggestion.map(|suggestion| format!("; did you mean {suggestion:?}?")).unwrap_or_default();
+        // Do not show a long invalid name in full.
+        let shown: String = name.chars().take(MAX_NAME_LEN).collect();
+        Err(format!("{shown:?} is not an IANA time zone name such as \"Europe/Berlin\"{suggestion}"))
     }
 
     /// Returns local time minus UTC at a time, in seconds.

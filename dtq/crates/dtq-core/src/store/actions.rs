@@ -77,7 +77,7 @@ pub enum TaskAction {
     /// attempts of the policy. The record of earlier attempts is kept, and the time to live starts again. The queue's
     /// depth limit does not apply.
     ///
-    /// A task is not requeued while another task holds one of its keys: [`ActionOutcome::KeyConflict`]. If its key merges calls,
+    /// A task is not requeued while another task owns one of its keys: [`ActionOutcome::KeyConflict`]. If its key merges calls,
     /// only the task with the latest call is requeued: [`ActionOutcome::Superseded`].
     Requeue {
         /// The finished tasks that may be requeued.
@@ -207,7 +207,7 @@ pub enum ActionOutcome {
     Discarded,
     /// Nothing changed: the task has finished again since it was selected.
     Changed,
-    /// The task was not requeued: this other task holds one of its keys.
+    /// The task was not requeued: this other task owns one of its keys.
     KeyConflict(TaskId),
     /// The task was not requeued, because its arguments are outdated.
     Superseded {
@@ -268,10 +268,10 @@ impl fmt::Display for ActionOutcome {
             Self::InvalidStatus(status) => write!(f, "nothing changed: its status is {status}"),
             Self::Discarded => f.write_str("nothing changed: its dead letter was discarded"),
             Self::Changed => f.write_str("nothing changed: it has since run and finished again"),
-            Self::KeyConflict(holder) => {
+            Self::KeyConflict(owner) => {
                 write!(
                     f,
-                    "not requeued: task {holder} holds one of its keys; for a unique key, requeue after that task has finished; \
+                    "not requeued: task {owner} holds one of its keys; for a unique key, requeue after that task has finished; \
                      if it has the same idempotency key, or waits behind this dead letter in an ordered group, it replaces \
                      this task, so discard the dead letter"
                 )

@@ -17,16 +17,16 @@ pub const DEFAULT_RETENTION_SIZE: u64 = 512 << 20;
 /// The approximate size of a record without its payload and its result, in bytes.
 pub const RECORD_OVERHEAD: u64 = 150;
 
-/// A task with a key keeps a payload of up to this many bytes.
+/// Pruning leaves the payload of a task with a key if it has at most this many bytes.
 pub const SMALL_PAYLOAD: u32 = 256;
 
 /// The operations that list tasks, act on them by hand, and control queues.
 #[async_trait]
 pub trait AdminStore: Send + Sync {
-    /// Returns the names of all queues that ever held a task, or were paused or limited, sorted by name.
+    /// Returns the names of all queues that ever had a task, or were paused or limited, sorted by name.
     async fn queues(&self) -> Result<Vec<QueueName>>;
 
-    /// Returns the queues that have held tasks on the nodes that reply, sorted by name. A cluster scans the keys of these
+    /// Returns the queues that have had tasks on the nodes that reply, sorted by name. A cluster scans the keys of these
     /// nodes, so use it only if [`AdminStore::queues`] fails.
     async fn reachable_queues(&self) -> Result<Vec<QueueName>> {
         self.queues().await

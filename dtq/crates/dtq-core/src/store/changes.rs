@@ -21,20 +21,23 @@ impl CheckedChanges {
         self.due.instant().or(self.due.duration().map(|delay| now.plus(delay)))
     }
 
-    /// Returns true if a task already has these options. It has a delay if it got that between `since` and `now`.
+    /// Returns true if a task already has these options. A delay counts as applied if it began between `since` and
+    /// `now`.
     pub fn are_in_effect(&self, task: &TaskSummary, since: Timestamp, now: Timestamp) -> bool {
         let has_due_time = match self.due {
             Delay::None => true,
             Delay::At(at) if at > now => task.due_at == Some(at),
             Delay::After(delay) if !delay.is_zero() => {
-                task.status_since >= Some(since)
-                    && task.due_at.is_some_and(|due| (since..=now).contains(&due.minus(delay)))
+                let changed_since = task.status_since.is_some_and(|at| at >= since);
+                changed_since && task.due_at.is_some_and(|due| (since..=now).contains(&due.minus(delay)))
             }
+            // The new due time is not in the future.
             _ => matches!(task.status, Status::Queued | Status::Waiting),
         };
-        has_due_time
-            && self.priority.is_none_or(|priority| priority == task.priority)
-            && self.max_attempts.is_none_or(|attempts| Policy::attempt_limit(attempts) == task.max_attempts)
+        let has_priority = self.priority.is_none_or(|priority| priority == task.priority);
+        let has_attempts =
+            self.max_attempts.is_none_or(|attempts| Policy::attempt_limit(attempts) == task.max_attempts);
+        has_due_time && has_priority && has_attempts
     }
 }
 

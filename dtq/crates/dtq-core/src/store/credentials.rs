@@ -76,7 +76,7 @@ pub fn from_file(option: &'static str, path: &str) -> Result<CredentialsProvider
     Ok(CredentialsProvider::new(move || std::future::ready(read().map_err(BoxError::from))))
 }
 
-/// Returns the user, unless it is that of the URL, and the password.
+/// Calls the provider, and returns the user and the password. Without a user, the one in the URL applies.
 pub async fn fetch(provider: &CredentialsProvider) -> Result<(Option<String>, String), BoxError> {
     // Other calls share the attempt to connect, so a panic must not unwind through it.
     let fetched = AssertUnwindSafe(async { (provider.0)().await }).catch_unwind().await;

@@ -95,9 +95,13 @@ impl Strictest for u32 {
     }
 }
 
+/// `None` means no limit.
 impl<T: Strictest> Strictest for Option<T> {
     fn strictest(self, other: Self) -> Self {
-        self.into_iter().chain(other).reduce(T::strictest)
+        match (self, other) {
+            (Some(one), Some(other)) => Some(one.strictest(other)),
+            (one, other) => one.or(other),
+        }
     }
 }
 
@@ -105,6 +109,7 @@ impl Strictest for Rate {
     fn strictest(self, other: Self) -> Self {
         let [starts, seconds, burst] = self.parts();
         let [other_starts, other_seconds, other_burst] = other.parts();
+        // Compares `starts / seconds` of both rates without dividing.
         let is_slower = u64::from(starts) * u64::from(other_seconds) <= u64::from(other_starts) * u64::from(seconds);
         let slower = if is_slower { self } else { other };
         slower.burst(burst.min(other_burst))

@@ -1,4 +1,4 @@
-//! The contract of servers that hold messages which dtq did not write (streams, lists and channels).
+//! The contract of servers that store messages which dtq did not write (streams, lists and channels).
 //!
 //! Rules for every kind of source:
 //!
@@ -20,7 +20,7 @@ use super::Result;
 use crate::internal::codec;
 use crate::types::{ErrorKind, Incoming, SubscriberDef, WorkerId};
 
-/// A server that holds messages.
+/// A server that stores messages.
 #[async_trait]
 pub trait Broker: fmt::Debug + Send + Sync + 'static {
     /// Returns the server's address without the password.
@@ -51,7 +51,7 @@ pub trait Consumer: Send + Sync + 'static {
     /// Creates the source, such as a consumer group, if it is missing.
     ///
     /// # Errors
-    /// When the server cannot be reached, or the key holds another type.
+    /// When the server cannot be reached, or the key has another type.
     async fn prepare(&self) -> Result<()>;
 
     /// Returns at most `max` messages, oldest first. If there are none, waits up to `block`. First returns due delayed
@@ -173,9 +173,9 @@ pub enum Destination {
     Stream {
         /// The stream.
         key: String,
-        /// The name of the field that holds the payload.
+        /// The name of the field that contains the payload.
         payload: String,
-        /// The prefix of the fields that hold headers.
+        /// The prefix of the fields that contain headers.
         headers: String,
         /// The approximate maximum length of the stream; `None` means no limit. Trimming may delete unread entries.
         max_len: Option<u64>,

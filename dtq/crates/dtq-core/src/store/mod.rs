@@ -83,7 +83,7 @@ pub use transactions::{Selection, TransactionOutcome, TransactionRequest, Transa
 pub use workers::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, WorkerStore, read_relay};
 pub use workflows::{
     AdvanceRequest, CancelMode, CancelStepsRequest, FailureStage, History, HistoryCursor, HistoryEntry, KeptStep,
-    MAX_UNREAD_SIGNALS, MAX_WAITING_STEPS, Milestone, Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension,
+    MAX_STEPS_PER_TASK, MAX_UNREAD_SIGNALS, Milestone, Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension,
     WorkflowStore,
 };
 

@@ -27,7 +27,7 @@ pub trait OutboxStore: Send + Sync {
     /// [order key](OutboxRow::order_key) are treated like [`RowAction::Unknown`].
     ///
     /// A task with a unique key expires in this transition if its time to live has ended in the outbox. It neither takes the key nor
-    /// changes the task that holds it. It needs the key if it is requeued.
+    /// changes the task that owns it. It needs the key if it is requeued.
     ///
     /// For a unique key that merges calls, the store remembers the [origin](crate::types::CallOrigin) and the time of the latest call.
     /// A row is *outdated* if that call has the same sender and a higher number. Without a common sender, it is outdated if it was

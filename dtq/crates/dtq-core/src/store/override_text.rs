@@ -1,4 +1,10 @@
 //! The stored form of a [`GroupOverride`]: a JSON object, which `redis/lua/limits/overrides.lua` reads and writes, too.
+//!
+//! Limits are stored by task name. A rate is `[starts, seconds, burst]`, and -1 means unlimited:
+//!
+//! ```text
+//! {"paused":null,"concurrency":{"":2,"export":-1},"rate":{"charge":[100,60,1]}}
+//! ```
 
 use std::collections::BTreeMap;
 

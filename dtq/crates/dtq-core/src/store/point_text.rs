@@ -36,8 +36,12 @@ pub struct Addition {
 pub fn additions(measurement: &Measurement) -> Vec<Addition> {
     let mut all = Vec::new();
     let mut add = |task: &str, numbers: Vec<u64>| {
-        let spans = SeriesSpan::ALL.into_iter().filter(|span| task.is_empty() || span.of_tasks() == *span);
-        all.extend(spans.map(|span| Addition { task: task.to_owned(), span, numbers: numbers.clone() }));
+        for span in SeriesSpan::ALL {
+            // A queue has a series for every span, but a task name only for some.
+            if task.is_empty() || span.of_tasks() == span {
+                all.push(Addition { task: task.to_owned(), span, numbers: numbers.clone() });
+            }
+        }
     };
     match measurement {
         Measurement::Sample(sample) => {
@@ -71,8 +75,15 @@ fn micros(time: Duration) -> u64 {
 pub fn read(at: Timestamp, text: &str) -> Option<SeriesPoint> {
     // Lua writes large numbers with an exponent.
     let mut numbers = serde_json::from_str::<Vec<f64>>(text).ok()?.into_iter();
+    // The following lines consume the numbers in their stored order.
     let mut next = || numbers.next().unwrap_or_default() as u64;
     let [sampled, queued, running, oldest, expired] = std::array::from_fn(|_| next());
+    let sample = if sampled > 0 {
+        Some(QueueSample { queued, running, oldest: Duration::from_micros(oldest), expired })
+    } else {
+        None
+    };
+    // A time of zero means never.
     let [last_failure, last_success, last_successful_retry] =
         std::array::from_fn(|_| i64::try_from(next()).ok().filter(|at| *at > 0).map(Timestamp::from_millis));
     let [succeeded, retried, failed, other] = std::array::from_fn(|_| next());
@@ -91,12 +102,7 @@ pub fn read(at: Timestamp, text: &str) -> Option<SeriesPoint> {
             durations: times(),
             _non_exhaustive: NonExhaustive,
         },
-        sample: (sampled > 0).then_some(QueueSample {
-            queued,
-            running,
-            oldest: Duration::from_micros(oldest),
-            expired,
-        }),
+        sample,
         _non_exhaustive: NonExhaustive,
     })
 }

@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use super::{Result, StoreError};
 
-/// The number of the last entry that was read, by the id of the log. As text: `1.250_2.17`.
+/// The number of the last entry that was read, by the id of the log. The text `1.250_2.17` means entry 250 of
+/// log 1, and entry 17 of log 2.
 #[derive(Default, Serialize)]
 pub struct Positions(BTreeMap<i64, i64>);
 
@@ -16,7 +17,7 @@ impl Positions {
     pub fn read(text: &str) -> Result<Self> {
         let position = |part: &str| {
             let (log, number) = part.split_once('.')?;
-            log.parse().ok().zip(number.parse().ok())
+            Some((log.parse::<i64>().ok()?, number.parse::<i64>().ok()?))
         };
         let positions: Option<_> = text.split_terminator('_').map(position).collect();
         positions.map(Self).ok_or_else(|| StoreError::InvalidCursor(text.to_owned()))

@@ -6,7 +6,7 @@ use super::{Measurement, QueueStatus, Result, Store};
 use crate::internal::join_boxed;
 use crate::types::{QueueName, QueueSample, Timestamp};
 
-/// Samples all queues with unfinished tasks, unless another caller has the turn of this minute.
+/// Samples all queues with unfinished tasks, unless another caller was first in this minute.
 ///
 /// # Errors
 /// Returns an error if the store fails. A queue that fails does not affect the others.

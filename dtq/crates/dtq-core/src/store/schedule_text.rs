@@ -60,7 +60,7 @@ pub fn write(spec: &ScheduleSpec) -> String {
         on_failure: spec.on_failure.as_deref().cloned(),
         meta: spec.metadata.clone(),
     };
-    // Cannot fail: the text holds only strings and numbers.
+    // Cannot fail: the text contains only strings and numbers.
     serde_json::to_string(&text).unwrap_or_default()
 }
 

@@ -18,43 +18,44 @@ pub trait ServerSchema {
     /// Deletes all data, between two runs of a test.
     fn clear(&self) -> Result<()>;
 
-    /// Copies another store in one transaction, and retires it. This store must have no tasks.
+    /// Copies another store in one transaction, and [retires](ImportSource::retire) the source.
+    /// This store must have no tasks.
     fn import(&self, source: &dyn ImportSource, on_progress: &mut dyn FnMut(ImportProgress)) -> Result<ImportOutcome>;
 }
 
 /// Whether a store needs a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SchemaState {
-    /// It has no tables.
+    /// The store has no tables.
     Missing,
-    /// They are older than this program.
+    /// The tables are older than this program.
     Outdated,
-    /// They have this version or a newer one.
+    /// The tables have this version or a newer one.
     Present,
 }
 
 /// What a migration has done to the tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MigrationOutcome {
-    /// They did not exist.
+    /// The tables did not exist.
     Created,
-    /// They had an older version.
+    /// The tables had an older version.
     Upgraded,
     /// Something was missing, or the counts were wrong.
     Repaired,
-    /// Nothing.
+    /// Nothing needed to change.
     UpToDate,
 }
 
 /// A stopped store that can be imported.
 pub trait ImportSource {
-    /// Describes it.
+    /// Returns the identity and the size of the source.
     fn summary(&self) -> Result<SourceSummary>;
 
     /// Passes all its data to `sink`.
     fn read(&self, sink: &mut RowSink<'_>) -> Result<()>;
 
-    /// Makes programs reject it, so that a forgotten one cannot run its tasks a second time, or add new ones.
+    /// Makes programs reject the source, so that a forgotten program cannot run its tasks a second time, or add new ones.
     fn retire(&self, target: &str) -> Result<()>;
 }
 

@@ -16,7 +16,7 @@ pub struct TaskSearch {
     pub names: Vec<String>,
     /// The task is in this group.
     pub group: Option<String>,
-    /// The task has this idempotency key or unique key, whether it still holds it or not.
+    /// The task has this idempotency key or unique key, whether it still owns it or not.
     pub key: Option<String>,
     /// The task has one of these statuses. Empty for all statuses.
     pub statuses: Vec<Status>,
@@ -25,10 +25,10 @@ pub struct TaskSearch {
 impl TaskSearch {
     /// Returns true if a task meets all conditions.
     pub fn matches(&self, task: &TaskSummary) -> bool {
-        (self.names.is_empty() || self.names.contains(&task.task))
-            && (self.group.is_none() || self.group == task.group)
-            && (self.key.is_none() || self.key == task.idempotency_key || self.key == task.unique_key)
-            && self.includes(task.status)
+        let has_name = self.names.is_empty() || self.names.contains(&task.task);
+        let has_group = self.group.is_none() || self.group == task.group;
+        let has_key = self.key.is_none() || self.key == task.idempotency_key || self.key == task.unique_key;
+        has_name && has_group && has_key && self.includes(task.status)
     }
 
     /// Returns true if tasks with this status can match.
@@ -36,15 +36,15 @@ impl TaskSearch {
         self.statuses.is_empty() || self.statuses.contains(&status)
     }
 
-    /// Returns the same unfinished tasks for a request in a transaction, unless that cannot express the conditions.
+    /// Converts the search for a request in a transaction. Returns `None` unless it selects the unfinished tasks of a
+    /// group regardless of their keys and statuses.
     pub fn to_selection(&self) -> Option<Selection> {
         let has_all_statuses = Status::UNFINISHED.into_iter().all(|status| self.includes(status));
-        match &self.group {
-            Some(group) if self.key.is_none() && has_all_statuses => {
-                Some(Selection::Group { names: self.names.clone(), group: group.clone() })
-            }
-            _ => None,
+        if self.key.is_some() || !has_all_statuses {
+            return None;
         }
+        let group = self.group.clone()?;
+        Some(Selection::Group { names: self.names.clone(), group })
     }
 }
 
@@ -96,7 +96,9 @@ pub trait SearchStore: AdminStore + TaskStore {
     }
 }
 
-/// Follows the life of a task, including a retry or a suspension, so that a scan also finds a task that moves on meanwhile.
+/// The order in which a scan lists the statuses. It follows the life of a task, so that a task whose status changes
+/// during the scan is found under the new one. Those of a retry, a snooze and a suspension are listed again after
+/// `Running`.
 const SCAN_ORDER: [Status; 13] = {
     use Status::{Cancelled, DeadLettered, Delayed, Expired, Failed, Queued, Retrying, Running, Succeeded, Waiting};
     [

@@ -27,15 +27,15 @@ pub trait TaskStore: Send + Sync {
     /// Stores new tasks and assigns their ids, in one transition per queue and [`BATCH`]. Replies are in the order of
     /// `tasks`.
     ///
-    /// Keys belong to a queue and a task name. A task holds its keys under its name and under each of its aliases.
+    /// Keys belong to a queue and a task name. A task owns its keys under its name and under each of its aliases.
     ///
     /// For each task:
     /// 1. If its idempotency key belongs to another task, no task is stored. While that task is unfinished, the call is
     ///    refused. Afterwards the reply contains its id. A key is free once its task is deleted or its retention is
     ///    over.
     /// 2. If it has a unique key, the [`UniqueMode`] decides:
-    ///    - A *skipping* call returns the task that holds the key, and states whether its payload differs. A key whose task is
-    ///      deleted or finished is free, unless it is held for a period.
+    ///    - A *skipping* call returns the task that owns the key, and states whether its payload differs. A key whose task is
+    ///      deleted or finished is free, unless its period has not ended.
     ///    - A *merging* call changes and returns the last unfinished task with the key, unless that is running or is a started
     ///      workflow. The task gets the payload, group, metadata, policy and failure handler of the call, but the higher priority,
     ///      the later expiry and the longer retention. Its limit of attempts rises so that the call gets all of its own. The call's
@@ -57,7 +57,7 @@ pub trait TaskStore: Send + Sync {
     /// any of the tasks may have been stored.
     ///
     /// When a task ends, the same transition starts the retention of its idempotency key. It also releases the unique
-    /// key according to its mode, if the task still holds it.
+    /// key according to its mode, if the task still owns it.
     async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>>;
 
     /// Returns the tasks that have a key as their idempotency key or their unique key.
@@ -66,23 +66,23 @@ pub trait TaskStore: Send + Sync {
     /// Claims ready tasks of one queue for a worker: highest priority first, then oldest first.
     ///
     /// Within a priority, the groups are served round-robin. A turn is one task, or [one batch](super::DeclaredLimits::batch_size),
-    /// which the worker's next claims complete. Together the groups take turns with the other tasks of that priority: while both
+    /// which the worker's next claims complete. Together the groups alternate with the other tasks of that priority: while both
     /// kinds are ready, each gets half of the starts. A reclaimed task does not wait for a turn.
     ///
-    /// In a paused queue only step 2 applies, and [`ClaimReply::paused`] is true. Delayed tasks, schedules and lost tasks
+    /// In a paused queue only phase 2 applies, and [`ClaimReply::paused`] is true. Delayed tasks, schedules and lost tasks
     /// are processed after the queue is resumed.
     ///
-    /// One transition performs these steps in order:
+    /// One transition performs these phases in order:
     /// 1. Promotes due `delayed`, `retrying` and `waiting` tasks to `queued` (at most [`BATCH`] of each). A promoted retry's attempt
     ///    increases by one. Event: `Retried` for a retry, `Queued` for a delayed task.
-    /// 2. If `Claim::holding` is set, redelivers tasks of this queue that the worker owns but does not list there. They
+    /// 2. If `Claim::owned_leases` is set, redelivers tasks of this queue that the worker owns but does not list there. They
     ///    keep their attempt and get a new lease (at most [`BATCH`]). No event, because no attempt began.
     /// 3. Reclaims running tasks whose lease has expired (at most [`BATCH`]).
     ///    The attempt increases by one, the lost attempt is recorded as `WorkerLost`, and the caller
     ///    gets the task with a new lease. Events: `Reclaimed`, then `Started`.
     ///
     ///    A task without attempts or crashes left fails, as with [`Transition::Failed`] and `WorkerLost`. A task with a requested
-    ///    cancellation is cancelled. The step applies only until [`Claim::reclaim_until`].
+    ///    cancellation is cancelled. The phase applies only until [`Claim::reclaim_until`].
     ///
     ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one, the
     ///    other reclaimed tasks have started or waited for a minute, and the limits permit its start. It stays a suspect
@@ -90,7 +90,7 @@ pub trait TaskStore: Send + Sync {
     ///    leases of a dead worker expire one by one, and the task that crashed it may be the last. Leases that had more
     ///    than half of [`Claim::lease`] left do not count, so a paused worker with a long lease causes no long wait.
     ///
-    ///    A store may skip this step in some claims. It runs at least every second, and always if
+    ///    A store may skip this phase in some claims. It runs at least every second, and always if
     ///    `Claim::sweep` is set. [`ClaimReply::lost`] lists the lost attempts, so that the worker can log them.
     /// 4. Moves queued tasks to `running` until `max` tasks are delivered. Event: `Started`. A task past its time to
     ///    live becomes `expired` instead. Delayed and retrying tasks are checked for this when they are due.
@@ -105,7 +105,7 @@ pub trait TaskStore: Send + Sync {
     /// 5. Removes duplicate entries, whose task is finished, unknown or queued under another entry. They are never
     ///    delivered. Event: `DuplicateAbsorbed`.
     ///
-    /// Step 1 also processes schedules. A due schedule is returned in `ClaimReply::due_schedules` and hidden from other
+    /// Phase 1 also processes schedules. A due schedule is returned in `ClaimReply::due_schedules` and hidden from other
     /// claims for [`SCHEDULE_VISIBILITY_TIMEOUT`]. The worker that receives it computes the next run and calls
     /// [`ScheduleStore::run_schedule`]. A schedule in code that no worker has declared for [`DECLARATION_TTL`] is suspended, and
     /// deleted after [`UNDECLARED_RETENTION`].
@@ -289,7 +289,7 @@ pub struct Claim {
     /// True to look for tasks to reclaim now, even if the store did so recently.
     pub sweep: bool,
     /// All leases that the worker owns in this queue. Set if the reply to an earlier claim may have been lost.
-    pub holding: Option<Vec<Lease>>,
+    pub owned_leases: Option<Vec<Lease>>,
     /// Names of tasks that the worker cannot run. The claim skips them: they stay `queued` at their place and do not
     /// block other tasks.
     pub unknown: Vec<String>,
@@ -316,7 +316,7 @@ impl Claim {
             lease,
             reclaim_until: None,
             sweep: false,
-            holding: None,
+            owned_leases: None,
             unknown: Vec::new(),
             accepts_suspect: false,
             skips_last_chances: false,
@@ -604,7 +604,7 @@ pub struct BeginOnceRequest {
     pub run: u64,
 }
 
-/// The reply to an [`BeginOnceRequest`].
+/// The reply to a [`BeginOnceRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OnceState {
     /// The attempt may do the work: it is not done, and no other attempt is doing it.
@@ -617,7 +617,7 @@ pub enum OnceState {
     Lost,
 }
 
-/// A request to end the work that an [`BeginOnceRequest`] began.
+/// A request to end the work that a [`BeginOnceRequest`] began.
 #[derive(Debug, Clone)]
 pub struct EndOnceRequest {
     /// The lease of the attempt that did the work.

@@ -14,7 +14,7 @@ use crate::types::{
 /// The operations that record and report what happens in the queues.
 #[async_trait]
 pub trait TelemetryStore: Send + Sync {
-    /// Returns the counts and waiting times of a queue. They are empty if the queue never held a task.
+    /// Returns the counts and waiting times of a queue. They are empty if the queue never had a task.
     async fn queue_status(&self, queue: &QueueName) -> Result<QueueStatus>;
 
     /// Returns events after a cursor, oldest first. Waits up to `wait` for the first one. The log is bounded: old
@@ -103,14 +103,14 @@ pub struct SeriesQuery {
     pub of: SeriesSelector,
     /// The span. Task names only have [`SeriesSpan::EightHours`] and [`SeriesSpan::Week`].
     pub span: SeriesSpan,
-    /// The number of steps, including the current one; 1 to [`SeriesSpan::points`].
-    pub steps: usize,
+    /// The number of intervals, including the current one; 1 to [`SeriesSpan::points`].
+    pub intervals: usize,
 }
 
 impl SeriesQuery {
-    /// Returns the start of the first step.
+    /// Returns the start of the first interval.
     pub fn start(&self, now: Timestamp) -> Timestamp {
-        self.span.step_start(now, self.steps.saturating_sub(1))
+        self.span.interval_start(now, self.intervals.saturating_sub(1))
     }
 }
 

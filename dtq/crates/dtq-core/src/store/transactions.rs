@@ -12,7 +12,7 @@ use crate::types::{Actor, Lease, NewTask, QueueName, TaskId};
 /// - The requests of a transaction take effect at its commit, in their order. Every later call of the store sees their effects.
 ///   Delays and times to live count from the request.
 /// - Until its commit, a transaction holds no lock that a call of the store or another request needs.
-/// - If a key of a new task is taken, its id leads to the task that holds the key, for as long as that has a record.
+/// - If a key of a new task is taken, its id leads to the task that owns the key, for as long as that has a record.
 #[async_trait]
 pub trait TransactionStore: Send + Sync {
     /// Returns the statement for a request, and its only parameter. The statement fails in the database of another store.
@@ -48,7 +48,7 @@ pub enum TransactionRequest {
 pub enum Selection {
     /// One task.
     Id(TaskId),
-    /// The tasks that hold a key.
+    /// The tasks that own a key.
     Key {
         /// The name of the task, and its aliases.
         names: Vec<String>,

@@ -26,8 +26,8 @@ pub trait WorkerStore: Send + Sync {
     /// If workers disagree about a definition or a schedule, the one that started last wins. An older one takes over when the
     /// stored value has not been declared for [`DECLARATION_TTL`](super::DECLARATION_TTL).
     ///
-    /// If they disagree about a limit, the [strictest](super::Strictest) applies. A declaration ends the limits of those other
-    /// manifests that were already that old when its own manifest was last declared. So after an outage of the store, the first
+    /// If they disagree about a limit, the [strictest](super::Strictest) applies. Declaring manifest A ends the limits
+    /// of manifest B only if B had already expired at A's previous declaration. So after an outage of the store, the first
     /// worker to return does not end the limits of the others.
     async fn declare(&self, declaration: Declaration) -> Result<DeclareReply>;
 

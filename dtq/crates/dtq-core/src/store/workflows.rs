@@ -13,8 +13,8 @@ use crate::types::{Lease, NewTask, QueueName, Status, TaskId, Timestamp};
 /// The maximum number of signals that a workflow may have left unread.
 pub const MAX_UNREAD_SIGNALS: u64 = 1000;
 
-/// The maximum number of steps that may wait for one task because it holds their key. They all end in one transition.
-pub const MAX_WAITING_STEPS: u64 = 10_000;
+/// The maximum number of steps that may wait for one task because it owns their key. They all end in one transition.
+pub const MAX_STEPS_PER_TASK: u64 = 10_000;
 
 /// The operations that a workflow needs in addition to those of a task.
 ///
@@ -33,7 +33,7 @@ pub trait WorkflowStore: Send + Sync {
     /// if the workflow was cancelled before it started, or because of [`AdvanceRequest::unless_cancelled`].
     ///
     /// The end of a step, whatever the cause, adds a [`HistoryEntry::Step`]. It resumes the workflow unless another task with the
-    /// same number is unfinished. If another task holds a key of the step, the step waits for that task and ends as it does. The
+    /// same number is unfinished. If another task owns a key of the step, the step waits for that task and ends as it does. The
     /// step fails instead if that task has other arguments, or if either of the two is [undoable](crate::types::StepKind::Undoable).
     async fn advance(&self, advance: AdvanceRequest) -> Result<bool>;
 
@@ -61,7 +61,7 @@ pub trait WorkflowStore: Send + Sync {
     /// Returns up to `limit` unfinished workflows whose latest write had [`AdvanceRequest::has_unreadable_signals`].
     async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>>;
 
-    /// Returns up to [`BATCH`](super::BATCH) kept steps of a queue whose check is due, and schedules their next check.
+    /// Returns up to [`BATCH`](super::BATCH) [kept steps](KeptStep) of a queue whose check is due, and schedules their next check.
     async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>>;
 
     /// Deletes the records of steps that [`due_kept_steps`](Self::due_kept_steps) has returned, unless they have been requeued
@@ -72,7 +72,8 @@ pub trait WorkflowStore: Send + Sync {
 /// A finished step whose record is kept for as long as a dead letter, because a requeue of its workflow may need it: a child
 /// workflow that did not succeed, or a step that succeeded after a requeue.
 ///
-/// Its first check is due when its own retention ends. The time until the next one is the age of the record, within
+/// A periodic *check* finds out whether the record can be deleted early.
+/// The first check is due when its own retention ends. The time until the next one is the age of the record, within
 /// [`MIN_PAUSE`](Self::MIN_PAUSE) and [`MAX_PAUSE`](Self::MAX_PAUSE).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptStep {

@@ -132,7 +132,7 @@ impl fmt::Display for AuditAction {
     }
 }
 
-/// One administrative action. The store writes the entry in the same atomic step as the action.
+/// One administrative action. The store writes the entry in the same transition as the action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditEntry {
     /// The position in the queue's audit log. Pass it as `before` to read the next page.
@@ -157,7 +157,9 @@ pub struct AuditEntry {
 impl AuditEntry {
     /// Returns the task if the action selected a single one by its id.
     pub fn task_id(&self) -> Option<TaskId> {
-        self.target.split(' ').next()?.parse().ok().filter(|id: &TaskId| *id.queue() == self.queue)
+        let first_word = self.target.split(' ').next()?;
+        let id: TaskId = first_word.parse().ok()?;
+        if *id.queue() == self.queue { Some(id) } else { None }
     }
 
     /// The minimum number of entries that each queue's log keeps.

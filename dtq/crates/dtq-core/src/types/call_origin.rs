@@ -1,4 +1,7 @@
-//! What the store needs to put calls in order that reach it by different routes.
+//! Orders the calls with one unique key that reach the store by different routes.
+//!
+//! A call that goes through an outbox can arrive after a later, direct call. The store compares their origins, so that
+//! the older arguments do not replace the newer ones.
 
 use std::time::Duration;
 
@@ -21,10 +24,10 @@ impl CallOrigin {
     /// How long the store remembers the latest call for a key, at least.
     pub const RETENTION: Duration = Duration::from_secs(600);
 
-    /// That time for a task function that is also called through an outbox.
+    /// Replaces [`Self::RETENTION`] for a task function that is also called through an outbox.
     pub const RETENTION_WITH_OUTBOX: Duration = Duration::from_secs(24 * 3600);
 
-    /// How long a task function counts as such after its latest row.
+    /// How long a task function counts as called through an outbox after its latest row.
     pub const OUTBOX_NAME_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 }
 
@@ -43,6 +46,6 @@ pub struct CallStamp {
 pub struct RowPosition {
     /// Its sequence number. A database may use that again after the row is deleted.
     pub seq: i64,
-    /// By the store's clock.
+    /// The time of the insert, by the store's clock.
     pub inserted_at: Timestamp,
 }

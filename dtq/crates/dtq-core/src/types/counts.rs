@@ -28,7 +28,9 @@ impl Histogram {
 
     /// Merges another histogram into this one.
     pub fn add(&mut self, other: &Self) {
-        self.buckets.iter_mut().zip(other.buckets).for_each(|(bucket, more)| *bucket += more);
+        for (bucket, more) in self.buckets.iter_mut().zip(other.buckets) {
+            *bucket += more;
+        }
         self.sum = self.sum.saturating_add(other.sum);
     }
 
@@ -49,6 +51,7 @@ impl Histogram {
     pub fn quantile(&self, share: f64) -> Option<Duration> {
         let mut rank = share.clamp(0.0, 1.0) * self.count() as f64;
         let mut lower = 0.0;
+        // Estimates the sum of the remaining buckets, by assuming that each earlier duration is in the middle of its bucket.
         let mut sum_above = self.sum.as_secs_f64();
         let [limited @ .., longer] = self.buckets.map(|count| count as f64);
         for (count, upper) in limited.into_iter().zip(Self::BOUNDS) {
@@ -59,7 +62,10 @@ impl Histogram {
             sum_above -= count * f64::midpoint(lower, upper);
             lower = upper;
         }
-        Duration::try_from_secs_f64((sum_above / longer).max(lower)).ok().filter(|_| longer > 0.0)
+        if longer == 0.0 {
+            return None;
+        }
+        Duration::try_from_secs_f64((sum_above / longer).max(lower)).ok()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Events: what happened to tasks and workers. The store writes an event in the same atomic step as the change. See
+//! Events: what happened to tasks and workers. The store writes an event in the same transition as the change. See
 //! [`Client::events`].
 //!
 //! [`Client::events`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.events

@@ -98,26 +98,22 @@ pub enum ParseTaskIdError {
 impl FromStr for TaskId {
     type Err = ParseTaskIdError;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parts = text.split_once(':').and_then(|(queue, rest)| Some((queue, numbers(rest)?)));
-        let Some((queue, (priority, time, number))) = parts else {
-            return Err(ParseTaskIdError::Format(text.chars().take(100).collect()));
-        };
+        let malformed = || ParseTaskIdError::Format(text.chars().take(100).collect());
+        let (queue, numbers) = text.split_once(':').ok_or_else(malformed)?;
+        let (priority, rest) = numbers.split_once('-').ok_or_else(malformed)?;
+        let (time, number) = rest.split_once('-').ok_or_else(malformed)?;
+
+        let level = digits(priority).ok_or_else(malformed)?;
+        let priority = Priority::new(level).map_err(|_| malformed())?;
+        let time = digits(time).ok_or_else(malformed)?;
+        let number = digits(number).ok_or_else(malformed)?;
         Ok(Self::new(QueueName::new(queue)?, priority, time, number))
     }
 }
 
-/// Parses the part after the queue.
-fn numbers(text: &str) -> Option<(Priority, u64, u64)> {
-    let mut numbers = text.split('-').map(|number| {
-        // `parse` accepts a sign, too.
-        number.bytes().all(|byte| byte.is_ascii_digit()).then(|| number.parse::<u64>().ok())?
-    });
-    let mut next = || numbers.next().flatten();
-    let priority = u8::try_from(next()?).ok()?;
-    let time = next()?;
-    let number = next()?;
-    let priority = Priority::new(priority).ok()?;
-    numbers.next().is_none().then_some((priority, time, number))
+/// Parses a number that consists only of digits. `parse` alone would accept a sign, too.
+fn digits<T: FromStr>(text: &str) -> Option<T> {
+    if text.bytes().all(|byte| byte.is_ascii_digit()) { text.parse().ok() } else { None }
 }
 
 impl Serialize for TaskId {

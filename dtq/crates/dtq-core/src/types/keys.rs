@@ -81,12 +81,12 @@ impl Unique {
 pub enum UniqueMode {
     /// At most one task runs and at most one waits, and the latest call always runs last.
     ///
-    /// The waiting task gets the arguments of each call, the higher priority, the earlier due time and the later expiry. If an
+    /// The pending task gets the arguments of each call, the higher priority, the earlier due time and the later expiry. If an
     /// attempt does not succeed while another task waits, that task supersedes it. A task with a checkpoint continues instead if the
     /// arguments are equal.
     #[default]
     Latest,
-    /// Like [`Latest`](Self::Latest), but each call postpones the waiting task.
+    /// Like [`Latest`](Self::Latest), but each call postpones the pending task.
     Debounce {
         /// How long the task waits after each call, unless the call has a delay of its own.
         #[serde(rename = "wait_ms", with = "as_millis")]

@@ -20,7 +20,7 @@ pub struct Lease {
     /// The fencing token: opaque, and different for each lease of the same attempt. See Kleppmann, *Designing
     /// Data-Intensive Applications*, 1st edition, chapter 8. Unlike the tokens there, these are not ordered.
     pub token: String,
-    /// Identifies what was claimed. A Redis failover can lose a claim and deliver the same entry again. The worker then holds two
+    /// Identifies what was claimed. A Redis failover can lose a claim and deliver the same entry again. The worker then owns two
     /// leases with one grant, and must drop the older one.
     pub grant: u64,
 }

@@ -52,6 +52,9 @@ impl<T: fmt::Display> fmt::Display for Limit<T> {
     }
 }
 
+/// The limit that an operator sets. `None` removes the override, so that the declared limit applies again.
+type Override<T = u32> = Option<Limit<T>>;
+
 /// Changes to the limits of a queue, or of one of its groups. Limits that are not named keep their value.
 ///
 /// ```
@@ -62,18 +65,19 @@ impl<T: fmt::Display> fmt::Display for Limit<T> {
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LimitChanges {
+    // In the first three fields, `None` leaves the limit unchanged.
     #[doc(hidden)]
-    pub depth: Option<Option<Limit>>,
+    pub depth: Option<Override>,
     #[doc(hidden)]
-    pub concurrency: Option<Option<Limit>>,
+    pub concurrency: Option<Override>,
     #[doc(hidden)]
-    pub rate: Option<Option<Limit<Rate>>>,
-    /// The limits by task name. `None` restores the limit that the workers declare.
+    pub rate: Option<Override<Rate>>,
+    /// The concurrency limits by task name.
     #[doc(hidden)]
-    pub tasks: BTreeMap<String, Option<Limit>>,
-    /// The same for rates.
+    pub tasks: BTreeMap<String, Override>,
+    /// The rates by task name.
     #[doc(hidden)]
-    pub rates: BTreeMap<String, Option<Limit<Rate>>>,
+    pub rates: BTreeMap<String, Override<Rate>>,
 }
 
 impl LimitChanges {
@@ -191,7 +195,7 @@ impl LimitChanges {
         self
     }
 
-    fn of_task(mut self, name: String, limit: Option<Limit>) -> Self {
+    fn of_task(mut self, name: String, limit: Override) -> Self {
         self.tasks.insert(name, limit);
         self
     }
@@ -256,8 +260,9 @@ impl GroupLimits {
     /// Returns the limits from their stored numbers.
     #[doc(hidden)]
     pub fn read([concurrency, starts, seconds, burst]: [u32; 4]) -> Self {
-        let rate = (starts > 0).then(|| Rate::of_parts([starts, seconds, burst]));
-        Self { concurrency: Some(concurrency).filter(|max| *max > 0), rate, _non_exhaustive: NonExhaustive }
+        let rate = if starts == 0 { None } else { Some(Rate::of_parts([starts, seconds, burst])) };
+        let concurrency = if concurrency == 0 { None } else { Some(concurrency) };
+        Self::new(concurrency, rate)
     }
 }
 
@@ -337,7 +342,7 @@ impl QueuedGroup {
     pub const LISTED: u32 = 20;
 }
 
-/// An ordered group that a dead letter holds, see [`OnDeadLetter::Hold`](super::OnDeadLetter::Hold).
+/// An ordered group that a dead letter blocks, see [`OnDeadLetter::Hold`](super::OnDeadLetter::Hold).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldGroup {
     /// The name of the task.
@@ -420,9 +425,9 @@ pub struct QueueLimits {
     /// The limits by task, ordered by name. A task without a limit is listed while tasks still wait because of its
     /// former limit.
     pub tasks: Vec<TaskLimit>,
-    /// The number of ordered groups that dead letters hold.
+    /// The number of ordered groups that dead letters block.
     pub held_group_count: u64,
-    /// The 20 of these groups that have been held longest, oldest first.
+    /// The 20 of these groups that have been blocked longest, oldest first.
     pub held_groups: Vec<HeldGroup>,
     /// The number of groups with an [override](GroupOverride), including the paused ones.
     pub overridden_group_count: u64,

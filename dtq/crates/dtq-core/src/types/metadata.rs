@@ -87,7 +87,8 @@ impl Metadata {
     #[doc(hidden)]
     pub fn merge(&mut self, other: &Self) {
         if self.is_empty() {
-            return self.clone_from(other);
+            self.clone_from(other);
+            return;
         }
         other.iter().for_each(|(key, value)| self.insert(key, value));
     }
@@ -97,32 +98,32 @@ impl Metadata {
     /// It is a string because log formatters quote strings. Otherwise each pair would look like a field of the line.
     #[doc(hidden)]
     pub fn log_field(&self) -> Option<String> {
-        (!self.is_empty()).then(|| self.to_string())
+        if self.is_empty() { None } else { Some(self.to_string()) }
     }
 
     /// Returns the rule that the pairs break, if any.
     #[doc(hidden)]
     pub fn validation_error(&self) -> Option<&'static str> {
-        if self.iter().filter(|(key, _)| ![Self::TRACEPARENT, Self::OUTBOX_DELAY].contains(key)).count()
-            > Self::MAX_PAIRS
-        {
+        let counted_pairs =
+            self.iter().filter(|(key, _)| ![Self::TRACEPARENT, Self::OUTBOX_DELAY].contains(key)).count();
+        if counted_pairs > Self::MAX_PAIRS {
             return Some(
                 "a task can have at most 16 pairs, including those that it inherits: pass other data as arguments",
             );
         }
         let is_key_character = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
-        self.iter().find_map(|(key, value)| {
+        for (key, value) in self.iter() {
             if !(1..=Self::MAX_KEY_LEN).contains(&key.len()) || !key.bytes().all(is_key_character) {
-                Some("a key must have 1 to 64 characters from `a-z A-Z 0-9 _ - .`")
-            } else if value.len() > Self::MAX_VALUE_LEN || value.contains(char::is_control) {
-                Some(
+                return Some("a key must have 1 to 64 characters from `a-z A-Z 0-9 _ - .`");
+            }
+            if value.len() > Self::MAX_VALUE_LEN || value.contains(char::is_control) {
+                return Some(
                     "a value must be at most 256 bytes long and contain no control characters: pass other data as \
                      arguments",
-                )
-            } else {
-                None
+                );
             }
-        })
+        }
+        None
     }
 }
 
@@ -166,7 +167,7 @@ impl Serialize for Metadata {
 impl<'de> Deserialize<'de> for Metadata {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let pairs = BTreeMap::deserialize(deserializer)?;
-        Ok(Self((!pairs.is_empty()).then(|| Arc::new(pairs))))
+        if pairs.is_empty() { Ok(Self::new()) } else { Ok(Self(Some(Arc::new(pairs)))) }
     }
 }
 

@@ -24,14 +24,14 @@ pub struct QueueSample {
     pub expired: u64,
 }
 
-/// One step of a time series.
+/// One interval of a time series.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SeriesPoint {
-    /// The start of the step.
+    /// The start of the interval.
     pub at: Timestamp,
-    /// The attempts that workers reported in the step. They report every 10 s.
+    /// The attempts that workers reported in the interval. They report every 10 s.
     pub counts: AttemptCounts,
-    /// The maximum of each number in the samples of the step. Workers and `dtq serve` sample a queue once a minute
+    /// The maximum of each number in the samples of the interval. Workers and `dtq serve` sample a queue once a minute
     /// while it has unfinished tasks.
     pub sample: Option<QueueSample>,
     #[doc(hidden)]
@@ -42,14 +42,14 @@ pub struct SeriesPoint {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum SeriesSpan {
-    /// One hour, in steps of 1 min.
+    /// One hour, in intervals of 1 min.
     #[default]
     Hour,
-    /// Eight hours, in steps of 5 min.
+    /// Eight hours, in intervals of 5 min.
     EightHours,
-    /// One day, in steps of 20 min.
+    /// One day, in intervals of 20 min.
     Day,
-    /// Seven days, in steps of 2 h.
+    /// Seven days, in intervals of 2 h.
     Week,
 }
 
@@ -93,8 +93,8 @@ impl SeriesSpan {
         self.step().saturating_mul(self.points() as u32)
     }
 
-    /// Returns the span whose steps the series of one task name has. Stores keep fewer series for a name than for a
-    /// queue.
+    /// Returns the stored span that covers this one for a single task name. Stores keep fewer series for a name than
+    /// for a queue.
     #[doc(hidden)]
     pub const fn of_tasks(self) -> Self {
         match self {
@@ -103,11 +103,11 @@ impl SeriesSpan {
         }
     }
 
-    /// Returns the start of the step that is `back` steps before the current one.
+    /// Returns the start of the interval that is `back` intervals before the current one.
     #[doc(hidden)]
-    pub fn step_start(self, now: Timestamp, back: usize) -> Timestamp {
-        let step = self.step().as_millis() as i64;
-        Timestamp::from_millis((now.as_millis().div_euclid(step) - back as i64) * step)
+    pub fn interval_start(self, now: Timestamp, back: usize) -> Timestamp {
+        let interval = self.step().as_millis() as i64;
+        Timestamp::from_millis((now.as_millis().div_euclid(interval) - back as i64) * interval)
     }
 }
 

@@ -103,12 +103,12 @@ fn check(what: &'static str, name: &str) -> Result<(), NameError> {
         return refuse("it is longer than 64 bytes");
     }
 
-    let path = what != "queue";
-    let may_begin = first.is_ascii_alphanumeric() || (path && first == b'_');
+    let may_be_path = what != "queue";
+    let may_begin = first.is_ascii_alphanumeric() || (may_be_path && first == b'_');
     if !may_begin {
         return refuse("it must begin with a letter or a digit");
     }
-    let allowed = |b: u8| b.is_ascii_alphanumeric() || b"_-.".contains(&b) || (path && b == b':');
+    let allowed = |b: u8| b.is_ascii_alphanumeric() || b"_-.".contains(&b) || (may_be_path && b == b':');
     if !name.bytes().all(allowed) {
         return refuse("it may contain only letters, digits, '_', '-' and '.' (and ':' in a task name)");
     }

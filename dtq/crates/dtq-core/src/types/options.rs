@@ -143,7 +143,8 @@ impl NewTask {
     /// Returns the unique key, if calls with it are [merged](UniqueMode::merges_calls).
     #[doc(hidden)]
     pub fn merge_key(&self) -> Option<&str> {
-        self.unique.as_ref().filter(|unique| unique.mode.merges_calls()).map(|unique| unique.key.as_str())
+        let unique = self.unique.as_ref()?;
+        if unique.mode.merges_calls() { Some(unique.key.as_str()) } else { None }
     }
 
     /// Returns true if the task has a unique key, and its time to live has ended in an outbox. See
@@ -156,7 +157,8 @@ impl NewTask {
     /// Returns true if the task waits for an instant beyond its time to live, when it is enqueued at `now`.
     #[doc(hidden)]
     pub fn expires_before_start(&self, now: Timestamp) -> bool {
-        matches!((self.delay, self.policy.ttl), (Delay::At(at), Some(ttl)) if at >= now.plus(ttl))
+        let Delay::At(at) = self.delay else { return false };
+        self.policy.ttl.is_some_and(|ttl| at >= now.plus(ttl))
     }
 
     /// Returns true if the store needs the task's aliases.

@@ -93,7 +93,7 @@ impl DatabaseProblem {
 fn table_remedy(message: &str) -> Option<&'static str> {
     let remedy = "create the tables that the `outbox schema` command prints, and grant the database user read and write access; \
                   if the store is in this Postgres database, use `in_transaction` and `complete_in` instead";
-    (message.contains("dtq_outbox") || message.contains("dtq_inbox")).then_some(remedy)
+    if message.contains("dtq_outbox") || message.contains("dtq_inbox") { Some(remedy) } else { None }
 }
 
 /// The same for the schema of a Postgres store.

@@ -1,4 +1,8 @@
-//! How often tasks may start.
+//! Rate limits, with the generic cell rate algorithm (GCRA).
+//!
+//! A store keeps one number for each limit, `used_until`: the theoretical arrival time of GCRA, in microseconds since
+//! the Unix epoch. Each start moves it one *interval* (the period divided by its starts) further into the future. A task
+//! may start while `used_until` is at most the *burst tolerance* ahead of the clock.
 
 use std::fmt;
 use std::str::FromStr;
@@ -32,8 +36,8 @@ impl Rate {
     pub const fn new(starts: u32, seconds: u32) -> Self {
         let starts = if starts == 0 { 1 } else { starts };
         let seconds = if seconds == 0 { 1 } else { seconds };
-        let tenth = starts / seconds / 10;
-        Self { starts, seconds, burst: if tenth == 0 { 1 } else { tenth } }
+        let per_100_ms = starts / seconds / 10;
+        Self { starts, seconds, burst: if per_100_ms == 0 { 1 } else { per_100_ms } }
     }
 
     /// Creates a rate of `starts` per second.
@@ -78,17 +82,16 @@ impl Rate {
         self.parts().map(|part| part.to_string()).join(" ")
     }
 
-    /// Returns when the next task may start. `used_until`: until when the starts so far use up the rate, in
-    /// microseconds. A burst lets tasks start earlier.
+    /// Returns when the next task may start. The time is rounded up to a millisecond.
     #[doc(hidden)]
     pub fn next_start(self, used_until: i64, now: Timestamp) -> Timestamp {
-        let used_until = self.counted(used_until, now);
-        Timestamp::from_millis(used_until.saturating_sub(self.ahead()).saturating_add(999).div_euclid(1000))
+        let used_until = self.unless_stale(used_until, now);
+        Timestamp::from_millis(used_until.saturating_sub(self.burst_tolerance()).saturating_add(999).div_euclid(1000))
     }
 
-    /// Returns `used_until`, or zero if no starts at this rate lead to it: the rate was slower before, or the
-    /// clock was set back. Such starts do not count.
-    fn counted(self, used_until: i64, now: Timestamp) -> i64 {
+    /// Returns `used_until`, or zero if it is further ahead than this rate could have moved it. That happens if the
+    /// rate was slower before, or the clock was set back, and must not block the tasks.
+    fn unless_stale(self, used_until: i64, now: Timestamp) -> i64 {
         let latest = self.used_until_for(now).saturating_add(self.interval());
         if used_until > latest { 0 } else { used_until }
     }
@@ -97,20 +100,20 @@ impl Rate {
     /// even rate.
     #[doc(hidden)]
     pub fn used_until_for(self, time: Timestamp) -> i64 {
-        time.as_millis().saturating_mul(1000).saturating_add(self.ahead())
+        time.as_millis().saturating_mul(1000).saturating_add(self.burst_tolerance())
     }
 
     /// Returns how many tasks may start now.
     #[doc(hidden)]
     pub fn permitted(self, used_until: i64, now: Timestamp) -> u64 {
-        let used_until = self.counted(used_until, now);
+        let used_until = self.unless_stale(used_until, now);
         let now = now.as_millis().saturating_mul(1000);
-        let left = now.saturating_add(self.ahead()).saturating_sub(used_until.max(now));
+        let left = now.saturating_add(self.burst_tolerance()).saturating_sub(used_until.max(now));
         u64::try_from(left.div_euclid(self.interval()).saturating_add(1)).unwrap_or(0)
     }
 
-    /// Returns how much earlier the last task of a burst starts.
-    fn ahead(self) -> i64 {
+    /// Returns how many microseconds earlier than at the even rate the last task of a burst starts.
+    fn burst_tolerance(self) -> i64 {
         i64::from(self.burst - 1).saturating_mul(self.interval())
     }
 
@@ -118,7 +121,7 @@ impl Rate {
     #[doc(hidden)]
     pub fn start(self, used_until: i64, now: Timestamp, count: u64) -> i64 {
         let time = i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(self.interval());
-        self.counted(used_until, now).max(now.as_millis().saturating_mul(1000)).saturating_add(time)
+        self.unless_stale(used_until, now).max(now.as_millis().saturating_mul(1000)).saturating_add(time)
     }
 
     /// Returns the time between two starts in microseconds.
@@ -148,15 +151,28 @@ impl fmt::Display for Rate {
 impl FromStr for Rate {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let (rate, burst) = text.split_once(',').map_or((text, None), |(rate, burst)| (rate, Some(burst)));
-        let parse = |number: &str| number.trim().parse().ok().filter(|number| *number > 0);
-        let parsed = rate.split_once('/').and_then(|(starts, period)| {
-            let (_, seconds) = PERIODS.iter().find(|(name, _)| *name == period.trim())?;
-            let rate = Self::new(parse(starts)?, *seconds);
-            burst.map_or(Some(rate), |burst| Some(rate.burst(parse(burst)?)))
-        });
-        parsed.ok_or_else(|| format!("{text:?} is not a rate: write a number per s, m, h or d, such as 100/m"))
+        parse_rate(text)
+            .ok_or_else(|| format!("{text:?} is not a rate: write a number per s, m, h or d, such as 100/m"))
     }
+}
+
+fn parse_rate(text: &str) -> Option<Rate> {
+    let (rate, burst) = match text.split_once(',') {
+        Some((rate, burst)) => (rate, Some(burst)),
+        None => (text, None),
+    };
+    let (starts, period) = rate.split_once('/')?;
+    let (_, seconds) = PERIODS.iter().find(|(name, _)| *name == period.trim())?;
+    let mut rate = Rate::new(parse_positive(starts)?, *seconds);
+    if let Some(burst) = burst {
+        rate = rate.burst(parse_positive(burst)?);
+    }
+    Some(rate)
+}
+
+fn parse_positive(text: &str) -> Option<u32> {
+    let number: u32 = text.trim().parse().ok()?;
+    if number == 0 { None } else { Some(number) }
 }
 
 #[cfg(test)]

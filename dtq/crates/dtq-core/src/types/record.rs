@@ -22,6 +22,9 @@ use super::worker::WorkerId;
 use super::workflow::StepKind;
 
 /// The text before the id in the message of [`ErrorKind::Superseded`].
+///
+/// This is a stored format: [`Record::superseded_by`] reads the successor's id from the message. Postgres
+/// (`transitions.sql`) and Redis (`attempt.lua`) write the same text.
 const SUPERSEDED_BY: &str = "superseded by task ";
 
 /// The kind of a failure.
@@ -183,7 +186,7 @@ impl Failure {
     /// The maximum length of a message in bytes. A truncated message ends with a mark.
     pub const MAX_MESSAGE: usize = 4096;
 
-    /// Returns the end of a task that another one has superseded. `lua/attempt.lua` writes the same on Redis.
+    /// Returns the end of a task that another one has superseded.
     #[doc(hidden)]
     pub fn superseded(by: &TaskId) -> Self {
         Self::new(ErrorKind::Superseded, format!("{SUPERSEDED_BY}{by}"))
@@ -313,7 +316,7 @@ pub struct Record {
     pub cancel_requested: bool,
     /// The idempotency key.
     pub idempotency_key: Option<String>,
-    /// The unique key, whether the task still holds it or not.
+    /// The unique key, whether the task still owns it or not.
     pub unique_key: Option<String>,
     /// The other names under which an unfinished task has its keys, or its position in an ordered group.
     pub aliases: Vec<String>,
@@ -397,9 +400,10 @@ impl Record {
 
     /// Returns the task that runs instead of this one, because it has a later call with the same unique key.
     pub fn superseded_by(&self) -> Option<TaskId> {
-        let failure = self
-            .last_failure()
-            .filter(|failure| self.status == Status::Cancelled && failure.kind == ErrorKind::Superseded)?;
+        let failure = self.last_failure()?;
+        if self.status != Status::Cancelled || failure.kind != ErrorKind::Superseded {
+            return None;
+        }
         failure.message.strip_prefix(SUPERSEDED_BY)?.parse().ok()
     }
 

@@ -204,7 +204,7 @@ impl ScheduleSpec {
         let queue = self.id.queue.clone();
         let may_be_superseded = self.missed != MissedRunPolicy::All && !self.policy.workflow;
         NewTask {
-            schedule: may_be_superseded.then(|| self.id.name().to_owned()),
+            schedule: if may_be_superseded { Some(self.id.name().to_owned()) } else { None },
             priority: self.priority,
             group: self.group.clone(),
             policy: self.policy,

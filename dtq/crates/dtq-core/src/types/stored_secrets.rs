@@ -111,21 +111,25 @@ pub fn replace(json: &[u8], mut replacement: impl FnMut(&str) -> String) -> Cow<
     let mut replaced = Vec::new();
     let mut rest = json;
     while let Some(start) = find(rest) {
-        let (before, after_opening) = (&rest[..start], &rest[start + OPENING.len()..]);
+        let before = &rest[..start];
+        let after_opening = &rest[start + OPENING.len()..];
         let length = after_opening.iter().position(|byte| b"\"\\".contains(byte)).unwrap_or(after_opening.len());
         let (text, after_text) = after_opening.split_at(length);
         let mut value = || replacement(&String::from_utf8_lossy(text));
 
+        // `after_text` begins with the closing quote or a backslash, or is empty if the JSON is truncated.
         rest = match (before, after_text) {
             // This is the application's own data, because Base64 has no backslash.
             (_, [b'\\', ..]) => {
                 replaced.extend_from_slice(&rest[..start + OPENING.len()]);
                 after_opening
             }
+            // The secret is the only field of its object, so the whole object is replaced, including its closing `"}`.
             ([outside @ .., b'{'], [] | [_] | [_, b'}', ..]) => {
                 replaced.extend([outside, value().as_bytes()].concat());
                 after_text.get(2..).unwrap_or_default()
             }
+            // The object has other fields, so only the string is replaced.
             _ => {
                 replaced.extend([before, format!("\"{FIELD}\":{}", value()).as_bytes()].concat());
                 after_text.get(1..).unwrap_or_default()

@@ -101,7 +101,7 @@ pub struct SubscriberDef {
     pub min_idle: Option<Duration>,
     /// The field with the payload, for stream entries with several fields.
     pub payload: &'static str,
-    /// The prefix of the fields of a stream entry that hold headers.
+    /// The prefix of the fields of a stream entry that contain headers.
     pub headers: &'static str,
     /// Whether to delete entries that every group of the stream has acknowledged.
     pub trim: bool,
@@ -177,10 +177,10 @@ impl SubscriberDef {
 
     /// Returns the channel for retries; `None` for a pattern without [`SubscriberDef::retry_to`].
     pub const fn retry_channel(&self) -> Option<&'static str> {
-        match self.form {
-            SubscriptionForm::Pattern => self.retry_to,
-            _ if self.retry_to.is_some() => self.retry_to,
-            _ => Some(self.source),
+        if self.retry_to.is_some() || matches!(self.form, SubscriptionForm::Pattern) {
+            self.retry_to
+        } else {
+            Some(self.source)
         }
     }
 
@@ -189,10 +189,11 @@ impl SubscriberDef {
     pub const fn problem(&self) -> Option<&'static str> {
         let form = self.form;
         let stream = self.form.is_stream();
-        let too_short = match self.min_idle {
+        let lacks_min_idle = match self.min_idle {
             Some(idle) => idle.as_millis() < 100,
             None => form.acknowledges(),
         };
+        let retries_without_copy = matches!(form, SubscriptionForm::Claiming) || self.ordered_by.is_some();
         Some(if self.source.is_empty() {
             "the name of the stream, list or channel is empty"
         } else if stream && self.group.is_empty() {
@@ -202,7 +203,7 @@ impl SubscriberDef {
         } else if !form.acknowledges() && self.min_idle.is_some() {
             "messages from a list or a channel are gone once they are read: remove `min_idle`, or read a \
              `reliable_list`"
-        } else if too_short {
+        } else if lacks_min_idle {
             "this source needs a `min_idle` of at least 100ms, such as \"60s\": the time without a heartbeat after \
              which another worker reclaims a message"
         } else if self.needs_ack && !form.acknowledges() {
@@ -218,9 +219,7 @@ impl SubscriberDef {
             "`retry_to` applies only to channels and patterns"
         } else if self.retry_channel().is_none() {
             "a pattern needs a channel for its retries, such as `retry_to = \"news.again\"`"
-        } else if self.delayed_retry.is_some()
-            && (matches!(form, SubscriptionForm::Claiming) || self.ordered_by.is_some())
-        {
+        } else if self.delayed_retry.is_some() && retries_without_copy {
             "with `claiming` or `ordered_by`, a message waits for its retry without a copy: remove `delayed_retry`"
         } else if self.ordered_by.is_some() && self.max_attempts == u32::MAX {
             "with `ordered_by`, a message that keeps failing would block its key forever: set `max_attempts`"
@@ -234,6 +233,7 @@ impl SubscriberDef {
     const fn reads(&self, to: &str) -> bool {
         let source = self.source.as_bytes();
         let to = to.as_bytes();
+        // The length of the common prefix. A `const fn` cannot use iterators.
         let mut same = 0;
         while same < source.len() && same < to.len() && source[same] == to[same] {
             same += 1;

@@ -35,7 +35,7 @@ pub struct TaskSummary {
     pub metadata: Metadata,
     /// The idempotency key.
     pub idempotency_key: Option<String>,
-    /// The unique key, whether the task still holds it or not.
+    /// The unique key, whether the task still owns it or not.
     pub unique_key: Option<String>,
     /// The group, if the task has one.
     pub group: Option<String>,

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// A boxed error that can be sent between threads.
 pub type BoxError = Box<dyn StdError + Send + Sync>;
 
-/// The longest time for which one answer can stop the starts of a task. A service may send a wrong time.
+/// The longest delay of [`TaskError::rate_limited`]. It is capped because an external service may send a wrong one.
 const MAX_RATE_LIMITED: Duration = Duration::from_secs(24 * 3600);
 
 /// What happens to a task after an error. The default is [`Directive::Retry`].
@@ -182,7 +182,7 @@ impl fmt::Display for TaskError {
 /// Formats an error and its causes. Some errors end with the text of their cause, which is then not repeated.
 pub fn with_causes(error: &dyn StdError) -> String {
     let mut text = error.to_string();
-    // A mark has the text of the error before it.
+    // Skip each `Mark`, which repeats the text of the `ClassifiedError` before it.
     for cause in error.source().into_iter().flat_map(chain).filter(|cause| !cause.is::<Mark>()) {
         let cause = format!(": {cause}");
         if !text.ends_with(&cause) {
@@ -203,7 +203,8 @@ impl<E: Into<BoxError> + 'static> From<E> for TaskError {
     fn from(error: E) -> Self {
         #[cfg(feature = "anyhow")]
         let mut error = error;
-        // A box would hide its backtrace and the type of its error.
+        // Boxing an `anyhow::Error` would hide its backtrace and the type of its error. The downcast gives only a
+        // reference, so the value is swapped for an empty error.
         #[cfg(feature = "anyhow")]
         if let Some(error) = <dyn std::any::Any>::downcast_mut::<anyhow::Error>(&mut error) {
             let error = std::mem::replace(error, anyhow::Error::msg(""));

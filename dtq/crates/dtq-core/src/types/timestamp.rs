@@ -10,10 +10,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 pub struct Timestamp(i64);
 
 impl Timestamp {
-    /// The latest timestamp that this type can hold.
+    /// The latest timestamp that this type can represent.
     pub const MAX: Self = Self(i64::MAX);
 
-    /// The due time of a workflow that waits only for messages: in the year 5138, the last instant that every store
+    /// The due time of a workflow that has no timer: in the year 5138, the last instant that every store
     /// keeps exactly.
     #[doc(hidden)]
     pub const NEVER: Self = Self(99_999_999_999_999);

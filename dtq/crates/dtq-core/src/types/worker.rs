@@ -25,8 +25,11 @@ impl WorkerId {
     /// Returns the host name with the first four digits of the number, or the whole id if it has another form.
     #[doc(hidden)]
     pub fn short(&self) -> &str {
-        let parts = self.0.rsplit_once('-').filter(|(_, number)| number.len() == 16);
-        parts.and_then(|(host, _)| self.0.get(..host.len() + 5)).unwrap_or(&self.0)
+        let Some((host, number)) = self.0.rsplit_once('-') else { return &self.0 };
+        if number.len() != 16 {
+            return &self.0;
+        }
+        self.0.get(..host.len() + "-5f2c".len()).unwrap_or(&self.0)
     }
 
     /// Returns the id as text.

@@ -34,17 +34,19 @@ pub struct WorkflowStep {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepKind {
-    /// Its result.
+    /// The workflow waits for the result.
     Run,
-    /// Its result, and the right to undo it. Such a step neither shares the holder of its key nor is shared, because its
+    /// The workflow waits for the result, and may undo the step.
+    /// Such a step neither shares the owner of its key nor is shared, because its
     /// compensation would undo the work of another caller.
     Undoable,
-    /// Its success, which is the point of no return. Once the task has started, only force
+    /// The success of the task is the point of no return. Once the task has started, only force
     /// cancels it.
     Pivot,
     /// A compensation or a final step. Only force cancels it.
     Cleanup,
-    /// Nothing. The history gets the end of this step only if another task has its idempotency key and other arguments.
+    /// The workflow does not wait for the task.
+    /// The history gets the end of this step only if another task has its idempotency key and other arguments.
     Detached,
 }
 

@@ -176,6 +176,15 @@ impl Overview {
         self.fleet_error.iter().map(|error| (FLEET, error)).chain(queues)
     }
 
+    pub(crate) fn queue(&self, name: &QueueName) -> Option<&QueueState> {
+        self.queues.iter().find(|queue| queue.name == *name)
+    }
+
+    /// Returns the live workers that serve a queue.
+    pub(crate) fn workers_of<'a>(&'a self, queue: &'a QueueName) -> impl Iterator<Item = &'a WorkerInfo> {
+        self.workers.iter().filter(move |worker| worker.queues.contains(queue))
+    }
+
     /// Returns when the state was read, by the store's clock.
     pub(crate) fn now(&self) -> Timestamp {
         self.store.now

@@ -1,15 +1,17 @@
 //! Finds the deployment or the manual action with which an incident began.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dtq_core::internal::ids;
 use dtq_core::store::StoreError;
 use dtq_core::types::{AuditAction, ProgramVersion, Record, SeriesSpan, Status, TaskId, Timestamp, WorkerId};
 use dtq_runtime::admin::ErrorGroup;
 use dtq_runtime::client::Client;
 
-use super::incident::{Cause, MAX_SCAN, span_since};
+use super::incident::{Cause, MAX_SCAN, MIN_FAILURE_PERCENT, span_since};
 use crate::common::overview::{Overview, QueueState, read_each};
-use crate::text::phrases::{count, duration};
+use crate::text::phrases::{count, duration, percent};
 
 /// How long before the start a change counts as a possible cause.
 const WINDOW: Duration = Duration::from_secs(15 * 60);
@@ -46,19 +48,26 @@ pub(super) async fn find(
     start: Timestamp,
     cause: Option<&Cause>,
 ) -> Result<Option<Change>, StoreError> {
-    if let Some((version, cause)) = deployment_at(overview, start).zip(cause)
-        && !has_worked(overview, queue, version, start)
-        && let Some((task, at)) = first_failure_on(client, overview, version, cause).await?
-        && !has_task_worked(client, overview, version, &task, at).await?
+    if let Some(cause) = cause
+        && cause.group.is_none()
     {
-        let workers = overview.workers.iter().filter(|worker| worker.version == version.name).count();
-        let predicate = format!("started on {}", count(workers as u64, "worker"));
-        return Ok(Some(Change {
-            at: version.since,
-            subject: format!("version {}", version.name),
-            predicate,
-            is_version: true,
-        }));
+        let evidence = VersionEvidence::read(client, overview, &cause.examples, Some(&cause.error)).await?;
+        // The counts may reach further back than the examples. They give the start only to within one point of the chart.
+        let latest_start = start.plus(span_since(start, overview.now()).step());
+        if let Some(version) = evidence.began_by(latest_start).suspect(client, overview).await? {
+            let workers = overview.workers.iter().filter(|worker| worker.version == version.name).count();
+            let predicate = if workers == 0 {
+                "started".to_owned()
+            } else {
+                format!("started on {}", count(workers as u64, "worker"))
+            };
+            return Ok(Some(Change {
+                at: version.since,
+                subject: format!("version {}", version.name),
+                predicate,
+                is_version: true,
+            }));
+        }
     }
 
     // An action within the first step of an incident is more likely a response.
@@ -78,44 +87,100 @@ pub(super) async fn find(
     }))
 }
 
-/// Returns the version that followed another one shortly before an incident, whose start is rounded down to a step of its span.
-fn deployment_at(overview: &Overview, start: Timestamp) -> Option<&ProgramVersion> {
-    let latest_start = start.plus(span_since(start, overview.now()).step());
-    let mut earlier = overview.versions.iter().rev().filter(|version| version.since < latest_start);
-    earlier
-        .next()
-        .filter(|version| start.since(version.since) <= WINDOW && earlier.any(|other| other.name != version.name))
+/// On which versions, and since when, some example tasks have had an error.
+#[derive(Default)]
+pub(super) struct VersionEvidence {
+    /// The versions of the workers that had the error, as far as they are known.
+    versions: BTreeSet<String>,
+    /// The example that had the error first, and when the error began.
+    first: Option<(Record, Timestamp)>,
 }
 
-/// Returns true if tasks succeeded for a whole minute between a deployment and an incident, and no other version can have run them.
-fn has_worked(overview: &Overview, queue: &QueueState, version: &ProgramVersion, start: Timestamp) -> bool {
-    let mut workers = overview.workers.iter().filter(|worker| worker.queues.contains(&queue.name));
-    let mut between = queue.minutes.iter().filter(|point| (version.since..start).contains(&point.at));
-    // Without the counts of those minutes, the version gets the benefit of the doubt.
-    let is_unknown = span_since(version.since, overview.now()) != SeriesSpan::Hour && version.since < start;
-    workers.all(|worker| worker.version == version.name)
-        && (is_unknown || between.any(|point| point.counts.succeeded > 0))
+impl VersionEvidence {
+    /// Reads the attempts of the examples whose message has this pattern. Without a pattern, all failed attempts count.
+    pub(super) async fn read(
+        client: &Client,
+        overview: &Overview,
+        examples: &[TaskId],
+        pattern: Option<&str>,
+    ) -> Result<Self, StoreError> {
+        let mut evidence = Self::default();
+        // With only one version, there is nothing to compare.
+        if overview.versions.len() < 2 {
+            return Ok(evidence);
+        }
+        for task in records(client, examples).await? {
+            for attempt in &task.attempts {
+                if pattern.is_some_and(|pattern| pattern != ErrorGroup::pattern_of(&attempt.failure.message)) {
+                    continue;
+                }
+                evidence.versions.extend(version_of(overview, attempt.worker.as_ref()).map(str::to_owned));
+                if evidence.first.as_ref().is_none_or(|(_, began)| attempt.ended_at < *began) {
+                    evidence.first = Some((task.clone(), attempt.ended_at));
+                }
+            }
+        }
+        Ok(evidence)
+    }
+
+    /// Adds the knowledge that the error began at this time or earlier.
+    fn began_by(mut self, time: Timestamp) -> Self {
+        if let Some((_, began)) = &mut self.first {
+            *began = time.min(*began);
+        }
+        self
+    }
+
+    pub(super) fn versions(self) -> Vec<String> {
+        self.versions.into_iter().collect()
+    }
+
+    /// Returns the version that has probably brought the error: the error has occurred on no other version, it began soon after
+    /// that version replaced or joined another one, and the task had not been working on it.
+    pub(super) async fn suspect<'a>(
+        &self,
+        client: &Client,
+        overview: &'a Overview,
+    ) -> Result<Option<&'a ProgramVersion>, StoreError> {
+        let Some((task, began)) = &self.first else { return Ok(None) };
+        if self.versions.len() != 1 {
+            return Ok(None);
+        }
+        let mut newest_first = overview.versions.iter().rev().filter(|version| version.since <= *began);
+        let Some(version) = newest_first.find(|version| self.versions.contains(&version.name)) else { return Ok(None) };
+        let has_predecessor = newest_first.any(|older| older.name != version.name);
+        if !has_predecessor || began.since(version.since) > WINDOW {
+            return Ok(None);
+        }
+        let has_worked = has_worked_for_a_minute(client, overview, version, task, *began).await?
+            || has_task_worked(client, overview, version, task, *began).await?;
+        Ok(if has_worked { None } else { Some(version) })
+    }
 }
 
-/// Returns the example that failed first, and when. Returns `None` unless the examples had their error on a worker with this version,
-/// and neither on another version nor before it started.
-async fn first_failure_on(
+/// Returns true if tasks with the name of `task` succeeded for a whole minute between a deployment and an instant, and no other
+/// version can have run them. Unlike [`has_task_worked`], this does not need the records of the tasks.
+async fn has_worked_for_a_minute(
     client: &Client,
     overview: &Overview,
     version: &ProgramVersion,
-    cause: &Cause,
-) -> Result<Option<(Record, Timestamp)>, StoreError> {
-    let examples = records(client, &cause.examples).await?;
-    let failures: Vec<_> = examples
-        .iter()
-        .flat_map(|task| task.attempts.iter().map(move |attempt| (task, attempt)))
-        .filter(|(_, attempt)| ErrorGroup::pattern_of(&attempt.failure.message) == cause.error)
-        .collect();
-    let on_version: Vec<_> =
-        failures.iter().filter_map(|(_, attempt)| has_version(overview, attempt.worker.as_ref(), version)).collect();
-    let first = failures.iter().map(|&(task, attempt)| (task, attempt.ended_at)).min_by_key(|&(_, at)| at);
-    let is_only_on_version = !on_version.is_empty() && !on_version.contains(&false);
-    Ok(first.filter(|&(_, at)| is_only_on_version && at >= version.since).map(|(task, at)| (task.clone(), at)))
+    task: &Record,
+    before: Timestamp,
+) -> Result<bool, StoreError> {
+    let queue = task.id.queue();
+    let minute = SeriesSpan::Hour.step();
+    if before.since(version.since) < minute || overview.workers_of(queue).any(|worker| worker.version != version.name) {
+        return Ok(false);
+    }
+    // Without the counts of those minutes, the version gets the benefit of the doubt.
+    if span_since(version.since, overview.now()) != SeriesSpan::Hour {
+        return Ok(true);
+    }
+    let points = client.queue(queue).task_series(&task.task, SeriesSpan::Hour).await?;
+    let mut between = points.iter().filter(|point| point.at >= version.since && point.at.plus(minute) <= before);
+    Ok(between.any(|point| {
+        point.counts.succeeded > 0 && percent(point.counts.failures(), point.counts.attempts()) < MIN_FAILURE_PERCENT
+    }))
 }
 
 /// Returns true if tasks with the name of `task` often succeeded on this version before an instant.
@@ -127,16 +192,27 @@ async fn has_task_worked(
     before: Timestamp,
 ) -> Result<bool, StoreError> {
     let successes = client.queue(task.id.queue()).tasks().status(Status::Succeeded).task(&task.task);
-    let earlier = successes.finished_before(before).newest_first().page(None, 2 * MIN_SUCCESSES).await?;
+    // The search passes all later successes, which are many in a busy queue. It gives up after a few thousand.
+    let earlier =
+        successes.finished_before(before).newest_first().max_scan(MAX_SCAN).page(None, 2 * MIN_SUCCESSES).await?;
     let ids: Vec<_> = earlier.tasks.into_iter().map(|task| task.id).collect();
     let earlier = records(client, &ids).await?;
-    Ok(earlier.iter().filter(|task| has_version(overview, task.worker.as_ref(), version) == Some(true)).count()
-        >= MIN_SUCCESSES)
+    let on_version = earlier.iter().filter(|task| version_of(overview, task.worker.as_ref()) == Some(&version.name));
+    Ok(on_version.count() >= MIN_SUCCESSES)
 }
 
-/// Returns `None` for a worker that is gone.
-fn has_version(overview: &Overview, worker: Option<&WorkerId>, version: &ProgramVersion) -> Option<bool> {
-    overview.workers.iter().find(|live| worker == Some(&live.id)).map(|live| live.version == version.name)
+/// Returns the version of a worker, even if it has stopped since.
+fn version_of<'a>(overview: &'a Overview, worker: Option<&WorkerId>) -> Option<&'a str> {
+    let worker = worker?;
+    if let Some(live) = overview.workers.iter().find(|live| live.id == *worker && !live.version.is_empty()) {
+        return Some(&live.version);
+    }
+    overview
+        .versions
+        .iter()
+        .rev()
+        .map(|version| version.name.as_str())
+        .find(|version| ids::is_of_version(worker, version))
 }
 
 async fn records(client: &Client, ids: &[TaskId]) -> Result<Vec<Record>, StoreError> {

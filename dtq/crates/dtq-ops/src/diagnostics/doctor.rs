@@ -10,6 +10,7 @@ use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
 use tokio::time::Instant;
 
+use super::failures::Failures;
 use super::recovery;
 use crate::common::overview::{CheckDepth, Overview, QueueState};
 use crate::diagnostics::{self, Finding, Kind};
@@ -104,7 +105,8 @@ async fn check_all(
     ];
     results.extend(settings(store));
 
-    let findings = diagnostics::find(client, &overview).await?;
+    let failures = Failures::read(client, &overview).await?;
+    let findings = diagnostics::find(client, &overview, &failures).await?;
     results.push(match workers.len() {
         0 if diagnostics::rejects_all_writes(&findings) => {
             CheckResult::note("workers", "unknown, because the store rejects worker heartbeats")
@@ -147,10 +149,10 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
             "queues"
         }
         Kind::FailingTask | Kind::FailingForLong | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
-        Kind::HeldGroup | Kind::PausedGroup | Kind::StoppedGroup => "groups",
+        Kind::FailingGroup | Kind::HeldGroup | Kind::PausedGroup | Kind::StoppedGroup => "groups",
         Kind::UnfinishedSaga => "sagas",
         Kind::MissingKey => "secrets",
-        Kind::Undecodable => "tasks",
+        Kind::FailingVersion | Kind::AwaitingRetry | Kind::Undecodable => "tasks",
         Kind::BlockedWorkflow | Kind::UnreadableSignal | Kind::StuckWorkflow => "workflows",
         Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
         Kind::LateSchedule => "schedules",

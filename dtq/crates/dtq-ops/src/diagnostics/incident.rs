@@ -6,9 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{
-    AttemptCounts, ErrorKind, Failure, SeriesPoint, SeriesSpan, Status, TaskId, TaskSummary, Timestamp,
-};
+use dtq_core::types::{AttemptCounts, ErrorKind, SeriesPoint, SeriesSpan, Status, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::admin::ErrorGroup;
 use dtq_runtime::client::{Client, Queue};
 
@@ -16,7 +14,7 @@ use super::change::{self, Change};
 use super::recovery::has_recovered;
 use super::workflows::FailedWorkflows;
 use crate::common::overview::{Overview, QueueState};
-use crate::text::phrases::{count, percent};
+use crate::text::phrases::{count, list, percent};
 
 /// A queue fails if, within `WINDOW`, `MIN_FAILURES` attempts and `MIN_FAILURE_PERCENT` percent of all attempts fail.
 const WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -39,7 +37,10 @@ pub(super) const MAX_SCAN: usize = 200;
 const MAX_RETRIES_SCANNED: usize = 25;
 
 /// The number of latest failures whose records are read, to find out which version they ran on.
-const EXAMPLES: usize = 8;
+pub(super) const EXAMPLES: usize = 8;
+
+/// Failures are attributed to a group if it has at least this share of them, in percent.
+const MIN_GROUP_PERCENT: u64 = 90;
 
 /// A time in which many attempts of a queue failed.
 #[derive(Debug, Clone)]
@@ -84,10 +85,23 @@ pub(crate) struct Cause {
     pub(super) examples: Vec<TaskId>,
     /// A kind of error that most of the failed tasks have, such as `94 % timeouts`.
     pub(super) main_kind: Option<String>,
+    /// The group that nearly all of the failed tasks are in.
+    pub(super) group: Option<String>,
 }
 
-/// A task whose last attempt failed: its id, its name and the error.
-type FailedTask = (TaskId, String, Failure);
+impl Cause {
+    pub(super) const fn new(error: String, tasks: String, latest: TaskId) -> Self {
+        Self { error, tasks, latest, examples: Vec::new(), main_kind: None, group: None }
+    }
+}
+
+/// A task whose last attempt failed.
+struct FailedTask {
+    summary: TaskSummary,
+    kind: ErrorKind,
+    /// The message, with `#` for each number.
+    pattern: String,
+}
 
 /// Returns the incident that lasts, or one of the last 8 hours that left dead letters, here or among workflows.
 pub(super) async fn find(
@@ -115,7 +129,7 @@ pub(super) async fn find(
     }
 
     let failed = failed_tasks(&queue, letters, is_ongoing).await?;
-    let blocked = failed.iter().filter(|(.., failure)| failure.kind == ErrorKind::Blocked).count();
+    let blocked = failed.iter().filter(|task| task.kind == ErrorKind::Blocked).count();
     let is_blocked_workflows = 2 * blocked > failed.len();
     let cause = cause(&failed).or_else(|| workflows.as_ref().map(FailedWorkflows::cause));
     let change = change::find(client, overview, state, start, cause.as_ref()).await?;
@@ -168,7 +182,11 @@ async fn failed_tasks(
         let retries = queue.tasks().status(Status::Retrying).status(Status::Queued).newest_first();
         tasks.extend(retries.list(MAX_RETRIES_SCANNED).await?);
     }
-    Ok(tasks.into_iter().filter_map(|task| Some((task.id, task.task, task.last_failure?))).collect())
+    let failed = tasks.into_iter().filter_map(|summary| {
+        let failure = summary.last_failure.as_ref()?;
+        Some(FailedTask { kind: failure.kind, pattern: ErrorGroup::pattern_of(&failure.message), summary })
+    });
+    Ok(failed.collect())
 }
 
 /// The failing points of one series.
@@ -262,27 +280,33 @@ fn are_separate(points: &[SeriesPoint], step: Duration, deployments: &[Timestamp
 
 /// Returns the most frequent error. `failed` has the latest task first.
 fn cause(failed: &[FailedTask]) -> Option<Cause> {
-    let errors: Vec<_> = failed.iter().map(|(.., failure)| ErrorGroup::pattern_of(&failure.message)).collect();
-    let (error, with_error) = *by_frequency(&errors).first()?;
-    let mut alike = failed.iter().zip(&errors).filter(|(_, its)| *its == error).map(|(task, _)| task).peekable();
-    let latest = alike.peek()?.0.clone();
-    let examples = alike.clone().take(EXAMPLES).chain(alike.clone().last()).map(|(id, ..)| id.clone()).collect();
-    let names = by_frequency(alike.map(|(_, name, _)| name));
-    let tasks = describe_tasks(&names, failed.len());
-    let kinds = by_frequency(failed.iter().filter_map(|(.., failure)| plural(failure.kind)));
-    let kinds = kinds.into_iter().chain([("with the same error", with_error)]);
-    let mut shares = kinds.map(|(kind, tasks)| (kind, percent(tasks, failed.len() as u64)));
-    let main_kind = shares.find(|(_, share)| *share > 50).map(|(kind, share)| format!("{share}% {kind}"));
-    Some(Cause { error: error.clone(), tasks, latest, examples, main_kind })
+    let (error, with_error) = *by_frequency(failed.iter().map(|task| &task.pattern)).first()?;
+    let alike: Vec<_> = failed.iter().filter(|task| task.pattern == *error).map(|task| &task.summary).collect();
+    let names = by_frequency(alike.iter().map(|task| &task.task));
+    let mut cause = Cause::new(error.clone(), describe_tasks(&names, failed.len()), alike.first()?.id.clone());
+    cause.examples = alike.iter().take(EXAMPLES).chain(alike.last()).map(|task| task.id.clone()).collect();
+    if failed.len() as u64 >= MIN_FAILURES {
+        cause.group = shared_group(failed.iter().map(|task| &task.summary));
+    }
+
+    let mut kinds = by_frequency(failed.iter().filter_map(|task| plural(task.kind)));
+    kinds.push(("with the same error", with_error));
+    let mut shares = kinds.into_iter().map(|(kind, tasks)| (kind, percent(tasks, failed.len() as u64)));
+    cause.main_kind = shares.find(|(_, share)| *share > 50).map(|(kind, share)| format!("{share}% {kind}"));
+    Some(cause)
+}
+
+/// Returns the group that nearly all of these tasks are in.
+pub(super) fn shared_group<'a>(tasks: impl ExactSizeIterator<Item = &'a TaskSummary>) -> Option<String> {
+    let total = tasks.len() as u64;
+    let (group, in_group) = *by_frequency(tasks.filter_map(|task| task.group.as_ref())).first()?;
+    if percent(in_group, total) >= MIN_GROUP_PERCENT { Some(group.clone()) } else { None }
 }
 
 /// Formats the three most frequent task names with their counts, and says when they come from a sample.
 fn describe_tasks(names: &[(&String, u64)], examined: usize) -> String {
     let counts: Vec<_> = names.iter().take(3).map(|(name, tasks)| count(*tasks, &format!("{name} task"))).collect();
-    let list = match counts.as_slice() {
-        [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
-        counts => counts.concat(),
-    };
+    let list = list(&counts);
     if examined < MAX_RETRIES_SCANNED { list } else { format!("{list} (of the last {examined} tasks that failed)") }
 }
 

@@ -3,6 +3,7 @@
 
 mod change;
 pub(crate) mod doctor;
+pub(crate) mod failures;
 mod groups;
 pub(crate) mod incident;
 #[cfg(feature = "cli")]
@@ -17,6 +18,7 @@ pub(crate) mod workflows;
 use dtq_core::store::StoreError;
 use dtq_core::types::{QueueName, TaskId};
 use dtq_runtime::client::Client;
+use failures::{Failures, OngoingError};
 use incident::{Cause, Incident};
 use workflows::FailedWorkflows;
 
@@ -37,9 +39,14 @@ pub(crate) enum Kind {
     StalledWorker,
     /// Tasks are ready, but idle workers do not start them.
     Stalled,
+    /// An error occurs only on a new version.
+    FailingVersion,
+    /// A large share of the attempts in a queue fails.
     Failing,
     /// One task name fails in a queue that works otherwise.
     FailingTask,
+    /// An error occurs almost only in one group.
+    FailingGroup,
     /// Workflows cannot be replayed by the workers that run now.
     BlockedWorkflow,
     /// Workflows have signals that their workers could not decode or decrypt.
@@ -60,6 +67,8 @@ pub(crate) enum Kind {
     Full,
     Expiring,
     Behind,
+    /// The cause of an error seems to be gone, but its tasks are still in their backoff.
+    AwaitingRetry,
     Paused,
     /// The concurrency limit of a queue is zero.
     Stopped,
@@ -100,7 +109,7 @@ pub(crate) struct Finding {
     /// The task name, if the problem concerns only one.
     #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "it selects a link of the dashboard"))]
     pub(crate) task: Option<String>,
-    /// The group, if the problem is its override.
+    /// The group, if the problem concerns only one.
     pub(crate) group: Option<String>,
     /// What is wrong, such as `emails has been paused since 01:12`.
     pub(crate) headline: String,
@@ -114,6 +123,10 @@ pub(crate) struct Finding {
     pub(crate) incident: Option<Incident>,
     /// The most frequent error.
     pub(crate) cause: Option<Cause>,
+    /// The tasks that are being retried, if the problem is one error.
+    pub(crate) error: Option<OngoingError>,
+    /// The command that pauses those tasks, without the name of the program.
+    pause_command: Option<String>,
     /// The workflows to requeue, if the failing tasks are steps.
     pub(crate) workflows: Option<FailedWorkflows>,
 }
@@ -131,6 +144,8 @@ impl Finding {
             example: None,
             incident: None,
             cause: None,
+            error: None,
+            pause_command: None,
             workflows: None,
         }
     }
@@ -146,6 +161,9 @@ impl Finding {
         let id = self.example.as_ref().map(TaskId::to_string).unwrap_or_default();
         let dead_letters = self.incident.as_ref().map_or(0, |incident| incident.dead_letters);
         let workflows = self.workflows.as_ref().map(|workflows| workflows.requeue_command(program));
+        if let Some(error) = &self.error {
+            return self.remedy_for_retries(error, program);
+        }
         match self.kind {
             Kind::RejectedWrites => self
                 .reported_remedy
@@ -176,23 +194,24 @@ impl Finding {
             Kind::Unreadable => "check whether a newer version of dtq or another program wrote this data".into(),
             Kind::NoWorker => format!("start a worker with --queues {queue}"),
             Kind::Stalled => "check the logs of the idle workers for store errors, then restart them".into(),
-            Kind::Failing => {
+            Kind::Failing | Kind::FailingVersion | Kind::FailingGroup => {
+ let scope = if self.group.is_some() { "group" } else { "queue" };
                 let change = self.incident.as_ref().and_then(|incident| incident.change.as_ref());
                 let suspect = change.filter(|change| change.is_version);
                 let roll_back = suspect.map(|version| format!("roll back {} or ", version.subject)).unwrap_or_default();
                 let requeue = match workflows {
                     Some(command) => format!(" and requeue the workflows: {command}"),
                     None if dead_letters > 0 => " and requeue its dead letters".into(),
-                    None => return format!("{roll_back}fix the cause; pause the queue only if that takes longer than the retries last"),
+                    None => return format!("{roll_back}fix the cause; pause the {scope} only if that takes longer than the retries last"),
                 };
-                format!("pause the queue, {roll_back}fix the cause, then resume the queue{requeue}")
+                format!("pause the {scope}, {roll_back}fix the cause, then resume the {scope}{requeue}")
             }
             Kind::FailingTask => match workflows {
                 Some(command) => format!("fix the task, then requeue the workflows: {command}"),
                 None => "fix the task, then requeue its dead letters if it has any".into(),
             },
-            Kind::FailingForLong => format!(
-                "`{program} list --queue {queue}` shows the errors; once the cause is fixed, the tasks continue by themselves; to \
+            Kind::FailingForLong | Kind::AwaitingRetry => format!(
+                "`{program} failures --queue {queue}` shows the errors; once the cause is fixed, the tasks continue by themselves; to \
                  skip the wait, run `{program} run-now --queue {queue} --status retrying`, or `{program} queue resume {queue}` \
                  for rate-limited tasks"
             ),
@@ -245,7 +264,7 @@ impl Finding {
                  `aliases`; to abandon a task, run `{program} cancel --force ID` (for a workflow, cancel its steps first)"
             ),
             Kind::StuckWorkflow => {
-                "fix the workflow's code; workers keep retrying, and nothing is lost".into()
+                "fix the workflow's code, then requeue any workflow that has become a dead letter".into()
             }
             Kind::BlockedWorker => {
                 "restart the worker, and add timeouts to the blocking calls in the task functions that its \
@@ -263,18 +282,35 @@ impl Finding {
                      `{program} queue purge` deletes a backlog that you do not need"
                 )
             }
-            Kind::Settings => "see docs/reference/guarantees.md, and the chapter on your store in docs/operations".into(),
+            Kind::Settings => self.reported_remedy.clone().unwrap_or_default(),
             Kind::MixedVersions => "finish the deployment, or roll it back".into(),
         }
+    }
+
+    fn remedy_for_retries(&self, error: &OngoingError, program: &str) -> String {
+        let retry = format!("`{program} {}`", error.retry_command());
+        if self.kind == Kind::AwaitingRetry {
+            return format!("retry them now with {retry}");
+        }
+        let pause = self.pause_command.as_deref().unwrap_or_default();
+        format!(
+            "{}, then retry the tasks with {retry}; to pause them until then, run `{program} {pause}`",
+            error.repair()
+        )
     }
 }
 
 /// Returns all problems, the most urgent first. Returns an error if the store does not reply.
-pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Finding>, StoreError> {
+pub(crate) async fn find(
+    client: &Client,
+    overview: &Overview,
+    failures: &Failures,
+) -> Result<Vec<Finding>, StoreError> {
     let mut found = store::find(client, overview).await?;
-    found.extend(overview.unreadable.iter().map(|(queue, error)| unreadable(queue, error)));
+    found.extend(overview.unreadable.iter().chain(&failures.unreadable).map(|(queue, error)| unreadable(queue, error)));
     let failed_workflows = workflows::failed(client, overview).await?;
-    let by_queue = read_each(&overview.queues, |queue| queues::find(client, overview, queue, &failed_workflows)).await;
+    let by_queue =
+        read_each(&overview.queues, |queue| queues::find(client, overview, queue, failures, &failed_workflows)).await;
     for (queue, findings) in overview.queues.iter().zip(by_queue) {
         match findings {
             Ok(findings) => found.extend(findings),

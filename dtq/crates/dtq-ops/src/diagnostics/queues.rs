@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{
-    AttemptCounts, AuditAction, ErrorKind, HeldGroup, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan,
-    Status, TaskLimit, TaskSummary, Timestamp, WorkerInfo,
+    AttemptCounts, AuditAction, HeldGroup, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan, Status,
+    TaskLimit, Timestamp, WorkerInfo,
 };
 use dtq_runtime::client::Client;
-use dtq_runtime::secret::MISSING_KEY_DELAY;
-use dtq_runtime::worker::MAX_UNDECODABLE_DELAY;
 
-use super::incident::{self, Cause, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
+use super::failures::{self, Failures};
+use super::incident::{self, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
 use super::recovery::{has_recovered, last_failure};
 use super::workflows::{self, FailedWorkflows};
 use super::{Finding, Kind, groups};
@@ -37,22 +36,23 @@ pub(super) async fn find(
     client: &Client,
     overview: &Overview,
     queue: &QueueState,
+    failures: &Failures,
     failed_workflows: &[FailedWorkflows],
 ) -> Result<Vec<Finding>, StoreError> {
     let now = overview.now();
-    let failure = match incident::find(client, overview, queue, failed_workflows).await? {
+    let by_counts = match incident::find(client, overview, queue, failed_workflows).await? {
         // They have their own finding if they stay blocked.
         Some(incident) if incident.is_blocked_workflows && incident.dead_letters == 0 => None,
         Some(incident) => Some(failure(queue, incident, now)),
         None => failing_task(client, queue, failed_workflows, now).await?,
     };
     let stopped = stopped(client, overview, queue).await?;
-    let found =
-        [no_worker(overview, queue), failure, expiring(queue), paused(queue, now), stopped, unknown(queue, now)];
+    let found = [no_worker(overview, queue), expiring(queue), paused(queue, now), stopped, unknown(queue, now)];
     let mut found: Vec<_> = found.into_iter().flatten().collect();
+    found.extend(failures::findings::retries(queue, failures, by_counts, now));
     let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
     let explains_backlog = |finding: &Finding| match finding.kind {
-        Kind::Failed | Kind::FailingTask => false,
+        Kind::Failed | Kind::FailingTask | Kind::FailingGroup | Kind::AwaitingRetry => false,
         Kind::Stopped => finding.task.is_none(),
         Kind::UnknownTask => 2 * unknown_tasks >= overview.sample_size.min(queue.stats.queued as usize),
         _ => true,
@@ -67,16 +67,16 @@ pub(super) async fn find(
         }
     }
     found.extend(held_groups(queue, now));
-    found.extend(postponed(client, overview, queue).await?);
+    found.extend(failures::findings::postponed(queue, failures));
     found.extend(workflows::blocked(queue));
     found.extend(workflows::unreadable_signals(client, overview, queue).await?);
     found.extend(workflows::stuck(queue));
+    found.extend(groups::find(queue, now));
     if found.is_empty() {
         found.extend(failing_for_long(queue));
     }
     found.extend(workflows::unfinished_sagas(client, overview, queue).await?);
     found.extend(full(queue));
-    found.extend(groups::find(queue, now));
     found.extend(long_running(client, overview, queue).await?);
     found.extend(late_schedules(queue, now));
     Ok(found.into_iter().map(|finding| finding.in_queue(&queue.name)).collect())
@@ -105,42 +105,6 @@ fn held_groups(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     })
 }
 
-/// Reports tasks that a worker has postponed, because it cannot decrypt or decode them. They are among the next delayed tasks.
-async fn postponed(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Vec<Finding>, StoreError> {
-    let limit =
-        usize::try_from(queue.stats.delayed).map_or(overview.sample_size, |delayed| delayed.min(overview.sample_size));
-    if limit == 0 {
-        return Ok(Vec::new());
-    }
-    let delayed = client.queue(&queue.name).tasks().status(Status::Delayed).page(None, limit).await?.tasks;
-    let at_least = if queue.stats.delayed > limit as u64 { "At least " } else { "" };
-
-    let mut found = Vec::new();
-    for (error_kind, kind, max_delay, awaited) in [
-        (ErrorKind::MissingKey, Kind::MissingKey, 6 * MISSING_KEY_DELAY, "an encryption key"),
-        (ErrorKind::Undecodable, Kind::Undecodable, 2 * MAX_UNDECODABLE_DELAY, "a compatible worker"),
-    ] {
-        let mut tasks = Vec::from_iter(&delayed);
-        tasks.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == error_kind));
-        // A task that is due much later has found its worker, and has snoozed since.
-        tasks.retain(|task| task.due_at.is_some_and(|due| due <= overview.now().plus(max_delay)));
-        let Some(TaskSummary { id, task, last_failure: Some(failure), .. }) = tasks.first() else { continue };
-
-        let headline =
-            format!("{at_least}{} waiting for {awaited} in {}.", count_are(tasks.len() as u64, "task"), queue.name);
-        let cause = Cause {
-            error: failure.message.clone(),
-            tasks: task.clone(),
-            latest: id.clone(),
-            examples: Vec::new(),
-            main_kind: None,
-        };
-        let detail = "Waiting does not use up attempts.";
-        found.push(Finding { cause: Some(cause), ..Finding::new(kind, headline, detail) });
-    }
-    Ok(found)
-}
-
 pub(super) fn still_queued(tasks: u64) -> String {
     format!("{} queued.", count_are(tasks, "task"))
 }
@@ -152,8 +116,7 @@ fn waiting(tasks: u64) -> String {
 fn no_worker(overview: &Overview, queue: &QueueState) -> Option<Finding> {
     let name = &queue.name;
     let tasks = queue.stats.unfinished().saturating_sub(queue.groups.stopped());
-    let is_unread =
-        overview.fleet_error.is_none() && !overview.workers.iter().any(|worker| worker.queues.contains(name));
+    let is_unread = overview.fleet_error.is_none() && overview.workers_of(name).next().is_none();
     (tasks > 0 && is_unread)
         .then(|| Finding::new(Kind::NoWorker, format!("No worker is serving {name}."), waiting(tasks)))
 }
@@ -205,7 +168,13 @@ fn failure(queue: &QueueState, mut incident: Incident, now: Timestamp) -> Findin
         };
         let share = incident.cause.as_ref().and_then(|cause| cause.main_kind.as_ref());
         let detail = share.map_or_else(|| format!("{damage}."), |share| format!("{damage}, {share}."));
-        Finding::new(Kind::Failing, format!("{name} has been failing since {start}."), detail)
+        match incident.cause.as_ref().and_then(|cause| cause.group.clone()) {
+            Some(group) => {
+                let headline = format!("The group {group:?} has been failing in {name} since {start}.");
+                Finding { group: Some(group), ..Finding::new(Kind::FailingGroup, headline, detail) }
+            }
+            None => Finding::new(Kind::Failing, format!("{name} has been failing since {start}."), detail),
+        }
     };
     finding.cause = incident.cause.take();
     if let Some(workflows) = incident.workflows.take() {

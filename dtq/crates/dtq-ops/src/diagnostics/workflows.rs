@@ -34,13 +34,7 @@ pub(super) fn blocked(queue: &QueueState) -> Option<Finding> {
     let at_least = if retrying.is_partial { "At least " } else { "" };
     let headline =
         format!("{at_least}{} blocked in {}.", count_are(retrying.blocked.len() as u64, "workflow"), queue.name);
-    let cause = Cause {
-        examples: Vec::new(),
-        error: last_failure.as_ref()?.message.clone(),
-        tasks: task.clone(),
-        latest: id.clone(),
-        main_kind: None,
-    };
+    let cause = Cause::new(last_failure.as_ref()?.message.clone(), task.clone(), id.clone());
     let finding = Finding::new(Kind::BlockedWorkflow, headline, "Workers keep retrying, and nothing is lost.");
     Some(Finding { cause: Some(cause), example: Some(id.clone()), ..finding })
 }
@@ -148,13 +142,8 @@ impl FailedWorkflows {
     }
 
     pub(super) fn cause(&self) -> Cause {
-        Cause {
-            examples: Vec::new(),
-            error: ErrorGroup::pattern_of(&self.step.message),
-            tasks: format!("the {} step of {}", self.step.task, self.task),
-            latest: self.latest.clone(),
-            main_kind: None,
-        }
+        let tasks = format!("the {} step of {}", self.step.task, self.task);
+        Cause::new(ErrorGroup::pattern_of(&self.step.message), tasks, self.latest.clone())
     }
 }
 

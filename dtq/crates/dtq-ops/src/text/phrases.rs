@@ -16,6 +16,15 @@ pub(crate) fn count_are(number: u64, noun: &str) -> String {
     format!("{} {}", count(number, noun), if number == 1 { "is" } else { "are" })
 }
 
+/// Formats `a, b and c`.
+pub(crate) fn list(items: &[String]) -> String {
+    match items {
+        [] => String::new(),
+        [only] => only.clone(),
+        [others @ .., last] => format!("{} and {last}", others.join(", ")),
+    }
+}
+
 /// Describes the declared limits of a queue, such as `concurrency 1, rate 100/m`, if there are any.
 pub(crate) fn declared_limits(limits: &DeclaredQueueLimits) -> Option<String> {
     let mut parts = Vec::from_iter(limits.concurrency.map(|max| format!("concurrency {max}")));

@@ -1,5 +1,19 @@
 //! Quotes arbitrary text in suggested commands.
 
+use dtq_runtime::admin::TaskFilter;
+use dtq_runtime::admin::filter::FIELDS;
+
+/// Formats a filter as the flags of a command.
+pub(crate) fn filter_flags(filter: &TaskFilter) -> String {
+    let mut flags = Vec::new();
+    for field in FIELDS {
+        if let Some(value) = (field.get)(filter) {
+            flags.push(flag(&field.name.replace('_', "-"), &value));
+        }
+    }
+    flags.join(" ")
+}
+
 /// Formats a flag with its value, so that a shell passes the value unchanged: `--group 3` or `--group 'a b'`.
 pub(crate) fn flag(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };

@@ -3,6 +3,7 @@
 //! The doc comments of the views are the descriptions in the OpenAPI document.
 
 mod actions;
+mod failures;
 mod fleet;
 mod groups;
 mod history;
@@ -15,6 +16,7 @@ mod tasks;
 
 pub(crate) use actions::*;
 use dtq_core::types::millis;
+pub(crate) use failures::*;
 pub(crate) use fleet::*;
 pub(crate) use groups::*;
 pub(crate) use history::*;

@@ -75,6 +75,7 @@ use snapshot::{Cache, Snapshot};
 use tokio::sync::Mutex;
 
 use crate::common::overview::Overview;
+use crate::diagnostics::failures::Failures;
 
 /// How long a request may take.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -134,6 +135,7 @@ pub struct Site {
     /// Held by a request that reads much, so that visitors cannot keep the store busy.
     scan_lock: Mutex<()>,
     overviews: Cache<(), Result<Arc<Overview>, StoreError>>,
+    failures: Cache<(), Result<Arc<Failures>, StoreError>>,
     snapshots: Cache<(), Result<Arc<Snapshot>, StoreError>>,
     dashboard: Dashboard,
     /// The name of the program in suggested commands. An application that embeds the site may have no command line.
@@ -173,6 +175,7 @@ impl Site {
             linked,
             scan_lock: Mutex::default(),
             overviews: Cache::default(),
+            failures: Cache::default(),
             snapshots: Cache::default(),
             dashboard: Dashboard::default(),
             program: "dtq",

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Site;
 use crate::common::overview::{CheckDepth, Overview};
+use crate::diagnostics::failures::Failures;
 use crate::diagnostics::{self, Finding};
 
 /// How long a value is used.
@@ -20,6 +21,7 @@ const CACHE_TTL: Duration = Duration::from_secs(2);
 /// The state of the store, and its problems.
 pub(super) struct Snapshot {
     pub(super) overview: Arc<Overview>,
+    pub(super) failures: Arc<Failures>,
     /// The most urgent first.
     pub(super) findings: Vec<Finding>,
     /// A sentence for each task that has stopped failing.
@@ -33,13 +35,20 @@ impl Site {
         self.overviews.get((), Box::pin(read)).await
     }
 
+    /// Returns what has recently been failing.
+    pub(super) async fn failures(&self, overview: &Overview) -> Result<Arc<Failures>, StoreError> {
+        let read = async { Failures::read(&self.client, overview).await.map(Arc::new) };
+        self.failures.get((), Box::pin(read)).await
+    }
+
     /// Returns a recent state with its problems.
     pub(super) async fn snapshot(&self) -> Result<Arc<Snapshot>, StoreError> {
         let read = async {
             let overview = self.overview().await?;
-            let findings = diagnostics::find(&self.client, &overview).await?;
+            let failures = self.failures(&overview).await?;
+            let findings = diagnostics::find(&self.client, &overview, &failures).await?;
             let recoveries = diagnostics::recovery::find(&self.client, &overview).await;
-            Ok(Arc::new(Snapshot { overview, findings, recoveries }))
+            Ok(Arc::new(Snapshot { overview, failures, findings, recoveries }))
         };
         self.snapshots.get((), Box::pin(read)).await
     }

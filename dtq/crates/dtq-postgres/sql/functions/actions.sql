@@ -1,4 +1,7 @@
 -- `AdminStore::act`.
+--
+-- For each task, `act` asks `refusal` whether the action applies, and then calls `apply_action`. A dry run only asks. An outcome
+-- is an `Outcome` of actions.rs, such as {"outcome": "invalid_status", "other": "running"}.
 
 -- `name` names a `TaskAction`, and `statuses` are those that it applies to.
 CREATE TYPE action AS (
@@ -12,11 +15,14 @@ RETURN jsonb_build_object('outcome', _name, 'other', _other);
 CREATE FUNCTION refusal_of_requeue(_task tasks, _action action) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _merges boolean := _task.ordering IS NOT DISTINCT FROM 'merge';
-    _other text := holder_of(_task.queue, '{latest_call}', _task.unique_key, _task.names, _task.public_id);
+    _other text := owner_of(_task.queue, '{latest_call}', _task.unique_key, _task.names, _task.public_id);
 BEGIN
     IF _merges AND _other IS NOT NULL AND _action.mode IN ('continue', 'restart') THEN
-        RETURN outcome(CASE WHEN is_dead_letter(_task) AND _action.payload_hash IS NULL AND NOT _task.workflow_started
-                            THEN 'obsolete' ELSE 'superseded' END, _other);
+        -- A later call has replaced this one. `act` discards an obsolete task.
+        IF is_dead_letter(_task) AND _action.payload_hash IS NULL AND NOT _task.workflow_started THEN
+            RETURN outcome('obsolete', _other);
+        END IF;
+        RETURN outcome('superseded', _other);
     ELSIF _task.is_pruned THEN
         RETURN outcome('pruned');
     ELSIF _task.workflow_started AND has_steps(_task.id) THEN
@@ -29,7 +35,7 @@ END $$;
 CREATE FUNCTION new_due_time(_change action, _now timestamptz) RETURNS timestamptz STABLE
 RETURN coalesce(from_millis(_change.due_at_ms), _now + millis(_change.delay_ms));
 
--- Each reason is a `ChangeRefusal`.
+-- Returns why a task cannot be changed, as a `ChangeRefusal`, or NULL if it can.
 CREATE FUNCTION refusal_of_change(_task tasks, _change action) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _due_at timestamptz := new_due_time(_change, clock());
@@ -45,7 +51,7 @@ BEGIN
     RETURN CASE WHEN _reason IS NOT NULL THEN outcome('unchangeable', _reason) END;
 END $$;
 
--- Returns why only force cancels a task, if that is so.
+-- Returns why a cancellation of the task needs force, or NULL if it does not.
 CREATE FUNCTION protection_of(_task tasks) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _parent parents := CASE WHEN _task.is_step THEN parent_of(_task.id) END;
@@ -92,7 +98,9 @@ DECLARE
 BEGIN
     PERFORM record_change(_task, NULL, CASE WHEN is_dead_letter(_task) THEN _task.status END, NULL, -_task.prunable_bytes);
     PERFORM take_keys(ARRAY[_task.id]), join_order(ARRAY[_task.id]);
-    PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.names, clock()) WHERE _task.ordering = 'merge';
+    IF _task.ordering = 'merge' THEN
+        PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.names, clock());
+    END IF;
     IF _payload IS NOT NULL THEN
         UPDATE tasks SET payload = _payload, payload_hash = _action.payload_hash, has_secrets = _action.has_secrets WHERE id = _task.id;
     END IF;
@@ -109,7 +117,7 @@ BEGIN
     _task.requeues := _task.requeues + 1;
     _task.requeued_at := clock();
     _task.expires_at := CASE WHEN NOT _task.workflow_started THEN _task.requeued_at + millis(_task.ttl_ms) END;
-    _task.earlier_attempts := least(coalesce(_task.earlier_attempts, 0) + _task.attempt, 4294967295);
+    _task.earlier_attempts := least(coalesce(_task.earlier_attempts, 0) + _task.attempt, max_counter());
     _task.attempt := 1;
     _task.crashes := 0;
     _task.finished_at := NULL;
@@ -119,8 +127,14 @@ BEGIN
     _task.settled_lease := NULL;
     _task.cancel_reason := NULL;
     _task.result := NULL;
-    PERFORM CASE WHEN is_first(_task.id) THEN make_ready(_task, 'requeued') ELSE delay(_task, 'waiting', 'infinity', 'requeued') END;
-    PERFORM request_cancellation(lock_task(_task.id), _action.reason) WHERE _action.mode = 'cancel';
+    IF is_first(_task.id) THEN
+        PERFORM make_ready(_task, 'requeued');
+    ELSE
+        PERFORM delay(_task, 'waiting', 'infinity', 'requeued');
+    END IF;
+    IF _action.mode = 'cancel' THEN
+        PERFORM request_cancellation(lock_task(_task.id), _action.reason);
+    END IF;
 END $$;
 
 CREATE FUNCTION change_task(_old tasks, _change action) RETURNS void LANGUAGE plpgsql AS $$
@@ -130,7 +144,7 @@ DECLARE
     _task tasks := _old;
 BEGIN
     _task.priority := coalesce(_change.priority, _old.priority);
-    _task.max_attempts := nullif(coalesce(_change.max_attempts, _old.max_attempts), 4294967295);
+    _task.max_attempts := nullif(coalesce(_change.max_attempts, _old.max_attempts), max_counter());
     IF _due_at > _now THEN
         _task.due_is_absolute := _change.due_at_ms IS NOT NULL;
     END IF;
@@ -158,7 +172,9 @@ BEGIN
     END IF;
     CASE _action.name
         WHEN 'cancel', 'purge_backlog' THEN
-            PERFORM forbid_revival(_task) WHERE _task.is_step;
+            IF _task.is_step THEN
+                PERFORM forbid_revival(_task);
+            END IF;
             RETURN outcome(request_cancellation(_task, _action.reason, _action.force IS TRUE));
         WHEN 'run_now' THEN
             IF _task.status = 'waiting' THEN
@@ -184,7 +200,9 @@ DECLARE
     _outcome jsonb;
     _outcomes jsonb[] := '{}';
 BEGIN
-    PERFORM lock_queue(_queue) WHERE NOT _action.dry_run;
+    IF NOT _action.dry_run THEN
+        PERFORM lock_queue(_queue);
+    END IF;
     _now := clock();
     FOR _target IN SELECT * FROM jsonb_to_recordset(_request -> 'targets') AS target (id text, finished_at bigint) LOOP
         _target.id := resolve_id(_target.id);
@@ -193,12 +211,18 @@ BEGIN
             _outcome := coalesce(refusal(_task, _action, _target.finished_at), outcome('done'));
         ELSE
             _task := lock_task(_task.id);
-            _outcome := coalesce(refusal(_task, _action, _target.finished_at), apply_action(_task, _action, _payload));
-            PERFORM discard_dead_letter(_task) WHERE _outcome ->> 'outcome' = 'obsolete';
+            _outcome := refusal(_task, _action, _target.finished_at);
+            IF _outcome IS NULL THEN
+                _outcome := apply_action(_task, _action, _payload);
+            END IF;
+            IF _outcome ->> 'outcome' = 'obsolete' THEN
+                PERFORM discard_dead_letter(_task);
+            END IF;
         END IF;
         _outcomes := _outcomes || _outcome;
     END LOOP;
 
+    -- Unlike `count`, `sum` is NULL for no rows, and `write_audit` then writes nothing.
     PERFORM write_audit(_queue, (_request -> 'audit') || '{"action": "discard"}', sum(1) FILTER (WHERE own ->> 'outcome' = 'obsolete')),
             write_audit(_queue, _request -> 'audit', sum(1) FILTER (WHERE own ->> 'outcome' IN ('done', 'requested')))
     FROM unnest(_outcomes) AS own WHERE NOT _action.dry_run;

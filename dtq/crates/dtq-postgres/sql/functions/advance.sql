@@ -1,4 +1,8 @@
 -- `WorkflowStore::advance`, which states the rules.
+--
+-- `advance` appends a workflow's new commands to its history, and enqueues their steps. A step usually creates its task. If
+-- another task owns its key, the step *shares* that task, or fails. `steps` records which steps wait for a task, and `parents`
+-- which step created it.
 
 -- A `WorkflowStep`.
 CREATE TYPE new_step AS (
@@ -30,18 +34,18 @@ BEGIN
         SET workflow = excluded.workflow, number = excluded.number, kind = excluded.kind,
             inherits_protection = excluded.inherits_protection, is_only_for_steps = true
     )
-    INSERT INTO steps SELECT step.* FROM generate_subscripts(_ids, 1) AS n, step_row(_steps[n], id_of(_ids[n]), false) AS step;
+    INSERT INTO steps SELECT step.* FROM generate_subscripts(_ids, 1) AS n, step_row(_steps[n], id_of(_ids[n]), _is_shared => false) AS step;
 END $$;
 
 -- Fails a step that gets no task because of another one.
 CREATE FUNCTION refusal_of_step(_step new_step, _other text, _reason text) RETURNS step_end
-RETURN (step_row(_step, NULL, true), _other, 'failed', 'never_started',
+RETURN (step_row(_step, NULL, _is_shared => true), _other, 'failed', 'never_started',
         to_json(format('not enqueued, because task %s %s', _other, _reason)))::step_end;
 
-CREATE FUNCTION refusal_of_arguments(_step new_step, _holder text) RETURNS step_end
-RETURN refusal_of_step(_step, _holder, 'has the same key but other arguments: use another key, or pass the same arguments');
+CREATE FUNCTION refusal_of_arguments(_step new_step, _owner text) RETURNS step_end
+RETURN refusal_of_step(_step, _owner, 'has the same key but other arguments: use another key, or pass the same arguments');
 
--- Lets a step end as another task does. 10,000 is `MAX_WAITING_STEPS`.
+-- Lets a step end as another task does. 10,000 is `MAX_STEPS_PER_TASK`.
 --
 -- Like the following functions, this returns the end of the step if that is known already, and otherwise NULL.
 CREATE FUNCTION share_task(_step new_step, _task tasks) RETURNS step_end LANGUAGE plpgsql AS $$
@@ -51,57 +55,60 @@ BEGIN
     END IF;
     UPDATE tasks SET is_shared = true WHERE id = _task.id AND NOT is_shared AND status <> 'succeeded';
     IF _task.status > 'running' THEN
-        RETURN (step_row(_step, _task.id, true), _task.public_id, _task.status, failure_stage(_task, _task.status),
+        RETURN (step_row(_step, _task.id, _is_shared => true), _task.public_id, _task.status, failure_stage(_task, _task.status),
                 end_value(_task.status, _task.result, _task.failures))::step_end;
     END IF;
-    INSERT INTO steps SELECT * FROM step_row(_step, _task.id, true);
+    INSERT INTO steps SELECT * FROM step_row(_step, _task.id, _is_shared => true);
     RETURN NULL;
 END $$;
 
+-- Returns true if the owner's outcome is too old to count for this step, which then needs a task of its own.
 -- See `WorkflowStep::declared_at` and `WorkflowStep::first_after_requeue`.
-CREATE FUNCTION gives_up_keys(_holder tasks, _step new_step) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION gives_up_keys(_owner tasks, _step new_step) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    _parent parents := parent_of(_holder.id);
-    _is_repeated boolean := _holder.status > 'succeeded' OR _holder.status = 'succeeded' AND _step.kind IN ('undoable', 'cleanup');
+    _parent parents := parent_of(_owner.id);
+    _is_repeated boolean := _owner.status > 'succeeded' OR _owner.status = 'succeeded' AND _step.kind IN ('undoable', 'cleanup');
 BEGIN
-    RETURN (_holder.finished_at < from_millis(_step.declared_at_ms)
+    RETURN (_owner.finished_at < from_millis(_step.declared_at_ms)
             OR _is_repeated AND _parent.workflow = _step.workflow AND _parent.number < _step.first_after_requeue) IS TRUE;
 END $$;
 
+-- Enqueues the task of a step, or shares the task that owns its key.
 CREATE FUNCTION create_step(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end LANGUAGE plpgsql AS $$
 DECLARE
     _outcome json := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
-    _holder tasks;
+    _owner tasks;
 BEGIN
-    IF json_typeof(_outcome) = 'string' THEN
+    IF is_new_task(_outcome) THEN
         PERFORM adopt_tasks(_queue.id, ARRAY[_step], ARRAY[_outcome #>> '{}']);
         RETURN NULL;
     END IF;
 
-    _holder := lock_record(_outcome ->> 'holder');
-    IF _holder.id IS NULL THEN
+    _owner := lock_record(_outcome ->> 'holder');
+    IF _owner.id IS NULL THEN
         RETURN refusal_of_step(_step, _outcome ->> 'holder', 'holds its unique key, and its record is deleted');
-    ELSIF gives_up_keys(_holder, _step) THEN
-        IF release_idempotency_key(_holder) THEN
+    ELSIF gives_up_keys(_owner, _step) THEN
+        IF release_idempotency_key(_owner) THEN
             RETURN create_step(_queue, _call, _step, _payload);
         END IF;
     END IF;
     IF (_outcome ->> 'other_arguments')::boolean THEN
-        RETURN refusal_of_arguments(_step, _holder.public_id);
-    ELSIF 'undoable' IN (_step.kind, (parent_of(_holder.id)).kind) THEN
-        RETURN refusal_of_step(_step, _holder.public_id,
+        RETURN refusal_of_arguments(_step, _owner.public_id);
+    ELSIF 'undoable' IN (_step.kind, (parent_of(_owner.id)).kind) THEN
+        RETURN refusal_of_step(_step, _owner.public_id,
                                'has the same key, and a step with a compensation cannot be shared: give each call its own key');
     END IF;
-    RETURN share_task(_step, _holder);
+    RETURN share_task(_step, _owner);
 END $$;
 
+-- Enqueues a task that the workflow does not wait for.
 CREATE FUNCTION create_detached(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end LANGUAGE plpgsql AS $$
 DECLARE
-    _holder text := holder_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names);
+    _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names);
     _outcome json := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
 BEGIN
-    IF _holder IS NOT NULL AND _step.kind = 'detached' AND (_outcome ->> 'other_arguments')::boolean THEN
-        RETURN refusal_of_arguments(_step, _holder);
+    IF _owner IS NOT NULL AND _step.kind = 'detached' AND (_outcome ->> 'other_arguments')::boolean THEN
+        RETURN refusal_of_arguments(_step, _owner);
     END IF;
     RETURN NULL;
 END $$;
@@ -111,7 +118,7 @@ CREATE FUNCTION can_continue(_task tasks, _call call, _payload bytea) RETURNS bo
 BEGIN
     IF NOT _task.workflow_started OR _task.is_pruned THEN
         RETURN false;
-    ELSIF _task.status = 'cancelled' AND holder_of(_task.queue, '{idempotency}', _call.idempotency_key, _call.names) <> _task.public_id THEN
+    ELSIF _task.status = 'cancelled' AND owner_of(_task.queue, '{idempotency}', _call.idempotency_key, _call.names) <> _task.public_id THEN
         -- It has released its key, and another task has taken that.
         RETURN false;
     END IF;
@@ -121,7 +128,7 @@ BEGIN
            IS NOT DISTINCT FROM (_call.idempotency_key, _call.unique_key, coalesce(_call.group_name, ''));
 END $$;
 
--- See `WorkflowStep::previous`.
+-- Runs a step again after its workflow was requeued, with its previous task if possible. See `WorkflowStep::previous`.
 CREATE FUNCTION reopen_step(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end LANGUAGE plpgsql AS $$
 DECLARE
     _previous tasks := lock_record(_step.previous);
@@ -159,10 +166,13 @@ BEGIN
         IF _batch.is_plain THEN
             PERFORM adopt_tasks(_queue.id, _batch.steps, insert_tasks(_queue, _batch.calls, _payloads));
         ELSE
-            _end := CASE
-                WHEN _batch.calls[1].is_step IS NOT TRUE THEN create_detached(_queue, _batch.calls[1], _batch.steps[1], _payloads[1])
-                WHEN _batch.steps[1].previous IS NULL THEN create_step(_queue, _batch.calls[1], _batch.steps[1], _payloads[1])
-                ELSE reopen_step(_queue, _batch.calls[1], _batch.steps[1], _payloads[1]) END;
+            IF _batch.calls[1].is_step IS NOT TRUE THEN
+                _end := create_detached(_queue, _batch.calls[1], _batch.steps[1], _payloads[1]);
+            ELSIF _batch.steps[1].previous IS NULL THEN
+                _end := create_step(_queue, _batch.calls[1], _batch.steps[1], _payloads[1]);
+            ELSE
+                _end := reopen_step(_queue, _batch.calls[1], _batch.steps[1], _payloads[1]);
+            END IF;
             IF _end.task IS NOT NULL THEN
                 _ends := _ends || _end;
             END IF;
@@ -172,6 +182,8 @@ BEGIN
     PERFORM record_ends(_ends);
 END $$;
 
+-- Returns false if the write is refused, because the worker has lost its lease, has an outdated history, or has missed a
+-- cancellation. Returns NULL if another queue is locked, and `run` then repeats the call.
 CREATE FUNCTION advance(_queue queues, _request jsonb, _attachments bytea[]) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _request);

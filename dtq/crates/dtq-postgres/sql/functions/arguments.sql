@@ -121,6 +121,7 @@ BEGIN
     RETURN _text;
 END $$;
 
+-- Fills in a template such as `order:{id}`. Splitting it at the braces leaves the argument names at the even indexes.
 -- Like `key` in keys.rs. Returns NULL if only Rust can build the key.
 CREATE FUNCTION key_of_template(_template text, _arguments argument[]) RETURNS text LANGUAGE plpgsql STABLE STRICT AS $$
 DECLARE

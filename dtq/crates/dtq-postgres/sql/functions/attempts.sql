@@ -37,6 +37,7 @@ BEGIN
     RETURN false FROM tasks WHERE id = id_of(_lease.id);
 END $$;
 
+-- Returns for each lease whether its task may still start, see `TaskStore::may_start`.
 CREATE FUNCTION may_start(_leases jsonb) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN to_json(ARRAY(
@@ -48,7 +49,7 @@ BEGIN
         FROM jsonb_populate_recordset(NULL::lease, _leases) AS own));
 END $$;
 
--- `after` has a number for each queue.
+-- Returns the running tasks whose cancellation was requested. `after` has the last number that the caller saw in each queue.
 CREATE FUNCTION read_cancellations(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN coalesce(json_agg(page), '[]') FROM queues, LATERAL (
@@ -60,7 +61,7 @@ BEGIN
     WHERE name = ANY (texts(_request -> 'queues'));
 END $$;
 
--- Keeps `LogLine::MAX_KEPT` lines. Returns false if the lease is not current.
+-- Stores an attempt's progress, checkpoint and last `LogLine::MAX_KEPT` log lines. Returns false if the lease is not current.
 CREATE FUNCTION store_report(_report jsonb, _checkpoint bytea) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _report);
@@ -87,7 +88,10 @@ END $$;
 
 CREATE FUNCTION store_reports(_queue int, _reports jsonb, _checkpoints bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM lock_queue(_queue) WHERE cardinality(_checkpoints) > 1;
+    -- Locking several tasks without their queue could deadlock, see queues.sql.
+    IF cardinality(_checkpoints) > 1 THEN
+        PERFORM lock_queue(_queue);
+    END IF;
     RETURN json_agg(store_report(value, _checkpoints[ordinality])) FROM jsonb_array_elements(_reports) WITH ORDINALITY;
 END $$;
 

@@ -1,6 +1,15 @@
 -- Time, ids and replies. Requests and replies have their instants and durations in milliseconds.
+--
+-- All files use these idioms:
+--
+-- - Statuses are ordered. `< 'queued'` is delayed, retrying or waiting, `<= 'running'` is unfinished, `> 'running'` is finished.
+-- - A NULL limit means no limit. `least` and `greatest` ignore NULL, whereas `int8larger` and its relatives return NULL.
+-- - A STRICT function does nothing if an argument is NULL.
+-- - `(SELECT true .. LIMIT 1)` is an EXISTS that the planner cannot turn into a join. `OFFSET 0` keeps a subquery separate, too.
+-- - An expression such as `nullif(name, '')` or `coalesce(position, 0)` selects the index on that expression.
+-- - `#>> '{}'` converts a JSON string to text.
 
--- Read it after taking a lock, so that the holders of that lock see the time advance.
+-- Returns the store's time, in whole milliseconds. Read it after taking a lock, so that successive holders see the time advance.
 CREATE FUNCTION clock() RETURNS timestamptz
 RETURN coalesce(nullif(current_setting('dtq.test_time', true), '')::timestamptz, date_bin('1 ms', clock_timestamp(), 'epoch'));
 
@@ -26,7 +35,24 @@ CREATE FUNCTION millis_until(_at timestamptz) RETURNS bigint RETURN int8larger(t
 -- `BATCH` of the store contract.
 CREATE FUNCTION batch_size() RETURNS int IMMUTABLE RETURN 128;
 
+-- The approximate limit on the payloads that one transaction handles.
+CREATE FUNCTION batch_bytes() RETURNS int IMMUTABLE RETURN 4 << 20;
+
+-- `u32::MAX`, the largest value of the domain `counter`.
+CREATE FUNCTION max_counter() RETURNS bigint IMMUTABLE RETURN 4294967295;
+
+-- Queued tasks are ordered by their *level*, the lowest first, and then by their position:
+--
+--   -3       resumptions of cancelled workflows
+--   -2       other resumptions
+--   -1       suspects
+--   0        the front: tasks that return after a reclaim or `rate_limited`
+--   1 to 10  the priorities 9 to 0
 CREATE FUNCTION level_of(_priority int) RETURNS int IMMUTABLE RETURN 10 - _priority;
+CREATE FUNCTION first_level() RETURNS int IMMUTABLE RETURN -3;
+CREATE FUNCTION suspect_level() RETURNS int IMMUTABLE RETURN -1;
+CREATE FUNCTION front_level() RETURNS int IMMUTABLE RETURN 0;
+CREATE FUNCTION last_level() RETURNS int IMMUTABLE RETURN level_of(0);
 
 CREATE FUNCTION public_id_of(_queue text, _priority int, _at timestamptz, _id bigint) RETURNS text STABLE
 RETURN concat(_queue, ':', _priority, '-', to_millis(_at), '-', _id);
@@ -36,6 +62,8 @@ CREATE FUNCTION queue_of(_public_id text) RETURNS text IMMUTABLE RETURN split_pa
 CREATE FUNCTION id_of(_public_id text) RETURNS bigint IMMUTABLE RETURN left(split_part(_public_id, '-', -1), 18)::bigint;
 
 CREATE FUNCTION texts(_array jsonb) RETURNS text[] IMMUTABLE RETURN ARRAY(SELECT jsonb_array_elements_text(_array));
+
+CREATE FUNCTION occurrences(_items text[], _item text) RETURNS int IMMUTABLE RETURN cardinality(array_positions(_items, _item));
 
 CREATE FUNCTION last_items(_items jsonb[], _count int) RETURNS jsonb[] IMMUTABLE
 RETURN _items[cardinality(_items) - _count + 1:];

@@ -4,17 +4,19 @@
 -- of a busy queue where the live entries begin, and scans start at these *bounds*:
 --
 --   `min_positions`  the queued tasks of each level; a group has its own bound in `turns`
---   `min_by_name`    the same for frequent names, so that the backlog of one name does not hold the others back
+--   `min_by_name`    the same for frequent names, so that the backlog of one name does not keep the bounds of others low
 --   `min_time`       the ends of leases, timers, resumptions, and the deletion of records and keys
 --   `min_change`     the rows of `changes` and `requests`
 --
 -- No live row may be below a bound. So these positions come from `numbers`, and no transition writes a time from before its call,
 -- apart from a `resume_at` of '-infinity', which has its own scan. But calls without the queue's lock commit in any order, so a bound
--- rises at most to the last *mark*, and only after all calls of that moment have ended.
+-- rises in two phases. One cleanup records a *mark*: the time, the value of `numbers`, and the calls that are running. Once those calls
+-- have ended, nothing can write below the mark, and a later cleanup raises the bounds at most to it.
 --
 -- `turns` has no such order. Its few live rows move to a new *generation* instead, which leaves the dead ones behind.
 
--- It reads the statistics only every ten seconds, because Postgres 14 has to ask another process for them.
+-- Returns true if `tasks` has many dead rows. Reads the statistics only every ten seconds, because Postgres 14 has to ask another
+-- process for them.
 CREATE FUNCTION needs_bounds(_queue queues) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF date_bin('10 s', cleanup_time(_queue.id), 'epoch') = date_bin('10 s', clock(), 'epoch') THEN
@@ -26,7 +28,7 @@ END $$;
 -- A quiet queue gets few marks.
 CREATE FUNCTION events_between_marks() RETURNS int IMMUTABLE RETURN 1000;
 
--- Levels begin at -3, see `tasks.level`. Without a bound, this is the smallest number.
+-- Returns the bound of a level, or the smallest `bigint` if there is none. Index 1 of the array is level -3.
 CREATE FUNCTION min_position(_queue queues, _level int) RETURNS bigint IMMUTABLE
 RETURN coalesce(_queue.min_positions[_level + 4], 1::bigint << 63);
 
@@ -79,9 +81,9 @@ RETURN ARRAY(SELECT DISTINCT CASE WHEN pid IS NULL THEN 'prepared' ELSE virtualt
 CREATE FUNCTION first_positions(_queue queues) RETURNS bigint[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT least((_queue.mark).number, (SELECT position FROM queued_at(_queue, own, false) ORDER BY position LIMIT 1),
-                     (SELECT position FROM queued_at(_queue, own, true) WHERE own < 0 ORDER BY position LIMIT 1))
-        FROM generate_series(-3, level_of(0)) AS own);
+        SELECT least((_queue.mark).number, (SELECT position FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1),
+                     (SELECT position FROM queued_at(_queue, own, _has_group => true) WHERE own < 0 ORDER BY position LIMIT 1))
+        FROM generate_series(first_level(), last_level()) AS own);
 END $$;
 
 -- The same for frequent names, at the levels that have a backlog. It finds further ones by picking a task from each recent change.
@@ -91,7 +93,7 @@ DECLARE
 BEGIN
     RETURN jsonb_object_agg(own.name, (
         SELECT jsonb_object_agg(own_level, least((_queue.mark).number, (SELECT position FROM ungrouped(_queue, own_level, own.name) LIMIT 1)))
-        FROM generate_series(0, level_of(0)) AS own_level WHERE min_position(_queue, own_level) < (_queue.mark).number))
+        FROM generate_series(0, last_level()) AS own_level WHERE min_position(_queue, own_level) < (_queue.mark).number))
     FROM (
         SELECT name FROM (
             SELECT task.name, 1 AS weight
@@ -126,14 +128,16 @@ BEGIN
     RETURN _events;
 END $$;
 
--- The caller holds the lock of the queue.
+-- Raises the bounds towards the previous mark, and records a new mark. The caller holds the lock of the queue.
 CREATE FUNCTION update_bounds(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _last mark := _queue.mark;
     _mark mark;
 BEGIN
     IF NOT needs_bounds(_queue) THEN
-        PERFORM drop_bounds(_queue.id) WHERE _last.at IS NOT NULL;
+        IF _last.at IS NOT NULL THEN
+            PERFORM drop_bounds(_queue.id);
+        END IF;
         RETURN;
     END IF;
     _mark.events := events FROM totals WHERE queue = _queue.id;

@@ -99,6 +99,7 @@ DECLARE
                                     OR EXISTS (SELECT FROM steps WHERE task = _step.task AND position <> _step.position);
     _needs_outcome boolean := _step.is_pivot OR _mode = 'unless_started';
 BEGIN
+    -- The task continues for its other callers. A pivot or an undoable step keeps waiting for the outcome, unless it is forced.
     IF _is_needed_by_others AND NOT _step.has_dropped THEN
         IF _mode = 'force' OR NOT _step.is_pivot AND _parent.kind IS DISTINCT FROM 'undoable' THEN
             PERFORM leave_task(_step, _task, _reason);
@@ -116,16 +117,16 @@ BEGIN
     RETURN true;
 END $$;
 
--- Without `numbers`, this returns all.
+-- Returns the unfinished steps of a workflow that have one of `numbers`, or all of them if that field is missing.
 CREATE FUNCTION unfinished_steps(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN coalesce(json_agg(json_build_object('number', number, 'position', steps.position, 'task', public_id, 'is_running', status = 'running')
                              ORDER BY number, part NULLS FIRST), '[]')
     FROM unnest(CASE WHEN _request ? 'numbers' THEN texts(_request -> 'numbers')::bigint[] ELSE '{NULL}' END) AS own, steps, task_with_id(task)
-    WHERE steps.workflow = id_of(_request ->> 'workflow') AND number BETWEEN coalesce(own, 0) AND coalesce(own, 4294967295);
+    WHERE steps.workflow = id_of(_request ->> 'workflow') AND number BETWEEN coalesce(own, 0) AND coalesce(own, max_counter());
 END $$;
 
--- Cancels a batch of those, unless they have ended meanwhile.
+-- Cancels a batch of steps that `unfinished_steps` has returned, unless they have ended meanwhile.
 CREATE FUNCTION cancel_steps(_queue queues, _request jsonb) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _request);
@@ -146,7 +147,7 @@ BEGIN
         END IF;
     END LOOP;
 
-    -- Only now, because a later step of this batch would have revived its task.
+    -- Cancel the tasks only after all steps are dropped. Otherwise a later step of this batch would revive its task.
     FOREACH _id IN ARRAY _dropped LOOP
         _task := lock_task(_id);
         IF _task.status <= 'running' THEN

@@ -35,7 +35,7 @@ CREATE FUNCTION pending_changes(_queue queues) RETURNS SETOF changes LANGUAGE sq
     SELECT * FROM changes WHERE queue = _queue.id AND number >= _queue.min_change
 $$;
 
--- Exact in the caller's snapshot.
+-- Returns the counts of a queue. They are exact in the caller's snapshot.
 CREATE FUNCTION counts_of(_queue queues) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN add_counts((SELECT counts FROM totals WHERE queue = _queue.id), ARRAY(SELECT own FROM pending_changes(_queue) AS own));
@@ -46,7 +46,8 @@ BEGIN
     RETURN coalesce(sum(value::bigint), 0) FROM jsonb_each(counts_of(_queue)) WHERE key IN ('delayed', 'retrying', 'waiting', 'queued');
 END $$;
 
--- Returns false if changes may be left.
+-- Moves a batch of changes to `totals` and `event_batches`, and trims the event log. Returns false if changes may be left. Queue
+-- 0 is the log of worker events.
 CREATE FUNCTION sum_up_changes(_queue int, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _max_changes constant int := 4096;

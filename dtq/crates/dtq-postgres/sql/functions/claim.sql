@@ -1,7 +1,10 @@
 -- `TaskStore::claim` and `TaskStore::next_work`. Claims also do the chores of their queue, so there is no leader.
+--
+-- `claim` takes no queue lock if it only has to start the first tasks, so such claims run in parallel. Anything else goes through
+-- `claim_with_lock`: redeliveries, timers, reclaims, limits, groups and suspects. selection.sql chooses the tasks.
 
--- Returns when a claim must next promote a task, let one expire, return a schedule, or release a group that a dead letter holds.
--- Returns `_until` if there is nothing before it, and it is finite.
+-- Returns when a claim must next promote a task, let one expire, return a schedule, or release a group that a dead letter blocks.
+-- If there is nothing before `_until`, returns `_until`, or NULL if that is 'infinity'.
 CREATE FUNCTION first_timer(_queue queues, _until timestamptz) RETURNS timestamptz LANGUAGE plpgsql AS $$
 BEGIN
     RETURN least(min(timer_at), nullif(_until, 'infinity'),
@@ -57,7 +60,7 @@ BEGIN
     _claim.lease := nextval('numbers');
     FOR _task IN SELECT id, length(payload) AS bytes FROM tasks
                  WHERE queue = _queue.id AND lease_until >= _queue.min_time AND worker = _claim.worker AND is_resumption = _claim.is_for_resumptions
-                   AND NOT _claim.holding @> jsonb_build_array(jsonb_build_object('id', public_id, 'lease', lease))
+                   AND NOT _claim.owned_leases @> jsonb_build_array(jsonb_build_object('id', public_id, 'lease', lease))
                  ORDER BY lease_until, id FOR NO KEY UPDATE
     LOOP
         CONTINUE WHEN NOT try_lock_lease(_task.id) OR finish_if_completed(lock_task(_task.id));
@@ -68,15 +71,18 @@ BEGIN
         _claim.started := _claim.started || _task.id;
         _claim.bytes_left := _claim.bytes_left - _task.bytes;
         _claim.slots := CASE WHEN _claim.bytes_left > 0 THEN _claim.slots - 1 ELSE 0 END;
-        _claim.quota := _claim.quota - (SELECT (name = ANY (_claim.quota_names))::int FROM tasks WHERE id = _task.id);
+        IF (SELECT name = ANY (_claim.quota_names) FROM tasks WHERE id = _task.id) THEN
+            _claim.quota := _claim.quota - 1;
+        END IF;
     END LOOP;
 END $$;
 
 CREATE FUNCTION has_ungrouped_with_name(_queue queues, _name text) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM generate_series(0, level_of(0)) AS own WHERE (SELECT true FROM ungrouped(_queue, own, _name) LIMIT 1));
+    RETURN EXISTS (SELECT FROM generate_series(0, last_level()) AS own WHERE (SELECT true FROM ungrouped(_queue, own, _name) LIMIT 1));
 END $$;
 
+-- Sets `restricted` and `by_name`. The names under a quota are restricted only if this claim could use the quota up.
 CREATE FUNCTION note_restrictions(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     _claim.restricted := _claim.unknown || CASE WHEN _claim.quota < _claim.slots + 1 THEN _claim.quota_names END || ARRAY(
@@ -137,13 +143,13 @@ END $$;
 CREATE FUNCTION start_within_limits(INOUT _claim claim, INOUT _report claim_report, _queue queues) LANGUAGE plpgsql AS $$
 DECLARE
     _gate gate := queue_gate(_queue);
-    _is_capped boolean := (_gate.room < _claim.slots) IS TRUE;
+    _is_capped boolean := (_gate.capacity < _claim.slots) IS TRUE;
     _redelivered int := cardinality(_claim.started);
     _suspect candidate[];
     _suspect_at timestamptz;
     _next_start timestamptz;
 BEGIN
-    _claim.slots := least(_claim.slots, _gate.room);
+    _claim.slots := least(_claim.slots, _gate.capacity);
     _report.has_suspects := has_suspects(_queue);
     IF _report.has_suspects AND _claim.accepts_suspect AND _claim.slots > 0 THEN
         SELECT * INTO _suspect, _suspect_at FROM next_suspect(_claim, _queue);
@@ -173,13 +179,14 @@ DECLARE
     _queue queues := lock_queue(_claim.queue);
     _result record;
 BEGIN
-    IF _claim.holding IS NOT NULL THEN
+    IF _claim.owned_leases IS NOT NULL THEN
         _result := redeliver(_claim, _queue);
         _claim := _result._claim;
         _report.more := _result._more;
     END IF;
     IF _queue.pause IS NOT NULL OR _report.needs_manifest THEN
         _report.paused := _queue.pause IS NOT NULL;
+        -- A pause takes precedence. Otherwise the worker must declare its manifest, and then claim again.
         _report.needs_manifest := NOT _report.paused;
         _report.more := NOT _report.paused;
         RETURN claim_reply(_queue, _claim, _report);
@@ -200,8 +207,10 @@ BEGIN
     END IF;
 
     _claim := note_restrictions(_claim, _queue);
-    -- Only that way are expired tasks ended, instead of being passed over by every claim.
-    _claim.by_name := _claim.by_name OR (_timer <= clock()) IS TRUE;
+    -- More timers are due. Selection by name ends the expired tasks that it meets, which every claim would otherwise read past.
+    IF _timer <= clock() THEN
+        _claim.by_name := true;
+    END IF;
     _result := start_within_limits(_claim, _report, _queue);
     _claim := _result._claim;
     _report := _result._report;
@@ -216,8 +225,11 @@ DECLARE
     _timer timestamptz := next_timer(_queue);
     _now timestamptz := clock();
     _has_lost_tasks boolean := false;
+    _has_chores boolean;
+    _is_limited boolean;
 BEGIN
     IF _queue.id IS NULL THEN
+        -- The queue does not exist yet, so the report is empty.
         RETURN claim_reply(_queue, _claim, ROW(false, false, false, false, false, NULL, NULL, NULL));
     END IF;
 
@@ -231,10 +243,10 @@ BEGIN
         _report.needs_manifest := NOT EXISTS (SELECT FROM manifests WHERE queue = _queue.name AND hash = _claim.manifest);
     END IF;
 
-    IF _timer <= clock() OR _has_lost_tasks OR _report.needs_manifest
-       OR num_nonnulls(_claim.holding, _queue.pause, _queue.concurrency, _queue.rate, _queue.recheck_after) > 0
-       OR has_turns(_queue) OR has_suspects(_queue)
-    THEN
+    _has_chores := _timer <= clock() OR _has_lost_tasks OR _report.needs_manifest
+                   OR _claim.owned_leases IS NOT NULL OR _queue.recheck_after IS NOT NULL;
+    _is_limited := _queue.pause IS NOT NULL OR _queue.concurrency IS NOT NULL OR _queue.rate IS NOT NULL;
+    IF _has_chores OR _is_limited OR has_turns(_queue) OR has_suspects(_queue) THEN
         RETURN claim_with_lock(_claim, _report, _timer, _has_lost_tasks);
     END IF;
     _claim := note_restrictions(_claim, _queue);
@@ -242,7 +254,7 @@ BEGIN
         RETURN claim_with_lock(_claim, _report, _timer, _has_lost_tasks);
     END IF;
 
-    _claim := start_unrestricted(_claim, _queue, level_of(0), _claim.slots);
+    _claim := start_unrestricted(_claim, _queue, last_level(), _claim.slots);
     _report.more := _claim.slots = 0 AND has_ungrouped(_queue);
     _report.next_due_ms := time_to_timer(_queue, _timer);
     RETURN claim_reply(_queue, _claim, _report);

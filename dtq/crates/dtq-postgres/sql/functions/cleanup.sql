@@ -34,7 +34,7 @@ CREATE FUNCTION expired_records(_queue queues, _now timestamptz, _count int) RET
         ORDER BY delete_at LIMIT _count) AS old
 $$;
 
--- The clock may have been set back.
+-- Returns true if `_at` is less than `_pause` from now. It may be in the future if the clock was set back.
 CREATE FUNCTION is_within(_pause interval, _at timestamptz) RETURNS boolean RETURN (clock() - _at < _pause AND _at - clock() < _pause) IS TRUE;
 
 -- Cleans up a queue, unless it is locked. Returns false if work is left.
@@ -84,7 +84,7 @@ BEGIN
     IF clock_was_set_back(_queue) THEN
         _is_done := restart_waits(_queue) AND _is_done;
     END IF;
-    -- Otherwise a reader of events is doing this.
+    -- If the row is locked, a reader of events is already summing up the changes.
     IF EXISTS (SELECT FROM totals WHERE queue = _queue FOR UPDATE SKIP LOCKED) THEN
         _is_done := sum_up_changes(_queue, _events_to_keep) AND _is_done;
     END IF;
@@ -117,8 +117,8 @@ CREATE FUNCTION prunable_records(_queue int, _from timestamptz) RETURNS SETOF ta
     ORDER BY coalesce(delete_at, 'infinity'), id
 $$;
 
--- Returns where those begin. This has no bound, because a new record may have a shorter retention than all others. So a queue with
--- many dead rows continues where it has last found one, and goes back to the beginning once a minute.
+-- Returns the `delete_at` of the first prunable record. That index has no bound, because a new record may have a shorter
+-- retention than all others. So a queue with many dead rows continues from its last result, and starts over once a minute.
 CREATE FUNCTION first_to_prune(_queue queues) RETURNS timestamptz LANGUAGE plpgsql AS $$
 DECLARE
     _last timestamptz := (SELECT pruned_from FROM cleanups WHERE queue = _queue.id AND (_queue.mark).at IS NOT NULL
@@ -128,6 +128,8 @@ BEGIN
                     (SELECT delete_at FROM prunable_records(_queue.id, '-infinity') LIMIT 1));
 END $$;
 
+-- Frees a batch of finished records while they exceed `keep` bytes. A task with a key loses only its payload, because duplicate
+-- calls need its record.
 CREATE FUNCTION prune(_queue queues, _request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz;
@@ -156,7 +158,10 @@ BEGIN
     LOOP
         EXIT WHEN _freed >= _wanted;
         _freed := _freed + _task.prunable_bytes;
-        _tasks := _tasks + (_task.delete_at > _now)::int;
+        -- The report leaves out records whose retention had already ended.
+        IF _task.delete_at > _now THEN
+            _tasks := _tasks + 1;
+        END IF;
         IF _task.has_key THEN
             UPDATE tasks
             SET payload = convert_to(format('"pruned:%s"', lpad(to_hex(payload_hash), 16, '0')), 'UTF8'), is_pruned = true, prunable_bytes = NULL

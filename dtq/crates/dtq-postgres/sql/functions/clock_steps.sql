@@ -1,6 +1,6 @@
 -- After the clock was set back, a wait that began in the future begins again. This never shortens a wait.
 
--- Returns false if delays are left.
+-- Restarts the leases, holds, schedules and a batch of the delays of a queue. Returns false if delays are left.
 CREATE FUNCTION restart_waits(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _max_delays constant int := 10000;
@@ -12,7 +12,7 @@ BEGIN
     UPDATE group_states SET held_until = _now + held_for WHERE queue = _queue AND held_until > _now + held_for;
     UPDATE queues SET recheck_after = '' WHERE id = _queue;
 
-    -- The new revision rejects a run that was computed before the step.
+    -- The new revision rejects a run that was computed before the clock was set back.
     UPDATE schedules
     SET revision = nextval('numbers'), declared_until = timestamptz_smaller(declared_until, _now + declaration_ttl()),
         check_at = CASE WHEN check_at > _now AND NOT is_suspended THEN _now ELSE check_at END

@@ -1,4 +1,11 @@
 -- `TaskStore::enqueue`.
+--
+-- Calls are inserted together, in one statement. Only those that may meet another task or the depth limit are handled one by one.
+-- The *outcome* of a call is one of these JSON values:
+--
+--   "default:5-1700000000000-17"                              the id of its new task
+--   {"holder": .., "other_arguments": .., "in_progress": ..}  the task that owns its key
+--   {"depth": .., "limit": ..}                                the queue is full
 
 -- A task to enqueue. Most fields are columns of `tasks`.
 CREATE TYPE call AS (
@@ -11,6 +18,8 @@ CREATE TYPE call AS (
     public_id text, committed_at timestamptz, waited_ms bigint,  -- of a call in a transaction; the last is how long it has been ready
     is_repeated boolean  -- an earlier call of the request has one of its keys, or its ordered group
 );
+
+CREATE FUNCTION is_new_task(_outcome json) RETURNS boolean IMMUTABLE RETURN json_typeof(_outcome) = 'string';
 
 CREATE FUNCTION due_time(_call call, _now timestamptz) RETURNS timestamptz STABLE
 RETURN greatest(_now, _now + millis(_call.delay_ms), from_millis(_call.due_at_ms));
@@ -50,13 +59,13 @@ BEGIN
                idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, (due_at_ms > to_millis(_now)) IS TRUE
         FROM numbered
         RETURNING id, public_id, status, name, has_group, group_name, level, position, ordering,
-                  idempotency_key IS NOT NULL OR unique_key IS NOT NULL AND ordering IS DISTINCT FROM 'merge' AS holds_keys
+                  idempotency_key IS NOT NULL OR unique_key IS NOT NULL AND ordering IS DISTINCT FROM 'merge' AS owns_keys
     ), recorded AS (
         INSERT INTO changes (queue, at, event, became, subjects, attempts)
         SELECT _queue.id, _now, 'queued', status, array_agg(public_id), array_agg(1::bigint) FROM inserted GROUP BY status
     )
     SELECT array_agg(public_id), array_agg((name, group_name, level, position)::lane) FILTER (WHERE has_group AND status = 'queued'),
-           array_agg(id) FILTER (WHERE holds_keys), array_agg(id) FILTER (WHERE ordering IS NOT NULL)
+           array_agg(id) FILTER (WHERE owns_keys), array_agg(id) FILTER (WHERE ordering IS NOT NULL)
     INTO _ids, _lanes, _with_keys, _with_order FROM inserted;
 
     IF _lanes IS NOT NULL THEN
@@ -90,8 +99,8 @@ END $$;
 CREATE FUNCTION task_of_key(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _at timestamptz := time_of(_call.committed_at);
-    _holder text := holder_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names, _now => _at);
-    _is_repeated boolean := _holder IS NOT NULL;
+    _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names, _now => _at);
+    _is_repeated boolean := _owner IS NOT NULL;
     _task record;
 BEGIN
     IF NOT _is_repeated AND _call.expires_on_arrival THEN
@@ -99,18 +108,18 @@ BEGIN
     ELSIF NOT _is_repeated AND _call.ordering = 'merge' THEN
         RETURN merge_call(_queue, _call, _payload);
     END IF;
-    _holder := coalesce(_holder, holder_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.names, _now => _at));
-    IF _holder IS NULL THEN
+    _owner := coalesce(_owner, owner_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.names, _now => _at));
+    IF _owner IS NULL THEN
         RETURN NULL;
     END IF;
 
-    SELECT id, status, is_step, payload_hash INTO _task FROM tasks WHERE id = id_of(_holder);
+    SELECT id, status, is_step, payload_hash INTO _task FROM tasks WHERE id = id_of(_owner);
     IF _task.is_step AND _task.status <= 'running' AND _call.is_step IS NOT TRUE THEN
         -- From now on, this caller relies on the task too.
         UPDATE parents SET is_only_for_steps = false WHERE task = _task.id AND kind <> 'undoable';
         UPDATE tasks SET dead_letter = true WHERE id = _task.id AND FOUND AND _call.dead_letter AND NOT dead_letter;
     END IF;
-    RETURN json_build_object('holder', _holder, 'other_arguments', (_task.payload_hash <> _call.payload_hash) IS TRUE,
+    RETURN json_build_object('holder', _owner, 'other_arguments', (_task.payload_hash <> _call.payload_hash) IS TRUE,
                              'in_progress', _is_repeated AND _task.status <= 'running');
 END $$;
 
@@ -127,30 +136,38 @@ BEGIN
                 WHERE (queue, merges, key) = (_queue, ordering = 'merge', order_key(ordering, unique_key, coalesce(group_name, ''))) LIMIT 1)));
 END $$;
 
--- Returns for each call the id of its new task, or an object that says why there is none.
--- `_depth` is that of the queue if its limit applies.
+-- Returns the outcome of each call. `_one_by_one` has the ascending indexes of the calls that need their own checks. `_depth` is
+-- the depth of the queue, or NULL if no depth limit applies.
 CREATE FUNCTION insert_calls(_queue queues, _calls call[], _payloads bytea[], _one_by_one int[], _depth bigint) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _next int;
     _done int := 0;
+    _outcome json;
     _outcomes json[];
 BEGIN
     IF _one_by_one = '{}' THEN
         RETURN to_json(insert_tasks(_queue, _calls, _payloads));
     END IF;
 
-    -- The calls between those are inserted together.
+    -- The calls before each of these indexes are inserted together. An index past the end covers the last of them.
     FOREACH _next IN ARRAY _one_by_one || cardinality(_calls) + 1 LOOP
         IF _next > _done + 1 THEN
             _outcomes := _outcomes || ARRAY(
                 SELECT to_json(unnest(insert_tasks(_queue, _calls[_done + 1:_next - 1], _payloads[_done + 1:_next - 1]))));
         END IF;
         EXIT WHEN _next > cardinality(_calls);
-        _outcomes := _outcomes || coalesce(
-            task_of_key(_queue, _calls[_next], _payloads[_next]),
-            CASE WHEN _depth >= _queue.max_depth THEN json_build_object('depth', _depth, 'limit', _queue.max_depth) END,
-            insert_task(_queue, _calls[_next], _payloads[_next]));
-        _depth := _depth + (json_typeof(_outcomes[_next]) = 'string')::int;
+        _outcome := task_of_key(_queue, _calls[_next], _payloads[_next]);
+        IF _outcome IS NULL THEN
+            IF _depth >= _queue.max_depth THEN
+                _outcome := json_build_object('depth', _depth, 'limit', _queue.max_depth);
+            ELSE
+                _outcome := insert_task(_queue, _calls[_next], _payloads[_next]);
+            END IF;
+        END IF;
+        IF is_new_task(_outcome) THEN
+            _depth := _depth + 1;
+        END IF;
+        _outcomes := _outcomes || _outcome;
         _done := _next;
     END LOOP;
     RETURN to_json(_outcomes);

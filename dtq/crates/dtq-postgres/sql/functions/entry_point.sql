@@ -1,7 +1,15 @@
 -- Each call of the store is one `CALL run(..)`.
+--
+-- `run` calls `dispatch` in a loop, with one transaction each time. Usually one is enough. A call needs more if it must first
+-- apply requests (requests.sql), if a second queue was locked (`also_lock`), or if a claim has raced with a cancellation or a
+-- change (`has_overtaken_action`).
 
--- Runs one transaction of a call. `_locks` are the queues to lock first. If this returns any, it must be rolled back and repeated with those.
--- `_behind` are the queues in which the call has yet to catch up, see requests.sql. They are NULL before the first transaction and after the last.
+-- Runs one transaction of a call. Two parameters tell `run` what to do next, and are passed back in:
+--
+--   `_locks`   Unless NULL: roll back, and repeat the transaction with these queues locked first.
+--   `_behind`  Unless NULL: commit, and continue. These queues still have requests to apply before the operation runs.
+--
+-- If both are NULL, the call is done. `_work` then lists the queues with new work, for the workers in the caller's process.
 CREATE FUNCTION dispatch(_operation text, _name text, _request jsonb, _attachments bytea[], _options jsonb, INOUT _locks int[],
                          INOUT _behind text[], OUT _body text, OUT _replied bytea[], OUT _work text, OUT _needs_flush boolean)
 LANGUAGE plpgsql

@@ -1,4 +1,5 @@
--- What the limits of a queue, a task name or a group permit.
+-- Evaluates limits. A *gate* is what the concurrency limit, the rate limit and the hold of one queue, task name or group together
+-- permit at this moment.
 --
 -- Permits are counted, not stored. Only the holder of the queue's lock starts a limited task, and a concurrent settlement can only
 -- lower a count.
@@ -7,8 +8,8 @@
 -- arrival time: when the next task would start if all starts were evenly spaced.
 
 CREATE TYPE gate AS (
-    room         bigint,       -- how many tasks may start now; NULL for any number
-    has_permit   boolean,
+    capacity     bigint,       -- how many tasks may start now; NULL for any number
+    has_permit   boolean,      -- the concurrency limit allows another task
     start_at     timestamptz,  -- from when the rate and the hold permit a start; 'infinity' with a concurrency limit of 0
     is_stopped   boolean,      -- by a hold, a pause or a concurrency limit of 0
     running      bigint,       -- NULL without a concurrency limit
@@ -31,8 +32,8 @@ DECLARE
     _ahead interval;
 BEGIN
     _gate.running := _running;
-    _gate.room := int8larger(_concurrency - _running, 0);
-    _gate.has_permit := _gate.room IS DISTINCT FROM 0;
+    _gate.capacity := int8larger(_concurrency - _running, 0);
+    _gate.has_permit := _gate.capacity IS DISTINCT FROM 0;
     _gate.start_at := CASE _concurrency WHEN 0 THEN 'infinity' ELSE greatest(_now, _held_until) END;
     _gate.is_stopped := _gate.start_at > _now;
 
@@ -43,10 +44,10 @@ BEGIN
         _gate.rate_used_to := CASE WHEN _rate_used_to BETWEEN _now AND _now + _ahead + time_of_starts(_rate, 1)
                                    THEN _rate_used_to ELSE _now END;
         _gate.start_at := greatest(_gate.start_at, date_bin('1 ms', _gate.rate_used_to - _ahead + interval '999 us', 'epoch'));
-        _gate.room := least(_gate.room, floor(extract(epoch FROM _now + _ahead - _gate.rate_used_to) * 1e6 / micros_per_start(_rate)) + 1);
+        _gate.capacity := least(_gate.capacity, floor(extract(epoch FROM _now + _ahead - _gate.rate_used_to) * 1e6 / micros_per_start(_rate)) + 1);
     END IF;
     IF _gate.start_at > _now THEN
-        _gate.room := 0;
+        _gate.capacity := 0;
     END IF;
 END $$;
 
@@ -68,7 +69,7 @@ BEGIN
     RETURN gate_of(_queue.concurrency, _running, _queue.rate, _rate_used_to, NULL);
 END $$;
 
--- Also for a name without a row.
+-- Returns the limits of a task name, or empty limits if it has no row.
 CREATE FUNCTION limits_of(_queue int, _name text, OUT _limits limits) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     SELECT * INTO _limits FROM limits WHERE queue = _queue AND name = _name;
@@ -107,6 +108,7 @@ BEGIN
     IF _own.pause IS NOT NULL THEN
         _concurrency := 0;
     ELSIF FOUND THEN
+        -- An override replaces the declared limit, and a JSON `null` lifts it.
         _concurrency := nullif(coalesce(override_for(_own.concurrency, _limits.names), to_jsonb(_concurrency)), 'null');
         -- An operator's limit counts whole batches.
         _concurrency := _concurrency * coalesce((_limits.declared ->> 'batch_size')::bigint, 1);

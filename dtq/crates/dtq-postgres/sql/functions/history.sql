@@ -38,7 +38,7 @@ END $$;
 CREATE FUNCTION has_cursor(_workflow bigint, _cursor jsonb) RETURNS boolean STABLE
 RETURN cursor_at(_workflow, (_cursor -> 'position')::bigint) = _cursor;
 
--- It is STABLE, so all its statements have one snapshot.
+-- Returns the entries after a cursor, or all if the cursor is outdated. It is STABLE, so all its statements have one snapshot.
 CREATE FUNCTION read_history(_request jsonb, _now timestamptz, OUT _reply reply) LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _own workflows := workflow_of((SELECT id FROM find_task(resolve_id(_request ->> 'workflow'), _now)));
@@ -138,7 +138,9 @@ DECLARE
 BEGIN
     IF receipt_age(_queue.id, _token) IS NULL THEN
         _outcome := add_signal(_queue.id, _request ->> 'workflow', _entry, 0);
-        PERFORM add_receipt(_queue.id, _token, '10 min') WHERE _outcome = '"stored"';
+        IF _outcome = '"stored"' THEN
+            PERFORM add_receipt(_queue.id, _token, '10 min');
+        END IF;
     END IF;
     RETURN _outcome;
 END $$;

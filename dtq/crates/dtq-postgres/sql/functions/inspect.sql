@@ -16,16 +16,20 @@ RETURN json_build_object(
     'waits_for', CASE WHEN _task.workflow_started THEN (workflow_of(_task.id)).waits_for END,
     'failures', coalesce(last_items(_task.failures, _failures), '{}'));
 
--- Each record has three attachments.
+-- Returns the records of tasks. Each has three attachments: its payload, its result and its checkpoint.
 CREATE FUNCTION read_records(_ids bigint[], OUT _reply reply) LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    _has_finished_task boolean;
 BEGIN
     SELECT coalesce(json_agg(json_build_object('task', task_json(own, 20), 'progress', progress, 'log', coalesce(log, '{}'),
                                                'parent', CASE WHEN is_step THEN parent_of(id) END)), '[]'),
-           ARRAY(SELECT unnest(array_agg(ARRAY[payload, result, checkpoint])))
-    INTO _reply FROM unnest(_ids) AS wanted, task_with_id(wanted) AS own LEFT JOIN reports ON task = id;
+           ARRAY(SELECT unnest(array_agg(ARRAY[payload, result, checkpoint]))),
+           bool_or(finished_at IS NOT NULL)
+    INTO _reply.body, _reply.attachments, _has_finished_task
+    FROM unnest(_ids) AS wanted, task_with_id(wanted) AS own LEFT JOIN reports ON task = id;
     -- Other calls see a transition before it is durable, but a caller may act on a result.
-    IF _reply.body::jsonb @? '$[*].task ? (@.finished_at != null)' THEN
-        PERFORM set_config('dtq.needs_flush', 'on', true) WHERE has_sequence_privilege('flushes', 'UPDATE');
+    IF _has_finished_task AND has_sequence_privilege('flushes', 'UPDATE') THEN
+        PERFORM set_config('dtq.needs_flush', 'on', true);
     END IF;
 END $$;
 
@@ -144,8 +148,8 @@ BEGIN
         'failing_since', (SELECT to_millis(failing_since) FROM tasks WHERE queue = _queue.id AND failing_since IS NOT NULL
                           ORDER BY failing_since LIMIT 1),
         'oldest_ready', (SELECT to_millis(least(min(waiting_since), first_commit(_queue)))
-                         FROM generate_series(-3, level_of(0)) AS own, LATERAL (
-            (SELECT waiting_since FROM queued_at(_queue, own, false) ORDER BY position LIMIT 1)
+                         FROM generate_series(first_level(), last_level()) AS own, LATERAL (
+            (SELECT waiting_since FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1)
             UNION ALL
             (SELECT waiting_since FROM tasks WHERE queue = _queue.id AND level = own AND has_group AND position IS NOT NULL
              ORDER BY position LIMIT 1)) AS first));
@@ -157,8 +161,8 @@ DECLARE
     _now timestamptz := clock();
     _gate gate := name_gate(_queue, _limits);
     -- An unused rate delays no task.
-    _room bigint := CASE WHEN _gate.is_stopped OR _limits.rate_used_to >= _now + interval '1 ms' THEN _gate.room
-                         ELSE int8larger(_limits.concurrency - _gate.running, 0) END;
+    _capacity bigint := CASE WHEN _gate.is_stopped OR _limits.rate_used_to >= _now + interval '1 ms' THEN _gate.capacity
+                             ELSE int8larger(_limits.concurrency - _gate.running, 0) END;
 BEGIN
     RETURN (
         WITH groups AS (
@@ -170,7 +174,7 @@ BEGIN
             'held_until', CASE WHEN _limits.held_until > _now THEN to_millis(_limits.held_until) END,
             'running', coalesce(_gate.running, 0),
             'throttled', (SELECT count(*) FROM (SELECT FROM queued_with_name(_queue.id, _limits.name)
-                                                WHERE _room IS NOT NULL OFFSET _room LIMIT 100000) AS counted),
+                                                WHERE _capacity IS NOT NULL OFFSET _capacity LIMIT 100000) AS counted),
             'queued_groups', (SELECT count(*) FROM groups),
             'busiest_groups', ARRAY(
                 SELECT json_build_object('group', group_name, 'queued', queued, 'held_until', (
@@ -190,7 +194,7 @@ BEGIN
             UNION SELECT name FROM (SELECT name FROM turns_of(_queue) LIMIT 100000) AS counted
         ), overridden AS (
             SELECT * FROM group_overrides WHERE queue = _queue.id
-        ), holders AS (
+        ), blockers AS (
             SELECT member.*, public_id, finished_at FROM order_members AS member, LATERAL (
                 SELECT * FROM tasks WHERE id = member.task AND name = member.name LIMIT 1) AS dead_letter
             WHERE member.queue = _queue.id AND held_until IS NOT NULL
@@ -204,11 +208,11 @@ BEGIN
                 SELECT json_build_object('group', group_name, 'pause', pause, 'queued', (
                     SELECT coalesce(sum(queued), 0) FROM turns_of(_queue) WHERE group_name = paused.group_name))
                 FROM (SELECT * FROM overridden WHERE pause IS NOT NULL ORDER BY pause -> 'since', group_name LIMIT 20) AS paused),
-            'held_group_count', (SELECT count(*) FROM holders),
+            'held_group_count', (SELECT count(*) FROM blockers),
             'held_groups', ARRAY(
                 SELECT json_build_object('id', public_id, 'name', name, 'group', key, 'since', to_millis(finished_at),
                                          'waiting', (SELECT count(*) - 1 FROM members_of(queue, false, key, name)))
-                FROM (SELECT * FROM holders ORDER BY held_until, task LIMIT 20) AS oldest))
+                FROM (SELECT * FROM blockers ORDER BY held_until, task LIMIT 20) AS oldest))
         WHERE _queue.id IS NOT NULL);
 END $$;
 

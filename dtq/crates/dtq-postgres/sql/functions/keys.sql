@@ -4,8 +4,8 @@ CREATE FUNCTION keys_named(_queue int, _key text, _names text[]) RETURNS SETOF k
     SELECT * FROM keys WHERE queue = _queue AND key = _key AND name = ANY (_names)
 $$;
 
--- Returns the task that holds a key under one of these names. Only a key with a period outlasts the record of its task.
-CREATE FUNCTION holder_of(_queue int, _kinds key_kind[], _key text, _names text[], _except text DEFAULT '', _now timestamptz DEFAULT clock())
+-- Returns the task that owns a key under one of these names. Only a key with a period outlasts the record of its task.
+CREATE FUNCTION owner_of(_queue int, _kinds key_kind[], _key text, _names text[], _except text DEFAULT '', _now timestamptz DEFAULT clock())
 RETURNS text LANGUAGE plpgsql STRICT AS $$
 BEGIN
     RETURN holder FROM keys_named(_queue, _key, _names)
@@ -66,21 +66,21 @@ BEGIN
     END LOOP;
 END $$;
 
--- Returns false if the task did not hold one.
+-- Returns false if the task did not own its key.
 CREATE FUNCTION release_idempotency_key(_task tasks) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     DELETE FROM keys WHERE queue = _task.queue AND key = _task.idempotency_key AND kind = 'idempotency' AND holder = _task.public_id;
     RETURN FOUND;
 END $$;
 
--- Returns another task that holds a key of this finished one.
+-- Returns another task that owns a key of this finished one.
 CREATE FUNCTION key_conflict(_task tasks) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
     RETURN coalesce(
-        holder_of(_task.queue, '{idempotency}', _task.idempotency_key, _task.names, _task.public_id),
+        owner_of(_task.queue, '{idempotency}', _task.idempotency_key, _task.names, _task.public_id),
         CASE _task.ordering
             WHEN 'merge' THEN (SELECT public_id FROM tasks WHERE id = (SELECT last_in_order(_task.queue, 'merge', _task.unique_key, _task.names)))
-            ELSE holder_of(_task.queue, '{unique,unique_for_period}', _task.unique_key, _task.names, _task.public_id) END);
+            ELSE owner_of(_task.queue, '{unique,unique_for_period}', _task.unique_key, _task.names, _task.public_id) END);
 END $$;
 
 CREATE FUNCTION find_by_key(_queue int, _key text) RETURNS json LANGUAGE plpgsql AS $$

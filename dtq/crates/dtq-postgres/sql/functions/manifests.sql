@@ -1,4 +1,8 @@
 -- `WorkerStore::declare` and `WorkerStore::withdraw`.
+--
+-- During a deployment, workers with different code declare different limits. The store keeps each manifest while workers still
+-- declare it, and applies the strictest limits. For definitions and schedules, the newest worker wins: its *stamp* is the time of
+-- its first declaration.
 
 CREATE FUNCTION declaration_ttl() RETURNS interval IMMUTABLE RETURN interval '1 min';
 
@@ -47,7 +51,9 @@ BEGIN
     END IF;
     PERFORM lock_queue(_queue);
     UPDATE queues SET declared = _of_queue WHERE id = _queue AND declared <> _of_queue;
-    PERFORM rules_changed(_queue) WHERE FOUND;
+    IF FOUND THEN
+        PERFORM rules_changed(_queue);
+    END IF;
 
     WITH new AS (
         -- A name without aliases stays linked, because a deployment may have been rolled back, unless the other one is now a task of its own.

@@ -8,7 +8,7 @@ RETURN CASE WHEN _has_secrets OR _payload_hash <> _failed.payload_hash
 
 -- Returns the limit that leaves `_count` attempts after those that are used. NULL is unlimited.
 CREATE FUNCTION allow_attempts(_limit bigint, _used bigint, _count bigint) RETURNS bigint IMMUTABLE STRICT
-RETURN nullif(least(greatest(_limit, _used + _count), 4294967295), 4294967295);
+RETURN nullif(least(greatest(_limit, _used + _count), max_counter()), max_counter());
 
 CREATE FUNCTION extend_ttl(INOUT _task tasks, _ttl_ms bigint, _expires_at timestamptz) LANGUAGE plpgsql AS $$
 BEGIN
@@ -18,7 +18,7 @@ BEGIN
     END IF;
 END $$;
 
--- For a task that is not retrying. One that would expire first has no due time to keep.
+-- Returns when a task that is not retrying would become ready without a further call: 'infinity' if it would expire first.
 CREATE FUNCTION own_due_time(_task tasks, _now timestamptz) RETURNS timestamptz IMMUTABLE
 RETURN CASE WHEN _task.status <> 'delayed' THEN _now
             WHEN _task.expires_at <= _task.due_at THEN 'infinity'
@@ -41,13 +41,16 @@ BEGIN
     _task.metadata := _call.metadata;
 END $$;
 
+-- Gives a task in the backlog the arguments and the options of a later call.
 -- Returns true if the task continues from its checkpoint, so that the call needs a successor.
 CREATE FUNCTION merge_into(_task tasks, _call call, _payload bytea) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _continues boolean := _task.has_checkpoint AND _task.payload_hash = _call.payload_hash;
     _own_due timestamptz := own_due_time(_task, _now);
-    _due timestamptz := greatest(_now, least(due_time(_call, _now), coalesce(_task.enqueued_at + millis(_call.max_wait_ms), _own_due)));
+    -- Without debouncing, a call can only bring the task forward. With it, calls postpone the task up to `max_wait_ms`.
+    _latest_due timestamptz := coalesce(_task.enqueued_at + millis(_call.max_wait_ms), _own_due);
+    _due timestamptz := greatest(_now, least(due_time(_call, _now), _latest_due));
     _max_backoff interval := max_backoff(_task, _call.payload_hash, _call.has_secrets);
     _needs_position boolean := _task.level >= 0 AND (_call.priority > _task.priority OR coalesce(_call.group_name, '') <> _task.group_name);
 BEGIN
@@ -71,19 +74,21 @@ BEGIN
         PERFORM make_ready(_task, NULL);
     ELSE
         PERFORM save(_task);
-        -- It may have missed its turn, because its time to live had ended.
-        PERFORM start_if_first(_task.id) WHERE _task.status = 'waiting';
+        -- If its time to live had ended, the task was not promoted when it became the first.
+        IF _task.status = 'waiting' THEN
+            PERFORM start_if_first(_task.id);
+        END IF;
     END IF;
     RETURN _continues;
 END $$;
 
 -- Remembers which tasks have the latest calls for their keys, for `CallOrigin::RETENTION` or `RETENTION_WITH_OUTBOX`.
-CREATE FUNCTION set_latest_calls(_queue int, _calls call[], _holders text[]) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION set_latest_calls(_queue int, _calls call[], _owners text[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
 BEGIN
     INSERT INTO keys AS old (queue, kind, key, name, holder, origin, keep_until)
-    SELECT _queue, 'latest_call', unique_key, unnest(names), _holders[ordinality],
+    SELECT _queue, 'latest_call', unique_key, unnest(names), _owners[ordinality],
            (least((origin).called_at_ms, to_millis(_now)), (origin).row_number, (origin).sender, (origin).number,
             CASE WHEN NOT has_secrets THEN payload_hash END)::origin,
            _now + CASE WHEN uses_outbox OR names && ARRAY(SELECT name FROM outbox_names WHERE queue = _queue AND expires_at > _now)
@@ -103,10 +108,13 @@ BEGIN
     IF _last.id IS NULL OR _last.status = 'running' OR _last.workflow_started THEN
         RETURN NULL;
     END IF;
+    -- If the last task is a successor, the earlier task gets the new arguments too, provided that it is back in the backlog.
     IF _last.status IN ('waiting', 'delayed') THEN
         SELECT first.* INTO _first FROM unnest(_call.names) AS own, lock_task(first_in_order(_queue.id, true, _call.unique_key, own)) AS first
         WHERE first.id <> _last.id AND first.status < 'running' AND NOT has_history(first.id);
-        PERFORM merge_into(_first, _call, _payload) WHERE FOUND;
+        IF FOUND THEN
+            PERFORM merge_into(_first, _call, _payload);
+        END IF;
     END IF;
     IF merge_into(_last, _call, _payload) THEN
         RETURN insert_task(_queue, _call, _payload);
@@ -119,8 +127,10 @@ BEGIN
         ON CONFLICT (queue, key, name, kind) DO UPDATE SET holder = excluded.holder, expires_at = excluded.expires_at;
     END IF;
     PERFORM set_latest_calls(_queue.id, ARRAY[_call], ARRAY[_last.public_id]);
-    -- The end of the task reaches only the names that it has.
-    PERFORM keep_latest_call(_queue.id, _call.unique_key, _call.names, clock()) WHERE NOT _call.names <@ _last.names;
+    -- The end of the task starts the retention only under its own names, so start it now under the other names of the call.
+    IF NOT _call.names <@ _last.names THEN
+        PERFORM keep_latest_call(_queue.id, _call.unique_key, _call.names, clock());
+    END IF;
     RETURN json_build_object('holder', _last.public_id, 'other_arguments', false, 'in_progress', false);
 END $$;
 
@@ -135,7 +145,7 @@ BEGIN
     IF _successor.id IS NULL OR _successor.status >= 'queued' THEN
         RETURN NULL;
     ELSIF has_expired(_successor) THEN
-        -- No call must revive it while the earlier task waits, too.
+        -- End it now. Otherwise a later call could extend its time to live while the earlier task is back in the backlog.
         PERFORM finish(_successor, 'expired');
         RETURN NULL;
     ELSIF _would_run_again AND _task.has_checkpoint AND _task.payload_hash = _successor.payload_hash THEN
@@ -146,6 +156,7 @@ BEGIN
     RETURN _successor;
 END $$;
 
+-- Ends a task whose attempt has not succeeded. Its successor inherits the failure, the crash count and the backoff.
 -- `_due_at` is when the task itself would have run again.
 CREATE FUNCTION supersede(_task tasks, _successor tasks, _outcome text, _failure jsonb, _due_at timestamptz) RETURNS status
 LANGUAGE plpgsql AS $$
@@ -166,7 +177,7 @@ BEGIN
     END IF;
 
     IF _outcome = 'lost' AND _task.crashes > 1 THEN
-        PERFORM make_ready(_successor, 'queued', _level => -1);
+        PERFORM make_ready(_successor, 'queued', _level => suspect_level());
     ELSIF _outcome = 'retry' THEN
         _successor.attempt := _task.attempt;
         _successor.due_is_absolute := false;

@@ -1,6 +1,6 @@
 -- Tells idle workers of new work.
 --
--- A NOTIFY wakes every listening backend, and commits with one take turns in the whole server. So only a quiet queue announces each
+-- A NOTIFY wakes every listening backend, and the whole server commits such transactions one at a time. So only a quiet queue announces each
 -- change. A busy one asks its workers to poll for half a second, and is silent meanwhile. It tells them their number, so that
 -- together they poll at the same rate however many they are. src/notifications.rs is the other side.
 
@@ -12,6 +12,7 @@ BEGIN
     PERFORM pg_notify('dtq.' || current_schema, _message::text), unlock_early();
 END $$;
 
+-- Notifies the workers, unless they are polling. The queue is busy if this comes within 50 ms of its last message or silence.
 CREATE FUNCTION announce_work(_queue queues, _claims text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _period constant interval := '500 ms';

@@ -1,10 +1,10 @@
 -- Tasks that run one after another. Only the first is ready, running or delayed. The others are `waiting`, so no retry, release or
 -- reclaim can change the order.
 --
--- `tasks.ordering` is `release` or `hold` in an ordered group, after what a dead letter does to the group. It is `merge` for the
+-- `tasks.ordering` is `release` or `hold` in an ordered group: with `hold`, a dead letter blocks the group. It is `merge` for the
 -- tasks with a unique key that merges calls.
 --
--- A task is a member under each of its names, so that the order holds while it is renamed. It starts when it is the first under all.
+-- A task is a member under each of its names, so that the order is preserved while it is renamed. It starts when it is the first under all.
 
 CREATE FUNCTION order_key(_ordering text, _unique_key text, _group text) RETURNS text IMMUTABLE
 RETURN CASE _ordering WHEN 'merge' THEN _unique_key ELSE _group END;
@@ -30,7 +30,7 @@ BEGIN
     RETURN NOT EXISTS (SELECT FROM order_members WHERE task = _task AND first_in_order(queue, merges, key, name) <> task);
 END $$;
 
--- The tasks have different keys. A dead letter that has held its group stays at the front.
+-- Appends tasks, whose order keys are all different. A requeued dead letter that has blocked its group stays at the front.
 CREATE FUNCTION join_order(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO order_members (task, position, queue, merges, key, name)
@@ -49,6 +49,7 @@ BEGIN
     END IF;
 END $$;
 
+-- Removes tasks from their orders, and promotes the tasks that are now first.
 CREATE FUNCTION leave_order(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _follower bigint;

@@ -14,13 +14,15 @@ BEGIN
     ORDER BY (origin).called_at_ms DESC LIMIT 1;
 END $$;
 
+-- Enqueues the call of an outbox row. If a newer call for its key has already arrived, the row takes that call's arguments and
+-- options, so that it does not overwrite them with older ones.
 CREATE FUNCTION relay_task(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _newer keys := newer_call(_queue.id, _call);
     _source tasks;
     _outcome json;
 BEGIN
-    IF _newer.holder IS NOT NULL AND holder_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names) IS NULL THEN
+    IF _newer.holder IS NOT NULL AND owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names) IS NULL THEN
         SELECT * INTO _source FROM find_task(_newer.holder, clock())
         WHERE status <> 'cancelled' AND cancel_reason IS NULL AND NOT is_pruned AND (workflow_of(id)).has_continued IS NOT TRUE;
         IF FOUND THEN
@@ -40,8 +42,10 @@ BEGIN
     END IF;
 
     _outcome := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
-    IF _call.expires_on_arrival AND json_typeof(_outcome) = 'string' THEN
-        PERFORM set_latest_calls(_queue.id, ARRAY[_call], ARRAY[_newer.holder]) WHERE _newer.holder IS NOT NULL;
+    IF _call.expires_on_arrival AND is_new_task(_outcome) THEN
+        IF _newer.holder IS NOT NULL THEN
+            PERFORM set_latest_calls(_queue.id, ARRAY[_call], ARRAY[_newer.holder]);
+        END IF;
         PERFORM finish(lock_task(id_of(_outcome #>> '{}')), 'expired');
     END IF;
     RETURN _outcome;
@@ -70,7 +74,7 @@ DECLARE
     _names text[] := texts(_signal -> 'names');
 BEGIN
     RETURN coalesce(
-        _signal ->> 'id', holder_of(_queue, '{idempotency}', _key, _names), holder_of(_queue, '{unique,unique_for_period}', _key, _names),
+        _signal ->> 'id', owner_of(_queue, '{idempotency}', _key, _names), owner_of(_queue, '{unique,unique_for_period}', _key, _names),
         -- A successor must not take the signal that the running workflow waits for.
         (SELECT public_id FROM tasks WHERE id = (SELECT min(first_in_order(_queue, true, _key, own)) FROM unnest(_names) AS own)));
 END $$;
@@ -91,12 +95,21 @@ BEGIN
 
     FOR _row IN SELECT * FROM ROWS FROM (jsonb_to_recordset(_rows) AS (token text, order_key text, call call, signal jsonb)) WITH ORDINALITY LOOP
         _age := receipt_age(_queue.id, _row.token);
-        _outcome := CASE
-            WHEN _age IS NOT NULL THEN jsonb_build_object('repeated', _age)
-            WHEN _row.call IS NULL AND _row.signal IS NULL OR _row.order_key = ANY (_refused) THEN '"not_applied"'
-            WHEN _row.signal IS NULL THEN jsonb_build_object('enqueue', relay_task(_queue, _row.call, _payloads[_row.ordinality]))
-            ELSE jsonb_build_object('signal', add_signal(_queue.id, receiver_of(_queue.id, _row.signal), _payloads[_row.ordinality],
-                                                         (_row.signal -> 'age_ms')::bigint)) END;
+        IF _age IS NOT NULL THEN
+            _outcome := jsonb_build_object('repeated', _age);
+        ELSIF _row.call IS NULL AND _row.signal IS NULL THEN
+            -- This is a `RowAction::Unknown`.
+            _outcome := '"not_applied"';
+        ELSIF _row.order_key = ANY (_refused) THEN
+            -- The row must not overtake an earlier one that was refused.
+            _outcome := '"not_applied"';
+        ELSIF _row.signal IS NULL THEN
+            _outcome := jsonb_build_object('enqueue', relay_task(_queue, _row.call, _payloads[_row.ordinality]));
+        ELSE
+            _outcome := jsonb_build_object('signal', add_signal(
+                _queue.id, receiver_of(_queue.id, _row.signal), _payloads[_row.ordinality], (_row.signal -> 'age_ms')::bigint));
+        END IF;
+
         IF _outcome IN ('"not_applied"', '{"signal": "not_found"}', '{"signal": "too_many"}') THEN
             _refused := _refused || _row.order_key;
         ELSIF _age IS NULL THEN

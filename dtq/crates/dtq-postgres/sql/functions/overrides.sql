@@ -35,7 +35,9 @@ DECLARE
     _was_held boolean := false;
 BEGIN
     DELETE FROM group_overrides WHERE queue = _queue AND group_name = _group RETURNING * INTO _old;
-    _old := CASE WHEN FOUND THEN _old ELSE _none END;
+    IF NOT FOUND THEN
+        _old := _none;
+    END IF;
     _new := _old;
     _new.concurrency := apply_patch(_old.concurrency, with_aliases(_queue, _request -> 'concurrency'));
     _new.rates := apply_patch(_old.rates, with_aliases(_queue, _request -> 'rates'));

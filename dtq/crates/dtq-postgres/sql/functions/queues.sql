@@ -93,7 +93,9 @@ BEGIN
         SELECT * INTO _queue FROM queues WHERE name = _name;
         EXIT WHEN FOUND;
         INSERT INTO queues (name) VALUES (_name) ON CONFLICT DO NOTHING RETURNING * INTO _queue;
-        PERFORM add_queue_rows(_queue.id) WHERE FOUND;
+        IF FOUND THEN
+            PERFORM add_queue_rows(_queue.id);
+        END IF;
     END LOOP;
 END $$;
 

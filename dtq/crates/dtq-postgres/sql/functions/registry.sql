@@ -42,7 +42,9 @@ BEGIN
         _own.started_at := _now;
         _own.seen_at := _now;
         INSERT INTO members SELECT _own.*;
-        PERFORM record_worker_event(_own.id, 'worker_started', _events_to_keep) WHERE _own.is_worker;
+        IF _own.is_worker THEN
+            PERFORM record_worker_event(_own.id, 'worker_started', _events_to_keep);
+        END IF;
     END IF;
     -- The period is `DECLARATION_INTERVAL`.
     RETURN json_build_object('now', to_millis(_now), 'needs_manifest', take_duty('declare ' || (_request ->> 'manifest'), _now, '10 s') IS TRUE);
@@ -53,7 +55,9 @@ DECLARE
     _is_worker boolean;
 BEGIN
     UPDATE members SET expires_at = least(seen_at, clock()) WHERE id = _id AND expires_at > clock() RETURNING is_worker INTO _is_worker;
-    PERFORM record_worker_event(_id, 'worker_stopped', _events_to_keep) WHERE _is_worker;
+    IF _is_worker THEN
+        PERFORM record_worker_event(_id, 'worker_stopped', _events_to_keep);
+    END IF;
 END $$;
 
 -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
@@ -88,13 +92,14 @@ END $$;
 CREATE FUNCTION read_series(_queue text, _request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _step interval := millis((_request -> 'step_ms')::bigint);
+    _interval interval := millis((_request -> 'step_ms')::bigint);
 BEGIN
     RETURN json_build_object('now', to_millis(_now), 'points', ARRAY(
         SELECT json_build_object('task', task, 'at', to_millis(at), 'numbers', to_json(numbers)::text) FROM series
         WHERE queue = _queue AND span = _request ->> 'span'
+          -- Names are ASCII, so the default range has all of them, but not the empty name of the whole queue.
           AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', chr(127))
-          AND at BETWEEN date_bin(_step, _now, 'epoch') - _step * (_request -> 'earlier_steps')::int AND _now));
+          AND at BETWEEN date_bin(_interval, _now, 'epoch') - _interval * (_request -> 'earlier_steps')::int AND _now));
 END $$;
 
 -- Without `ttl_ms`, this ends the session. An owner has at most `MAX_SESSIONS`.

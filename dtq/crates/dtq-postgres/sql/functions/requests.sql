@@ -26,17 +26,17 @@ CREATE FUNCTION requests_mentioning(_queue text, _text text) RETURNS SETOF reque
 $$;
 
 -- Returns the tasks with one of two keys, the oldest first. As in `KeyLookup`, an idempotency key takes precedence.
-CREATE FUNCTION holders_of(_queue int, _names text[], _idempotency_key text, _unique_key text, _at timestamptz) RETURNS SETOF bigint
+CREATE FUNCTION owners_of(_queue int, _names text[], _idempotency_key text, _unique_key text, _at timestamptz) RETURNS SETOF bigint
 LANGUAGE plpgsql AS $$
 DECLARE
-    _holder text := holder_of(_queue, '{idempotency}', _idempotency_key, _names, _now => _at);
+    _owner text := owner_of(_queue, '{idempotency}', _idempotency_key, _names, _now => _at);
 BEGIN
-    IF _holder IS NOT NULL THEN
-        RETURN NEXT id_of(_holder);
+    IF _owner IS NOT NULL THEN
+        RETURN NEXT id_of(_owner);
         RETURN;
     END IF;
-    RETURN QUERY SELECT id_of(holder) FROM holder_of(_queue, '{unique,unique_for_period}', _unique_key, _names, _now => _at) AS holder
-                 WHERE holder IS NOT NULL;
+    RETURN QUERY SELECT id_of(owner) FROM owner_of(_queue, '{unique,unique_for_period}', _unique_key, _names, _now => _at) AS owner
+                 WHERE owner IS NOT NULL;
     RETURN QUERY SELECT task FROM unnest(_names) AS own, members_of(_queue, true, _unique_key, own) GROUP BY task ORDER BY min(position);
 END $$;
 
@@ -50,7 +50,7 @@ BEGIN
     IF _id IS NOT NULL THEN
         RETURN ARRAY(SELECT id FROM find_task(_id, _at));
     END IF;
-    RETURN ARRAY(SELECT id FROM holders_of(_queue, _request.names, _request.idempotency_key, _request.unique_key, _at) WITH ORDINALITY AS holder (id)
+    RETURN ARRAY(SELECT id FROM owners_of(_queue, _request.names, _request.idempotency_key, _request.unique_key, _at) WITH ORDINALITY AS owner (id)
                  ORDER BY CASE _request.kind WHEN 'signal' THEN ordinality ELSE -ordinality END
                  LIMIT CASE WHEN _request.kind <> 'cancel' THEN 1 END);
 END $$;
@@ -69,6 +69,7 @@ END $$;
 
 CREATE FUNCTION age_of(_at timestamptz) RETURNS bigint RETURN greatest(to_millis(clock()) - to_millis(time_of(_at)), 0);
 
+-- Converts an enqueue request. Its delay counts from the call, so the time since then is subtracted.
 CREATE FUNCTION call_of(_request requests, _is_repeated boolean, OUT _call call) LANGUAGE plpgsql AS $$
 BEGIN
     _call := jsonb_populate_record(NULL::call, _request.body);
@@ -80,6 +81,7 @@ BEGIN
     _call.is_repeated := _is_repeated;
 END $$;
 
+-- Enqueues consecutive requests together. They may come from different clients, so only the store can find repeated keys.
 CREATE FUNCTION apply_calls(_queue queues, _requests requests[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _request requests;
@@ -104,8 +106,8 @@ BEGIN
     _outcomes := insert_calls(_queue, _calls, _payloads, _contested, _depth => NULL);
     IF _contested <> '{}' THEN
         INSERT INTO merged_calls (public_id, holder)
-        SELECT _calls[ordinality].public_id, holder.id
-        FROM json_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(value ->> 'holder')) AS holder;
+        SELECT _calls[ordinality].public_id, owner.id
+        FROM json_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(value ->> 'holder')) AS owner;
     END IF;
 END $$;
 
@@ -124,10 +126,15 @@ BEGIN
     FOREACH _id IN ARRAY _ids LOOP
         _task := lock_task(_id);
         IF _request.kind = 'signal' THEN
-            PERFORM append_signal(_task, _request.payload, age_of(_request.committed_at)) WHERE accepts_signals(_task);
+            IF accepts_signals(_task) THEN
+                PERFORM append_signal(_task, _request.payload, age_of(_request.committed_at));
+            END IF;
             CONTINUE;
         END IF;
-        _outcome := coalesce(refusal(_task, _action, NULL), apply_action(_task, _action, NULL));
+        _outcome := refusal(_task, _action, _seen_finished_at => NULL);
+        IF _outcome IS NULL THEN
+            _outcome := apply_action(_task, _action, _payload => NULL);
+        END IF;
         IF _outcome ->> 'outcome' IN ('done', 'requested') THEN
             _applied := _applied + 1;
         ELSIF _outcome ->> 'outcome' IN ('unchangeable', 'protected', 'too_late') THEN
@@ -138,7 +145,9 @@ BEGIN
     IF _refused IS NOT NULL THEN
         _audit := _audit || jsonb_build_object('target', format('%s; %s refused, such as %s', _audit ->> 'target', cardinality(_refused), _refused[1]));
     END IF;
-    PERFORM write_audit(_queue, _audit, _applied) WHERE _applied > 0 OR _refused IS NOT NULL;
+    IF _applied > 0 OR _refused IS NOT NULL THEN
+        PERFORM write_audit(_queue, _audit, _applied);
+    END IF;
 END $$;
 
 -- Applies a request other than an enqueue. Returns how many tasks it has reached. After a full batch, the request remains.
@@ -162,7 +171,7 @@ END $$;
 CREATE FUNCTION apply_requests(_queue queues) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _tasks_left int := 2 * batch_size();
-    _bytes_left bigint := 4 << 20;
+    _bytes_left bigint := batch_bytes();
     _request requests;
     _calls requests[];
     _reached int;
@@ -239,7 +248,7 @@ BEGIN
         ), related AS (
             SELECT unnest(ARRAY[public_id, group_name, idempotency_key, unique_key]) FROM texts, LATERAL (
                 SELECT * FROM tasks WHERE public_id = text
-                UNION ALL SELECT holder.* FROM keys, task_with_id(id_of(keys.holder)) AS holder WHERE keys.queue = _queue.id AND key = text) AS named
+                UNION ALL SELECT owner.* FROM keys, task_with_id(id_of(keys.holder)) AS owner WHERE keys.queue = _queue.id AND key = text) AS named
         )
         SELECT FROM (SELECT text FROM texts UNION ALL TABLE related) AS own
         WHERE (SELECT true FROM requests_mentioning(_queue.name, own.text) LIMIT 1));

@@ -8,14 +8,14 @@ BEGIN
     SET waits_for = NULL, is_interrupted = false,
         resume_at = CASE WHEN _task.cancel_reason IS NOT NULL AND _task.due_at <= clock() THEN '-infinity' ELSE nullif(_task.due_at, 'infinity') END
     WHERE task = _task.id;
-    IF _task.due_at < 'infinity' OR _task.level < -1 THEN
+    IF _task.due_at < 'infinity' OR _task.level < suspect_level() THEN
         PERFORM note_work(_task.queue, 'resumptions');
     END IF;
 END $$;
 
--- A pause stops all but the cancelled ones.
+-- Returns the first queued resumptions. In a paused queue, only cancelled workflows resume.
 CREATE FUNCTION ready_resumptions(_queue queues, _count int) RETURNS SETOF bigint LANGUAGE sql STABLE AS $$
-    SELECT id FROM generate_series(-3, resumption_level(_queue.pause IS NOT NULL)) AS own, unnest('{f,t}'::boolean[]) AS kind, LATERAL (
+    SELECT id FROM generate_series(first_level(), resumption_level(_queue.pause IS NOT NULL)) AS own, unnest('{f,t}'::boolean[]) AS kind, LATERAL (
         SELECT id, position FROM queued_at(_queue, own, kind) ORDER BY position LIMIT _count) AS first
     ORDER BY own, position LIMIT _count
 $$;
@@ -24,7 +24,7 @@ CREATE FUNCTION cancelled_workflows_due(_queue queues) RETURNS SETOF workflows L
     SELECT * FROM workflows WHERE queue = _queue.id AND resume_at = '-infinity' ORDER BY task
 $$;
 
--- The others.
+-- The workflows that are due by `_until`, apart from those of `cancelled_workflows_due`.
 CREATE FUNCTION workflows_due(_queue queues, _until timestamptz) RETURNS SETOF workflows LANGUAGE sql STABLE AS $$
     SELECT * FROM workflows WHERE queue = _queue.id AND resume_at BETWEEN greatest(_queue.min_time, 'epoch') AND _until ORDER BY resume_at, task
 $$;
@@ -41,6 +41,7 @@ BEGIN
     RETURN coalesce((SELECT resume_at FROM workflows_due(_queue, _horizon) LIMIT 1), nullif(_horizon, 'infinity'));
 END $$;
 
+-- Promotes the due workflows, and starts the first ones. One that this worker does not know joins the ordinary tasks.
 CREATE FUNCTION start_resumptions(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 DECLARE
     _due_by timestamptz := CASE WHEN _queue.pause IS NULL THEN clock() ELSE '-infinity' END;
@@ -79,11 +80,13 @@ DECLARE
     _next timestamptz;
     _result record;
 BEGIN
-    PERFORM clean_up(_queue.id, _events_to_keep) WHERE clock_was_set_back(_queue.id);
+    IF clock_was_set_back(_queue.id) THEN
+        PERFORM clean_up(_queue.id, _events_to_keep);
+    END IF;
     _next := next_resumption(_queue);
-    IF _next <= clock() OR _claim.holding IS NOT NULL THEN
+    IF _next <= clock() OR _claim.owned_leases IS NOT NULL THEN
         _queue := lock_queue(_queue.id);
-        IF _claim.holding IS NOT NULL THEN
+        IF _claim.owned_leases IS NOT NULL THEN
             _result := redeliver(_claim, _queue);
             _claim := _result._claim;
             _report.more := _result._more;
@@ -91,7 +94,9 @@ BEGIN
         _claim := start_resumptions(_claim, _queue);
         _next := next_resumption(_queue);
         -- Other workers need no notification of workflows that this claim has promoted and then taken.
-        PERFORM set_config('dtq.resumptions', '', true) WHERE (_next <= clock()) IS NOT TRUE;
+        IF (_next <= clock()) IS NOT TRUE THEN
+            PERFORM set_config('dtq.resumptions', '', true);
+        END IF;
     END IF;
     _report.next_due_ms := millis_until(_next);
     _report.more := (_report.more OR _report.next_due_ms = 0) IS TRUE;

@@ -53,7 +53,9 @@ BEGIN
         RETURN 'taken';
     ELSIF _old.spec = _spec THEN
         -- The runs of a suspended schedule were missed, as if no worker had been running.
-        PERFORM note_work(_queue) WHERE _old.is_suspended;
+        IF _old.is_suspended THEN
+            PERFORM note_work(_queue);
+        END IF;
         UPDATE schedules SET is_suspended = false, check_at = CASE WHEN NOT paused THEN coalesce(next_at, clock()) END
         WHERE queue = _queue AND name = _name AND is_suspended;
     ELSIF _old_stamp >= _stamp THEN
@@ -77,7 +79,9 @@ DECLARE
 BEGIN
     IF _old.name IS NULL AND _action <> 'add' THEN
         RETURN 'not_found';
-    ELSIF _is_from_client AND _old.spec = _spec OR (_action, _old.paused) IN (('pause', true), ('resume', false)) THEN
+    ELSIF _is_from_client AND _old.spec = _spec THEN
+        RETURN 'done';
+    ELSIF (_action = 'pause' AND _old.paused) OR (_action = 'resume' AND NOT _old.paused) THEN
         RETURN 'done';
     ELSIF _action = 'add' AND (_is_from_client OR is_declared(_old)) THEN
         RETURN 'exists';
@@ -97,7 +101,9 @@ BEGIN
             WHERE queue = _queue.id AND name = _name;
         WHEN 'resume' THEN
             UPDATE schedules SET paused = false WHERE queue = _queue.id AND name = _name;
-            PERFORM restart_schedule(_queue.id, _name) WHERE NOT _old.is_suspended;
+            IF NOT _old.is_suspended THEN
+                PERFORM restart_schedule(_queue.id, _name);
+            END IF;
         WHEN 'remove' THEN
             DELETE FROM schedules WHERE queue = _queue.id AND name = _name;
     END CASE;
@@ -138,9 +144,9 @@ BEGIN
 END $$;
 
 -- Returns true if a queued task waits for a limit, a hold or a pause of its group.
-CREATE FUNCTION is_blocked(_queue queues, _task tasks) RETURNS boolean
-RETURN (0 IN ((queue_gate(_queue)).room, (name_gate(_queue, limits_of(_queue.id, _task.name))).room,
-              CASE WHEN _task.group_name <> '' THEN (group_gate(_queue, limits_of(_queue.id, _task.name), _task.group_name)).room END)) IS TRUE;
+CREATE FUNCTION is_throttled(_queue queues, _task tasks) RETURNS boolean
+RETURN (0 IN ((queue_gate(_queue)).capacity, (name_gate(_queue, limits_of(_queue.id, _task.name))).capacity,
+              CASE WHEN _task.group_name <> '' THEN (group_gate(_queue, limits_of(_queue.id, _task.name), _task.group_name)).capacity END)) IS TRUE;
 
 -- Returns a `RunOutcome`. A run has an `audit` entry if it was requested by hand.
 CREATE FUNCTION run_schedule(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
@@ -162,16 +168,18 @@ BEGIN
     IF _yields AND _previous.status = 'retrying' THEN
         -- The new task continues the attempt numbers, so that the backoff keeps growing during an outage.
         _ids := insert_tasks(_queue, _calls, _payloads);
-        UPDATE tasks SET attempt = least(_previous.attempt + 1, 4294967295), max_attempts = allow_attempts(max_attempts, _previous.attempt, 1)
+        UPDATE tasks SET attempt = least(_previous.attempt + 1, max_counter()), max_attempts = allow_attempts(max_attempts, _previous.attempt, 1)
         WHERE id = id_of(_ids[1]);
         PERFORM supersede_run(_previous, _ids[1]);
     ELSIF cardinality(_calls) > 0 THEN
         IF _previous.status <= 'running' AND NOT _is_by_hand THEN
             -- Postgres cannot parse JSON that contains U+0000.
             _is_skipped := replace(_own.spec, E'\\u0000', E'\\u0001')::json ->> 'overlap' = 'skip'
-                OR _yields AND _previous.status = 'queued' AND _previous.enqueued_at >= _own.since AND is_blocked(_queue, _previous);
+                OR _yields AND _previous.status = 'queued' AND _previous.enqueued_at >= _own.since AND is_throttled(_queue, _previous);
         END IF;
-        _ids := CASE WHEN _is_skipped THEN '{}' ELSE insert_tasks(_queue, _calls, _payloads) END;
+        IF _is_skipped IS NOT TRUE THEN
+            _ids := insert_tasks(_queue, _calls, _payloads);
+        END IF;
     END IF;
 
     IF NOT _is_by_hand THEN

@@ -1,16 +1,26 @@
 -- Chooses and starts the tasks of a claim, in the order that `TaskStore::claim` states.
+--
+-- `start_in_order` goes through the levels (see basics.sql), and starts tasks in one of three ways:
+--
+--   `start_unrestricted`  without a group, if no queued name is restricted: the first tasks by position
+--   `first_of_each_name`  without a group, otherwise: the first tasks of each name that has capacity
+--   `start_round`         with a group: round-robin, see turns.sql
+--
+-- The last two read *candidates* without locking them, and `start_candidates` then starts those that fit the limits together. A
+-- *capacity* is how many more tasks a limit lets start, or NULL for any number. A *lane* is the queued tasks with one name, group
+-- and level. The aliases of a name share its limits, so their starts are counted under a common name, `counted_as`.
 
--- A claim, and how far it has got.
+-- A `Claim` and its progress. `slots`, `quota`, `bytes_left` and `skips_left` count down.
 CREATE TYPE claim AS (
     worker text, lease_ms bigint, slots int, unknown text[], quota_names text[], quota int, manifest text, reclaim_until_ms bigint,
-    accepts_suspect boolean, skips_last_chances boolean, holding jsonb,
+    accepts_suspect boolean, skips_last_chances boolean, owned_leases jsonb,
     -- Set by the store:
     queue int, is_for_resumptions boolean, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
-    skips_left int,     -- how many more tasks it may end, or groups it may put off
+    skips_left int,     -- bounds the work that starts nothing: expiring a task, or moving a group to the back
     restricted text[],  -- the names that have a limit or a hold, or that it may have to skip
-    rooms jsonb,        -- see `measure_rooms`
+    capacities jsonb,   -- see `measure_capacities`
     counted text[],     -- the `counted_as` of each task that it has started after measuring those
-    by_name boolean     -- true if such a name has queued tasks without a group
+    by_name boolean     -- true if a restricted name has queued tasks without a group
 );
 
 CREATE FUNCTION new_claim(_queue int, _request jsonb, _is_for_resumptions boolean, OUT _claim claim) LANGUAGE plpgsql AS $$
@@ -20,14 +30,14 @@ BEGIN
     _claim.is_for_resumptions := _is_for_resumptions;
     _claim.started := '{}';
     _claim.skips_left := batch_size();
-    _claim.bytes_left := 4 << 20;
+    _claim.bytes_left := batch_bytes();
 END $$;
 
--- A queued task, with how many tasks its name, its group and its batch had room for when it was read. Without an id, it is
+-- A queued task, with the capacities that its name, its group and its batch had when it was read. Without an id, it is
 -- the turn of a group. Either way, the rest of its lane begins at `position`.
 CREATE TYPE candidate AS (
-    id bigint, name text COLLATE "C", counted_as text, group_name text COLLATE "C", level int, name_room bigint, group_room bigint,
-    batch_room bigint, has_rate boolean, position bigint
+    id bigint, name text COLLATE "C", counted_as text, group_name text COLLATE "C", level int, name_capacity bigint, group_capacity bigint,
+    batch_capacity bigint, has_rate boolean, position bigint
 );
 
 CREATE FUNCTION skipped_names(_claim claim) RETURNS text[] IMMUTABLE
@@ -55,9 +65,9 @@ CREATE FUNCTION queued_with_name(_queue int, _name text) RETURNS SETOF tasks LAN
 $$;
 
 -- Returns the levels that have queued tasks without a group, apart from suspects and resumptions.
-CREATE FUNCTION ungrouped_levels(_queue queues, _last_level int DEFAULT level_of(0)) RETURNS SETOF int LANGUAGE sql STABLE AS $$
+CREATE FUNCTION ungrouped_levels(_queue queues, _last_level int DEFAULT last_level()) RETURNS SETOF int LANGUAGE sql STABLE AS $$
     SELECT own FROM generate_series(0, _last_level) AS own, LATERAL (
-        SELECT FROM queued_at(_queue, own, false) ORDER BY position LIMIT 1) AS first
+        SELECT FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1) AS first
 $$;
 
 -- Returns the names of those tasks at each level. A loose index scan finds the names between the frequent ones, which have bounds.
@@ -77,12 +87,12 @@ CREATE FUNCTION ungrouped_lanes(_queue queues) RETURNS TABLE (level int, name te
 $$;
 
 -- Reads how many tasks each restricted name may start. A limit can open during a claim, because time passes and a success needs no
--- lock. If a claim saw that, it could give the room to a low priority after it has passed a higher one.
-CREATE FUNCTION measure_rooms(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
+-- lock. If a claim saw that, it could give the capacity to a low priority after it has passed a higher one.
+CREATE FUNCTION measure_capacities(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     _claim.counted := '{}';
     IF _claim.restricted <> '{}' THEN
-        _claim.rooms := jsonb_object_agg(name, (name_gate(_queue, limits_of(_queue.id, name))).room)
+        _claim.capacities := jsonb_object_agg(name, (name_gate(_queue, limits_of(_queue.id, name))).capacity)
         FROM (SELECT name FROM rotations(_queue) UNION SELECT name FROM ungrouped_lanes(_queue) WHERE _claim.by_name) AS queued
         WHERE name = ANY (_claim.restricted);
     END IF;
@@ -90,11 +100,14 @@ END $$;
 
 -- Returns how many more tasks with a name the claim may start, or NULL for any number. A restricted name whose
 -- first task has only just arrived has none.
-CREATE FUNCTION room_of_name(_claim claim, _limits limits) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE FUNCTION capacity_of_name(_claim claim, _limits limits) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
-    RETURN CASE WHEN _claim.rooms ? _limits.name
-                THEN int8larger((_claim.rooms ->> _limits.name)::bigint - cardinality(array_positions(_claim.counted, _limits.counted_as)), 0)
-                WHEN _limits.name = ANY (_claim.restricted) THEN 0 END;
+    IF _claim.capacities ? _limits.name THEN
+        RETURN int8larger((_claim.capacities ->> _limits.name)::bigint - occurrences(_claim.counted, _limits.counted_as), 0);
+    ELSIF _limits.name = ANY (_claim.restricted) THEN
+        RETURN 0;
+    END IF;
+    RETURN NULL;
 END $$;
 
 -- Gives queued tasks a lease. Their rows are locked.
@@ -128,6 +141,7 @@ DECLARE
     _ids bigint[];
     _bytes bigint;
 BEGIN
+    -- The inner query locks up to `_count` tasks, and the outer ones cut them off at the payload budget.
     SELECT array_agg(id), coalesce(sum(bytes), 0) INTO _ids, _bytes FROM (
         SELECT *, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before FROM (
             SELECT id, bytes FROM generate_series(0, _last_level) AS own, LATERAL (
@@ -135,6 +149,7 @@ BEGIN
                 WHERE queue = _queue.id AND NOT has_group AND level = own AND position >= min_position(_queue, own)
                   AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
                 ORDER BY position FOR NO KEY UPDATE SKIP LOCKED) AS of_level
+            -- Start nothing if a pause, a limit or a hold has changed since this claim read the queue.
             WHERE _queue.revision = (SELECT revision FROM queue_with_id(_queue.id))
             LIMIT _count) AS locked) AS sized
     WHERE bytes_before < _claim.bytes_left;
@@ -152,7 +167,10 @@ BEGIN
         UPDATE limits SET rate_used_to = _gate.rate_used_to + time_of_starts(_gate.rate, _starts)
         WHERE queue = _limits.queue AND name = ANY (_limits.names);
     END IF;
-    _gate := CASE WHEN _group <> '' THEN group_gate(_queue, _limits, _group) END;
+    IF _group = '' THEN
+        RETURN clock();
+    END IF;
+    _gate := group_gate(_queue, _limits, _group);
     IF _gate.rate IS NULL THEN
         RETURN clock();
     END IF;
@@ -167,11 +185,15 @@ DECLARE
     _own record;
     _start_at timestamptz;
 BEGIN
-    FOR _own IN SELECT name, group_name, level, count(*) AS starts, min(batch_room) - count(*) AS batch_left, bool_or(has_rate) AS has_rate,
+    FOR _own IN SELECT name, group_name, level, count(*) AS starts, min(batch_capacity) - count(*) AS batch_left, bool_or(has_rate) AS has_rate,
                        max(position) AS last_position
                 FROM unnest(_started) WITH ORDINALITY GROUP BY name, group_name, level ORDER BY max(ordinality)
     LOOP
-        _start_at := CASE WHEN _own.has_rate THEN use_rates(_queue, limits_of(_queue.id, _own.name), _own.group_name, _own.starts) ELSE _now END;
+        IF _own.has_rate THEN
+            _start_at := use_rates(_queue, limits_of(_queue.id, _own.name), _own.group_name, _own.starts);
+        ELSE
+            _start_at := _now;
+        END IF;
         CONTINUE WHEN _own.group_name = '';
         DELETE FROM turns WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _own.group_name, _own.name, _own.level)
           AND queued <= _own.starts;
@@ -196,8 +218,8 @@ BEGIN
     FOREACH _next IN ARRAY _candidates LOOP
         EXIT WHEN cardinality(_names) >= _count OR _claim.bytes_left <= 0 OR _claim.skips_left <= 0;
         CONTINUE WHEN _next.name = ANY (skipped_names(_claim))
-            OR cardinality(array_positions(_names, _next.counted_as)) >= _next.name_room
-            OR cardinality(array_positions(_groups, _next.counted_as || ' ' || _next.group_name)) >= _next.group_room;
+            OR occurrences(_names, _next.counted_as) >= _next.name_capacity
+            OR occurrences(_groups, _next.counted_as || ' ' || _next.group_name) >= _next.group_capacity;
 
         SELECT status, timer_at, length(payload) AS bytes INTO _task FROM tasks WHERE id = _next.id FOR NO KEY UPDATE;
         IF _task.status <> 'queued' THEN
@@ -207,14 +229,18 @@ BEGIN
             PERFORM finish(lock_task(_next.id), 'expired');
             _claim.skips_left := _claim.skips_left - 1;
             -- This does not use the turn of its group, unless so many have ended that others would wait.
-            PERFORM move_to_back(_queue, _next.name, _next.group_name, _next.level) WHERE _claim.skips_left = 0;
+            IF _claim.skips_left = 0 THEN
+                PERFORM move_to_back(_queue, _next.name, _next.group_name, _next.level);
+            END IF;
         ELSE
             _chosen := _chosen || _next;
             _ids := _ids || _next.id;
             _names := _names || _next.counted_as;
             _groups := _groups || (_next.counted_as || ' ' || _next.group_name);
             _claim.bytes_left := _claim.bytes_left - _task.bytes;
-            _claim.quota := _claim.quota - (_next.name = ANY (_claim.quota_names))::int;
+            IF _next.name = ANY (_claim.quota_names) THEN
+                _claim.quota := _claim.quota - 1;
+            END IF;
         END IF;
     END LOOP;
     _claim := start_tasks(_claim, _ids);
@@ -226,9 +252,9 @@ END $$;
 CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT (task.id, limits.name, limits.counted_as, '', task.level, room, NULL, NULL, limits.rate IS NOT NULL, task.position)::candidate
-        FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits, room_of_name(_claim, limits) AS room, LATERAL (
-            SELECT id, level, position FROM ungrouped(_queue, own.level, own.name) LIMIT least(_count, room)) AS task
+        SELECT (task.id, limits.name, limits.counted_as, '', task.level, capacity, NULL, NULL, limits.rate IS NOT NULL, task.position)::candidate
+        FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits, capacity_of_name(_claim, limits) AS capacity, LATERAL (
+            SELECT id, level, position FROM ungrouped(_queue, own.level, own.name) LIMIT least(_count, capacity)) AS task
         WHERE own.level <= _last_level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY task.level, task.position LIMIT _count);
 END $$;
@@ -241,28 +267,29 @@ DECLARE
     _turns candidate[];
 BEGIN
     _turns := ARRAY(
-        SELECT (NULL, turn.name, limits.counted_as, turn.group_name, _level, name_room, of_group.room, turn.batch_left, true,
+        SELECT (NULL, turn.name, limits.counted_as, turn.group_name, _level, name_capacity, of_group.capacity, turn.batch_left, true,
                 turn.min_position)::candidate
         FROM (SELECT * FROM turns_of(_queue) WHERE batch_worker = _claim.worker ORDER BY batch_worker) AS turn,
-             limits_of(_queue.id, turn.name) AS limits, room_of_name(_claim, limits) AS name_room, group_gate(_queue, limits, turn.group_name) AS of_group
-        WHERE turn.level = _level AND turn.name <> ALL (skipped_names(_claim)) AND least(name_room, of_group.room, 1) > 0
+             limits_of(_queue.id, turn.name) AS limits, capacity_of_name(_claim, limits) AS name_capacity,
+             group_gate(_queue, limits, turn.group_name) AS of_group
+        WHERE turn.level = _level AND turn.name <> ALL (skipped_names(_claim)) AND least(name_capacity, of_group.capacity, 1) > 0
         LIMIT 1);
     IF _turns <> '{}' THEN
         RETURN _turns;
     END IF;
 
     RETURN ARRAY(
-        SELECT (NULL, own.name, limits.counted_as, turn.group_name, _level, name_room, turn.room, limits.declared ->> 'batch_size',
+        SELECT (NULL, own.name, limits.counted_as, turn.group_name, _level, name_capacity, turn.capacity, limits.declared ->> 'batch_size',
                 coalesce(limits.rate, turn.rate) IS NOT NULL, turn.min_position)::candidate
-        FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits, room_of_name(_claim, limits) AS name_room, LATERAL (
-            SELECT turn.*, of_group.room, of_group.rate
+        FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits, capacity_of_name(_claim, limits) AS name_capacity, LATERAL (
+            SELECT turn.*, of_group.capacity, of_group.rate
             FROM rotation(_queue, _level, own.name, _now) AS turn, group_gate(_queue, limits, turn.group_name) AS of_group
             WHERE of_group.has_permit
               -- The group's limit may have opened after the claim skipped its higher-priority tasks; those go first.
-              AND (of_group.room = 0 OR (SELECT true FROM turns_of(_queue)
-                                         WHERE group_name = turn.group_name AND name = ANY (limits.names) AND level < _level
-                                           AND name <> ALL (skipped_names(_claim)) LIMIT 1) IS NULL)
-            LIMIT least(_count, name_room)) AS turn
+              AND (of_group.capacity = 0 OR (SELECT true FROM turns_of(_queue)
+                                             WHERE group_name = turn.group_name AND name = ANY (limits.names) AND level < _level
+                                               AND name <> ALL (skipped_names(_claim)) LIMIT 1) IS NULL)
+            LIMIT least(_count, name_capacity)) AS turn
         WHERE own.level = _level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY turn.start_at, turn.position LIMIT _count);
 END $$;
@@ -281,20 +308,22 @@ BEGIN
         RETURN;
     END IF;
     FOREACH _turn IN ARRAY _turns LOOP
-        _has_batches := _has_batches OR _turn.batch_room IS NOT NULL;
-        IF _turn.group_room = 0 THEN
+        _has_batches := _has_batches OR _turn.batch_capacity IS NOT NULL;
+        IF _turn.group_capacity = 0 THEN
             PERFORM move_to_back(_queue, _turn.name, _turn.group_name, _level);
             _claim.skips_left := _claim.skips_left - 1;
         END IF;
     END LOOP;
 
+    -- Each group gets an equal share, rounded up.
+    -- The tasks are interleaved (a1 b1 a2 b2), but batches stay together (a1 a2 b1 b2).
     _share := CASE WHEN _has_batches THEN 1 ELSE (_count - 1) / cardinality(_turns) + 1 END;
     _claim := start_candidates(_claim, _queue, ARRAY(
-        SELECT (task.id, name, counted_as, group_name, level, name_room, group_room, batch_room, has_rate, task.position)::candidate
+        SELECT (task.id, name, counted_as, group_name, level, name_capacity, group_capacity, batch_capacity, has_rate, task.position)::candidate
         FROM unnest(_turns) WITH ORDINALITY AS turn, LATERAL (
             SELECT *, row_number() OVER () AS round FROM (
                 SELECT id, position FROM queued_in_lane(_queue.id, turn.group_name, turn.name, _level, turn.position)
-                LIMIT least(coalesce(batch_room, _share), group_room, name_room, _count)) AS first) AS task
+                LIMIT least(coalesce(batch_capacity, _share), group_capacity, name_capacity, _count)) AS first) AS task
         ORDER BY CASE WHEN NOT _has_batches THEN round END, ordinality, round), _count);
 
     -- A group whose tasks were deleted by hand would keep its turn forever.
@@ -303,7 +332,9 @@ BEGIN
             DELETE FROM turns
             WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level)
               AND NOT EXISTS (SELECT FROM queued_in_lane(_queue.id, _turn.group_name, _turn.name, _level, _turn.position));
-            _claim.skips_left := _claim.skips_left - FOUND::int;
+            IF FOUND THEN
+                _claim.skips_left := _claim.skips_left - 1;
+            END IF;
         END LOOP;
     END IF;
 END $$;
@@ -326,13 +357,14 @@ BEGIN
             _claim := start_unrestricted(_claim, _queue, _level, _count);
             EXIT;
         END IF;
+        -- Stop if this pass has neither started nor skipped anything.
         EXIT WHEN _claim.slots + _claim.skips_left = _before;
     END LOOP;
 END $$;
 
--- Starts the tasks of a level with and without a group. The kind whose turn it is gets half of the slots, and then what the other
--- has left.
-CREATE FUNCTION take_turns(INOUT _claim claim, _queue queues, _level int) LANGUAGE plpgsql AS $$
+-- Splits the slots between the tasks of a level with and without a group. One kind gets half of the slots, the other kind the
+-- rest, and the first kind whatever is still free. The kind that goes first alternates between claims.
+CREATE FUNCTION share_level(INOUT _claim claim, _queue queues, _level int) LANGUAGE plpgsql AS $$
 DECLARE
     _groups_first boolean := (SELECT _level <> ALL (groups_second) FROM claim_states WHERE queue = _queue.id);
     _slots int := _claim.slots;
@@ -357,7 +389,7 @@ BEGIN
     END IF;
 END $$;
 
-CREATE FUNCTION has_ungrouped(_queue queues, _last_level int DEFAULT level_of(0)) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION has_ungrouped(_queue queues, _last_level int DEFAULT last_level()) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     RETURN EXISTS (SELECT FROM ungrouped_levels(_queue, _last_level));
 END $$;
@@ -366,20 +398,20 @@ CREATE FUNCTION start_in_order(INOUT _claim claim, _queue queues) LANGUAGE plpgs
 DECLARE
     _level int;
 BEGIN
-    _claim := measure_rooms(_claim, _queue);
+    _claim := measure_capacities(_claim, _queue);
     FOR _level IN SELECT DISTINCT level FROM rotations(_queue) ORDER BY level LOOP
         IF has_ungrouped(_queue, _level - 1) THEN
             _claim := start_some(_claim, _queue, _level - 1, _claim.slots, _of_groups => false);
         END IF;
         EXIT WHEN _claim.slots = 0 OR _claim.skips_left <= 0;
-        _claim := take_turns(_claim, _queue, _level);
+        _claim := share_level(_claim, _queue, _level);
     END LOOP;
     IF _claim.slots > 0 AND has_ungrouped(_queue) THEN
-        _claim := start_some(_claim, _queue, level_of(0), _claim.slots, _of_groups => false);
+        _claim := start_some(_claim, _queue, last_level(), _claim.slots, _of_groups => false);
     END IF;
 END $$;
 
--- Returns for each name the earliest time at which its limits let a queued task start, among those that need no permit first.
+-- Returns when the rates and holds let the queued tasks of each name start. Leaves out tasks that wait for a concurrency permit.
 CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _start_at timestamptz) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     IF NOT has_ungrouped(_queue) AND NOT has_turns(_queue) THEN

@@ -1,4 +1,7 @@
 -- The ends of attempts: `TaskStore::settle`, and the reclaim of expired leases.
+--
+-- `settle_successes` handles the common case in one statement, and `settle_one` the rest. A *completion* is a success that the
+-- attempt has committed in the application's transaction. It takes precedence over any other end of that lease.
 
 -- `outcome` names a `Transition`.
 CREATE TYPE settlement AS (
@@ -16,7 +19,7 @@ BEGIN
         _task.waiting_since := _task.started_at;
     END IF;
     _task.is_reclaimed := _as_suspect;
-    RETURN set_status(_task, 'queued', 'released', CASE WHEN _as_suspect THEN -1 END);
+    RETURN set_status(_task, 'queued', 'released', CASE WHEN _as_suspect THEN suspect_level() END);
 END $$;
 
 -- Decides what follows an attempt that has neither succeeded nor been cancelled.
@@ -25,7 +28,7 @@ DECLARE
     _outcome text := _settlement.outcome;
     _due_at timestamptz := clock() + millis(coalesce(_settlement.delay_ms, 0));
     _failure jsonb := CASE WHEN _settlement.kind IS NOT NULL THEN failure_of(_task, _settlement.kind, _settlement.message) END;
-    _successor tasks := successor_of(_task, _outcome <> 'failed');
+    _successor tasks := successor_of(_task, _would_run_again => _outcome <> 'failed');
 BEGIN
     IF _outcome = 'rate_limited' THEN
         PERFORM hold(_task, _due_at);
@@ -55,7 +58,7 @@ BEGIN
     IF _outcome <> 'rate_limited' THEN
         RETURN delay(_task, CASE _outcome WHEN 'retry' THEN 'retrying' ELSE 'delayed'::status END, _due_at, 'retry_scheduled');
     ELSIF _task.group_name = '' THEN
-        RETURN make_ready(_task, 'released', _level => 0);
+        RETURN make_ready(_task, 'released', _level => front_level());
     ELSIF _task.workflow_started THEN
         RETURN make_ready(_task, 'released');
     END IF;
@@ -76,7 +79,7 @@ BEGIN
     RETURN true;
 END $$;
 
--- Returns true if that has happened. The function of the task may still be running.
+-- Returns true if a completion has ended this lease. The function of the task may still be running.
 CREATE FUNCTION was_completed(_public_id text, _lease bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN EXISTS (SELECT FROM tasks WHERE id = id_of(_public_id) AND (settled_lease, settled_as) = (_lease, 'completed'));
@@ -92,13 +95,14 @@ BEGIN
     ELSIF _task.public_id IS DISTINCT FROM _settlement.id OR _task.delete_at <= clock() THEN
         RETURN NULL;
     ELSIF (_task.settled_lease, _task.settled_as) = (_settlement.lease, _settlement.outcome) THEN
+        -- The reply to an earlier copy of this call was lost.
         RETURN _task.status;
     ELSIF (_task.lease, _task.attempt) IS DISTINCT FROM (_settlement.lease, _settlement.attempt) THEN
         _task.attempt := _settlement.attempt;
         PERFORM record_change(_task, 'duplicate_absorbed');
         RETURN NULL;
     ELSIF NOT try_lock_lease(_task.id) THEN
-        -- If that commit fails, the task is reclaimed.
+        -- The attempt is committing its completion. If that fails, the task is reclaimed.
         RETURN NULL;
     ELSIF finish_if_completed(_task) THEN
         RETURN 'succeeded';
@@ -123,6 +127,7 @@ BEGIN
     RETURN follow_up(_task, _settlement);
 END $$;
 
+-- Returns true if the end of a task can affect other tasks, through a key, an order or a step. It then needs the queue's lock.
 CREATE FUNCTION concerns_others(_names text[], _is_step boolean, _is_shared boolean) RETURNS boolean IMMUTABLE
 RETURN _names IS NOT NULL OR _is_step OR _is_shared;
 
@@ -178,7 +183,8 @@ BEGIN
            OR (SELECT concurrency IS NOT NULL FROM limits WHERE queue = _queue.id AND name = task.name));
 END $$;
 
--- Returns the status of each task, or NULL if its lease is stale. Without `locks`, NULL means that it must be sent again with that.
+-- Returns the status of each task, or NULL if its lease is stale. If `locks` is false, NULL may also mean that the task was
+-- skipped, and the client sends it again with `locks`.
 CREATE FUNCTION settle(_queue queues, _request jsonb, _results bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _settlements jsonb := _request -> 'settlements';
@@ -203,6 +209,7 @@ BEGIN
             FROM jsonb_populate_recordset(NULL::settlement, _settlements) AS own);
     END IF;
 
+    -- At revision 0, no name or group of the queue has ever had a limit.
     IF _queue.concurrency IS NOT NULL OR _queue.revision > 0 THEN
         PERFORM note_free_permits(_queue, _settlements);
     END IF;
@@ -212,9 +219,9 @@ END $$;
 CREATE FUNCTION end_lost_attempt(_task tasks, _reason text) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _failure jsonb := failure_of(_task, 'worker_lost', _reason);
-    _crashes_left bigint := CASE WHEN _task.workflow THEN 4294967295 ELSE _task.max_crashes - _task.crashes - 1 END;
+    _crashes_left bigint := CASE WHEN _task.workflow THEN max_counter() ELSE _task.max_crashes - _task.crashes - 1 END;
     _left bigint := least(_crashes_left, _task.max_attempts - _task.attempt);
-    _level int := CASE WHEN _task.is_reclaimed OR _left = 1 THEN -1 WHEN NOT _task.workflow_started THEN 0 END;
+    _level int;
     _successor tasks;
 BEGIN
     IF _task.cancel_reason IS NOT NULL AND NOT _task.workflow_started THEN
@@ -228,9 +235,15 @@ BEGIN
         RETURN fail(_task, _failure);
     END IF;
 
+    -- A task becomes a suspect if it is lost twice in a row, or if only one attempt is left.
+    IF _task.is_reclaimed OR _left = 1 THEN
+        _level := suspect_level();
+    ELSIF NOT _task.workflow_started THEN
+        _level := front_level();
+    END IF;
     PERFORM record_change(_task, 'reclaimed');
     _task := add_failure(_task, _failure);
-    _task.attempt := least(_task.attempt + 1, 4294967295);
+    _task.attempt := least(_task.attempt + 1, max_counter());
     _task.waiting_since := clock();
     _task.is_reclaimed := true;
     RETURN set_status(_task, 'queued', NULL, _level);

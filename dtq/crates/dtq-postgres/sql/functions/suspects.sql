@@ -1,7 +1,9 @@
 -- Reclaimed tasks that may have crashed their worker, see `Delivery::suspect`.
 
 CREATE FUNCTION suspects(_queue queues) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
-    SELECT * FROM queued_at(_queue, -1, false) UNION ALL SELECT * FROM queued_at(_queue, -1, true)
+    SELECT * FROM queued_at(_queue, suspect_level(), _has_group => false)
+    UNION ALL
+    SELECT * FROM queued_at(_queue, suspect_level(), _has_group => true)
 $$;
 
 CREATE FUNCTION has_suspects(_queue queues) RETURNS boolean LANGUAGE plpgsql AS $$
@@ -26,7 +28,7 @@ DECLARE
 BEGIN
     _found := '{}';
     -- Another reclaimed task may have caused the crash. It counts only for a while, because a limit may keep it waiting for long.
-    IF EXISTS (SELECT FROM tasks WHERE queue = _queue.id AND has_group = ANY ('{f,t}') AND level = 0 AND position IS NOT NULL
+    IF EXISTS (SELECT FROM tasks WHERE queue = _queue.id AND has_group = ANY ('{f,t}') AND level = front_level() AND position IS NOT NULL
                AND is_reclaimed AND waiting_since BETWEEN _now - interval '1 min' AND _now) THEN
         RETURN;
     END IF;
@@ -38,13 +40,17 @@ BEGIN
         _after := _task.position;
         CONTINUE WHEN _task.name = ANY (skipped_names(_claim)) OR _claim.skips_last_chances AND _task.is_last_chance;
         _of_name := name_gate(_queue, limits_of(_claim.queue, _task.name));
-        _of_group := CASE _task.group_name WHEN '' THEN _of_name ELSE group_gate(_queue, limits_of(_claim.queue, _task.name), _task.group_name) END;
+        IF _task.group_name = '' THEN
+            _of_group := _of_name;
+        ELSE
+            _of_group := group_gate(_queue, limits_of(_claim.queue, _task.name), _task.group_name);
+        END IF;
         CONTINUE WHEN NOT (_of_name.has_permit AND _of_group.has_permit);
 
-        IF 0 IN (_of_name.room, _of_group.room) THEN
+        IF _of_name.capacity = 0 OR _of_group.capacity = 0 THEN
             _start_at := least(_start_at, greatest(_of_name.start_at, _of_group.start_at));
         ELSIF NOT awaits_overdue_lease(_claim, _queue, least(_task.waiting_since, _now)) THEN
-            _found := ARRAY[(_task.id, _task.name, _task.name, _task.group_name, -1, 1, 1, NULL, true, _task.position)::candidate];
+            _found := ARRAY[(_task.id, _task.name, _task.name, _task.group_name, suspect_level(), 1, 1, NULL, true, _task.position)::candidate];
             EXIT;
         END IF;
     END LOOP;

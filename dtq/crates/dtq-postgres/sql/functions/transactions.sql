@@ -5,6 +5,7 @@
 --
 -- Each entry point has a SET clause for `synchronous_commit`, which undoes any `unlock_early` when the function returns.
 
+-- Raises an error, unless the message is NULL. So `reject('prefix' || problem)` does nothing if there is no problem.
 CREATE FUNCTION reject(_message text) RETURNS void LANGUAGE plpgsql STRICT AS $$
 BEGIN
     RAISE invalid_parameter_value USING MESSAGE = _message;
@@ -22,9 +23,9 @@ CREATE FUNCTION refusal_of_depth(_queue queues, _calls jsonb) RETURNS jsonb LANG
 DECLARE
     _depth bigint := depth_of(_queue);
     _new bigint := count(*) FROM jsonb_populate_recordset(NULL::call, _calls) AS call WHERE NOT EXISTS (
-        SELECT FROM holders_of(_queue.id, call.names, call.idempotency_key, call.unique_key, clock()) AS own, task_with_id(own) AS holder
-        WHERE call.ordering IS DISTINCT FROM 'merge' OR holder.idempotency_key = call.idempotency_key
-           OR holder.status <> 'running' AND NOT holder.workflow_started);
+        SELECT FROM owners_of(_queue.id, call.names, call.idempotency_key, call.unique_key, clock()) AS own, task_with_id(own) AS owner
+        WHERE call.ordering IS DISTINCT FROM 'merge' OR owner.idempotency_key = call.idempotency_key
+           OR owner.status <> 'running' AND NOT owner.workflow_started);
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
         _depth := _depth + pending_calls(_queue);

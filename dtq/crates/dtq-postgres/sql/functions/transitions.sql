@@ -45,28 +45,36 @@ BEGIN
     _task.position := NULL;
 END $$;
 
--- Also updates the counts and the turns, and writes the event.
+-- Saves a task with a new status, and ends its lease. Also updates the counts and the turns, and writes the event.
 CREATE FUNCTION set_status(_task tasks, _status status, _event text, _level int DEFAULT NULL, _position bigint DEFAULT NULL)
 RETURNS status LANGUAGE plpgsql AS $$
+DECLARE
+    _concerns_task_claims boolean;
 BEGIN
     PERFORM record_change(_task, _event, CASE WHEN _task.status <= 'running' THEN _task.status END, _status, _task.prunable_bytes);
     _task := dequeue(_task);
     _task.status := _status;
     _task.lease := NULL;
     _task.lease_until := NULL;
-    _task.is_suspect := _level IS NOT DISTINCT FROM -1;
+    _task.is_suspect := _level IS NOT DISTINCT FROM suspect_level();
     IF _status >= 'queued' THEN
         _task.due_at := NULL;
     END IF;
     IF _status = 'queued' THEN
-        _task.level := coalesce(_level, CASE WHEN _task.workflow_started THEN resumption_level(_task.cancel_reason IS NOT NULL)
-                                             ELSE level_of(_task.priority) END);
+        IF _level IS NOT NULL THEN
+            _task.level := _level;
+        ELSIF _task.workflow_started THEN
+            _task.level := resumption_level(_is_cancelled => _task.cancel_reason IS NOT NULL);
+        ELSE
+            _task.level := level_of(_task.priority);
+        END IF;
         _task.position := coalesce(_position, nextval('numbers'));
         IF _task.group_name <> '' AND _task.level >= 0 THEN
             PERFORM join_turns(_task.queue, ARRAY[(_task.name, _task.group_name, _task.level, _task.position)::lane]);
         END IF;
     END IF;
-    PERFORM save(_task), CASE WHEN _task.level >= -1 OR _status < 'queued' AND NOT _task.workflow_started THEN note_work(_task.queue) END;
+    _concerns_task_claims := _task.level >= suspect_level() OR (_status < 'queued' AND NOT _task.workflow_started);
+    PERFORM save(_task), CASE WHEN _concerns_task_claims THEN note_work(_task.queue) END;
     IF _task.workflow_started THEN
         PERFORM track_resumption(_task);
     END IF;
@@ -78,7 +86,7 @@ CREATE FUNCTION make_ready(_task tasks, _event text, _level int DEFAULT NULL, _p
 LANGUAGE plpgsql AS $$
 BEGIN
     _task.waiting_since := clock();
-    _task.is_reclaimed := _level IS NOT DISTINCT FROM -1;
+    _task.is_reclaimed := _level IS NOT DISTINCT FROM suspect_level();
     RETURN set_status(_task, 'queued', _event, _level, _position);
 END $$;
 
@@ -112,14 +120,17 @@ BEGIN
     _task.failures := last_items(_task.failures || _failure, 20);
 END $$;
 
+-- Returns how many bytes `prune` can free, or NULL for none.
 -- A duplicate call needs the record of a task with a key. 150 is `RECORD_OVERHEAD`, and 256 is `SMALL_PAYLOAD`.
 CREATE FUNCTION prunable_size(_has_key boolean, _payload bytea, _result bytea) RETURNS bigint IMMUTABLE
 RETURN CASE WHEN NOT _has_key THEN length(_payload) + coalesce(length(_result), 0) + 150 WHEN length(_payload) > 256 THEN length(_payload) END;
 
--- See `KeptStep`.
+-- Returns true if the record must outlast its retention, because a requeue of its workflow may need it. See `KeptStep`.
 CREATE FUNCTION is_kept_step(_task tasks, _status status) RETURNS boolean IMMUTABLE
 RETURN _task.is_step AND CASE _status WHEN 'succeeded' THEN _task.requeues > 0 ELSE _task.workflow_started END;
 
+-- Gives a task its final status, and starts its retention. Then ends the steps that wait for it, enqueues its failure handler,
+-- and releases its order and its keys.
 CREATE FUNCTION finish(_task tasks, _status status) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _has_key boolean := coalesce(_task.idempotency_key, _task.unique_key) IS NOT NULL;
@@ -162,9 +173,9 @@ CREATE FUNCTION fail(_task tasks, _failure jsonb) RETURNS status LANGUAGE plpgsq
 DECLARE
     -- The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
     _is_abandoned boolean := _task.is_step AND _task.workflow_started AND _task.cancel_reason IS NOT NULL;
-    _is_kept boolean := _task.dead_letter OR _is_abandoned OR may_owe_cleanups(_task, _failure ->> 'kind');
+    _becomes_dead_letter boolean := _task.dead_letter OR _is_abandoned OR may_owe_cleanups(_task, _failure ->> 'kind');
 BEGIN
-    RETURN finish(add_failure(_task, _failure), CASE WHEN _is_kept THEN 'dead_lettered' ELSE 'failed'::status END);
+    RETURN finish(add_failure(_task, _failure), CASE WHEN _becomes_dead_letter THEN 'dead_lettered' ELSE 'failed'::status END);
 END $$;
 
 CREATE FUNCTION finish_as_superseded(_task tasks, _by text) RETURNS status
@@ -176,7 +187,7 @@ BEGIN
     IF has_expired(_task) THEN
         RETURN finish(_task, 'expired');
     ELSIF _task.status = 'retrying' THEN
-        _task.attempt := least(_task.attempt + 1, 4294967295);
+        _task.attempt := least(_task.attempt + 1, max_counter());
         RETURN make_ready(_task, 'retried');
     ELSIF _task.status = 'delayed' AND _task.ordering IS NOT DISTINCT FROM 'merge' AND NOT _task.workflow_started AND NOT is_first(_task.id) THEN
         RETURN delay(_task, 'waiting', 'infinity', NULL);

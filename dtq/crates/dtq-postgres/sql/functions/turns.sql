@@ -58,7 +58,7 @@ BEGIN
     WHERE (queue, generation, group_name) = (_id, _queue.generation, _group);
 END $$;
 
--- Does that for the next batch of groups.
+-- Rechecks the next batch of groups. After a partial batch, `recheck_after` becomes NULL, which ends the recheck.
 CREATE FUNCTION continue_recheck(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _groups text[] := ARRAY(SELECT group_name FROM turns_of(_queue) WHERE group_name > _queue.recheck_after

@@ -212,7 +212,7 @@ CREATE INDEX IF NOT EXISTS requests_by_group ON requests (group_name, kind) WHER
 CREATE INDEX IF NOT EXISTS requests_by_idempotency_key ON requests (idempotency_key, kind) WHERE idempotency_key IS NOT NULL;
 CREATE INDEX IF NOT EXISTS requests_by_unique_key ON requests (unique_key, kind) WHERE unique_key IS NOT NULL;
 
--- The ids of such calls whose key already had a task.
+-- Maps the id that a transaction got for its call to the task that already owned the key.
 CREATE TABLE IF NOT EXISTS merged_calls (
     holder    bigint NOT NULL,
     public_id text COLLATE "C" PRIMARY KEY
@@ -303,7 +303,7 @@ IF to_regtype('origin') IS NULL THEN
     CREATE TYPE origin AS (called_at_ms bigint, row_number bigint, sender bigint, number bigint, arguments bigint);
 END IF;
 
--- A task holds a key under each of its names.
+-- A task owns a key under each of its names.
 CREATE TABLE IF NOT EXISTS keys (
     queue      int,
     kind       key_kind,
@@ -312,7 +312,7 @@ CREATE TABLE IF NOT EXISTS keys (
     origin     origin,       -- of a latest call
     key        text COLLATE "C",
     name       text COLLATE "C",
-    holder     text COLLATE "C" NOT NULL,  -- `tasks.public_id`
+    holder     text COLLATE "C" NOT NULL,  -- the public id of its owner
     PRIMARY KEY (queue, key, name, kind)
 );
 CREATE INDEX IF NOT EXISTS keys_by_expiry ON keys (queue, expires_at) WHERE expires_at IS NOT NULL;
@@ -321,7 +321,7 @@ CREATE INDEX IF NOT EXISTS keys_by_expiry ON keys (queue, expires_at) WHERE expi
 CREATE TABLE IF NOT EXISTS order_members (
     task       bigint,
     position   bigint NOT NULL,
-    held_until timestamptz,  -- of a dead letter that holds its group
+    held_until timestamptz,  -- of a dead letter that blocks its group
     queue      int NOT NULL,
     merges     boolean NOT NULL,
     key        text COLLATE "C" NOT NULL,  -- the unique key if it merges calls, and otherwise the group
@@ -347,7 +347,7 @@ CREATE TABLE IF NOT EXISTS limits (
     PRIMARY KEY (queue, name)
 ) WITH (fillfactor = 50);
 
--- The same times for a group.
+-- The rate state and the hold of a group, as in `limits`.
 CREATE TABLE IF NOT EXISTS group_states (
     queue        int,
     group_name   text COLLATE "C",

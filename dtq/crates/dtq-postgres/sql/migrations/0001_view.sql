@@ -1,7 +1,7 @@
 -- The stable view `task_records`, see docs/reference/sql.md. The application's own views may depend on it, so an upgrade keeps it
 -- and its function, and a migration may only add columns.
 
--- Like `stored_secrets::redact`. Returns NULL for what `jsonb` cannot hold, such as U+0000, so that one task cannot fail a query.
+-- Like `stored_secrets::redact`. Returns NULL for what `jsonb` cannot represent, such as U+0000, so that one task cannot fail a query.
 CREATE OR REPLACE FUNCTION redacted_json(_stored bytea) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE STRICT SET search_path FROM CURRENT AS $$
 DECLARE
     _field constant text := '"[$]secret":"[^"]*"';
@@ -50,8 +50,9 @@ SELECT calls.id, calls.number, split_part(calls.id, ':', 1) AS queue, calls.name
        coalesce(nullif(task.due_at, 'infinity'), pending.due_at) AS due_at,
        task.started_at,
        coalesce(task.finished_at, completion.committed_at) AS finished_at
+-- One row for each id that a caller may have: of a task, of a request, or of a call that was merged into another task.
 FROM (
-    SELECT public_id AS id, id AS number, id AS holder, nullif(name, '') AS name, nullif(group_name, '') AS group_name, idempotency_key, unique_key,
+    SELECT public_id AS id, id AS number, id AS task_id, nullif(name, '') AS name, nullif(group_name, '') AS group_name, idempotency_key, unique_key,
            NULL::text AS kind, NULL::bigint AS position, NULL::timestamptz AS called_at, NULL::jsonb AS body, NULL::bytea AS payload,
            CASE WHEN delete_at <= statement_timestamp() THEN 'deleted' END AS hidden_as
     FROM tasks
@@ -64,12 +65,13 @@ FROM (
            NULL::text COLLATE "C", NULL::text, NULL::bigint, NULL::timestamptz, NULL::jsonb, NULL::bytea, NULL::text
     FROM merged_calls
 ) AS calls
-LEFT JOIN tasks AS task ON task.id = calls.holder
-LEFT JOIN reports AS report ON report.task = calls.holder
+LEFT JOIN tasks AS task ON task.id = calls.task_id
+LEFT JOIN reports AS report ON report.task = calls.task_id
 LEFT JOIN requests AS completion ON (completion.task, completion.lease) = (task.public_id, task.lease)
 CROSS JOIN LATERAL (
     SELECT coalesce(to_timestamp((calls.body -> 'due_at_ms')::float8 / 1000), calls.called_at + (calls.body -> 'delay_ms')::float8 * interval '1 ms')
 ) AS pending (due_at)
+-- The first unapplied cancellation that selects the task. Its place is [position, number], the order in which requests are applied.
 CROSS JOIN LATERAL (
     SELECT (
         SELECT min(ARRAY[own.position, own.number]) FROM (

@@ -52,13 +52,18 @@ pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> St
         return refused("; raise the server's connection limit, lower pool_size in the URL, or use a pooler");
     }
 
+    // An error without a code comes from the driver, not from the server.
     let Some(code) = error.code() else {
-        return match tls::remedy(error) {
-            Some(remedy) => unusable(remedy),
-            None if detail.contains("password missing") => unusable("add it to the URL, or set PGPASSWORD"),
-            None if detail.contains("does not allow writes") => refused(NEEDS_PRIMARY),
-            None => unreachable(),
-        };
+        if let Some(remedy) = tls::remedy(error) {
+            return unusable(remedy);
+        }
+        if detail.contains("password missing") {
+            return unusable("add it to the URL, or set PGPASSWORD");
+        }
+        if detail.contains("does not allow writes") {
+            return refused(NEEDS_PRIMARY);
+        }
+        return unreachable();
     };
     if code.code() == UNUSABLE {
         return StoreError::Unusable { store: store.to_owned(), detail };
@@ -90,8 +95,11 @@ pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> St
         SqlState::ADMIN_SHUTDOWN | SqlState::CRASH_SHUTDOWN => unreachable(),
         // The classes are listed in Appendix A of the PostgreSQL manual.
         _ => match code.code().get(..2).unwrap_or_default() {
+            // A connection exception, or an invalid transaction state.
             "08" | "25" => unreachable(),
+            // A rollback, a lack of resources, an object that is not ready, an operator's intervention, or a system error.
             "40" | "53" | "55" | "57" | "58" => refused(""),
+            // An internal error, such as corrupted data.
             "XX" => StoreError::Corrupt { operation, store: store.to_owned(), detail },
             _ => StoreError::Rejected { operation, store: store.to_owned(), detail },
         },

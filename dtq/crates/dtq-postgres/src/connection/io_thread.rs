@@ -1,6 +1,7 @@
 //! The thread that runs all calls and connections of a store.
 //!
-//! A caller's runtime may be blocked by a task, or may end. Its calls then keep no connection from the heartbeats.
+//! A caller's runtime may be blocked by a task, or may end. If calls ran there, they could occupy connections that
+//! the heartbeats need.
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;

@@ -139,7 +139,8 @@ impl Parameters {
 
     /// Turns `a:1,[::1]` into the lists `host=a,::1` and `port=1,`.
     fn read_hosts(&mut self, hosts: &str) -> Result<(), String> {
-        let (mut names, mut ports) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut ports = Vec::new();
         for host in hosts.split(',') {
             let (name, port) = match host.strip_prefix('[') {
                 Some(ipv6) => ipv6.split_once(']').ok_or(FORM)?,
@@ -156,7 +157,8 @@ impl Parameters {
         let mut follows_password = false;
         for pair in query.split_terminator('&') {
             let (name, value) = pair.split_once('=').ok_or(WRONG_SEPARATOR)?;
-            if IGNORED.contains(&name) || name == "gssencmode" && matches!(value, "disable" | "prefer") {
+            let is_optional_gss = name == "gssencmode" && matches!(value, "disable" | "prefer");
+            if IGNORED.contains(&name) || is_optional_gss {
                 continue;
             }
             let name = ALIASES.into_iter().find(|(alias, _)| *alias == name).map_or(name, |(_, name)| name);

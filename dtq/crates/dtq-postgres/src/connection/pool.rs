@@ -36,7 +36,7 @@ pub(crate) enum Urgency {
     /// Heartbeats and renewals.
     Vital,
     Ordinary,
-    /// Periodic calls that wait for no queue. They take turns, so that an idle worker needs few connections.
+    /// Periodic calls that wait for no queue. They run one at a time, so that an idle worker needs few connections.
     Poll,
 }
 
@@ -72,6 +72,7 @@ impl Pool {
         borrowed.await.map_err(|_| ConnectError::timeout("connection", limit))?
     }
 
+    /// Returns an idle or a new connection. If the server accepts no more, waits for one that the pool already has.
     async fn session(&self) -> Result<Object<Connector>, ConnectError> {
         let has_sessions = || self.sessions.status().size > 0;
         loop {

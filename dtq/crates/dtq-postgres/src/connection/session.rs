@@ -111,7 +111,8 @@ impl Session {
 
     /// Cancels the current statement, and then closes the connection. A server process that waits would not notice the latter.
     pub(crate) fn abandon(self, target: &Target) {
-        let (tls, limit) = (target.tls.clone(), target.options.connect_timeout);
+        let tls = target.tls.clone();
+        let limit = target.options.connect_timeout;
         tokio::spawn(async move {
             let _ = timeout(limit, self.client.cancel_token().cancel_query(tls)).await;
             drop(self);

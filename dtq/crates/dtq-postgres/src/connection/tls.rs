@@ -41,11 +41,9 @@ pub(super) fn configure(parameters: &mut Parameters) -> Result<(SslMode, Connect
     }
 
     let builder = certificates::builder()?;
-    let verifier = Verifier {
-        trusted: checks_issuer.then(|| certificates::trusted(("sslrootcert", file))).transpose()?,
-        checks_name,
-        algorithms: builder.crypto_provider().signature_verification_algorithms,
-    };
+    let trusted = if checks_issuer { Some(certificates::trusted(("sslrootcert", file))?) } else { None };
+    let verifier =
+        Verifier { trusted, checks_name, algorithms: builder.crypto_provider().signature_verification_algorithms };
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let identity = (parameters.take("sslcert"), parameters.take("sslkey"));
     let (cert, key) = if ssl_mode == SslMode::Disable { (None, None) } else { identity };

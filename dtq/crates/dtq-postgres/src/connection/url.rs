@@ -34,15 +34,20 @@ pub(crate) struct Target {
 
 impl Parameters {
     fn take_parsed<T: std::str::FromStr>(&mut self, name: &str, default: T, expected: &str) -> Result<T, String> {
-        self.take(name).map_or(Ok(default), |text| text.parse().map_err(|_| format!("{name} must be {expected}")))
+        let Some(text) = self.take(name) else { return Ok(default) };
+        text.parse().map_err(|_| format!("{name} must be {expected}"))
     }
 
     /// A bare number is in seconds, as in libpq's `connect_timeout`.
     fn take_duration(&mut self, name: &str, default: Duration) -> Result<Duration, String> {
-        let parse =
-            |text: String| text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(&text)).ok();
-        let duration = self.take(name).map_or(Some(default), parse).filter(|duration| !duration.is_zero());
-        duration.ok_or_else(|| format!("{name} must be a duration above zero, such as 500ms or 5s"))
+        let parsed = match self.take(name) {
+            Some(text) => text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(&text)),
+            None => Ok(default),
+        };
+        match parsed {
+            Ok(duration) if !duration.is_zero() => Ok(duration),
+            _ => Err(format!("{name} must be a duration above zero, such as 500ms or 5s")),
+        }
     }
 
     fn take_options(&mut self, given: PostgresOptions) -> Result<PostgresOptions, String> {

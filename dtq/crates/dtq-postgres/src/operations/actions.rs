@@ -40,11 +40,13 @@ impl PostgresStore {
         let ActionRequest { queue, action, description, actor, dry_run, .. } = request;
         let target_json =
             |target: &Target| object! { "id": target.id, "finished_at": target.finished_at.map(Timestamp::as_millis) };
+        let audit =
+            if actor.name.is_empty() { None } else { Some(audit_json(action.audited_as(), description, actor)) };
         let common = object! {
             "targets": Value::from_iter(targets.into_iter().map(target_json)),
             "reason": cancel_reason(&actor.reason),
             "dry_run": dry_run,
-            "audit": (!actor.name.is_empty()).then(|| audit_json(action.audited_as(), description, actor)),
+            "audit": audit,
         };
         let payload = if let TaskAction::Requeue { payload, .. } = action { payload.as_ref() } else { None };
         let outcomes: Vec<Outcome> = self
@@ -58,6 +60,7 @@ impl PostgresStore {
     }
 }
 
+/// Returns the fields of the SQL type `action` that depend on the kind of action.
 pub(super) fn action_json(action: &TaskAction) -> Value {
     let on_unfinished = |name: &str, selected: &[Status]| {
         let statuses = Status::UNFINISHED.into_iter().filter(|status| selected.is_empty() || selected.contains(status));
@@ -106,7 +109,7 @@ impl From<Outcome> for ActionOutcome {
             Outcome::InvalidStatus(status) => Self::InvalidStatus(status),
             Outcome::Discarded => Self::Discarded,
             Outcome::Changed => Self::Changed,
-            Outcome::KeyConflict(holder) => Self::KeyConflict(holder),
+            Outcome::KeyConflict(owner) => Self::KeyConflict(owner),
             Outcome::Superseded(by) => Self::Superseded { by, discarded: false },
             Outcome::Obsolete(by) => Self::Superseded { by, discarded: true },
             Outcome::NoUnreadableSignals => Self::NoUnreadableSignals,

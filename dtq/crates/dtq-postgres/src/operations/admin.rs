@@ -62,6 +62,7 @@ impl AdminStore for PostgresStore {
         let common = object! { "group": group, "audit": audit_json(action, &request.description(), actor) };
         let has_changed = self.call("change_queue", merge(common, change)).in_queue(queue).send().await?;
         if has_changed && group.is_none() && action == AuditAction::Resume {
+            // Resuming a queue also ends the holds of its groups, one batch in each call.
             let release = || self.call("release_held_groups", ()).in_queue(queue).send::<usize>();
             while release().await.map_err(partially_applied)? == BATCH {}
         }
@@ -98,8 +99,10 @@ impl AdminStore for PostgresStore {
     }
 
     async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
-        let before =
-            query.before.map_or(Ok(i64::MAX), |text| text.parse().map_err(|_| StoreError::InvalidCursor(text)))?;
+        let before: i64 = match query.before {
+            Some(text) => text.parse().map_err(|_| StoreError::InvalidCursor(text))?,
+            None => i64::MAX,
+        };
         let call =
             self.call("audit", object! { "before": before, "limit": bigint(query.limit) }).in_queue(&query.queue);
         let read = |entry: StoredEntry| AuditEntry {

@@ -20,15 +20,18 @@ const CONCERNS_OTHERS: &str = "k";
 /// The pause before the renewal of a locked task is repeated.
 const RENEWAL_PAUSE: Duration = Duration::from_millis(10);
 
-/// Returns a value of the SQL type `lease`. The token of another task matches none.
+/// Returns a value of the SQL type `lease`. An invalid token gets the number 0, which matches no lease.
 pub(super) fn lease_json(lease: &Lease) -> Value {
-    let parts = lease
-        .token
-        .trim_end_matches(CONCERNS_OTHERS)
-        .split_once('.')
-        .filter(|(task, _)| task.parse() == Ok(lease.task_id.number()));
-    let number: i64 = parts.and_then(|(_, number)| number.parse().ok()).unwrap_or(0);
-    object! { "id": lease.task_id, "lease": number, "attempt": lease.attempt }
+    object! { "id": lease.task_id, "lease": lease_number(lease).unwrap_or(0), "attempt": lease.attempt }
+}
+
+/// Returns the `LEASE` part of the token, unless the token is malformed or belongs to another task.
+fn lease_number(lease: &Lease) -> Option<i64> {
+    let (task, number) = lease.token.trim_end_matches(CONCERNS_OTHERS).split_once('.')?;
+    if task.parse() != Ok(lease.task_id.number()) {
+        return None;
+    }
+    number.parse().ok()
 }
 
 pub(super) fn concerns_others(lease: &Lease) -> bool {
@@ -88,7 +91,8 @@ struct LostTask {
 }
 
 #[derive(Deserialize)]
-struct HeldLease {
+struct OwnedLease {
+    /// False if the task was locked, so that the renewal must be repeated.
     renewed: bool,
     cancel_reason: Option<String>,
 }
@@ -97,7 +101,8 @@ impl PostgresStore {
     pub(super) async fn claim_tasks(&self, claim: &Claim) -> Result<ClaimReply> {
         let call = self.call(claim.kind.operation(), claim_json(claim)).in_queue(&claim.queue);
         let (Reply { now, lease, tasks, schedules, report }, mut payloads) = call.send_for_attachments().await?;
-        let (now, report) = (now.into(), report.unwrap_or_default());
+        let now = Timestamp::from(now);
+        let report = report.unwrap_or_default();
         let deliver =
             |task: StartedTask| task.into_delivery(lease.unwrap_or_default(), payloads.take().unwrap_or_default(), now);
         let deliveries = tasks.into_iter().flatten().map(deliver).collect();
@@ -126,19 +131,20 @@ impl PostgresStore {
     }
 
     pub(super) async fn renew_leases(&self, renewal: &Renewal) -> Result<Vec<RenewOutcome>> {
-        let (began, limit) = (Instant::now(), self.target.options.response_timeout);
+        let began = Instant::now();
+        let limit = self.target.options.response_timeout;
         let mut outcomes = vec![RenewOutcome::Lost; renewal.leases.len()];
         let mut pending = Vec::from_iter(0..outcomes.len());
         while began.elapsed() < limit {
             let leases: Value = pending.iter().map(|&index| lease_json(&renewal.leases[index])).collect();
             let request = object! { "worker": renewal.worker, "lease_ms": millis(renewal.lease), "leases": leases };
-            let replies: Vec<Option<HeldLease>> = self.call("renew", request).send().await?;
+            let replies: Vec<Option<OwnedLease>> = self.call("renew", request).send().await?;
             for (index, reply) in std::mem::take(&mut pending).into_iter().zip(replies) {
                 match reply {
-                    Some(HeldLease { renewed: false, .. }) => pending.push(index),
-                    Some(held) => {
+                    Some(OwnedLease { renewed: false, .. }) => pending.push(index),
+                    Some(owned) => {
                         outcomes[index] =
-                            held.cancel_reason.map_or(RenewOutcome::Renewed, RenewOutcome::CancelRequested);
+                            owned.cancel_reason.map_or(RenewOutcome::Renewed, RenewOutcome::CancelRequested);
                     }
                     None => {}
                 }
@@ -164,7 +170,7 @@ fn claim_json(claim: &Claim) -> Value {
         "reclaim_until_ms": claim.reclaim_until.map(Timestamp::as_millis),
         "accepts_suspect": claim.accepts_suspect,
         "skips_last_chances": claim.skips_last_chances,
-        "holding": claim.holding.as_ref().map(|leases| Value::from_iter(leases.iter().map(lease_json))),
+        "owned_leases": claim.owned_leases.as_ref().map(|leases| Value::from_iter(leases.iter().map(lease_json))),
     }
 }
 

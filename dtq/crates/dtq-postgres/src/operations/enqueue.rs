@@ -26,8 +26,14 @@ impl PostgresStore {
         let mut seen = HashSet::new();
         let mut calls = Vec::new();
         for task in &tasks {
-            let repeats = keys_of(task).filter(|&key| !seen.insert(key)).count();
-            calls.push(merge(call_json(task), object! { "is_repeated": (repeats > 0).then_some(true) }));
+            // The store looks up the keys of a batch before it inserts any task, so it would miss a duplicate within the batch.
+            let mut is_repeated = None;
+            for key in keys_of(task) {
+                if !seen.insert(key) {
+                    is_repeated = Some(true);
+                }
+            }
+            calls.push(merge(call_json(task), object! { "is_repeated": is_repeated }));
         }
         let call = self.call("enqueue", calls).in_queue(queue).attach(tasks.iter().map(|task| Some(&task.payload)));
         Ok(call.send::<Vec<Outcome>>().await?.into_iter().map(|outcome| outcome.in_queue(queue)).collect())
@@ -55,7 +61,8 @@ impl Outcome {
 fn keys_of(task: &NewTask) -> impl Iterator<Item = &str> {
     let idempotency_key = task.idempotency.as_ref().map(|idempotency| idempotency.key.as_str());
     let unique_key = task.unique.as_ref().map(|unique| unique.key.as_str());
-    [idempotency_key, unique_key, task.ordered.map(|_| task.group.as_deref().unwrap_or_default())].into_iter().flatten()
+    let ordered_group = if task.ordered.is_some() { Some(task.group.as_deref().unwrap_or_default()) } else { None };
+    [idempotency_key, unique_key, ordered_group].into_iter().flatten()
 }
 
 /// Returns a value of the SQL type `call`.
@@ -68,12 +75,12 @@ pub(super) fn call_json(task: &NewTask) -> Value {
     });
     let options = object! {
         "group_name": task.group,
-        "metadata": (!task.metadata.is_empty()).then_some(&task.metadata),
+        "metadata": if task.metadata.is_empty() { None } else { Some(&task.metadata) },
         "on_failure": on_failure,
         "schedule": task.schedule,
         "delay_ms": task.delay().duration().map(millis),
         "due_at_ms": task.delay().instant().map(Timestamp::as_millis),
-        "age_ms": (!task.age.is_zero()).then(|| millis(task.age)),
+        "age_ms": if task.age.is_zero() { None } else { Some(millis(task.age)) },
     };
     let call = merge(required_fields(&task.task, task.priority, &task.policy), options);
     if task.uses_aliases() { merge(call, key_fields(task)) } else { call }
@@ -93,6 +100,7 @@ fn required_fields(name: &str, priority: Priority, policy: &Policy) -> Value {
     }
 }
 
+/// Returns the fields that only a task with a key or an ordered group needs.
 fn key_fields(task: &NewTask) -> Value {
     let mut names = vec![&task.task];
     for alias in &task.aliases {
@@ -116,7 +124,8 @@ fn key_fields(task: &NewTask) -> Value {
         "unique_period_ms": if let Some(UniqueMode::Period(period)) = mode { Some(millis(period)) } else { None },
         "max_wait_ms": if let Some(UniqueMode::Debounce { max_wait, .. }) = mode { Some(millis(max_wait)) } else { None },
     };
-    merge(merge(keys, fingerprint(&task.payload)), task.merge_key().map(|_| origin_fields(&task.origin)).into())
+    let fields = merge(keys, fingerprint(&task.payload));
+    if task.merge_key().is_some() { merge(fields, origin_fields(&task.origin)) } else { fields }
 }
 
 fn origin_fields(CallOrigin { stamp, row, uses_outbox }: &CallOrigin) -> Value {

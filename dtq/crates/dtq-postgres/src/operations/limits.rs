@@ -46,7 +46,12 @@ pub(super) fn manifest_json(manifest: &QueueManifest) -> Value {
 /// Returns the patches that overrides.sql describes.
 pub(super) fn patches(changes: &LimitChanges, is_for_group: bool) -> Value {
     fn entry<T: Copy>(name: &str, limit: Option<Limit<T>>, to_json: fn(T) -> Value) -> (String, Value) {
-        (name.to_owned(), limit.map_or("declared".into(), |limit| limit.bound().map(to_json).into()))
+        let value = match limit {
+            Some(Limit::AtMost(bound)) => to_json(bound),
+            Some(Limit::Unlimited) => Value::Null,
+            None => "declared".into(),
+        };
+        (name.to_owned(), value)
     }
     let mut concurrency = Map::from_iter(changes.tasks.iter().map(|(name, &limit)| entry(name, limit, Value::from)));
     let mut rates = Map::from_iter(changes.rates.iter().map(|(name, &limit)| entry(name, limit, rate_json)));
@@ -87,17 +92,23 @@ struct Limits {
     group_rate: Option<StoredRate>,
 }
 
+/// An operator's limits for a task name. A missing field has no override.
 #[derive(Deserialize)]
 struct Overrides {
-    #[serde(default, deserialize_with = "present")]
-    concurrency: Option<Option<u32>>,
-    #[serde(default, deserialize_with = "present")]
-    rate: Option<Option<StoredRate>>,
+    #[serde(default, deserialize_with = "read_override::<_, u32, _>")]
+    concurrency: Option<Limit>,
+    #[serde(default, deserialize_with = "read_override::<_, StoredRate, _>")]
+    rate: Option<Limit<Rate>>,
 }
 
-/// Tells a field that is `null` from a missing one.
-fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<Option<T>, D::Error> {
-    T::deserialize(field).map(Some)
+/// Reads a field that is present. `null` lifts the limit.
+fn read_override<'de, D, Stored, T>(field: D) -> Result<Option<Limit<T>>, D::Error>
+where
+    D: Deserializer<'de>,
+    Stored: Deserialize<'de> + Into<T>,
+{
+    let bound = Option::<Stored>::deserialize(field)?;
+    Ok(Some(limit(bound)))
 }
 
 fn limit<T>(bound: Option<impl Into<T>>) -> Limit<T> {
@@ -159,10 +170,10 @@ impl From<NameDescription> for TaskLimit {
         Self {
             task: name.name,
             declared_concurrency: declared.concurrency,
-            concurrency_override: name.overrides.concurrency.map(limit),
+            concurrency_override: name.overrides.concurrency,
             declared_rate: declared.rate.map(Rate::from),
-            rate_override: name.overrides.rate.map(limit),
-            groups: (declared.has_groups || name.queued_groups > 0).then_some(groups),
+            rate_override: name.overrides.rate,
+            groups: if declared.has_groups || name.queued_groups > 0 { Some(groups) } else { None },
             queued_groups: name.queued_groups,
             busiest_groups: name.busiest_groups.into_iter().map(busy).collect(),
             rate_limited_until: name.held_until.map(Timestamp::from),
@@ -185,7 +196,7 @@ pub(super) struct QueueDescription {
     paused_group_count: u64,
     paused_groups: Vec<GroupPause>,
     held_group_count: u64,
-    held_groups: Vec<GroupHolder>,
+    held_groups: Vec<BlockingTask>,
 }
 
 #[derive(Deserialize)]
@@ -196,7 +207,7 @@ struct GroupPause {
 }
 
 #[derive(Deserialize)]
-struct GroupHolder {
+struct BlockingTask {
     id: TaskId,
     name: String,
     group: String,
@@ -214,7 +225,7 @@ impl From<QueueDescription> for QueueLimits {
             queued,
             _non_exhaustive: NonExhaustive,
         };
-        let held = |GroupHolder { id, name, group, since, waiting }| HeldGroup {
+        let blocked = |BlockingTask { id, name, group, since, waiting }| HeldGroup {
             task: name,
             group,
             dead_letter: id,
@@ -237,7 +248,7 @@ impl From<QueueDescription> for QueueLimits {
             running: stats.running,
             tasks: queue.tasks.into_iter().map(TaskLimit::from).collect(),
             held_group_count: queue.held_group_count,
-            held_groups: queue.held_groups.into_iter().map(held).collect(),
+            held_groups: queue.held_groups.into_iter().map(blocked).collect(),
             overridden_group_count: queue.overridden_group_count,
             paused_group_count: queue.paused_group_count,
             paused_groups: queue.paused_groups.into_iter().map(paused).collect(),

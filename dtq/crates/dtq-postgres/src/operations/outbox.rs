@@ -27,7 +27,8 @@ enum Outcome {
 #[async_trait]
 impl OutboxStore for PostgresStore {
     async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>> {
-        let (mut request, mut payloads) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut payloads = Vec::new();
         for OutboxRow { token, action, order_key } in rows {
             let (action, payload) = action_json(action);
             request.push(merge(object! { "token": token, "order_key": order_key }, action));
@@ -39,15 +40,9 @@ impl OutboxStore for PostgresStore {
             Outcome::Signal(outcome) => RelayOutcome::Signal(outcome),
             Outcome::NotApplied => RelayOutcome::NotApplied,
         };
-        Ok(self
-            .call("relay", request)
-            .in_queue(queue)
-            .attach(payloads.iter().map(Option::as_ref))
-            .send::<Vec<_>>()
-            .await?
-            .into_iter()
-            .map(read)
-            .collect())
+        let call = self.call("relay", request).in_queue(queue).attach(payloads.iter().map(Option::as_ref));
+        let outcomes: Vec<Outcome> = call.send().await?;
+        Ok(outcomes.into_iter().map(read).collect())
     }
 
     async fn release_receipts(&self, queue: &QueueName, tokens: Vec<String>) -> Result<()> {

@@ -110,7 +110,9 @@ impl PostgresStore {
     }
 
     pub(super) async fn list_tasks(&self, query: &TaskQuery) -> Result<ListedTasks> {
-        let (mut tasks, mut examined, mut after) = (Vec::new(), 0, query.after.clone());
+        let mut tasks = Vec::new();
+        let mut examined = 0;
+        let mut after = query.after.clone();
         // One more task shows whether there is a next page.
         let mut size = query.limit.min(query.max_scan).min(BATCH) + 1;
         loop {
@@ -125,7 +127,8 @@ impl PostgresStore {
             let (page, mut previews) =
                 self.call("list", request).in_queue(&query.queue).send_for_attachments::<Option<Page>>().await?;
             let page = page.ok_or_else(|| StoreError::InvalidCursor(after.clone().unwrap_or_default()))?;
-            let (now, is_last) = (page.now.into(), page.tasks.len() < size);
+            let now = Timestamp::from(page.now);
+            let is_last = page.tasks.len() < size;
             for ListedTask { task, position } in page.tasks {
                 if examined >= query.max_scan || tasks.len() >= query.limit {
                     return Ok(ListedTasks { tasks, next: after, now });
@@ -181,15 +184,24 @@ impl From<FailedAttempt> for Attempt {
 
 impl Task {
     fn due_at(&self) -> Option<Timestamp> {
-        self.timer_at.filter(|_| self.status.has_due_time()).map(Timestamp::from)
+        if self.status.has_due_time() { self.timer_at.map(Timestamp::from) } else { None }
     }
 
     fn waits_for(&self) -> Option<String> {
         if self.workflow_started {
             return self.waits_for.clone();
         }
+        if self.status != Status::Waiting {
+            return None;
+        }
         let earlier = if self.ordering.as_ref()? == "merge" { Record::WAITS_FOR_KEY } else { Record::WAITS_FOR_GROUP };
-        (self.status == Status::Waiting).then(|| earlier.to_owned())
+        Some(earlier.to_owned())
+    }
+
+    fn requeue_info(&self) -> Option<RequeueInfo> {
+        let at = self.requeued_at?;
+        let attempts = self.earlier_attempts?;
+        Some(RequeueInfo { times: self.requeues, attempts, at: at.into(), _non_exhaustive: NonExhaustive })
     }
 
     fn into_summary(mut self, preview: &[u8]) -> TaskSummary {
@@ -204,8 +216,11 @@ impl Task {
             max_attempts: self.policy.max_attempts,
             is_workflow: self.policy.workflow,
             priority: self.priority,
-            status_since: (self.status != Status::Running)
-                .then(|| self.finished_at.unwrap_or(self.waiting_since).into()),
+            status_since: if self.status == Status::Running {
+                None
+            } else {
+                Some(self.finished_at.unwrap_or(self.waiting_since).into())
+            },
             payload_preview: TaskSummary::start_of(preview),
             metadata: self.metadata.unwrap_or_default(),
             idempotency_key: self.idempotency_key,
@@ -228,6 +243,7 @@ impl TaskWithReports {
         let Self { task, progress, log, parent } = self;
         let [payload, result, checkpoint] = std::array::from_fn(|_| attachments.take());
         let has_attempt = matches!(task.status, Status::Running | Status::Succeeded);
+        let requeued = task.requeue_info();
         let line =
             |StoredLine { text, attempt, at }| LogLine { at: at.into(), attempt, text, _non_exhaustive: NonExhaustive };
         Record {
@@ -247,16 +263,11 @@ impl TaskWithReports {
             is_shared: task.is_shared,
             step_kind: parent.map(|parent| parent.kind).filter(|kind| *kind != StepKind::Run),
             on_failure: task.on_failure,
-            started_at: task.started_at.filter(|_| has_attempt).map(Timestamp::from),
-            worker: task.worker.filter(|_| has_attempt).map(WorkerId::named),
+            started_at: if has_attempt { task.started_at.map(Timestamp::from) } else { None },
+            worker: if has_attempt { task.worker.map(WorkerId::named) } else { None },
             finished_at: task.finished_at.map(Timestamp::from),
             discarded_at: task.discarded_at.map(Timestamp::from),
-            requeued: task.requeued_at.zip(task.earlier_attempts).map(|(at, attempts)| RequeueInfo {
-                times: task.requeues,
-                attempts,
-                at: at.into(),
-                _non_exhaustive: NonExhaustive,
-            }),
+            requeued,
             attempts: task.failures.into_iter().map(Attempt::from).collect(),
             cancel_requested: task.cancel_requested,
             idempotency_key: task.idempotency_key,

@@ -13,6 +13,7 @@ use crate::call::partially_applied;
 use crate::json::{bigint, merge, millis, object};
 
 impl PostgresStore {
+    /// Settles a batch without the queue's lock if it has only plain successes. Those that the store skips are sent again with the lock.
     pub(super) async fn settle_batch(&self, queue: &QueueName, batch: Vec<&Settlement>) -> Result<Vec<SettleOutcome>> {
         let locks = batch.iter().copied().any(needs_lock) || has_repeats(&batch);
         let mut statuses = self.send_settlements(queue, &batch, locks).await?;
@@ -21,7 +22,9 @@ impl PostgresStore {
             let skipped = statuses.iter_mut().zip(batch).filter(|(status, _)| status.is_none());
             let (gaps, batch): (Vec<_>, Vec<_>) = skipped.unzip();
             let repeated = self.send_settlements(queue, &batch, true).await.map_err(partially_applied)?;
-            gaps.into_iter().zip(repeated).for_each(|(gap, status)| *gap = status);
+            for (gap, status) in gaps.into_iter().zip(repeated) {
+                *gap = status;
+            }
         }
         Ok(statuses.into_iter().map(|status| status.map_or(SettleOutcome::Stale, SettleOutcome::Applied)).collect())
     }

@@ -109,7 +109,10 @@ struct Point {
 
 /// Returns `None` for the end of all logs.
 fn positions_of(cursor: &EventCursor) -> Result<Option<Positions>> {
-    (cursor.as_str() != EventCursor::END).then(|| Positions::read(cursor.as_str())).transpose()
+    if cursor.as_str() == EventCursor::END {
+        return Ok(None);
+    }
+    Positions::read(cursor.as_str()).map(Some)
 }
 
 impl PostgresStore {
@@ -126,6 +129,7 @@ impl PostgresStore {
         let limit = query.limit.max(1);
         let mut logs = self.read_logs(query, limit).await?;
         let mut events = Vec::new();
+        // Merge the logs by always taking the event with the lowest number.
         while events.len() < limit
             && let Some(log) =
                 logs.iter_mut().min_by_key(|log| log.events.front().map_or(i64::MAX, |event| event.number))
@@ -135,7 +139,9 @@ impl PostgresStore {
             events.push(event.into_event().ok_or_else(|| self.corrupt("events", "an event cannot be read"))?);
         }
         let mut positions = positions_of(&query.after)?.unwrap_or_default();
-        logs.iter().for_each(|log| positions.set(log.id, log.position));
+        for log in &logs {
+            positions.set(log.id, log.position);
+        }
         Ok(EventPage { events, next: EventCursor(positions.to_string()), _non_exhaustive: NonExhaustive })
     }
 }
@@ -167,8 +173,12 @@ impl TelemetryStore for PostgresStore {
 
     async fn has_event_gap(&self, query: &EventQuery) -> Result<bool> {
         let Some(positions) = positions_of(&query.after)? else { return Ok(false) };
-        let has_gap =
-            |log: &Log| log.position < positions.get(log.id) || log.position > 0 && log.oldest > Some(log.position + 1);
+        let has_gap = |log: &Log| {
+            // The store moves a position back if a failover has lost the end of the log.
+            let has_lost_events = log.position < positions.get(log.id);
+            let was_trimmed = log.position > 0 && log.oldest > Some(log.position + 1);
+            has_lost_events || was_trimmed
+        };
         Ok(self.read_logs(query, 0).await?.iter().any(has_gap))
     }
 
@@ -193,7 +203,7 @@ impl TelemetryStore for PostgresStore {
             "span": query.span.as_str(),
             "task": task,
             "step_ms": millis(query.span.step()),
-            "earlier_steps": u16::try_from(query.steps.saturating_sub(1)).unwrap_or(u16::MAX),
+            "earlier_steps": u16::try_from(query.intervals.saturating_sub(1)).unwrap_or(u16::MAX),
         };
         let Series { now, points } = self.call("series", request).in_queue(&query.queue).send().await?;
         let read = |point: Point| Some((point.task, point_text::read(point.at.into(), &point.numbers)?));

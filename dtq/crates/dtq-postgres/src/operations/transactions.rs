@@ -23,6 +23,7 @@ use super::workflows::signal_entry;
 use crate::json::{self, merge, object};
 use crate::{PostgresStore, schema};
 
+/// The pause between background lookups of the store's identity.
 const LOOKUP_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
@@ -52,6 +53,8 @@ pub(crate) struct Cache {
 }
 
 impl PostgresStore {
+    /// Returns the store's identity, with which `submit` detects a transaction in the database of another store.
+    ///
     /// The application's connection may work while the store's own do not, so only the first lookup delays a transaction.
     async fn identity_if_known(&self) -> Option<&String> {
         let cache = &self.for_transactions;
@@ -148,10 +151,12 @@ fn selection_json(tasks: &Selection) -> Value {
     match tasks {
         Selection::Id(id) => object! { "task": id },
         Selection::Key { names, key, is_unique } => {
-            object! { "names": names, "unique_key": key, "idempotency_key": (!is_unique).then_some(key) }
+            let idempotency_key = if *is_unique { None } else { Some(key) };
+            object! { "names": names, "unique_key": key, "idempotency_key": idempotency_key }
         }
         Selection::Group { names, group } => {
-            object! { "names": (!names.is_empty()).then_some(names), "group_name": group }
+            let names = if names.is_empty() { None } else { Some(names) };
+            object! { "names": names, "group_name": group }
         }
     }
 }

@@ -20,19 +20,22 @@ struct Cancellation {
 }
 
 impl PostgresStore {
+    /// Returns for each queue the time until a claim has work. `with_checks` includes the checks for lost tasks and suspects.
     pub(super) async fn times_until_work(&self, query: &WorkQuery, with_checks: bool) -> Result<Vec<Option<Duration>>> {
         let request = object! { "claims": query.kind, "names": query.queues, "unknown": query.unknown, "with_checks": with_checks };
         let times: Vec<Option<u64>> = self.call("next_work", request).send().await?;
         Ok(times.into_iter().map(|time| time.map(Duration::from_millis)).collect())
     }
 
+    /// Returns the queues that probably have work, or none after the timeout.
     pub(super) async fn wait_for_work(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {
         let began = Instant::now();
         let time_left = || wait.timeout.saturating_sub(began.elapsed());
         let query = WorkQuery { kind: wait.kind, queues: wait.queues, unknown: wait.unknown };
         loop {
+            // Subscribe before asking the store, so that work which arrives in between is not missed.
             let mut messages = self.notifications.subscribe();
-            let clock_step = self.target.options.clock.next_step();
+            let clock_change = self.target.options.clock.next_change();
             let poll_interval = self.notifications.poll_interval();
             let pauses = Vec::from_iter(
                 query.queues.iter().filter_map(|queue| self.notifications.pause_if_busy(queue, query.kind)),
@@ -43,8 +46,12 @@ impl PostgresStore {
             let claims_blindly = query.queues.len() == 1 && !pauses.is_empty() && pause < time_left();
             if !claims_blindly {
                 let times = self.times_until_work(&query, false).await?;
-                let with_work = query.queues.iter().zip(&times).filter(|(_, time)| **time == Some(Duration::ZERO));
-                let with_work = Vec::from_iter(with_work.map(|(queue, _)| queue.clone()));
+                let mut with_work = Vec::new();
+                for (queue, time) in query.queues.iter().zip(&times) {
+                    if *time == Some(Duration::ZERO) {
+                        with_work.push(queue.clone());
+                    }
+                }
                 if !with_work.is_empty() || time_left().is_zero() {
                     return Ok(with_work);
                 }
@@ -60,7 +67,7 @@ impl PostgresStore {
                 } else if time_left().is_zero() {
                     return Ok(Vec::new());
                 },
-                () = clock_step => {}
+                () = clock_change => {}
             }
         }
     }
@@ -74,7 +81,9 @@ impl PostgresStore {
                 self.call("cancellations", object! { "queues": query.queues, "after": positions }).send().await?;
             let time_left = query.wait.saturating_sub(began.elapsed());
             if !found.is_empty() || time_left.is_zero() {
-                found.iter().for_each(|cancellation| positions.set(cancellation.log, cancellation.number));
+                for cancellation in &found {
+                    positions.set(cancellation.log, cancellation.number);
+                }
                 let tasks = found.into_iter().map(|cancellation| cancellation.id).collect();
                 return Ok(Cancellations { tasks, incomplete: false, next: Some(positions.to_string()) });
             }

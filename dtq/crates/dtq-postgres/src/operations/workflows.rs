@@ -80,10 +80,13 @@ impl WorkflowStore for PostgresStore {
         let request =
             merge(lease_with_queues(lease, tasks.iter().map(|task| &task.queue).chain(previous_queues)), progress);
 
+        // The store expects the new arguments or NULL, the new entry, and then either the entries that a replacement keeps or
+        // the payloads of the tasks.
         let mut attachments = vec![encode(&HistoryEntry::Worker(advance.entry.clone()))];
         let arguments = advance.replace.as_ref().and_then(|new| new.payload.as_ref());
         let changes = if let Some(new) = &advance.replace {
             attachments.extend(new.kept.iter().map(|(_, entry)| encode(entry)));
+            // The new entry comes first, and the store gives it the current time.
             let times: Value = [None].into_iter().chain(new.kept.iter().map(|(at, _)| Some(at.as_millis()))).collect();
             merge(object! { "replacement_times": times }, arguments.map(|payload| fingerprint(payload)).into())
         } else {
@@ -130,14 +133,8 @@ impl WorkflowStore for PostgresStore {
         let read = |StoredKeptStep { id, finished_at, workflow, number }| {
             Some(KeptStep { id, finished_at: finished_at.into(), workflow: workflow.parse().ok()?, number })
         };
-        Ok(self
-            .call("due_kept_steps", ())
-            .in_queue(queue)
-            .send::<Vec<_>>()
-            .await?
-            .into_iter()
-            .filter_map(read)
-            .collect())
+        let stored: Vec<_> = self.call("due_kept_steps", ()).in_queue(queue).send().await?;
+        Ok(stored.into_iter().filter_map(read).collect())
     }
 
     async fn delete_kept_steps(&self, queue: &QueueName, steps: Vec<KeptStep>) -> Result<()> {

@@ -73,8 +73,11 @@ impl Address {
         let (user, password) = credentials::fetch(provider)
             .await
             .map_err(|error| io::Error::other(format!("the credentials could not be fetched: {error}")))?;
-        let login = self.login().clone().set_password(password);
-        Ok(self.with_login(user.into_iter().fold(login, RedisConnectionInfo::set_username)))
+        let mut login = self.login().clone().set_password(password);
+        if let Some(user) = user {
+            login = login.set_username(user);
+        }
+        Ok(self.with_login(login))
     }
 
     pub(crate) fn with_protocol(self, protocol: ProtocolVersion) -> Self {

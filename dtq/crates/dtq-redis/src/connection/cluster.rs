@@ -21,10 +21,10 @@ use super::slots::{self, Slots};
 
 /// The most nodes that one call is sent to.
 const MAX_TRIES: usize = 4;
-/// How often failed calls read the slots at most.
+/// The minimum time between two reads of the slots after failed calls.
 const READ_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a node has to list the slots before the next node is asked, too.
-const NEXT_NODE: Duration = Duration::from_millis(100);
+const NEXT_NODE_DELAY: Duration = Duration::from_millis(100);
 /// A node counts as silent if an attempt to connect takes this long to fail.
 const SLOW_FAILURE: Duration = Duration::from_millis(500);
 
@@ -69,11 +69,12 @@ impl Cluster {
         let mut node = self.primary(slot).ok_or_else(|| self.not_served(operation, &format!("slot {slot}")))?;
         for _ in 1..MAX_TRIES {
             let error = match node.send(operation, &call).await {
-                // A former primary may be back with other users, so its permanent errors count, too.
+                // Even a permanent error may mean that the slot has moved: a former primary may have restarted with
+                // other users, and reject the login.
                 Err(error) if !error.is_call_specific() => error,
                 reply => return reply,
             };
-            match self.successor(operation, slot, &node, &error).await {
+            match self.new_primary(operation, slot, &node, &error).await {
                 Some(next) if !error.may_be_applied() => node = next,
                 _ => return Err(error),
             }
@@ -95,7 +96,7 @@ impl Cluster {
     }
 
     /// Returns the new primary of a slot after an error of the node `failed`, if there is one.
-    async fn successor(
+    async fn new_primary(
         &self,
         operation: &'static str,
         slot: u16,
@@ -106,11 +107,13 @@ impl Cluster {
         let has_moved = errors::is_moved(error);
         if other().is_none() && (has_moved || self.try_lock_refresh()) {
             // Other nodes may learn of a move later than the one that reported it.
-            self.read_slots(operation, has_moved.then_some(&failed.host)).await.ok()?;
+            let ask_first = if has_moved { Some(&failed.host) } else { None };
+            self.read_slots(operation, ask_first).await.ok()?;
         }
         other()
     }
 
+    /// Returns true at most once per [`READ_INTERVAL`]. The caller then reads the slots.
     fn try_lock_refresh(&self) -> bool {
         let read_at = &mut lock(&self.state).read_at;
         let is_due = read_at.is_none_or(|at| at.elapsed() >= READ_INTERVAL);
@@ -127,9 +130,9 @@ impl Cluster {
         fastrand::shuffle(&mut nodes);
         nodes.sort_by_key(|node| Some(&node.host) != first);
         let mut replies = FuturesUnordered::new();
-        for (turn, node) in (0..).zip(nodes) {
+        for (position, node) in (0..).zip(nodes) {
             replies.push(async move {
-                tokio::time::sleep(NEXT_NODE * turn).await;
+                tokio::time::sleep(NEXT_NODE_DELAY * position).await;
                 self.slots_of(operation, &node).await
             });
         }
@@ -214,7 +217,7 @@ impl Node {
     }
 
     fn no_reply(&self, operation: &'static str) -> StoreError {
-        self.connections.unreachable(operation, "the node is not responding".to_owned(), false)
+        self.connections.unreachable(operation, "the node is not responding".to_owned())
     }
 }
 

@@ -80,10 +80,11 @@ pub(crate) fn breaks_connection(error: &RedisError) -> bool {
 pub(crate) fn without_password(address: &Address, error: RedisError) -> RedisError {
     let text = error.to_string();
     let kind = error.kind();
-    match address.scrub(&text) {
-        scrubbed if scrubbed != text && !error.is_io_error() => RedisError::from((kind, "login failed", scrubbed)),
-        _ => error,
+    let scrubbed = address.scrub(&text);
+    if scrubbed == text || error.is_io_error() {
+        return error;
     }
+    RedisError::from((kind, "login failed", scrubbed))
 }
 
 /// Returns true if the server is a replica now.
@@ -116,11 +117,16 @@ pub(crate) async fn first_success<T, E>(
     mut replies: impl Stream<Item = Result<T, E>> + Unpin,
     is_permanent: fn(&E) -> bool,
 ) -> Option<Result<T, E>> {
-    let mut failure = None;
+    let mut failure: Option<E> = None;
     while let Some(reply) = replies.next().await {
         match reply {
             Ok(found) => return Some(Ok(found)),
-            Err(error) => failure = failure.filter(is_permanent).or(Some(error)),
+            Err(error) => {
+                let has_permanent_failure = failure.as_ref().is_some_and(is_permanent);
+                if !has_permanent_failure {
+                    failure = Some(error);
+                }
+            }
         }
     }
     failure.map(Err)
@@ -142,17 +148,18 @@ pub(crate) fn explain(operation: &'static str, address: &Address, limit: Duratio
     });
     // Servers before version 7 wrap errors of commands in a script: "ERR Error running script ...: -OOM command not
     // allowed".
-    let is =
+    let has_code =
         |name: &str| code == name || detail.contains(&format!("-{name} ")) || detail.starts_with(&format!("{name} "));
+    // MOVED is normal on a cluster. From a supposedly single server, it means that the URL is wrong.
     let is_redirection = code == "MOVED" && address.is_node();
 
-    if let Some((_, remedy)) = DENIALS.iter().find(|(name, _)| is(name) && !is_redirection) {
+    if !is_redirection && let Some((_, remedy)) = DENIALS.iter().find(|(name, _)| has_code(name)) {
         return StoreError::Unusable { store, detail: format!("{remedy} ({detail})") };
     }
     if error.kind() == ErrorKind::AuthenticationFailed {
         return StoreError::Unusable { store, detail: format!("{CHECK_LOGIN} ({detail})") };
     }
-    if let Some((_, remedy)) = REFUSALS.iter().find(|(name, _)| is(name)) {
+    if let Some((_, remedy)) = REFUSALS.iter().find(|(name, _)| has_code(name)) {
         let refused = StoreError::Refused { operation, store, detail, remedy };
         return if code == UNCONFIRMED { StoreError::PartiallyApplied(Box::new(refused)) } else { refused };
     }

@@ -3,7 +3,7 @@
 use redis::RedisResult;
 use tokio::net::TcpStream;
 
-/// Has no value.
+/// Cannot be constructed, so no connection is encrypted.
 #[derive(Clone)]
 pub(crate) enum Tls {}
 

@@ -45,6 +45,7 @@ struct Primary {
     /// Locked by the connection that checks the sentinels for all others of its runtime. When it closes, the next one
     /// continues. Each runtime has its own lock, so that a blocked one does not hide a failover from lease renewals.
     checking: Mutex<HashMap<runtime::Id, Weak<tokio::sync::Mutex<()>>>>,
+    /// Cancelled when another server has become the primary. That closes all connections to this one.
     replaced: CancellationToken,
 }
 
@@ -78,7 +79,8 @@ impl Sentinels {
     ) -> RedisResult<Connection> {
         let deadline = Instant::now() + limit;
         let mut links = self.empty_links();
-        let hint = store.tls().map_or("", |_| "; if their ports do not use TLS, write redis+sentinel://");
+        let hint = if store.tls().is_some() { "; if their ports do not use TLS, write redis+sentinel://" } else { "" };
+        // The latest obstacle, which the error names if the time runs out.
         let mut reason = format!("no sentinel replied{hint}");
 
         let attempts = async {
@@ -122,6 +124,7 @@ impl Sentinels {
         Ok(connection)
     }
 
+    /// Returns when the sentinels no longer name exactly these hosts.
     async fn until_other_primary(&self, hosts: &[Host], links: &mut [Option<Connection>], limit: Duration) {
         loop {
             sleep(RETRY_PAUSE).await;
@@ -134,7 +137,8 @@ impl Sentinels {
     /// Returns the sentinels that name no primary within a second.
     pub(crate) async fn failing(&self) -> Vec<String> {
         let checks = self.addresses.iter().map(|sentinel| async {
-            self.ask(sentinel, &mut None, CHECK_INTERVAL).await.is_err().then(|| sentinel.place().to_string())
+            let has_failed = self.ask(sentinel, &mut None, CHECK_INTERVAL).await.is_err();
+            if has_failed { Some(sentinel.place().to_string()) } else { None }
         });
         join_boxed(checks).await.into_iter().flatten().collect()
     }
@@ -147,8 +151,9 @@ impl Sentinels {
             Some(known) if !known.replaced.is_cancelled() => return known.clone(),
             _ => {}
         }
-        let (checking, replaced) = Default::default();
-        latest.insert(Arc::new(Primary { address: store.at(&host), host, checking, replaced })).clone()
+        let primary =
+            Primary { address: store.at(&host), host, checking: Mutex::default(), replaced: CancellationToken::new() };
+        latest.insert(Arc::new(primary)).clone()
     }
 
     /// Returns when the sentinels name another primary. While no sentinel replies, the server's own role counts.
@@ -168,7 +173,7 @@ impl Sentinels {
         }
     }
 
-    /// Returns a place for the connection to each sentinel.
+    /// Returns an empty *link* for each sentinel. A link caches a connection between two commands, see [`send`].
     fn empty_links(&self) -> Vec<Option<Connection>> {
         vec![None; self.addresses.len()]
     }
@@ -253,19 +258,20 @@ fn is_primary(role: Value) -> bool {
 fn explain(sentinel: &Address, error: &RedisError) -> RedisError {
     let place = sentinel.place();
     let detail = sentinel.scrub(&error.to_string());
-    let problem = match (error.kind(), error.code()) {
-        (ErrorKind::AuthenticationFailed, _) | (_, Some("NOAUTH" | "WRONGPASS" | "DENIED")) => {
-            "rejected the login: check the sentinel_user and sentinel_password options in the URL"
-        }
-        (_, Some("NOPERM")) => "denied the request: grant its user the permission +sentinel|get-master-addr-by-name",
-        (ErrorKind::InvalidClientConfig, _) => "cannot be used over TLS",
-        _ if detail.contains("unknown command") => "is not a sentinel: use a sentinel port, such as 26379",
-        _ => {
-            let may_need_tls =
-                error.is_connection_dropped() && !error.is_connection_refusal() && sentinel.tls().is_none();
-            let hint = if may_need_tls { "; if this port uses TLS, write rediss+sentinel://" } else { "" };
-            return io::Error::other(format!("no sentinel replied; {place}: {detail}{hint}")).into();
-        }
+    let is_login_rejected = error.kind() == ErrorKind::AuthenticationFailed
+        || matches!(error.code(), Some("NOAUTH" | "WRONGPASS" | "DENIED"));
+    let problem = if is_login_rejected {
+        "rejected the login: check the sentinel_user and sentinel_password options in the URL"
+    } else if error.code() == Some("NOPERM") {
+        "denied the request: grant its user the permission +sentinel|get-master-addr-by-name"
+    } else if error.kind() == ErrorKind::InvalidClientConfig {
+        "cannot be used over TLS"
+    } else if detail.contains("unknown command") {
+        "is not a sentinel: use a sentinel port, such as 26379"
+    } else {
+        let may_need_tls = error.is_connection_dropped() && !error.is_connection_refusal() && sentinel.tls().is_none();
+        let hint = if may_need_tls { "; if this port uses TLS, write rediss+sentinel://" } else { "" };
+        return io::Error::other(format!("no sentinel replied; {place}: {detail}{hint}")).into();
     };
     misconfigured(format!("sentinel {place} {problem} ({detail})"))
 }

@@ -90,7 +90,7 @@ type Dial = BoxFuture<'static, RedisResult<(Connection, u64)>>;
 
 #[derive(Default)]
 struct SharedConnection {
-    /// The connections by runtime.
+    /// The connections by runtime, each with its number: see `opened`.
     connections: HashMap<runtime::Id, (Connection, u64)>,
     /// The attempts in progress by runtime, so that a blocked runtime does not delay others.
     dials: HashMap<runtime::Id, WeakShared<Dial>>,
@@ -115,8 +115,15 @@ impl SharedConnection {
 
 impl Connections {
     pub(crate) fn new(address: Address, sentinels: Option<Arc<Sentinels>>, settings: Settings) -> Self {
-        let (shared, idle_blocking, without_functions, without_config) = Default::default();
-        Self { address, sentinels, settings, shared, idle_blocking, without_functions, without_config }
+        Self {
+            address,
+            sentinels,
+            settings,
+            shared: Arc::default(),
+            idle_blocking: Mutex::default(),
+            without_functions: AtomicBool::new(false),
+            without_config: AtomicBool::new(false),
+        }
     }
 
     /// Returns connections to the same server that run on the runtime `home`.
@@ -188,15 +195,17 @@ impl Connections {
             }
             answer => return self.applied(operation, answer?, connection).await.map(Some),
         }
-        match LIBRARY.load().query_async::<Value>(&mut connection).await {
-            Err(error) if !is_loaded(&error) => {
-                self.without_functions.store(has_no_functions(&error), Ordering::Relaxed);
-                Ok(None)
-            }
-            _ => match call.query_async(&mut connection).await {
-                Err(error) if lacks_function(&error) => Ok(None),
-                answer => self.applied(operation, answer?, connection).await.map(Some),
-            },
+
+        // Another caller may have loaded the library in the meantime.
+        if let Err(error) = LIBRARY.load().query_async::<Value>(&mut connection).await
+            && !is_loaded(&error)
+        {
+            self.without_functions.store(has_no_functions(&error), Ordering::Relaxed);
+            return Ok(None);
+        }
+        match call.query_async(&mut connection).await {
+            Err(error) if lacks_function(&error) => Ok(None),
+            answer => self.applied(operation, answer?, connection).await.map(Some),
         }
     }
 
@@ -287,11 +296,11 @@ impl Connections {
 
     /// Returns the TLS version of the shared connection, or `None` if it is not encrypted.
     pub(crate) fn encryption(&self) -> Option<&'static str> {
-        self.present().and_then(|(connection, _)| connection.encryption())
+        self.current_shared().and_then(|(connection, _)| connection.encryption())
     }
 
     async fn shared(&self, operation: &'static str) -> Result<(Connection, u64)> {
-        if let Some((connection, number)) = self.present() {
+        if let Some((connection, number)) = self.current_shared() {
             if connection.is_alive(self.options().response_timeout).await {
                 return Ok((connection, number));
             }
@@ -321,16 +330,18 @@ impl Connections {
         });
         let dial = dial.boxed().shared();
         state.dials.retain(|_, other| other.upgrade().is_some());
-        state.dials.extend(dial.downgrade().map(|weak| (runtime, weak)));
+        if let Some(weak) = dial.downgrade() {
+            state.dials.insert(runtime, weak);
+        }
         dial
     }
 
-    fn present(&self) -> Option<(Connection, u64)> {
+    fn current_shared(&self) -> Option<(Connection, u64)> {
         lock(&self.shared).get(self.runtime().id())
     }
 
     fn drop_shared(&self, number: u64) {
-        lock(&self.shared).connections.retain(|_, (_, kept)| *kept != number);
+        lock(&self.shared).connections.retain(|_, (_, other)| *other != number);
     }
 
     /// Opens a connection for commands that block.
@@ -414,26 +425,25 @@ impl Connections {
 
     fn explain_dial(&self, operation: &'static str, error: &RedisError) -> StoreError {
         if error.is_timeout() {
-            return self.unreachable(operation, error.to_string(), false);
+            return self.unreachable(operation, error.to_string());
         }
         match errors::explain(operation, &self.address, self.options().connect_timeout, error) {
             StoreError::Unreachable { detail, .. } => {
-                let remedy = match error {
-                    _ if error.is_connection_refusal() => {
-                        ": nothing is listening there; start the server, or check the URL"
-                    }
+                let remedy = if error.is_connection_refusal() {
+                    ": nothing is listening there; start the server, or check the URL"
+                } else if error.is_connection_dropped() {
                     // If the server has reached its maximum number of clients, the connection often breaks before the
                     // error is read.
-                    _ if error.is_connection_dropped() && self.address.tls().is_none() => {
+                    if self.address.tls().is_none() {
                         ": a new connection was closed immediately; if this port uses TLS, write rediss://, otherwise \
                          check the server's maxclients"
-                    }
-                    _ if error.is_connection_dropped() => {
+                    } else {
                         ": a new connection was closed immediately; check the server's maxclients"
                     }
-                    _ => "",
+                } else {
+                    ""
                 };
-                self.unreachable(operation, detail + remedy, false)
+                self.unreachable(operation, detail + remedy)
             }
             other => other,
         }
@@ -441,11 +451,13 @@ impl Connections {
 
     /// Returns the error for a connection that broke.
     pub(crate) fn broken(&self, operation: &'static str) -> StoreError {
-        self.unreachable(operation, "the connection was lost".to_owned(), true)
+        let detail = "the connection was lost".to_owned();
+        StoreError::Unreachable { operation, store: self.address.to_string(), detail, sent: true }
     }
 
-    pub(crate) fn unreachable(&self, operation: &'static str, detail: String, sent: bool) -> StoreError {
-        StoreError::Unreachable { operation, store: self.address.to_string(), detail, sent }
+    /// Returns the error for a command that was not sent, because the server cannot be reached.
+    pub(crate) fn unreachable(&self, operation: &'static str, detail: String) -> StoreError {
+        StoreError::Unreachable { operation, store: self.address.to_string(), detail, sent: false }
     }
 
     /// Returns the error for stored data or a reply with an unexpected format.

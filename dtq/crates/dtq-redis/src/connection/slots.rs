@@ -10,8 +10,19 @@ use crate::reply;
 /// Returns the slot of a key of dtq, which is the CRC-16/XMODEM of its hash tag modulo 16384.
 pub(crate) fn of(key: &[u8]) -> u16 {
     let tag = key.split(|byte| matches!(byte, b'{' | b'}')).nth(1).unwrap_or(key);
-    let shift = |crc: u16, _| if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
-    tag.iter().fold(0, |crc, &byte| (0..8).fold(crc ^ (u16::from(byte) << 8), shift)) % 16384
+    crc16_xmodem(tag) % 16384
+}
+
+fn crc16_xmodem(bytes: &[u8]) -> u16 {
+    const POLYNOMIAL: u16 = 0x1021;
+    let mut crc = 0_u16;
+    for &byte in bytes {
+        crc ^= u16::from(byte) << 8;
+        for _ in 0..8 {
+            crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ POLYNOMIAL };
+        }
+    }
+    crc
 }
 
 /// The reply to CLUSTER SLOTS.
@@ -35,7 +46,10 @@ impl Slots {
         let mut slots = Self::default();
         for range in reply::list(answer)? {
             let mut parts = reply::list(range)?.into_iter();
-            slots.ranges.push((number(parts.next()?)?..=number(parts.next()?)?, host(parts.next()?)?));
+            let first_slot = number(parts.next()?)?;
+            let last_slot = number(parts.next()?)?;
+            let primary = host(parts.next()?)?;
+            slots.ranges.push((first_slot..=last_slot, primary));
             slots.replicas.extend(parts.filter_map(host));
         }
         slots.ranges.sort_by_key(|(range, _)| *range.start());
@@ -45,7 +59,7 @@ impl Slots {
     /// Returns the primary of a slot, or `None` if no node serves it.
     pub(crate) fn primary(&self, slot: u16) -> Option<&Host> {
         let (range, host) = self.ranges.get(self.ranges.partition_point(|(range, _)| *range.end() < slot))?;
-        range.contains(&slot).then_some(host)
+        if range.contains(&slot) { Some(host) } else { None }
     }
 
     /// Returns the primary of each range.

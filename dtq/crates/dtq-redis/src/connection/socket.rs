@@ -129,11 +129,11 @@ impl Connection {
     /// the server would run theirs one after the other.
     pub(crate) async fn await_replicas(self, replicas: u32, limit: Duration) -> RedisResult<()> {
         // In a task of its own, because a caller that is no longer polled would keep the lock.
-        let waiting = self.driver.runtime.clone().spawn(boxed(self.wait_in_turn(replicas, limit)));
-        waiting.await.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::BrokenPipe).into()))
+        let confirmation = self.driver.runtime.clone().spawn(boxed(self.confirm_writes(replicas, limit)));
+        confirmation.await.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::BrokenPipe).into()))
     }
 
-    async fn wait_in_turn(mut self, replicas: u32, limit: Duration) -> RedisResult<()> {
+    async fn confirm_writes(mut self, replicas: u32, limit: Duration) -> RedisResult<()> {
         let began = Instant::now();
         let unconfirmed = |detail| Err(redis::make_extension_error(UNCONFIRMED.to_owned(), Some(detail)));
         let late = || {
@@ -144,6 +144,8 @@ impl Connection {
         };
 
         let Ok(mut confirmed) = tokio::time::timeout(limit, self.driver.confirmed.lock()).await else { return late() };
+        // A WAIT covers all earlier writes of its connection. So one that was sent after this call began covers this
+        // caller's.
         if confirmed.is_some_and(|sent| sent > began) {
             return Ok(());
         }

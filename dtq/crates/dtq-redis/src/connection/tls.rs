@@ -1,7 +1,7 @@
 //! Encrypted connections: the certificates that dtq trusts and sends, and the remedies for failed handshakes.
 //!
-//! An error is permanent if the server's answer shows that the URL or one of its files is wrong. Workers wait for the end
-//! of all others.
+//! An error is permanent if the server's answer shows that the URL or one of its files is wrong. All other errors are
+//! temporary, so workers retry.
 
 use std::io;
 use std::sync::Arc;
@@ -43,7 +43,10 @@ impl Tls {
         host: &str,
         stream: TcpStream,
     ) -> RedisResult<(TlsStream<TcpStream>, &'static str)> {
-        let name = self.name.clone().map_or_else(|| server_name(host), Ok).map_err(misconfigured)?;
+        let name = match &self.name {
+            Some(name) => name.clone(),
+            None => server_name(host).map_err(misconfigured)?,
+        };
         let connector = TlsConnector::from(self.config.clone());
         let mut stream = connector.connect(name, stream).await.map_err(explain)?;
         await_reply(&mut stream).await.map_err(explain)?;

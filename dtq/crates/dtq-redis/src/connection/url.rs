@@ -1,4 +1,10 @@
 //! Parses the URL of a store.
+//!
+//! The client library parses only the URL of a single server, so the host lists of Sentinel and Cluster are split off
+//! first.
+//!
+//! No error may show a password. After a typo, a password can end up in the host, the path or another option, so such
+//! URLs are rejected before any part of them is quoted.
 
 use std::sync::Arc;
 
@@ -9,6 +15,9 @@ use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionI
 use super::address::{Address, Host};
 use super::sentinels::Sentinels;
 use super::tls::Tls;
+
+const DEFAULT_PORT: u16 = 6379;
+const DEFAULT_SENTINEL_PORT: u16 = 26379;
 
 /// Shown in place of an address that could not be parsed, because it may contain a password anywhere.
 const HIDDEN_ADDRESS: &str = "(address not shown)";
@@ -62,30 +71,31 @@ enum Form {
 impl Url {
     /// Parses a URL, and reads the certificates that it names.
     pub(crate) fn read(url: &str) -> Result<Self> {
-        let (form, single) = Form::split(url).map_err(unread)?;
+        let (form, single) = Form::split(url).map_err(invalid_url)?;
         let has_wrong_separator = has_wrong_separator(url);
         // The parser's error may quote the URL, so it is not passed on.
-        let mut url = redis::parse_redis_url(&single)
-            .filter(|url| !url.host_str().is_some_and(|host| host.contains([',', '%'])))
-            .ok_or_else(|| unread(UNREADABLE))?;
+        let mut url = redis::parse_redis_url(&single).ok_or_else(|| invalid_url(UNREADABLE))?;
+        if url.host_str().is_some_and(|host| host.contains([',', '%'])) {
+            return Err(invalid_url(UNREADABLE));
+        }
         if url.fragment().is_some() {
-            return Err(unread(FRAGMENT));
+            return Err(invalid_url(FRAGMENT));
         }
         if url.query().is_some_and(|query| query.contains('@')) {
-            return Err(unread(PASSWORD_IN_OPTIONS));
+            return Err(invalid_url(PASSWORD_IN_OPTIONS));
         }
         if has_wrong_separator {
-            return Err(unread(WRONG_SEPARATOR));
+            return Err(invalid_url(WRONG_SEPARATOR));
         }
 
         let encrypted = matches!(url.scheme(), "rediss" | "valkeys");
         if encrypted {
             // The client library gets an address without TLS, because dtq encrypts the connection.
-            url.set_scheme("redis").map_err(|()| unread(UNREADABLE))?;
+            url.set_scheme("redis").map_err(|()| invalid_url(UNREADABLE))?;
         }
 
         let options: Vec<_> = url.query_pairs().into_owned().collect();
-        let info = url.into_connection_info().map_err(|_| unread(UNREADABLE))?;
+        let info = url.into_connection_info().map_err(|_| invalid_url(UNREADABLE))?;
         let store = form.shown(&info, encrypted);
         Self::of(form, info, encrypted, &options).map_err(|detail| StoreError::Unusable { store, detail })
     }
@@ -98,7 +108,7 @@ impl Url {
         let replicas = option("replicas").map_or(Ok(0), str::parse);
         let replicas = replicas.map_err(|_| "its replicas option is not a number: write replicas=1, for example")?;
 
-        let tls = encrypted.then(|| Tls::new(option)).transpose()?;
+        let tls = if encrypted { Some(Tls::new(option)?) } else { None };
         let file = |name| option(name).map(|path| credentials::from_file(name, path)).transpose();
         if option("password_file").is_some() && info.redis_settings().password().is_some() {
             return Err("its URL has both a password and a password_file: remove one of them".into());
@@ -143,7 +153,10 @@ fn sentinel_login(
     password: Option<&str>,
     has_file: bool,
 ) -> Result<RedisConnectionInfo, &'static str> {
-    let login = user.into_iter().fold(RedisConnectionInfo::default(), RedisConnectionInfo::set_username);
+    let mut login = RedisConnectionInfo::default();
+    if let Some(user) = user {
+        login = login.set_username(user);
+    }
     match password {
         Some(_) if has_file => {
             Err("its URL has both a sentinel_password and a sentinel_password_file: remove one of them")
@@ -170,11 +183,16 @@ impl Form {
         }
         let (login, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
         let hosts = |port| hosts.split(',').map(|text| host(text, port)).collect::<Option<_>>().ok_or(UNREADABLE);
-        let (form, rest) = match (form, next_part(rest.strip_prefix('/').unwrap_or(rest))) {
-            ("cluster", _) => (Self::Cluster { hosts: hosts(6379)? }, rest),
-            (_, ("", _)) => return Err(NO_NAME),
-            (_, (name, rest)) => (Self::Sentinel { hosts: hosts(26379)?, name: name.to_owned() }, rest),
+        let (form, rest) = if form == "cluster" {
+            (Self::Cluster { hosts: hosts(DEFAULT_PORT)? }, rest)
+        } else {
+            let (name, rest) = next_part(rest.strip_prefix('/').unwrap_or(rest));
+            if name.is_empty() {
+                return Err(NO_NAME);
+            }
+            (Self::Sentinel { hosts: hosts(DEFAULT_SENTINEL_PORT)?, name: name.to_owned() }, rest)
         };
+        // Each connection replaces this placeholder host.
         Ok((form, format!("{scheme}://{login}host.invalid{rest}")))
     }
 
@@ -198,13 +216,18 @@ impl Form {
     }
 
     fn known_options(&self, place: &ConnectionAddr, encrypted: bool) -> Vec<&'static str> {
-        let groups: [(bool, &[&str]); 4] = [
-            (matches!(place, ConnectionAddr::Unix(_)), &["db", "user", "pass"]),
-            (encrypted, &TLS_OPTIONS),
-            (matches!(self, Self::Sentinel { .. }), &["sentinel_user", "sentinel_password", "sentinel_password_file"]),
-            (true, &["replicas", "prefix", "password_file"]),
-        ];
-        groups.into_iter().filter(|(applies, _)| *applies).flat_map(|(_, names)| names).copied().collect()
+        let mut known = Vec::new();
+        if matches!(place, ConnectionAddr::Unix(_)) {
+            known.extend(["db", "user", "pass"]);
+        }
+        if encrypted {
+            known.extend(TLS_OPTIONS);
+        }
+        if matches!(self, Self::Sentinel { .. }) {
+            known.extend(["sentinel_user", "sentinel_password", "sentinel_password_file"]);
+        }
+        known.extend(["replicas", "prefix", "password_file"]);
+        known
     }
 }
 
@@ -246,7 +269,7 @@ fn check_names(options: &[(String, String)], known: &[&str]) -> Result<(), Strin
     })
 }
 
-fn unread(detail: &str) -> StoreError {
+fn invalid_url(detail: &str) -> StoreError {
     StoreError::Unusable { store: HIDDEN_ADDRESS.to_owned(), detail: detail.to_owned() }
 }
 

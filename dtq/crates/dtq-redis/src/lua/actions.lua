@@ -3,7 +3,7 @@
 -- Request  action (its name in the audit log), audit, dry_run, and targets: each with its id, and with finished_at if the caller
 --          saw it finish
 -- Reply    outcomes: for each target an outcome, which may be `not_found`, `changed` (it finished again meanwhile), or its status
---          if the action does not apply to that; and the holder of a key that is in the way
+--          if the action does not apply to that; and `holder`, the id of a task that owns a conflicting key
 
 local dead = require('dead')
 local queue = require('queue')
@@ -24,19 +24,26 @@ end
 -- `done` or `requested`. A dead letter that is refused as `obsolete` is discarded.
 function actions.apply(q, action, request)
   local outcomes = {}
-  local changed, discarded = 0, 0
+  local changed = 0
+  local discarded = 0
   local bytes = 0
   for i, target in ipairs(request.targets) do
     local task = tasks.find(q, target.id)
-    local refusal, holder = refusal_of(action, task, target.finished_at)
-    local outcome = refusal or request.dry_run and 'done' or action.apply(task)
+    local outcome, key_owner = refusal_of(action, task, target.finished_at)
+    if not outcome then
+      if request.dry_run then
+        outcome = 'done'
+      else
+        outcome = action.apply(task)
+      end
+    end
     if outcome == 'done' or outcome == 'requested' then changed = changed + 1 end
     if outcome == 'obsolete' and not request.dry_run then
       dead.discard(q, task)
       discarded = discarded + 1
     end
-    outcomes[i] = { outcome = outcome, holder = holder }
-    bytes = bytes + (task and #task.payload or 0)
+    outcomes[i] = { outcome = outcome, holder = key_owner }
+    if task then bytes = bytes + #task.payload end
     if bytes >= ready.BYTES then break end
   end
 

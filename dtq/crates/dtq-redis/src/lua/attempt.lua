@@ -1,4 +1,10 @@
 -- attempt.lua: ends attempts, and finishes tasks.
+--
+-- `attempt.close`, at the end of this file, decides what follows an attempt: the task finishes, returns to the backlog, or is
+-- superseded by a later task. `attempt.finish` writes a final status, and updates everything that depends on the task.
+--
+-- A *dropped* task is one that a workflow's step has cancelled because no other caller needed it. If another caller needs the
+-- task before the cancellation takes effect, the task is *revived*: it runs again.
 
 local backlog = require('backlog')
 local failing = require('failing')
@@ -27,7 +33,8 @@ function attempt.finish(q, task, status, result)
   finished.add(q, task, status, retention, size)
   transfers.cancel_orphans(q, task)
   reports.finish(q, task, retention)
-  keys.finish(q, task, status, status == 'cancelled' and task.record.dropped and 0 or retention)
+  local is_dropped = status == 'cancelled' and task.record.dropped
+  keys.finish(q, task, status, is_dropped and 0 or retention) -- A dropped task releases its idempotency key at once.
   queue.count(q, status, 1)
   queue.event(q, status, task.id, task.attempt)
   workflows.task_ended(q, task, status, result)
@@ -46,7 +53,8 @@ end
 -- Runs a dropped task again instead of ending it as cancelled. A workflow starts from the beginning.
 local function revive(q, task, reason)
   workflows.leave(q, task, task.record.dropped, reason)
-  task.record.cancel, task.record.dropped = nil, nil
+  task.record.cancel = nil
+  task.record.dropped = nil
   if tasks.is_started_workflow(task) then workflows.requeue(q, task.id, true) end
   backlog.make_ready(q, task, tasks.priority(task))
   queue.event(q, 'released', task.id, task.attempt)
@@ -55,7 +63,9 @@ end
 
 -- Cancels a task that is not running. Returns its status, which is `queued` for a dropped task that is needed again.
 function attempt.cancel(q, task, reason)
-  if task.record.dropped and workflows.has_other_owner(q, task, task.record.dropped) then return revive(q, task, reason) end
+  if task.record.dropped and workflows.is_needed_by_others(q, task, task.record.dropped) then
+    return revive(q, task, reason)
+  end
   tasks.add_failure(q, task, 'cancelled', reason)
   attempt.finish(q, task, 'cancelled')
   return 'cancelled'
@@ -65,9 +75,11 @@ end
 function attempt.fail(q, task)
   -- The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
   local is_abandoned = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
-  local is_kept = task.options.dead_letter ~= false or is_abandoned or flags.has(task, flags.WANTS_DEAD_LETTER)
+  local needs_dead_letter = task.options.dead_letter ~= false
+    or is_abandoned
+    or flags.has(task, flags.WANTS_DEAD_LETTER)
     or workflows.may_owe_cleanups(task)
-  local status = is_kept and 'dead_lettered' or 'failed'
+  local status = needs_dead_letter and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
   if task.options.on_failure then on_failure(q, task, tasks.last_failure(task)) end
   return status
@@ -76,11 +88,17 @@ end
 -- Suspends a workflow until a time. For the other arguments see `Suspension` in workflows.rs.
 local function suspend(q, task, time, wakes, writes, waits_for)
   local counters = redis.call('HMGET', q.root .. 'flow:' .. task.id, 'wakes', 'writes')
-  local is_awake = (counters[1] or '0') ~= wakes or (counters[2] or '0') ~= writes
-  task.suspended = not is_awake and waits_for or nil
-  task.attempt = 1 -- It has made progress, so the next failure is the first.
+  -- If the history has changed since the worker read it, the workflow is due at once. Otherwise it would miss its wake-up.
+  local has_new_entries = (counters[1] or '0') ~= wakes or (counters[2] or '0') ~= writes
+  task.attempt = 1 -- The workflow has made progress, so its next failure counts as the first.
   failing.remove(q, task)
-  backlog.delay(q, task, 'waiting', is_awake and q.now or time, is_awake and 0 or nil)
+  if has_new_entries then
+    task.suspended = nil
+    backlog.delay(q, task, 'waiting', q.now, 0)
+  else
+    task.suspended = waits_for
+    backlog.delay(q, task, 'waiting', time)
+  end
   queue.event(q, 'suspended', task.id, task.attempt)
   return 'waiting'
 end
@@ -101,20 +119,28 @@ function attempt.supersede_run(q, task, later_id)
 end
 
 local function crashes_left(options)
-  return options.workflow and math.huge or (options.max_crashes or tasks.MAX_CRASHES) - options.crashes
+  if options.workflow then return math.huge end
+  return (options.max_crashes or tasks.MAX_CRASHES) - options.crashes
 end
 
 -- Runs a task again whose worker was lost, unless it has no attempts or crashes left. Returns its status.
 local function recover(q, task)
   local options = task.options
   local is_workflow = tasks.is_started_workflow(task)
-  local left = is_workflow and math.huge or math.min(tasks.max_attempts(options) - task.attempt, crashes_left(options))
+  local left = math.huge
+  if not is_workflow then left = math.min(tasks.max_attempts(options) - task.attempt, crashes_left(options)) end
   if left <= 0 then return attempt.fail(q, task) end
 
   queue.event(q, 'reclaimed', task.id, task.attempt)
-  task.attempt, task.is_reclaimed = task.attempt + 1, true
+  task.attempt = task.attempt + 1
+  task.is_reclaimed = true
   local is_suspect = options.reclaimed or left == 1
-  local priority = is_suspect and ready.SUSPECTS or is_workflow and tasks.priority(task) or ready.FRONT
+  local priority = ready.FRONT
+  if is_suspect then
+    priority = ready.SUSPECTS
+  elseif is_workflow then
+    priority = tasks.priority(task)
+  end
   backlog.make_ready(q, task, priority)
   if priority == ready.FRONT then suspects.record_reclaim(q) end
   return 'queued'
@@ -123,9 +149,12 @@ end
 -- Returns a task to the backlog after a retry, a snooze, a rate limit or a release. Returns its status.
 local function run_again(q, task, outcome, delay)
   if outcome == 'retry' or outcome == 'snooze' then
-    local status = outcome == 'retry' and 'retrying' or 'delayed'
-    if outcome == 'retry' then queue.count(q, 'retries', 1) end
-    if outcome == 'retry' and task.record.interrupted then delay = 0 end
+    local status = 'delayed'
+    if outcome == 'retry' then
+      status = 'retrying'
+      queue.count(q, 'retries', 1)
+      if task.record.interrupted then delay = 0 end
+    end
     backlog.delay(q, task, status, q.now + delay, delay)
     queue.event(q, 'retry_scheduled', task.id, task.attempt)
     return status
@@ -134,8 +163,9 @@ local function run_again(q, task, outcome, delay)
   if outcome == 'rate_limited' then
     backlog.make_ready(q, task, ready.FRONT)
   else
-    task.is_reclaimed = task.options.suspect -- A released suspect has not been cleared.
-    backlog.make_ready(q, task, task.options.suspect and ready.SUSPECTS or tasks.priority(task), tasks.ready_since(task))
+    task.is_reclaimed = task.options.suspect -- A suspect that is released remains a suspect.
+    local priority = task.options.suspect and ready.SUSPECTS or tasks.priority(task)
+    backlog.make_ready(q, task, priority, tasks.ready_since(task))
   end
   queue.event(q, 'released', task.id, task.attempt)
   return 'queued'
@@ -145,7 +175,7 @@ end
 local function follow_up(q, task, successor, outcome, delay, has_failed)
   if outcome == 'lost' then task.options.crashes = (task.options.crashes or 0) + 1 end
   local is_poison = outcome == 'lost' and crashes_left(task.options) <= 0
-  local is_last = outcome == 'failed' or outcome == 'lost' and task.attempt >= tasks.max_attempts(task.options)
+  local is_last = outcome == 'failed' or (outcome == 'lost' and task.attempt >= tasks.max_attempts(task.options))
   if successor and not is_poison and (is_last or not merging.continue_before(task, successor)) then
     merging.take_over(q, task, successor, outcome, delay, has_failed)
     return supersede(q, task, successor.id)
@@ -154,11 +184,15 @@ local function follow_up(q, task, successor, outcome, delay, has_failed)
   if later_run then return attempt.supersede_run(q, task, later_run) end
   if outcome == 'lost' then return recover(q, task) end
   if outcome == 'failed' then return attempt.fail(q, task) end
-  if has_failed then failing.add(q, task) elseif outcome == 'snooze' then failing.remove(q, task) end
+  if has_failed then
+    failing.add(q, task)
+  elseif outcome == 'snooze' then
+    failing.remove(q, task)
+  end
   return run_again(q, task, outcome, delay)
 end
 
--- If the new name is an alias of the task, the old one takes its place.
+-- Renames a task. If the new name was one of its aliases, the old name replaces that alias.
 local function rename(task, name)
   for i, alias in ipairs(task.options.aliases or {}) do
     if alias == name then task.options.aliases[i] = task.name end
@@ -174,13 +208,16 @@ end
 -- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and `task.worker`.
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
--- kind, text kind and message of the failure, which a snooze may have, too. `text` is the reason for cancelled, the result or nil
---            for succeeded, `suspect` to release a task as one, `as <name>` to release it under that name,
---            and for suspend `<wakes> <writes> <waits_for>`
+-- kind       the kind of the failure, or empty. A snooze may have a failure, too.
+-- text       the message of the failure, except for these outcomes:
+--              succeeded   the result, or nil
+--              cancelled   the reason
+--              release     `suspect` to make the task a suspect, or `as <name>` to rename it
+--              suspend     `<wakes> <writes> <waits_for>`
 function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
   local reason = task.record.cancel
-  task.from = outcome ~= 'lost' and entry or nil -- The settlement of this entry leads to the next state of the task.
+  task.from = outcome ~= 'lost' and entry or nil -- By this entry, settle.lua recognizes a repeated settlement.
   limits.release(q, task)
   ready.remove(q, entry)
   if outcome == 'succeeded' then
@@ -191,7 +228,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
   task.cancels_itself = outcome == 'cancelled' and not reason
   -- A workflow decides itself when it ends as cancelled.
   local is_workflow = tasks.is_started_workflow(task)
-  if reason and not is_workflow or outcome == 'cancelled' then return attempt.cancel(q, task, reason or text) end
+  if (reason and not is_workflow) or outcome == 'cancelled' then return attempt.cancel(q, task, reason or text) end
   if kind ~= '' then tasks.add_failure(q, task, kind, text) end
   if task.record.damaged then
     tasks.add_failure(q, task, 'undecodable', task.defect)
@@ -207,7 +244,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
   local has_expired = successor and tasks.is_expired(q, successor)
   local status = follow_up(q, task, not has_expired and successor, outcome, delay, kind ~= '')
   if has_expired then
-    -- A call must not revive it while the earlier task waits, too.
+    -- Expire the successor now. Otherwise a merged call could extend its time to live while the earlier task is in the backlog.
     backlog.withdraw(q, successor)
     attempt.expire(q, successor)
   end

@@ -51,7 +51,11 @@ function backlog.make_ready(q, task, priority, time)
 
   local entry = backlog.add_entry(q, queue.integer(priority), task.name, task.payload, options, cjson.encode(options))
   tasks.write_ready(q, task, entry)
-  if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
+  if priority >= ready.RESUMED then
+    queue.notify_resumptions(q)
+  else
+    queue.notify(q)
+  end
 end
 
 -- Stores a task until it is due. A task that expires before it is due is checked when it expires.
@@ -121,7 +125,7 @@ function backlog.promote_due(q, promote, others)
   end, others)
 
   for _, task in ipairs(found) do
-    if task.status == 'waiting' then due.remove_task(q, task) end -- Such an expiry may have resumed it.
+    if task.status == 'waiting' then due.remove_task(q, task) end -- The expiry of a step may have given it a new due time.
     promote(task)
   end
   due.flush(q)

@@ -9,7 +9,9 @@ local ready = require('ready')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
-local REQUESTS, REQUEST_RETENTION = 1024, 3600000
+-- The maximum length of the `cancelled` stream, and its time to live in ms.
+local MAX_REQUESTS = 1024
+local REQUEST_RETENTION = 3600000
 
 local cancellation = {}
 
@@ -17,7 +19,7 @@ local function request_of_running(q, task, reason)
   if task.record.cancel then return 'requested_before' end -- The first reason is kept.
   task.record.cancel = reason
   tasks.update(q, task)
-  redis.call('XADD', q.root .. 'cancelled', 'MAXLEN', REQUESTS, '*', 'id', task.id)
+  redis.call('XADD', q.root .. 'cancelled', 'MAXLEN', MAX_REQUESTS, '*', 'id', task.id)
   redis.call('PEXPIRE', q.root .. 'cancelled', REQUEST_RETENTION)
   return 'requested'
 end
@@ -60,7 +62,7 @@ end
 -- is deleted. Returns `done`, `requested` or `requested_before`.
 function cancellation.apply(q, task, reason, force, is_purge)
   -- If a damaged record has lost the entry, the claim or the settlement that finds it applies the request.
-  local must_wait = task.status == 'running' or task.status == 'queued' and not task.entry
+  local must_wait = task.status == 'running' or (task.status == 'queued' and not task.entry)
   if tasks.is_started_workflow(task) then
     if force then redis.call('HSET', (workflows.keys(q, task.id)), 'forced', '1') end
     if force and not must_wait and not workflows.has_steps(q, task) then return end_by_force(q, task, reason) end

@@ -1,7 +1,7 @@
 -- clock_steps.lua: restarts waits after the clock was set back.
 --
 -- The store keeps the length of each wait beside its end. A wait with more time left than its length began in the future,
--- so it begins again now. This never shortens a wait, however often and in whichever direction the clock steps.
+-- so it begins again now. This never shortens a wait, however often and in whichever direction the clock changes.
 --
 --   clock        see queue.lua. A claim that finds it in the future restarts the waits.
 --   restarting   a status and a cursor in its set (see due.lua) while claims restart the delays of tasks, a batch at a time
@@ -42,14 +42,17 @@ local function restart_leases(q, priorities)
   end
 end
 
--- Makes a worker compute the next run of a schedule again. The new revision rejects a run that was computed before the step.
+-- Makes a worker compute the next run of a schedule again. The new revision rejects a run that was computed with the old clock.
 local function restart_schedule(q, name)
   local schedule = schedules.read(q, name)
   if not schedule then return end
   schedule.revision = schedule.revision + 1
-  schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + manifest.TTL)
-  -- A suspended schedule gets its next run when a worker declares it again.
-  if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
+  if schedule.declared_until then schedule.declared_until = math.min(schedule.declared_until, q.now + manifest.TTL) end
+  -- A schedule that no worker declares any more gets its next run when a worker declares it again.
+  if schedule.left and schedule.next and schedule.next > q.now then
+    schedule.next = nil
+    schedule.since = q.now
+  end
   schedules.write(q, name, schedule)
   if not schedule.left then due.hasten(q, due.schedule(name)) end
 end

@@ -2,7 +2,8 @@
 -- In most streams they do, because a new consumer group reads all entries. Parked tasks must return to their lanes.
 -- The same rebuild restores lanes that another program has deleted.
 --
--- While claims do that in batches, the `rebuilding` field of the configuration has by stream the id from which they continue.
+-- Claims rebuild the lanes in batches. Meanwhile, the `rebuilding` field of the configuration maps each stream to the id at
+-- which the next batch begins.
 
 local config = require('limits/config')
 local eligible = require('limits/eligible')
@@ -47,11 +48,13 @@ function consumer_groups.check(q, priorities)
   for priority in string.gmatch(priorities, ready.PARKED_PATTERN) do
     local stream = q.root .. 'p' .. priority
     local length = redis.call('XLEN', stream)
-    local group = length > 0 and ready.group(stream)
-    if length > 0 and not group then
-      replace(q, priority)
-    elseif group and length > group.pending and not config.read(q).rebuilding and not has_lanes(q) then
-      begin_rebuild(q, priority)
+    if length > 0 then
+      local group = ready.group(stream)
+      if not group then
+        replace(q, priority)
+      elseif length > group.pending and not config.read(q).rebuilding and not has_lanes(q) then
+        begin_rebuild(q, priority) -- The stream contains parked tasks, but no lane does.
+      end
     end
   end
 end
@@ -63,7 +66,7 @@ function consumer_groups.rebuild(q, count)
   local page = redis.call('XRANGE', q.root .. 'p' .. priority, from, '+', 'COUNT', count)
   for _, found in ipairs(page) do
     local task = tasks.open(priority .. '-' .. found[1], found[2])
-    if not ready.holder(q, task.entry) then
+    if not ready.owner(q, task.entry) then
       all.has_parked = true
       limits.park(q, task)
       limits.revoke(q, task)

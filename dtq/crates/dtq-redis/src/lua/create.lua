@@ -15,13 +15,15 @@ local create = {}
 
 -- Returns the time at which a task becomes ready; nil if it is ready now. `from`: when its delay begins.
 local function due_time(q, how, from)
-  local time = how.at or how.delay and (from or q.now) + how.delay
-  return time and time > q.now and time or nil
+  local time = how.at
+  if not time and how.delay then time = (from or q.now) + how.delay end
+  if time and time > q.now then return time end
+  return nil
 end
 
--- Returns the reply for an existing task. `word` is changed if that task has another payload.
-local function existing(word, holder, payload, options, id)
-  local is_other = holder and not tasks.has_payload(holder, payload, options)
+-- Returns the reply for an existing task: `<word> <id>`, or `<word>_other <id>` if that task has other arguments.
+local function existing(word, owner, payload, options, id)
+  local is_other = owner and not tasks.has_payload(owner, payload, options)
   return word .. (is_other and '_other ' or ' ') .. id
 end
 
@@ -39,7 +41,7 @@ end
 
 -- Returns the reply if another task has the idempotency key of the new task.
 function create.duplicate(q, name, payload, options)
-  local task = options.idempotency_key and keys.owner(q, name, options)
+  local task = options.idempotency_key and keys.idempotency_owner(q, name, options)
   if not task then return nil end
   if not task.ended then workflows.join(q, task, options) end
   return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id)
@@ -51,9 +53,9 @@ local function conflict(q, priority, name, payload, options, how, tail)
   if options.merges then
     if not tail.is_empty then return merge(q, priority, name, payload, options, how) end
   elseif options.unique_key then
-    local holder, id = keys.holder(q, name, options)
-    if holder then workflows.join(q, holder, options) end
-    if id then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
+    local owner, id = keys.unique_owner(q, name, options)
+    if owner then workflows.join(q, owner, options) end
+    if id then return existing('existing', owner or tasks.find(q, id), payload, options, id) end
   end
 end
 
@@ -64,11 +66,18 @@ function create.reserve(q, priority, name, payload, options)
   return { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
 end
 
--- Stores a task, unless another one has one of its keys, or `full` is the reply that refuses it. `text`: its options as
--- JSON. `how`: see operations/enqueue.lua. Returns the reply; for a new task the reply is its id, followed by `true` and its due
--- time if it is not ready.
+-- Stores a task, unless another task owns one of its keys or the queue is full.
+-- text   the options as JSON
+-- how    see operations/enqueue.lua
+-- full   if the queue is at its depth limit: the reply that refuses a new task
+-- Returns the reply. For a new task, returns its id, `true`, and its due time if it is not ready.
 function create.enqueue(q, priority, name, payload, options, text, how, full)
-  priority, how = tostring(priority), string.find(how, '^simple') and {} or tasks.decode(how)
+  priority = tostring(priority)
+  if string.find(how, '^simple') then
+    how = {}
+  else
+    how = tasks.decode(how)
+  end
   if how.age then
     options.ttl_from = math.max(0, q.now - how.age)
     text = cjson.encode(options)
@@ -77,7 +86,9 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
   local duplicate = create.duplicate(q, name, payload, options)
   if duplicate then return duplicate end
   local answer, needs_successor = conflict(q, priority, name, payload, options, how, tail)
-  if answer or full and not needs_successor then return answer or full end
+  if answer then return answer end
+  if full and not needs_successor then return full end
+
   local time = due_time(q, how)
   local id
   if tail and order.must_wait(q, tail, name, options) and not (time and options.merges) then

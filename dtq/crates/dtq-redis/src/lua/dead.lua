@@ -20,7 +20,8 @@ local function unlist(q, task)
   if not task.record.dead then return end
   -- A damaged record must not remove another dead letter.
   local entry = redis.call('XRANGE', q.root .. 'dead', task.record.dead, task.record.dead)[1]
-  local id = entry and entry[2][2] == task.id and entry[1] or tasks.find_dead_entry(q, task.id)
+  local is_own_entry = entry and entry[2][2] == task.id
+  local id = is_own_entry and entry[1] or tasks.find_dead_entry(q, task.id)
   if id then redis.call('XDEL', q.root .. 'dead', id) end
   task.record.dead = nil
 end
@@ -41,40 +42,51 @@ function dead.delete(q, task)
   keys.finish(q, task, task.status, 0)
 end
 
--- Returns why a finished task cannot run again, or nil: `key_conflict` and the id of the task that holds one of its keys,
+-- Returns why a finished task cannot run again, or nil: `key_conflict` and the id of the task that owns one of its keys,
 -- `steps` if it has steps that have not ended, or `pruned` or `damaged` if its payload is gone.
 function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
-  local owner = task.options.idempotency_key and keys.owner(q, task.name, task.options)
+  local owner = task.options.idempotency_key and keys.idempotency_owner(q, task.name, task.options)
   if owner and owner.id ~= task.id then return 'key_conflict', owner.id end
   if task.options.merges then
     for _, other in ipairs(order.members(q, task.name, task.options)) do
       if tasks.find_unfinished(q, other) then return 'key_conflict', other end
     end
   elseif task.options.unique_key then
-    local _, other = keys.holder(q, task.name, task.options)
+    local _, other = keys.unique_owner(q, task.name, task.options)
     if other and other ~= task.id then return 'key_conflict', other end
   end
 end
 
--- Requeues a finished task. The caller has checked `dead.obstacle`. The task keeps its id, and its attempts begin at 1. `changes`
--- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs, with
--- `inherits_protection`; and `mode`, see `RequeueMode`.
-function dead.requeue(q, task, changes)
-  finished.remove(q, task)
-  if tasks.is_kept_step(task, task.status) then redis.call('ZREM', q.root .. 'kept_steps', task.id) end
+-- Gives a finished task the state with which it runs again. Changes only the table.
+local function reset(q, task, changes)
   local options = task.options
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
-  task.record.cancel, options.ttl_from, options.crashes, options.step = nil, nil, nil, changes.step
+  task.record.cancel = nil
+  options.ttl_from = nil
+  options.crashes = nil
+  options.step = changes.step
   options.inherits_protection = changes.inherits_protection
   flags.clear(task, flags.CREATOR_LEFT)
   flags.clear(task, flags.JOINED)
-  task.attempt, task.payload = 1, changes.payload or task.payload
+  task.attempt = 1
+  task.payload = changes.payload or task.payload
   if changes.payload then tasks.set_payload_hash(task, changes.payload_hash) end
+end
+
+-- Requeues a finished task. The caller has checked `dead.obstacle`. The task keeps its id, and its attempts begin at 1.
+-- `changes` may have:
+--   payload, payload_hash       the new arguments
+--   step, inherits_protection   the step that the task now performs
+--   mode                        see `RequeueMode`
+function dead.requeue(q, task, changes)
+  finished.remove(q, task)
+  if tasks.is_kept_step(task, task.status) then redis.call('ZREM', q.root .. 'kept_steps', task.id) end
+  reset(q, task, changes)
   tasks.delete_finished(q, task)
   unlist(q, task)
   reports.keep(q, task)
@@ -86,12 +98,13 @@ function dead.requeue(q, task, changes)
       redis.call('ZADD', q.root .. 'unreadable', q.now, task.id)
     end
   end
-  if order.applies(options) and not order.rejoin(q, task) then
+
+  if order.applies(task.options) and not order.rejoin(q, task) then
     order.wait(q, task)
   else
     backlog.make_ready(q, task, tasks.priority(task))
   end
-  keys.take(q, task.id, task.name, options)
+  keys.take(q, task.id, task.name, task.options)
   queue.event(q, 'requeued', task.id, 1)
 end
 

@@ -22,16 +22,19 @@ local declared_limits = {}
 
 -- Combines two values with a function, unless one of them is missing.
 local function strictest(combine, one, other)
-  return one and other and combine(one, other) or one or other
+  if one and other then return combine(one, other) end
+  return one or other
 end
 
 local function lower(one, other) return one < other and one or other end
 
+-- Returns the slower of two rates, with the smaller burst. A rate is `{ starts, seconds, burst }`.
 local function slower(one, other)
   local rate = one[1] * other[2] <= other[1] * one[2] and one or other
   return { rate[1], rate[2], math.min(one[3], other[3]) }
 end
 
+-- Combines two limits for groups. Each is `{ concurrency, starts, seconds, burst }`, with 0 for no limit.
 local function stricter_groups(one, other)
   local function concurrency(limits) return limits[1] > 0 and limits[1] end
   local function rate(limits) return limits[2] > 0 and { unpack(limits, 2) } end
@@ -60,11 +63,14 @@ end
 
 -- Returns the changes that lead to the strictest limits of some declarations.
 local function changes_for(q, declarations)
-  local of_queue, of_tasks = nil, {}
+  local of_queue = nil
+  local of_tasks = {}
   for _, declared in pairs(declarations) do
     if declared.queue then of_queue = merge(OF_QUEUE, of_queue, declared.queue) end
     for _, own in ipairs(declared.tasks) do of_tasks[own.task] = merge(OF_TASK, of_tasks[own.task], own) end
   end
+
+  -- The names that are counted as one task share one table of limits.
   local shared = {}
   for name, own in pairs(of_tasks) do
     if own.counted_as then
@@ -74,8 +80,10 @@ local function changes_for(q, declarations)
   end
 
   local changes = {}
-  for field in pairs(of_queue and OF_QUEUE or {}) do
-    changes[#changes + 1] = { field = field, limit = of_queue[field], is_declared = true }
+  if of_queue then
+    for field in pairs(OF_QUEUE) do
+      changes[#changes + 1] = { field = field, limit = of_queue[field], is_declared = true }
+    end
   end
   for name, limits in pairs(of_tasks) do
     limits.counted_as = limits.counted_as or former_link(q, name, of_tasks)
@@ -84,10 +92,11 @@ local function changes_for(q, declarations)
   return changes
 end
 
--- Returns the current declarations of the other manifests by hash, and deletes the rest. Those from before a step back of the
--- clock begin again.
+-- Returns the current declarations of the other manifests by hash, and deletes the rest. If the clock was set back, a
+-- declaration whose time is in the future counts from now.
 local function read_others(q, key, own_hash)
-  local texts, current = queue.read_hash(key), {}
+  local texts = queue.read_hash(key)
+  local current = {}
   local previous = parse.declaration(texts[own_hash])
   local expired_until = math.min(previous and previous.time or q.now, q.now) - manifest.TTL
   for hash, text in pairs(texts) do
@@ -110,7 +119,8 @@ function declared_limits.set(q, hash, own)
   local key = q.root .. 'declared_limits'
   local declarations = read_others(q, key, hash)
   if own then
-    own.time, declarations[hash] = q.now, own
+    own.time = q.now
+    declarations[hash] = own
     redis.call('HSET', key, hash, cjson.encode(own))
     redis.call('PEXPIRE', key, RETENTION)
   end
@@ -118,7 +128,11 @@ function declared_limits.set(q, hash, own)
   local all = config.read(q)
   all.manifests = {}
   for other, declared in pairs(declarations) do all.manifests[other] = declared.has_limits or nil end
-  if limit_changes.apply(q, changes_for(q, declarations)) then limit_changes.inherit(q) else config.write(q) end
+  if limit_changes.apply(q, changes_for(q, declarations)) then
+    limit_changes.inherit(q)
+  else
+    config.write(q)
+  end
   for name in pairs(config.names(q)) do round_robin.remove_unused(q, name) end
 end
 

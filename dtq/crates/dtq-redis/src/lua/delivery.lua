@@ -1,4 +1,13 @@
 -- delivery.lua: starts the tasks that selection.lua has chosen. operations/claim.lua describes the argument `claim`.
+--
+-- The claim first puts an entry on the pending list of its stream. Then one of three things happens to the task:
+--
+--   it starts       and is added to the reply, which uses one of `claim.slots`
+--   it is parked    because a limit stops it, or because the worker does not know its name (see limits.lua)
+--   it is removed   because it has expired, is damaged, or is a duplicate
+--
+-- The last two use one of `claim.skips`, which bounds the work of a claim. A task name is *free* if no limit concerns it. A
+-- *member* is the text that stands for an entry in a lane, see limits/parked.lua.
 
 local attempt = require('attempt')
 local backlog = require('backlog')
@@ -31,7 +40,9 @@ end
 local function deliver(q, claim, entry, name, head, payload)
   local list = claim.deliveries
   local last = #list
-  list[last + 1], list[last + 2], list[last + 3] = entry, head, payload
+  list[last + 1] = entry
+  list[last + 2] = head
+  list[last + 3] = payload
 
   claim.slots = claim.slots - 1
   claim.bytes = claim.bytes - #payload
@@ -41,8 +52,12 @@ end
 
 -- Adds a task that was read from an entry to the reply. `has_changed`: its options differ from those of the entry.
 local function deliver_task(q, claim, task, fields, has_changed)
-  local head = has_changed and tasks.head(task.name, cjson.encode(task.options))
-    or tasks.head(fields[1], fields[3] ~= 'id' and fields[4])
+  local head
+  if has_changed then
+    head = tasks.head(task.name, cjson.encode(task.options))
+  else
+    head = tasks.head(fields[1], fields[3] ~= 'id' and fields[4])
+  end
   deliver(q, claim, task.entry, task.name, head, task.payload)
 end
 
@@ -77,6 +92,8 @@ end
 -- Parks a task that may not start, and takes it off the pending list. Returns false if it may start.
 local function park_if_blocked(q, claim, task, was_parked)
   local is_unknown = claim.unknown[task.name]
+  -- The limits were checked when the task was taken out of its lane. That check is outdated if a task has since started out of
+  -- turn, or if another name shares the limits.
   local is_checked = was_parked and not claim.rechecks and not config.rules(q, task.name).counted_as
   if not is_unknown and (is_checked or limits.may_start(q, task)) then return false end
 
@@ -92,8 +109,8 @@ end
 local function try_start(q, claim, entry, fields, lane)
   local task = tasks.open(entry, fields)
   if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
-  local is_limited = not is_free(q, claim, task.name) or task.options.group and (not lane or lane.is_limited)
-  if drop_if_unusable(q, task) or is_limited and park_if_blocked(q, claim, task, lane) then
+  local is_limited = not is_free(q, claim, task.name) or (task.options.group and (not lane or lane.is_limited))
+  if drop_if_unusable(q, task) or (is_limited and park_if_blocked(q, claim, task, lane)) then
     claim.skips = claim.skips - 1
     return false
   end
@@ -111,14 +128,21 @@ end
 
 -- The fast path: starts a task of a free name without decoding it. Returns false if the claim must decode it, see ready.lua.
 local function start_undecoded(q, claim, entry, first_id, name, fields)
-  local id, number = first_id, 1
+  local id = first_id
+  local number = 1
   if fields[3] then
-    number = fields[3] == 'id' and tonumber(fields[6] or '')
+    -- Only these fields need no decoding: <head> <payload> id <id> attempt <number>
+    if fields[3] ~= 'id' then return false end
+    number = tonumber(fields[6] or '')
     if not number then return false end
     local is_first = fields[4] == ''
     if not is_first then id = fields[4] end
     local record = tasks.text(q, id)
-    if record and not tasks.is_fresh(record, entry) or not record and not is_first then return false end
+    if record then
+      if not tasks.is_fresh(record, entry) then return false end
+    elseif not is_first then
+      return false -- A later entry without a record is a duplicate.
+    end
   end
   queue.event(q, 'started', id, number)
   deliver(q, claim, entry, name, fields[1], fields[2])
@@ -127,17 +151,20 @@ end
 
 -- Returns how many entries surely fit into the rest of the reply, but at least one.
 function delivery.page_size(claim)
-  return claim.largest and math.max(1, math.floor(claim.bytes / claim.largest)) or queue.BATCH
+  if not claim.largest then return queue.BATCH end
+  return math.max(1, math.floor(claim.bytes / claim.largest))
 end
 
 -- Returns how many tasks the claim may read next.
 function delivery.capacity(claim)
-  return claim.bytes > 0 and math.max(0, math.min(claim.slots, claim.skips)) or 0
+  if claim.bytes <= 0 then return 0 end
+  return math.max(0, math.min(claim.slots, claim.skips))
 end
 
 -- Returns the bytes that are left in the reply, if `count` payloads could exceed them.
 function delivery.byte_limit(claim, count)
-  return claim.largest and (count - 1) * claim.largest >= claim.bytes and claim.bytes
+  if claim.largest and (count - 1) * claim.largest >= claim.bytes then return claim.bytes end
+  return false
 end
 
 -- Reads entries that were never delivered, and puts them on the pending list. If the consumer group was deleted, a new one
@@ -152,7 +179,7 @@ end
 -- Returns the members that do not fit into the reply to their lanes.
 local function restore_excess(q, claim, members, lanes)
   local bytes = delivery.byte_limit(claim, #members)
-  local last = bytes and ready.fills(q, members, bytes)
+  local last = bytes and ready.position_reaching(q, members, bytes)
   if not last then return end
   for i = #members, last + 1, -1 do
     if lanes[i] then
@@ -166,23 +193,31 @@ end
 -- Puts the entries of members on the pending list, with one command for each stream. Returns their names as a list, and their
 -- fields by name.
 local function claim_members(q, claim, members, lanes)
-  local entries, ids_by_stream, found = {}, {}, {}
+  local entries = {}
+  local ids_by_stream = {}
+  local found = {}
   local new_stream, new_positions
   for i = 1, #members do
     local priority, id = ready.parse_sortable(members[i])
-    entries[i] = lanes[i] and priority and priority .. '-' .. id or false
     if not lanes[i] then
-      new_stream, new_positions = priority, queue.extend(new_positions, { i })
+      entries[i] = false -- The task was not parked. Its entry is read from the stream below.
+      new_stream = priority
+      new_positions = queue.extend(new_positions, { i })
     elseif priority then
+      entries[i] = priority .. '-' .. id
       local ids = ids_by_stream[priority] or {}
-      ids_by_stream[priority], ids[#ids + 1] = ids, id
+      ids_by_stream[priority] = ids
+      ids[#ids + 1] = id
+    else
+      entries[i] = false -- The member is damaged.
     end
   end
 
   if new_stream then
     for i, new in ipairs(read_new(q, claim, new_stream, #new_positions)) do
       local entry = new_stream .. '-' .. new[1]
-      entries[new_positions[i]], found[entry] = entry, new[2]
+      entries[new_positions[i]] = entry
+      found[entry] = new[2]
     end
   end
   for priority, ids in pairs(ids_by_stream) do
@@ -196,17 +231,20 @@ local function claim_members(q, claim, members, lanes)
   return entries, found
 end
 
--- Starts tasks that were taken out of their lanes. `lanes` has for each member a table with its task `name`, its `lane` and that
--- lane's `growth`, which is its turn if it has a group (see limits/round_robin.lua). It has false for the next entry of a stream.
+-- Starts the tasks of a list of members. `lanes[i]` says where `members[i]` comes from:
+--   false     the task was not parked, and is the next unread entry of its stream
+--   a table   with the task `name`, the `lane`, and `growth`, the change in the lane's size. For a task with a group, this table
+--             is the group's turn, see limits/round_robin.lua.
 function delivery.start_members(q, claim, members, lanes)
   if claim.largest then restore_excess(q, claim, members, lanes) end
   local entries, found = claim_members(q, claim, members, lanes)
   for i, entry in ipairs(entries) do
-    local fields, lane = found[entry], lanes[i]
+    local fields = found[entry]
+    local lane = lanes[i]
     if fields then
-      local has_started = lane and not lane.is_limited and is_free(q, claim, lane.name)
-        and start_undecoded(q, claim, entry, ready.first_id(entry), lane.name, fields)
-        or try_start(q, claim, entry, fields, lane)
+      local needs_no_check = lane and not lane.is_limited and is_free(q, claim, lane.name)
+      local has_started = needs_no_check and start_undecoded(q, claim, entry, ready.first_id(entry), lane.name, fields)
+      if not has_started then has_started = try_start(q, claim, entry, fields, lane) end
       if has_started and lane and lane.group then round_robin.count_start(lane) end
     else
       claim.skips = claim.skips - 1
@@ -239,8 +277,9 @@ function delivery.start_new(q, claim, priority)
   local head, name, is_free_name -- Of the last task. The next one often has the same head.
   return each_new(q, claim, priority, function(entry, fields)
     if fields[1] ~= head then
-      head, name = fields[1], tasks.split_head(fields[1])
-      is_free_name = priority ~= FRONT and is_free(q, claim, name) -- The group of a task there may be held.
+      head = fields[1]
+      name = tasks.split_head(fields[1])
+      is_free_name = priority ~= FRONT and is_free(q, claim, name) -- A task in FRONT may belong to a held group.
     end
     local has_started = is_free_name and not claim.unknown[name] and start_undecoded(q, claim, entry, entry, name, fields)
     if not has_started then try_start(q, claim, entry, fields) end
@@ -253,9 +292,10 @@ local function start_first_suspect(q, claim, has_overdue_leases)
   local expiring_since = has_overdue_leases and leases.expiring_since(q, claim) or math.huge
   local earliest = math.huge
   local task, fields = suspects.take(q, claim, function(suspect)
-    -- That lease may belong to the task which crashed the same worker.
+    -- The overdue lease may belong to the task that really crashed the suspect's worker.
     if expiring_since <= tasks.ready_since(suspect) then return false end
-    local time = not claim.unknown[suspect.name] and limits.start_time(q, suspect) or math.huge
+    if claim.unknown[suspect.name] then return false end
+    local time = limits.start_time(q, suspect) or math.huge
     earliest = math.min(earliest, time)
     return time <= q.now
   end)
@@ -267,14 +307,14 @@ local function start_first_suspect(q, claim, has_overdue_leases)
   end
 end
 
--- Starts a suspect if the worker accepts one. Returns whether suspects are waiting afterwards, and whether one has started.
+-- Starts a suspect if the worker accepts one. Returns whether suspects are still queued, and whether one has started.
 function delivery.start_suspect(q, claim, has_overdue_leases)
-  if not suspects.any_waiting(q) then return false, false end
+  if not suspects.any_queued(q) then return false, false end
   local slots = claim.slots
   if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q) then
     start_first_suspect(q, claim, has_overdue_leases)
   end
-  return suspects.any_waiting(q), claim.slots < slots
+  return suspects.any_queued(q), claim.slots < slots
 end
 
 -- Starts the workflows of some streams of resumptions. No limit applies to them. A workflow that the worker does not know moves

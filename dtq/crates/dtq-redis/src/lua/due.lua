@@ -2,12 +2,12 @@
 --
 --   due:<status>   sorted set, by time (ms): the ids of the delayed, retrying or waiting tasks
 --   due:expiry     the same for the ready tasks with a time to live, by its end
---   due            the same for the times of schedules, limits and holds
+--   due            the same for the times of schedules, limits and blocked groups
 --   next           the first of all these times. A claim reads only this string while nothing is due.
 --   timers         sorted set: the started workflows in these sets that have a time, for the claims of resumptions. The score is
 --                  0 if the workflow is due and its cancellation was requested, because a pause does not stop it.
 --
--- Changes are written at the end of the call. Until then, `q.due` has by set and member the new time, or false for a removal.
+-- Changes are written at the end of the call. Until then, `q.due[set][member]` is the new time, or false for a removal.
 -- `q.first_added` and `q.first_removed` are the earliest times that they add and remove.
 
 local queue = require('queue')
@@ -15,13 +15,14 @@ local queue = require('queue')
 -- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
 local due = { NEVER = 99999999999999 }
 
-local OTHERS, EXPIRY = 'due', 'due:expiry'
+local OTHERS = 'due'
+local EXPIRY = 'due:expiry'
 local OF_STATUS = { delayed = 'due:delayed', retrying = 'due:retrying', waiting = 'due:waiting' }
 local TASK_SETS = { OF_STATUS.delayed, OF_STATUS.retrying, OF_STATUS.waiting }
 local SETS = queue.extend({ OTHERS, EXPIRY }, TASK_SETS)
 
 -- The kinds of members that are not tasks, by their first character.
-local KINDS = { ['@'] = 'schedule', ['~'] = 'limit', ['!'] = 'hold' }
+local KINDS = { ['@'] = 'schedule', ['~'] = 'limit', ['!'] = 'unblock' }
 
 -- Returns the member for the next check of a schedule, see schedules.lua.
 function due.schedule(name) return '@' .. name end
@@ -29,8 +30,8 @@ function due.schedule(name) return '@' .. name end
 -- Returns the member for a task name that waits for a time, or without a name for a queue that does. See limits/eligible.lua.
 function due.limit(name) return '~' .. (name or '') end
 
--- Returns the member for the end of a dead letter that holds a group, see order.lua.
-function due.hold(id) return '!' .. id end
+-- Returns the member for the expiry of a dead letter that blocks an ordered group, see order.lua.
+function due.unblock(id) return '!' .. id end
 
 -- Returns the key of the tasks with a status.
 function due.key(q, status) return q.root .. OF_STATUS[status] end
@@ -55,6 +56,7 @@ end
 local function update_next(q, added, removed)
   local before = tonumber(redis.call('GET', q.root .. 'next')) or due.NEVER
   local first = math.min(before, added)
+  -- The sets are read only if the earliest time may have been removed.
   if removed <= before and removed < due.NEVER then
     first = due.NEVER
     for _, set in ipairs(SETS) do
@@ -79,10 +81,12 @@ function due.flush(q)
   q.due = nil
 end
 
--- `before`: the former time of the member; NEVER if it had none, or 0 if it is not known.
+-- Buffers the new `time` of a member, or false for its removal. `before`: its former time; NEVER if it had none, or 0 if unknown.
 local function change(q, set, member, before, time)
   if not q.due then
-    q.due, q.first_added, q.first_removed = {}, due.NEVER, due.NEVER
+    q.due = {}
+    q.first_added = due.NEVER
+    q.first_removed = due.NEVER
     queue.defer(q, due.flush)
   end
   q.due[set] = q.due[set] or {}
@@ -94,10 +98,10 @@ local function change(q, set, member, before, time)
   end
 end
 
--- Sets the time of a schedule, a limit or a hold.
+-- Sets the time of a member from `due.schedule`, `due.limit` or `due.unblock`.
 function due.set(q, member, time) change(q, OTHERS, member, 0, time) end
 
--- Removes that time.
+-- Removes such a member.
 function due.remove(q, member) change(q, OTHERS, member, 0, false) end
 
 -- Adds a task that gets a status.
@@ -115,7 +119,7 @@ function due.remove_waiting(q, id) change(q, OF_STATUS.waiting, id, due.NEVER, f
 -- Adds the time at which a task that becomes ready expires.
 function due.add_expiry(q, id, time) change(q, EXPIRY, id, due.NEVER, time) end
 
--- Changes that time, or removes it if `time` is nil.
+-- Changes when a ready task expires, or removes its expiry if `time` is nil.
 function due.set_expiry(q, id, time) change(q, EXPIRY, id, 0, time or false) end
 
 -- Makes a member of any set due now, if it has a time.
@@ -128,7 +132,9 @@ end
 function due.set_timer(q, task, time)
   if time >= due.NEVER then return end
   local is_due = time <= q.now
-  redis.call('ZADD', q.root .. 'timers', is_due and task.record.cancel and 0 or time, task.id)
+  local score = time
+  if is_due and task.record.cancel then score = 0 end
+  redis.call('ZADD', q.root .. 'timers', score, task.id)
   if is_due or redis.call('ZRANGE', q.root .. 'timers', 0, 0)[1] == task.id then queue.notify_resumptions(q) end
 end
 
@@ -147,12 +153,17 @@ end
 
 -- Returns the ids of up to BATCH due tasks of each status, earliest first, and the set of each by id.
 local function due_tasks(q)
-  local ids, set_of, pages = {}, {}, {}
+  local ids = {}
+  local set_of = {}
+  local pages = {}
   for _, set in ipairs(TASK_SETS) do
     local page = read_due(q, set)
     if page[1] then pages[#pages + 1] = page end
     for _, id in ipairs(page) do
-      if not set_of[id] then ids[#ids + 1], set_of[id] = id, set end
+      if not set_of[id] then
+        ids[#ids + 1] = id
+        set_of[id] = set
+      end
     end
   end
   if not pages[2] then return ids, set_of end

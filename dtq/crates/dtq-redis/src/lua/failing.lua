@@ -30,7 +30,8 @@ end
 
 -- Gives the time of a task to its successor. `has_failed`: the task has failed just now.
 function failing.pass_on(q, task, successor, has_failed)
-  local since = redis.call('ZSCORE', key(q), task.id) or has_failed and q.now_text
+  local since = redis.call('ZSCORE', key(q), task.id)
+  if not since and has_failed then since = q.now_text end
   if since then redis.call('ZADD', key(q), since, successor.id) end
 end
 

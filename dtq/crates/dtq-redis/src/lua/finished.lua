@@ -4,7 +4,7 @@
 --   finished:<status>   the same for all other records
 --
 -- A member is a *batch* of tasks that finished in one call: their prunable size in bytes, `@` and the time of the call, and
--- their ids, each after a space. The counter `retained` is the sum of the sizes.
+-- their ids, such as `412@1796025140500 5-1796025140123-0 5-1796025140123-1`. The counter `retained` is the sum of the sizes.
 --
 -- Pruning deletes a record. If the task has a key, it deletes only the payload, because duplicate calls need the rest.
 
@@ -61,7 +61,8 @@ local function add(q, key, expiry, ids, bytes)
   for i = #q.batches, 1, -1 do
     local batch = q.batches[i]
     if batch.expiry == expiry and batch.key == key then
-      batch.ids, batch.bytes = queue.extend(batch.ids, ids), batch.bytes + bytes
+      batch.ids = queue.extend(batch.ids, ids)
+      batch.bytes = batch.bytes + bytes
       return
     end
   end
@@ -93,7 +94,8 @@ end
 -- remainder.
 function finished.remove(q, task)
   if task.status == 'dead_lettered' then return end
-  local key, expiry = key_of(q, task.status, is_prunable(task, task.status)), finished.expiry(task)
+  local key = key_of(q, task.status, is_prunable(task, task.status))
+  local expiry = finished.expiry(task)
   for _, batch in ipairs(redis.call('ZRANGEBYSCORE', key, expiry, expiry)) do
     local first, last = string.find(batch .. ' ', ' ' .. task.id .. ' ', 1, true)
     if first then
@@ -108,7 +110,8 @@ end
 
 -- Removes some batches whose records have expired by themselves. Returns their size in bytes, and whether more are left.
 function finished.remove_expired(q)
-  local bytes, has_more = 0, false
+  local bytes = 0
+  local has_more = false
   for _, status in ipairs(STATUSES) do
     local prunable, others = unpack(keys_of(q, status))
     local expired = redis.call('ZRANGEBYSCORE', prunable, '-inf', q.now, 'LIMIT', 0, MAX_TASKS)
@@ -123,9 +126,17 @@ end
 -- Returns the next time at which tasks with a status expire, after another one or, in reverse, before it. Without `from`, returns
 -- the first such time. Returns nil at the end.
 function finished.next_expiry(q, status, from, is_reverse)
-  local command, first, last, closest = 'ZRANGEBYSCORE', '(' .. math.max(from or 0, q.now), '+inf', math.min
+  local command, first, last, closest
   if is_reverse then
-    command, first, last, closest = 'ZREVRANGEBYSCORE', from and '(' .. from or '+inf', '(' .. q.now, math.max
+    command = 'ZREVRANGEBYSCORE'
+    first = from and '(' .. from or '+inf'
+    last = '(' .. q.now
+    closest = math.max
+  else
+    command = 'ZRANGEBYSCORE'
+    first = '(' .. math.max(from or 0, q.now)
+    last = '+inf'
+    closest = math.min
   end
   local found
   for _, key in ipairs(keys_of(q, status)) do
@@ -174,9 +185,11 @@ end
 local function seek(q, cursor, min_age)
   while true do
     local batch, expiry = unpack(redis.call('ZRANGE', cursor.key, cursor.skipped, cursor.skipped, 'WITHSCORES'))
-    cursor.batch, cursor.expiry = batch, tonumber(expiry) or math.huge
-    local age = batch and q.now - string.match(batch, '@(%d+)') -- It is negative after the clock was set back.
-    if not batch or age < 0 or age >= min_age then return cursor end
+    cursor.batch = batch
+    cursor.expiry = tonumber(expiry) or math.huge
+    if not batch then return cursor end
+    local age = q.now - string.match(batch, '@(%d+)') -- The age is negative after the clock was set back.
+    if age < 0 or age >= min_age then return cursor end
     cursor.skipped = cursor.skipped + 1
   end
 end
@@ -187,15 +200,18 @@ local function prune_first(q, excess, min_age)
   local cursors = {}
   for i, status in ipairs(STATUSES) do cursors[i] = seek(q, { key = key_of(q, status, true), skipped = 0 }, min_age) end
 
-  local count, freed = 0, 0
+  local count = 0
+  local freed = 0
   while freed < math.min(excess, MAX_BYTES) and count < MAX_TASKS do
-    local first, skipped = cursors[1], 0
+    local first = cursors[1]
+    local skipped = 0
     for _, cursor in ipairs(cursors) do
       if cursor.expiry < first.expiry then first = cursor end
       skipped = skipped + cursor.skipped
     end
     if not first.batch then return count, freed, skipped == 0 end
-    count, freed = count + prune_batch(q, first.batch), freed + remove_batch(q, first.key, first.batch)
+    count = count + prune_batch(q, first.batch)
+    freed = freed + remove_batch(q, first.key, first.batch)
     seek(q, first, min_age)
   end
   return count, freed, false
@@ -216,11 +232,14 @@ end
 function finished.prune(q, keep, min_age)
   local expired, has_more = finished.remove_expired(q)
   local total = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0) - expired
-  if has_more and expired > 0 or total <= keep then return 0, expired, math.max(0, total) end
+  if (has_more and expired > 0) or total <= keep then return 0, expired, math.max(0, total) end
 
   local count, freed, is_empty = prune_first(q, total - keep, min_age)
-  if is_empty then queue.count(q, 'retained', freed - total) end -- Another program has deleted a set.
-  return count, expired + freed, is_empty and 0 or math.max(0, total - freed)
+  if is_empty then
+    queue.count(q, 'retained', freed - total) -- Resets the counter, in case another program has deleted a set.
+    return count, expired + freed, 0
+  end
+  return count, expired + freed, math.max(0, total - freed)
 end
 
 return finished

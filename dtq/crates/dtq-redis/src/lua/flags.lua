@@ -12,8 +12,8 @@ local flags = {
   ATTEMPTED = 'a', -- An attempt has ended without success. Only a task that a step may wait for has this flag.
 
   -- Who needs the task of a step, see `WorkflowStore::cancel_steps`.
-  CREATOR_LEFT = 'x', -- The step that created it no longer does.
-  JOINED = 'o', -- A caller outside of a step does.
+  CREATOR_LEFT = 'x', -- The step that created the task no longer needs it.
+  JOINED = 'o', -- A caller that is not a step needs the task.
   WANTS_DEAD_LETTER = 'd', -- That caller wants a dead letter.
 }
 
@@ -29,7 +29,7 @@ function flags.set(task, flag)
 end
 
 function flags.clear(task, flag)
-  task.record.flags = task.record.flags and (string.gsub(task.record.flags, flag, ''))
+  if task.record.flags then task.record.flags = string.gsub(task.record.flags, flag, '') end
 end
 
 return flags

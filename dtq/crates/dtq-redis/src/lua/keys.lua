@@ -1,4 +1,4 @@
--- keys.lua: task keys. Each is a string that holds the id of its task. A task has its keys under its name and under each
+-- keys.lua: task keys. Each is a string that contains the id of its task. A task owns its keys under its name and under each
 -- of its aliases, so that they stay valid while it is renamed.
 --
 --   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms. The key of a call that was
@@ -6,8 +6,8 @@
 --   unique:<name>/<key>        a unique key that skips calls: until the task finishes, or for `unique_period` ms
 --   keyed                      set: the names that have had a key
 --
--- Options: idempotency_key, key_retention, unique_key, unique_period, merges, aliases. A task releases only keys that hold its
--- own id.
+-- Options: idempotency_key, key_retention, unique_key, unique_period, merges, aliases. A task releases only keys that contain
+-- its own id.
 
 local queue = require('queue')
 local tasks = require('tasks')
@@ -25,7 +25,7 @@ local function unique(q, name, key) return q.root .. 'unique:' .. name .. '/' ..
 -- Adds a name to `keyed`, once in each call.
 local function list_name(q, name)
   q.keyed = q.keyed or {}
-  q.keyed[name] = q.keyed[name] or redis.call('SADD', q.root .. 'keyed', name)
+  if not q.keyed[name] then q.keyed[name] = redis.call('SADD', q.root .. 'keyed', name) end
 end
 
 -- Returns the task with an idempotency key under one name; nil if the key is free.
@@ -33,20 +33,21 @@ function keys.find(q, name, key)
   local stored = idempotency(q, name, key)
   local id = redis.call('GET', stored)
   local task = id and tasks.find(q, id)
+  -- The key of a merged call is not in the task's options, but it has a TTL.
   if task and (task.options.idempotency_key == key or redis.call('PTTL', stored) > 0) then return task end
 end
 
 -- Returns the task with the idempotency key of these options; nil if the key is free.
-function keys.owner(q, name, options)
+function keys.idempotency_owner(q, name, options)
   for _, one in ipairs(names_of(name, options)) do
     local task = keys.find(q, one, options.idempotency_key)
     if task then return task end
   end
 end
 
--- Returns the task that holds a unique key, and its id. Returns only the id if just the period is left of the task, and
--- nil if the key is free.
-function keys.holder(q, name, options)
+-- Returns the unfinished task that owns a unique key, and its id. Returns nil and the id if the task has finished but its
+-- `unique_period` continues. Returns nothing if the key is free.
+function keys.unique_owner(q, name, options)
   for _, one in ipairs(names_of(name, options)) do
     local key = unique(q, one, options.unique_key)
     local id = redis.call('GET', key)
@@ -93,15 +94,19 @@ local function expire_idempotency(q, task, retention)
     local key = idempotency(q, name, task.options.idempotency_key)
     if redis.call('GET', key) == task.id then
       local expiry = queue.digits(task.options.key_retention)
-      if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, expiry) end
+      if retention == 0 then
+        redis.call('DEL', key)
+      else
+        redis.call('PEXPIRE', key, expiry)
+      end
     end
   end
 end
 
--- Releases the idempotency key of a task before its retention is over. Returns false if the task did not hold one.
+-- Releases the idempotency key of a task before its retention is over. Returns false if the task did not own one.
 function keys.release_idempotency(q, task)
   local key = task.options.idempotency_key
-  local owner = key and keys.owner(q, task.name, task.options)
+  local owner = key and keys.idempotency_owner(q, task.name, task.options)
   if not owner or owner.id ~= task.id then return false end
   expire_idempotency(q, task, 0)
   return true

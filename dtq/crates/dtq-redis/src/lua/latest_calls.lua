@@ -1,7 +1,7 @@
 -- latest_calls.lua: remembers the latest call for a unique key that merges calls, so that neither a requeue nor a row of an
 -- outbox can run outdated arguments. `OutboxStore::relay` states the rules.
 --
---   latest:<name>/<key>   string: `<kept until> <id of its task> <time> <row_seq> <stamp> <hash of its arguments>`, with empty
+--   latest:<name>/<key>   string: `<expires at> <id of its task> <time> <row_seq> <stamp> <hash of its arguments>`, with empty
 --                         text for what it lacks. It does not expire while the key has unfinished tasks, and is then kept at
 --                         least as long as their records.
 --   relayed:<name>        string: exists if such calls of this name have recently come through an outbox
@@ -23,8 +23,8 @@ local function key_of(q, name, options) return q.root .. 'latest:' .. name .. '/
 
 -- Returns until when a stored text is kept, and the rest of it.
 local function split(text)
-  local kept_until, rest = string.match(text or '', '^(%d+) ()')
-  return kept_until or '0', rest and string.sub(text, rest)
+  local expires_at, rest = string.match(text or '', '^(%d+) ()')
+  return expires_at or '0', rest and string.sub(text, rest)
 end
 
 local function uses_outbox(q, names, how)
@@ -48,16 +48,16 @@ end
 local function write(q, text, name, options, how)
   local names = keys.names_of(name, options)
   local retention = uses_outbox(q, names, how) and RETENTION_WITH_OUTBOX or RETENTION
-  -- Then a task that finishes soon need not extend it.
+  -- The margin beyond the task's retention saves `latest_calls.finish` a write if the task finishes soon.
   local time = q.now + math.max(retention, (options.retention or tasks.RETENTION) + RETENTION)
   for i = 1, #names do
     local key = key_of(q, names[i], options)
     local before = redis.call('SET', key, queue.digits(time) .. ' ' .. text, 'GET')
-    local kept_until = before and split(before)
-    if kept_until and tonumber(kept_until) > time then redis.call('SET', key, kept_until .. ' ' .. text) end
+    local expires_at = before and split(before)
+    if expires_at and tonumber(expires_at) > time then redis.call('SET', key, expires_at .. ' ' .. text) end
     -- A call can be merged into a task that lacks one of its names.
     if names[2] and redis.call('EXISTS', q.root .. 'order:' .. names[i] .. '/' .. options.unique_key) == 0 then
-      redis.call('PEXPIREAT', key, queue.digits(math.max(time, kept_until or 0)))
+      redis.call('PEXPIREAT', key, queue.digits(math.max(time, expires_at or 0)))
     end
   end
 end
@@ -65,7 +65,8 @@ end
 -- Records that a task has the latest call.
 function latest_calls.set(q, id, name, payload, options, how)
   local time = how.inserted_at and queue.digits(math.min(how.inserted_at, q.now)) or q.now_text
-  local hash = not tasks.has_secrets(payload) and options.payload_hash or ''
+  local hash = ''
+  if not tasks.has_secrets(payload) then hash = options.payload_hash or '' end
   write(q, id .. ' ' .. time .. ' ' .. (how.row_seq or '') .. ' ' .. (how.stamp or '') .. ' ' .. hash, name, options, how)
 end
 
@@ -78,17 +79,19 @@ end
 -- other unfinished task.
 function latest_calls.finish(q, task, name, retention, is_last)
   local key = key_of(q, name, task.options)
-  local kept_until, text = split(redis.call('GET', key))
-  if tonumber(kept_until) < q.now + retention then
-    kept_until = queue.digits(q.now + retention)
-    redis.call('SET', key, kept_until .. ' ' .. (text or task.id))
+  local expires_at, text = split(redis.call('GET', key))
+  if tonumber(expires_at) < q.now + retention then
+    expires_at = queue.digits(q.now + retention)
+    redis.call('SET', key, expires_at .. ' ' .. (text or task.id))
   end
-  if is_last then redis.pcall('PEXPIREAT', key, kept_until) end
+  if is_last then redis.pcall('PEXPIREAT', key, expires_at) end
 end
 
 -- Called when a task is requeued.
 function latest_calls.reopen(q, task)
-  for _, name in ipairs(keys.names_of(task.name, task.options)) do redis.call('PERSIST', key_of(q, name, task.options)) end
+  for _, name in ipairs(keys.names_of(task.name, task.options)) do
+    redis.call('PERSIST', key_of(q, name, task.options))
+  end
 end
 
 -- Returns the id of the task that has a later call than a finished one, or nil.
@@ -117,7 +120,8 @@ local function is_newer(q, latest, how)
   if sender and sender == row_sender then return number > row_number end
   -- A time in the future proves nothing, because the clock was set back.
   local time = tonumber(latest.time)
-  return how.inserted_at < time and time <= q.now and (tonumber(latest.row_seq) or math.huge) > tonumber(how.row_seq)
+  if time > q.now or time <= how.inserted_at then return false end
+  return (tonumber(latest.row_seq) or math.huge) > tonumber(how.row_seq)
 end
 
 -- Returns the latest call for the key of a row, if the row is outdated.
@@ -125,8 +129,8 @@ function latest_calls.newer_call(q, name, options, how)
   local newest
   for _, one in ipairs(keys.names_of(name, options)) do
     local latest = how.row_seq and read(key_of(q, one, options))
-    if latest and is_newer(q, latest, how) and tonumber(latest.time) >= tonumber(newest and newest.time or 0) then
-      newest = latest
+    if latest and is_newer(q, latest, how) then
+      if not newest or tonumber(latest.time) >= tonumber(newest.time) then newest = latest end
     end
   end
   return newest

@@ -19,17 +19,18 @@ function leases.parse(name)
   return worker or name, tonumber(lease)
 end
 
--- Returns whether a worker holds the entry of its lease. That the entry exists is not enough: a server that has lost its last
+-- Returns whether a worker owns the entry of its lease. That the entry exists is not enough: a server that has lost its last
 -- writes may have delivered it to another worker, or may even have given its name to a new task.
-function leases.is_held(q, lease)
-  local holder = ready.holder(q, lease.entry)
-  return holder ~= nil and leases.parse(holder) == lease.worker
+function leases.is_owned(q, lease)
+  local owner = ready.owner(q, lease.entry)
+  return owner ~= nil and leases.parse(owner) == lease.worker
 end
 
--- Returns the set of positions in a sorted list of ids whose entries a worker does not hold.
-function leases.not_held(stream, ids, worker)
+-- Returns the set of positions in a sorted list of ids whose entries a worker does not own. It walks through the ids and the
+-- pending list side by side, because both are sorted. An item of that list is `{ id, consumer, idle time, deliveries }`.
+function leases.not_owned(stream, ids, worker)
   local missing = {}
-  local own_name
+  local own_name -- The worker's consumer name, once it was seen. This saves parsing it for each entry.
   local at = 1
   local count = #ids
   while at <= #ids do
@@ -38,11 +39,18 @@ function leases.not_held(stream, ids, worker)
     for i = 1, #page do
       local pending = page[i]
       if pending[1] == ids[at] then
-        if pending[2] == own_name or leases.parse(pending[2]) == worker then own_name = pending[2] else missing[at] = true end
+        if pending[2] == own_name or leases.parse(pending[2]) == worker then
+          own_name = pending[2]
+        else
+          missing[at] = true
+        end
         at = at + 1
       end
     end
-    if at == first then missing[at], at = true, at + 1 end
+    if at == first then
+      missing[at] = true -- The page would begin with this id if it were pending.
+      at = at + 1
+    end
     -- Any number of other tasks may be running between these, so the next page is small if this one had few of them.
     count = 2 * (at - first)
   end
@@ -60,7 +68,7 @@ local function parse_owner(name, claim)
   return worker, length or select(2, leases.parse(claim.consumer))
 end
 
--- Returns the consumers that hold entries of a stream, as XPENDING lists them, or none if no lease is old enough to be overdue.
+-- Returns the consumers that own entries of a stream, as XPENDING lists them, or none if no lease is old enough to be overdue.
 -- That saves a command for each worker.
 local function consumers_to_check(stream, claim)
   local consumers = redis.pcall('XPENDING', stream, ready.GROUP)[4]

@@ -24,32 +24,49 @@ end
 
 -- Changes a limit of the queue in memory. Returns whether it has changed, and whether running tasks need permits now.
 local function set_for_queue(q, change)
-  local all, field, limit = config.read(q), change.field, change.limit
-  local declared, overridden = all.queue_declared or {}, all.queue_set or {}
-  all.queue_declared, all.queue_set = declared, overridden
+  local all = config.read(q)
+  local field = change.field
+  local limit = change.limit
+  local declared = all.queue_declared or {}
+  local overridden = all.queue_set or {}
+  all.queue_declared = declared
+  all.queue_set = overridden
 
   local has_changed
   if change.is_declared then
-    has_changed, limit = assign(declared, field, limit), all[field]
+    has_changed = assign(declared, field, limit)
+    limit = all[field]
   else
-    -- Removing a limit must not override one that is declared later.
-    has_changed = assign(overridden, field, limit and (limit ~= -1 or declared[field]) and true)
+    -- Lifting a limit is an override only if a limit is declared now. It must not lift one that is declared later.
+    local is_override
+    if limit and (limit ~= -1 or declared[field]) then is_override = true end
+    has_changed = assign(overridden, field, is_override)
   end
-  if not overridden[field] then limit = declared[field] elseif limit == -1 then limit = nil end
+  if not overridden[field] then
+    limit = declared[field]
+  elseif limit == -1 then
+    limit = nil
+  end
 
   local is_new = limit and not all[field]
-  return assign(all, field, limit) or has_changed, field == 'concurrency' and is_new
+  if assign(all, field, limit) then has_changed = true end
+  return has_changed, field == 'concurrency' and is_new
 end
 
--- The same for a limit of a task name.
+-- Like `set_for_queue`, for a limit of a task name.
 local function set_for_name(q, change)
-  local all, field, limit, name = config.read(q), change.field, change.limit, change.task
+  local all = config.read(q)
+  local field = change.field
+  local limit = change.limit
+  local name = change.task
   local had_limit = config.concurrency_of(q, name)
   all[field] = all[field] or {}
   local has_changed = assign(all[field], name, limit)
   local limits_groups = field == 'groups' and has_changed and limit and limit[1] > 0
   local is_recounted = field == 'counted_as' and has_changed
-  return has_changed, limits_groups or is_recounted or config.concurrency_of(q, name) and not had_limit
+  if limits_groups or is_recounted then return has_changed, true end
+  local is_new = config.concurrency_of(q, name) and not had_limit
+  return has_changed, is_new
 end
 
 -- Stores the configuration after these changes, and updates what depends on it.
@@ -65,7 +82,9 @@ local function write(q, changes)
 
   for _, change in ipairs(changes) do
     local name = change.task
-    if name and not config.concurrency_of(q, name) and not config.rules(q, name).counted_as then permits.clear(q, name) end
+    if name and not config.concurrency_of(q, name) and not config.rules(q, name).counted_as then
+      permits.clear(q, name)
+    end
     if name then eligible.invalidate(q, name) end
   end
   queue.notify(q)
@@ -73,7 +92,8 @@ end
 
 -- Applies a list of changes. Returns whether any limit differs now.
 function limit_changes.apply(q, changes)
-  local effective, needs_backfill = {}, false
+  local effective = {}
+  local needs_backfill = false
   for _, change in ipairs(changes) do
     local set = change.task and set_for_name or set_for_queue
     local has_changed, needs_permits = set(q, change)
@@ -89,12 +109,15 @@ end
 
 -- Gives each name of a task the overrides that it lacks and another one has, and the longest hold.
 function limit_changes.inherit(q)
-  local all, changes = config.read(q), {}
+  local all = config.read(q)
+  local changes = {}
   for name in pairs(all.counted_as or {}) do
     for _, other in ipairs(config.names_of(q, name)) do
       for _, field in ipairs({ 'set', 'set_rate' }) do
         local set = all[field] or {}
-        if set[other] and not set[name] then changes[#changes + 1] = { field = field, task = name, limit = set[other] } end
+        if set[other] and not set[name] then
+          changes[#changes + 1] = { field = field, task = name, limit = set[other] }
+        end
       end
       local held_until = holds.name_until(q, other)
       if held_until > math.max(q.now, holds.name_until(q, name)) then holds.hold_name(q, name, held_until - q.now) end
@@ -105,12 +128,18 @@ end
 
 -- Returns an operator's changes, with a copy for each other name of their tasks that has no such change itself.
 function limit_changes.for_all_names(q, changes)
-  local all, is_listed = {}, {}
-  for i, change in ipairs(changes) do all[i], is_listed[change.field .. ' ' .. (change.task or '')] = change, true end
+  local all = {}
+  local is_listed = {}
+  for i, change in ipairs(changes) do
+    all[i] = change
+    is_listed[change.field .. ' ' .. (change.task or '')] = true
+  end
   for _, change in ipairs(changes) do
-    for _, name in ipairs(change.task and config.names_of(q, change.task) or {}) do
-      if not is_listed[change.field .. ' ' .. name] then
-        all[#all + 1] = { field = change.field, task = name, limit = change.limit }
+    if change.task then
+      for _, name in ipairs(config.names_of(q, change.task)) do
+        if not is_listed[change.field .. ' ' .. name] then
+          all[#all + 1] = { field = change.field, task = name, limit = change.limit }
+        end
       end
     end
   end
@@ -132,8 +161,10 @@ local OF_GROUP = { concurrency = 'concurrency', set = 'concurrency', rate = 'rat
 
 -- Applies a list of an operator's changes to one group. Returns whether any limit differs now.
 function limit_changes.apply_to_group(q, group, changes)
-  local own, has_changed = overrides.get(q, group) or {}, false
-  own.concurrency, own.rate = own.concurrency or {}, own.rate or {}
+  local own = overrides.get(q, group) or {}
+  local has_changed = false
+  own.concurrency = own.concurrency or {}
+  own.rate = own.rate or {}
   for _, change in ipairs(changes) do
     local field = OF_GROUP[change.field]
     if field and assign(own[field], change.task or '', change.limit) then
@@ -150,7 +181,9 @@ function limit_changes.pause_group(q, group, pause)
   local own = overrides.get(q, group) or {}
   local has_changed = (pause == nil) ~= (own.paused == nil)
   if not pause then
-    for name in pairs(config.names(q)) do has_changed = holds.release_group(q, name, group) or has_changed end
+    for name in pairs(config.names(q)) do
+      if holds.release_group(q, name, group) then has_changed = true end
+    end
   end
   if not has_changed then return false end
 

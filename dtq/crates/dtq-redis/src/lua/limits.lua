@@ -57,7 +57,9 @@ function limits.park_entry(q, entry, name, group, priority)
     ready.create(q, priority)
   end
   eligible.schedule_flush(q)
-  if parked.add(q, entry, name, group and name .. ' ' .. priority, group) == MAX_BUFFERED then eligible.flush_lanes(q) end
+  local rotation = group and name .. ' ' .. priority
+  local buffered = parked.add(q, entry, name, rotation, group)
+  if buffered == MAX_BUFFERED then eligible.flush_lanes(q) end
 end
 
 -- Parks a ready task.
@@ -67,9 +69,11 @@ end
 
 -- Unparks a task that is not ready any more, if it is parked.
 function limits.withdraw(q, task)
-  local name, group = task.name, task.options.group
+  local name = task.name
+  local group = task.options.group
   eligible.flush_lanes(q)
-  local was_parked = group and round_robin.remove(q, name, group, task.entry) or parked.remove(q, name, task.entry)
+  local was_parked = group and round_robin.remove(q, name, group, task.entry)
+  if not was_parked then was_parked = parked.remove(q, name, task.entry) end
   if was_parked then eligible.invalidate(q, name) end
 end
 
@@ -91,14 +95,15 @@ end
 
 -- Counts a task that starts towards the limits of its name and its group.
 function limits.start(q, task)
-  local rules, group = config.rules(q, task.name), task.options.group
+  local rules = config.rules(q, task.name)
+  local group = task.options.group
   if rules.rate then rate.count_starts(q, rules.names, rules.rate, 1) end
   local group_rate = group and select(2, overrides.limits_of(q, task.name, group))
   if group_rate then rate.count_starts(q, config.lanes(q, task.name, group), group_rate, 1) end
   permits.acquire(q, task)
 end
 
--- Called when the names that are counted as this one have a free permit.
+-- Marks a name that has a free permit as stale, and also the names that share its permits.
 local function invalidate_counted(q, name, group)
   eligible.invalidate(q, name, group)
   local counted_as = config.read(q).counted_as
@@ -110,7 +115,8 @@ end
 
 -- Releases the permits of an attempt that ends, and notifies a worker if that may let another task start.
 function limits.release(q, task)
-  local lane = task.record.permit or task.record.damaged and config.counted_lane(q, task.name, task.options.group)
+  local lane = task.record.permit
+  if not lane and task.record.damaged then lane = config.counted_lane(q, task.name, task.options.group) end
   if not lane then return end
   if lane ~= '' then
     local name, group = config.parse_lane(lane)
@@ -122,7 +128,8 @@ end
 
 -- Releases the permits of a task that is delivered again, because its consumer group was deleted.
 function limits.revoke(q, task)
-  local name, group = config.counted_lane(q, task.name), task.options.group
+  local name = config.counted_lane(q, task.name)
+  local group = task.options.group
   if permits.release(q, task.entry, name, group) then invalidate_counted(q, name, group) end
 end
 
@@ -138,11 +145,13 @@ end
 -- Returns when a task that is not parked may start by the limits of its name and its group; nil if it needs a permit first.
 -- Reclaimed tasks and suspects bypass the round-robin.
 function limits.start_time(q, task)
-  local name, group = task.name, task.options.group
+  local name = task.name
+  local group = task.options.group
   if permits.available(q, config.counted_lane(q, name), config.rules(q, name).concurrency) == 0 then return nil end
   if group and round_robin.free_permits(q, name, group) == 0 then return nil end
 
-  local by_group = group and round_robin.start_time(q, name, group, holds.restart_group(q, name, group)) or q.now
+  local by_group = q.now
+  if group then by_group = round_robin.start_time(q, name, group, holds.restart_group(q, name, group)) or q.now end
   return math.max(eligible.name_start_time(q, task.name), by_group)
 end
 

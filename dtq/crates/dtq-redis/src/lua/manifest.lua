@@ -17,7 +17,8 @@ function manifest.is_needed(q, hash)
   return true
 end
 
--- Returns the current declarations by subject, and deletes the others. Those from before a step back of the clock begin again.
+-- Returns the current declarations by subject, and deletes the others. If the clock was set back, a declaration whose time is in
+-- the future counts from now.
 local function read_current(q, key)
   local current = {}
   for subject, text in pairs(queue.read_hash(key)) do
@@ -37,7 +38,8 @@ end
 -- `stamp`: that of the worker, or nil in its first declaration.
 function manifest.declarer(q, stamp)
   local key = q.root .. 'declarations'
-  local current, accepted = read_current(q, key), {}
+  local current = read_current(q, key)
+  local accepted = {}
   queue.defer(q, function()
     queue.in_parts(accepted, function(...) redis.call('HSET', key, ...) end)
     redis.call('PEXPIRE', key, manifest.TTL)

@@ -19,16 +19,19 @@ local merging = {}
 -- Returns the task with an id if a call may change it.
 local function find_changeable(q, id)
   local task = id and tasks.find_unfinished(q, id)
-  local is_waiting = task and task.status ~= 'running' and not task.defect and not tasks.is_started_workflow(task)
-  return is_waiting and task.options.merges and task or nil
+  if not task or task.status == 'running' or task.defect then return nil end
+  if tasks.is_started_workflow(task) or not task.options.merges then return nil end
+  return task
 end
 
 -- Returns the task that supersedes a running one if its attempt does not succeed, or nil.
 function merging.successor(q, task)
   if not task.options.merges or flags.has(task, flags.WORKFLOW_KEYS) then return nil end
   local last = order.members(q, task.name, task.options)[1]
-  local successor = last ~= task.id and find_changeable(q, last)
-  return successor and successor.record.due and successor or nil
+  if last == task.id then return nil end
+  local successor = find_changeable(q, last)
+  if successor and successor.record.due then return successor end
+  return nil
 end
 
 -- Returns whether a task has a checkpoint that is valid for the arguments of a call or a successor.
@@ -46,38 +49,46 @@ end
 -- Returns the longest backoff after the failed attempt of a task, if the next one has the arguments of a call or a successor.
 local function max_backoff(task, call)
   local may_differ = tasks.has_secrets(call.payload) or not tasks.has_payload(task, call.payload, call.options)
-  return may_differ and math.min(1000 * 2 ^ (task.attempt - 1), MAX_CHANGED_BACKOFF) or math.huge
+  if not may_differ then return math.huge end
+  return math.min(1000 * 2 ^ (task.attempt - 1), MAX_CHANGED_BACKOFF)
 end
 
 -- Gives a task another time to live, if that ends later. Both arguments are nil for no limit.
 local function extend_ttl(task, ttl, deadline)
   if (deadline or math.huge) < (tasks.deadline(task) or math.huge) then return end
-  task.options.ttl, task.options.ttl_from = ttl, ttl and deadline - ttl
+  task.options.ttl = ttl
+  task.options.ttl_from = ttl and deadline - ttl
 end
 
 local function raise_priority(task, priority)
   if priority > tasks.own_priority(task) then task.options.priority = priority end
 end
 
--- Returns when a task that is not retrying is due. That time is lost if the task expires earlier.
+-- Returns when a task that is not retrying is due. Returns infinity if the task expires first, because its record then contains
+-- the expiry instead of the due time.
 local function own_due_time(q, task)
   if task.status ~= 'delayed' then return q.now end
-  return task.record.due == tasks.deadline(task) and math.huge or math.max(q.now, task.record.due)
+  if task.record.due == tasks.deadline(task) then return math.huge end
+  return math.max(q.now, task.record.due)
 end
 
 -- Stores the changes of a task with a due time that keeps its status.
 local function rewrite(q, task)
   local record = task.record
-  record.due = math.min(task.status == 'waiting' and due.NEVER or record.due, tasks.deadline(task) or math.huge)
+  local time = task.status == 'waiting' and due.NEVER or record.due
+  record.due = math.min(time, tasks.deadline(task) or math.huge)
   tasks.write(q, task.id, record, task.payload)
   due.move_task(q, task.id, record)
 end
 
 -- Gives a task the arguments and options of a call.
 local function adopt(q, task, call)
-  local own, new = task.options, call.options
+  local own = task.options
+  local new = call.options
   if task.entry then ready.record_size(q, task.entry, call.payload) end
-  task.payload, own.payload_hash, own.group = call.payload, new.payload_hash, new.group
+  task.payload = call.payload
+  own.payload_hash = new.payload_hash
+  own.group = new.group
   for _, name in ipairs(tasks.REPLACED) do own[name] = new[name] end
   extend_ttl(task, new.ttl, new.ttl and new.ttl + (new.ttl_from or q.now))
   local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
@@ -90,8 +101,12 @@ end
 local function merged_due_time(q, task, call)
   if task.status == 'retrying' or task.options.suspect then return nil end
   local own = own_due_time(q, task)
-  local time = math.max(q.now, math.min(call.time, call.max_wait and tasks.enqueued_at(task) + call.max_wait or own))
-  return time ~= own and time or nil
+  -- Only a debounced call can postpone the task, and only up to its `max_wait`.
+  local latest = own
+  if call.max_wait then latest = tasks.enqueued_at(task) + call.max_wait end
+  local time = math.max(q.now, math.min(call.time, latest))
+  if time == own then return nil end
+  return time
 end
 
 -- Cuts the backoff of a retrying task if a call changes its arguments.
@@ -101,7 +116,10 @@ local function update_backoff(q, task, call)
   if record.due == tasks.deadline(task) then record.due = (record.since or record.due) + (record.delay or 0) end
   local failed_at = math.min(record.since or q.now, q.now)
   local time = math.max(failed_at + max_backoff(task, call), call.time)
-  if time < record.due then record.due, record.delay = time, time - failed_at end
+  if time < record.due then
+    record.due = time
+    record.delay = time - failed_at
+  end
 end
 
 -- Adds a withdrawn task to the suspects.
@@ -110,12 +128,12 @@ local function make_suspect(q, task)
   backlog.make_ready(q, task, ready.SUSPECTS)
 end
 
--- Merges a call into one task. Returns whether that continues from its checkpoint.
+-- Merges a call into one task. Returns whether the task continues from its checkpoint.
 local function merge_into(q, task, call)
   local is_continued = continues(task, call)
   local time = not is_continued and merged_due_time(q, task, call)
   local changes_lane = task.options.group ~= call.options.group or call.priority > tasks.own_priority(task)
-  local moves = time or task.status == 'queued' and changes_lane
+  local moves = time or (task.status == 'queued' and changes_lane)
   local has_expiry = task.options.ttl and not task.options.reclaimed
   if moves then backlog.withdraw(q, task) end
   if task.status == 'retrying' then update_backoff(q, task, call) end
@@ -136,7 +154,7 @@ local function merge_into(q, task, call)
     if has_expiry then due.set_expiry(q, task.id, tasks.deadline(task)) end
   else
     rewrite(q, task)
-    -- It may have missed its turn, because its time to live had ended.
+    -- If the task's time to live had ended when its predecessor finished, it was not started then.
     if task.status == 'waiting' then order.continue(q, task.name, task.options) end
   end
   return is_continued

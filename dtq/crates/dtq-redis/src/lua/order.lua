@@ -1,15 +1,17 @@
 -- order.lua: ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are
 -- `waiting` and have no entry, so no retry, release or reclaim can change the order.
 --
---   order:<name> <group>   sorted set: the ids of the group's unfinished tasks, by position. A dead letter that holds the group
---                          stays in it.
+-- The `ordered` option says what follows a dead letter. With `release`, the next task starts. With `hold`, the dead letter stays
+-- first and *blocks* the group, until it is requeued or discarded, or until its retention ends (see `due.unblock`).
+--
+--   order:<name> <group>   sorted set: the ids of the group's unfinished tasks and of its blocking dead letter, by position
 --   order:<name>/<key>     the same for the tasks with a unique key that merges calls, see merging.lua
---   held_groups            sorted set: these dead letters, by the time of their failure
+--   held_groups            sorted set: the blocking dead letters, by the time of their failure
 --   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
 --
--- The `ordered` option is `release` or `hold`. A task is in the group of its name and of each of its aliases, so that the order
--- holds while it is renamed. It starts when it is the first in all of them. A member of `due` ends the hold of a dead letter
--- when its retention does.
+-- A task is in the group of its name and of each of its aliases, so that a rename preserves the order. It starts when it is the
+-- first in all of them. A task is *lost* if it has ended without leaving its group, because its record was damaged or its entry
+-- was deleted.
 
 local backlog = require('backlog')
 local due = require('due')
@@ -24,7 +26,8 @@ local MAX_LOST = 8
 local order = {}
 
 local function key(q, name, options)
-  return q.root .. 'order:' .. name .. (options.merges and '/' .. options.unique_key or ' ' .. options.group)
+  if options.merges then return q.root .. 'order:' .. name .. '/' .. options.unique_key end
+  return q.root .. 'order:' .. name .. ' ' .. options.group
 end
 
 local function keys_of(q, name, options)
@@ -56,7 +59,8 @@ end
 -- Returns whether no other task precedes a task. `id`: nil for a task that is not stored yet.
 function order.is_first(q, id, name, options)
   for _, group_key in ipairs(keys_of(q, name, options)) do
-    if (first_of(group_key) or id) ~= id then return false end
+    local first = first_of(group_key)
+    if first and first ~= id then return false end
   end
   return true
 end
@@ -66,12 +70,15 @@ function order.tail(q, name, options)
   local tail = { keys = keys_of(q, name, options), position = 1, is_empty = true }
   for _, group_key in ipairs(tail.keys) do
     local last = redis.call('ZRANGE', group_key, '-1', '-1', 'WITHSCORES')[2]
-    if last then tail.position, tail.is_empty = math.max(tail.position, last + 1), false end
+    if last then
+      tail.position = math.max(tail.position, last + 1)
+      tail.is_empty = false
+    end
   end
   return tail
 end
 
--- Adds a task at that end, unless it is in its groups.
+-- Appends a task to each group of a result of `order.tail`, unless the group already contains it.
 function order.join(tail, id)
   for _, group_key in ipairs(tail.keys) do redis.call('ZADD', group_key, 'NX', queue.digits(tail.position), id) end
 end
@@ -88,9 +95,10 @@ function order.promote(q, task)
   order.wait(q, task)
 end
 
--- Returns whether the record of a task names a group.
+-- Returns whether a task belongs to a group according to its own options.
 local function is_member(q, task, group_key)
-  for _, own in ipairs(order.applies(task.options) and keys_of(q, task.name, task.options) or {}) do
+  if not order.applies(task.options) then return false end
+  for _, own in ipairs(keys_of(q, task.name, task.options)) do
     if own == group_key then return true end
   end
   return false
@@ -101,9 +109,10 @@ end
 local function start_if_first(q, task, group_key, name, options)
   if not task.record.due or math.min(task.record.due, tasks.deadline(task) or math.huge) <= q.now then return end
   if not is_member(q, task, group_key) then
-    -- Its dead letter must hold or release this group.
+    -- The record is damaged. It gets the group's options, so that the dead letter that it becomes blocks or leaves this group.
     tasks.set_damaged(task)
-    task.name, task.options = name, {
+    task.name = name
+    task.options = {
       group = options.group, ordered = options.ordered, aliases = options.aliases,
       merges = options.merges, unique_key = options.merges and options.unique_key,
     }
@@ -118,11 +127,12 @@ local function start_if_first(q, task, group_key, name, options)
   q.has_new_tasks = true
 end
 
-local function hold(q, id, name, options)
-  local holder = { name = name, group = options.group, aliases = options.aliases }
-  redis.call('HSET', q.root .. 'holders', id, cjson.encode(holder))
+-- Records that a dead letter blocks its group.
+local function block(q, id, name, options)
+  local blocker = { name = name, group = options.group, aliases = options.aliases }
+  redis.call('HSET', q.root .. 'holders', id, cjson.encode(blocker))
   redis.call('ZADD', q.root .. 'held_groups', q.now, id)
-  due.set(q, due.hold(id), q.now + tasks.DEAD_LETTER_RETENTION)
+  due.set(q, due.unblock(id), q.now + tasks.DEAD_LETTER_RETENTION)
 end
 
 -- Returns whether a task waits only for tasks that have ended without leaving its groups.
@@ -138,7 +148,7 @@ function order.is_behind_lost(q, task)
   return has_lost
 end
 
--- Continues one group. Its first task may have ended without leaving it, because its record was damaged or its entry deleted.
+-- Removes lost tasks from the front of a group, and starts the first other task if it may start.
 local function continue_group(q, group_key, name, options)
   for _ = 1, MAX_LOST do
     local first = first_of(group_key)
@@ -148,7 +158,7 @@ local function continue_group(q, group_key, name, options)
     if redis.call('HEXISTS', q.root .. 'holders', first) == 1 then return end
 
     local finished = options.ordered == 'hold' and tasks.find_finished(q, first)
-    if finished and finished.record.dead then return hold(q, first, name, options) end
+    if finished and finished.record.dead then return block(q, first, name, options) end
     redis.call('ZREM', group_key, first)
   end
 end
@@ -172,13 +182,13 @@ local function leave(q, id, name, options)
   for _, group_key in ipairs(group_keys) do continue_group(q, group_key, name, options) end
 end
 
--- Ends the hold of a dead letter, which keeps its position. Returns its holder entry, or nil if it held no group.
-local function end_hold(q, id)
+-- Undoes `block`. The dead letter keeps its position. Returns its value in `holders`, or nil if it blocked no group.
+local function unblock(q, id)
   local text = redis.call('HGET', q.root .. 'holders', id)
   if not text then return nil end
   redis.call('HDEL', q.root .. 'holders', id)
   redis.call('ZREM', q.root .. 'held_groups', id)
-  due.remove(q, due.hold(id))
+  due.remove(q, due.unblock(id))
   return cjson.decode(text)
 end
 
@@ -200,32 +210,32 @@ function order.finish(q, task, status, retention)
   local options = task.options
   if options.merges then return finish_merged(q, task, retention) end
   if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
-  hold(q, task.id, task.name, options)
+  block(q, task.id, task.name, options)
 end
 
--- Releases the group that a dead letter holds, if there is one.
+-- Continues the group that a dead letter blocks, if there is one.
 function order.release(q, id)
-  local holder = end_hold(q, id)
-  if holder then leave(q, id, holder.name, { group = holder.group, ordered = 'hold', aliases = holder.aliases }) end
+  local blocker = unblock(q, id)
+  if blocker then leave(q, id, blocker.name, { group = blocker.group, ordered = 'hold', aliases = blocker.aliases }) end
 end
 
--- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may start.
+-- Returns a requeued task to its group: to the front if it blocked the group, else to the end. Returns whether it may start.
 function order.rejoin(q, task)
-  end_hold(q, task.id)
+  unblock(q, task.id)
   if task.options.merges then latest_calls.reopen(q, task) end
   order.join(order.tail(q, task.name, task.options), task.id)
   return order.is_first(q, task.id, task.name, task.options)
 end
 
--- Returns the number of held groups, and a list of the `count` that have been held longest. See `HeldGroup`.
-function order.held_groups(q, count)
+-- Returns the number of blocked groups, and a list of the `count` that have been blocked longest. See `HeldGroup`.
+function order.blocked_groups(q, count)
   local list = {}
   local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')
   for i = 1, #oldest, 2 do
-    local holder = cjson.decode(redis.call('HGET', q.root .. 'holders', oldest[i]))
-    local waiting = redis.call('ZCARD', key(q, holder.name, holder)) - 1
+    local blocker = cjson.decode(redis.call('HGET', q.root .. 'holders', oldest[i]))
+    local waiting = redis.call('ZCARD', key(q, blocker.name, blocker)) - 1
     list[#list + 1] = {
-      dead_letter = oldest[i], since = tonumber(oldest[i + 1]), task = holder.name, group = holder.group, waiting = waiting,
+      dead_letter = oldest[i], since = tonumber(oldest[i + 1]), task = blocker.name, group = blocker.group, waiting = waiting,
     }
   end
   return redis.call('ZCARD', q.root .. 'held_groups'), list

@@ -9,7 +9,8 @@ local queue = require('queue')
 local parse = {}
 
 -- The check of a field is a function, the name of its type, or the bound of an integer. The last two need no call.
-local TEXT, FLAG = 'string', 'boolean'
+local TEXT = 'string'
+local FLAG = 'boolean'
 local MILLIS = 1e14 -- cjson encodes up to 14 digits exactly.
 local COUNT = 2 ^ 32
 local PRIORITY = 10
@@ -27,8 +28,10 @@ local function matches(value, pattern) return is_text(value) and string.find(val
 -- positions at which they begin.
 local function has_stream_id(value, pattern)
   if type(value) ~= 'string' then return false end
-  local time, number = string.match(value, pattern)
-  return time ~= nil and number - time <= 20 and #value - number < 19
+  local time_at, number_at = string.match(value, pattern)
+  if not time_at then return false end
+  -- Each number may have 19 digits. The first distance includes the hyphen.
+  return number_at - time_at <= 20 and #value - number_at < 19
 end
 
 local function is_entry(value) return has_stream_id(value, '^%d%d?%-()%d+%-()%d+$') end
@@ -46,8 +49,9 @@ local function is_requeued(list)
 end
 
 local function is_step(list)
-  return type(list) == 'table' and matches(list[1], '^[%w_.-]+$') and is_id(list[2]) and is_below(list[3], COUNT)
-    and (#list == 3 or #list == 4 and is_below(list[4], COUNT))
+  if type(list) ~= 'table' then return false end
+  if not (matches(list[1], '^[%w_.-]+$') and is_id(list[2]) and is_below(list[3], COUNT)) then return false end
+  return #list == 3 or (#list == 4 and is_below(list[4], COUNT))
 end
 
 local function is_texts(list)
@@ -70,7 +74,7 @@ local function is_order(value) return value == 'release' or value == 'hold' end
 
 local function is_step_kind(value) return value == 'undoable' or value == 'pivot' or value == 'cleanup' end
 
-local are_options
+local are_options -- Defined below. Options contain a handler, which contains options.
 
 local function is_handler(handler)
   return type(handler) == 'table' and parse.is_name(handler.name) and is_text(handler.argument)
@@ -92,27 +96,34 @@ local function conforms(object, checks)
   local type = type -- Globals are slow.
   if type(object) ~= 'table' then return false end
   for name, value in next, object do
-    local check, kind = checks[name], type(value)
+    local check = checks[name]
+    local kind = type(value)
     if BOUNDS[check] then
       if kind ~= 'number' or value % 1 ~= 0 or value < 0 or value >= check then return false end
     elseif check == TEXT or check == FLAG then
       if kind ~= check then return false end
-    elseif check and not check(value) or not check and not matches(name, '^[%w_]+$') then
-      return false
+    elseif check then
+      if not check(value) then return false end
+    elseif not matches(name, '^[%w_]+$') then
+      return false -- An unknown field needs at least a plausible name.
     end
   end
   return true
 end
 
 function are_options(options)
-  return conforms(options, OPTIONS) and (options.group or not options.ordered)
-    and (options.key_retention or not options.idempotency_key) and (options.unique_key or not options.merges)
+  if not conforms(options, OPTIONS) then return false end
+  if options.ordered and not options.group then return false end
+  if options.idempotency_key and not options.key_retention then return false end
+  if options.merges and not options.unique_key then return false end
+  return true
 end
 
 -- Returns the options of an entry.
 function parse.options(text)
   local is_json, options = pcall(cjson.decode, text)
-  return is_json and are_options(options) and options or nil
+  if is_json and are_options(options) then return options end
+  return nil
 end
 
 -- A lane is UTF-8. A damaged one would keep its permit forever.
@@ -155,7 +166,8 @@ function parse.finished(text)
   local record, body = decode(text, RECORD)
   if not record or not body or not record.name or not record.ended or (record.result or 0) > #body then return nil end
   local was_listed = (record.dead or record.discarded) ~= nil
-  if record.status and not FINISHED[record.status] or was_listed ~= (record.status == 'dead_lettered') then return nil end
+  if record.status and not FINISHED[record.status] then return nil end
+  if was_listed ~= (record.status == 'dead_lettered') then return nil end
   return record, body
 end
 
@@ -167,10 +179,11 @@ local SCHEDULE = {
 -- Returns the state of a schedule, and its definition.
 function parse.schedule(text)
   local state, definition = decode(text, SCHEDULE)
-  local is_complete = state and definition and state.revision and state.since and state.runs and state.skipped
-    and state.paused ~= nil and state.skips_overlaps ~= nil
-    and (state.origin == 'client' or state.origin == 'code' and state.declared_until)
-  if is_complete then return state, definition end
+  if not state or not definition then return nil end
+  local has_numbers = state.revision and state.since and state.runs and state.skipped
+  local has_flags = state.paused ~= nil and state.skips_overlaps ~= nil
+  local has_origin = state.origin == 'client' or (state.origin == 'code' and state.declared_until)
+  if has_numbers and has_flags and has_origin then return state, definition end
 end
 
 local function is_rate(rate)
@@ -204,7 +217,8 @@ end
 -- Returns the limits of a manifest, see declared_limits.lua.
 function parse.declaration(text)
   local declared = decode(text, { time = MILLIS })
-  return declared and declared.time and type(declared.tasks) == 'table' and declared or nil
+  if declared and declared.time and type(declared.tasks) == 'table' then return declared end
+  return nil
 end
 
 return parse

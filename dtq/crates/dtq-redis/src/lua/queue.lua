@@ -1,5 +1,8 @@
 -- queue.lua: the state that a call reads from its queue, and the writes at the end of the call.
 --
+-- A *call* is one execution of an operation. Its state is the table `q`, which `queue.open` returns and most functions take
+-- first. `q.root` is the prefix of the queue's keys, and `q.now` is the time of the call in ms.
+--
 -- The end of a call writes in the order of the contract: records of finished tasks, events and counters, task keys and
 -- due times, notification, acknowledgement. Functions of this library collect these in `q` for `queue.close`, and write
 -- everything else immediately.
@@ -19,7 +22,7 @@ local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL =
 -- Lua's `unpack` fails at about 8,000 values. Lists that are not bounded by BATCH go through `queue.in_parts`.
 local MAX_UNPACK = 4096
 
--- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
+-- How often the time is recorded, in ms. A smaller change of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
 
 -- The texts of the integers up to MAX_SMALL that were formatted so far, and of the last large one. A batch repeats them.
@@ -30,7 +33,7 @@ local last_large, last_digits
 -- Returns the time of the store in ms, as digits.
 function queue.read_time()
   local time = redis.call('TIME')
-  return time[1] .. string.sub('00000' .. time[2], -6, -4)
+  return time[1] .. string.sub('00000' .. time[2], -6, -4) -- The seconds, and the first three of six digits of microseconds.
 end
 
 -- Reads `now`, the time of the store in ms, when it is first needed. `now_text` is the same as digits.
@@ -51,7 +54,7 @@ function queue.decode(text)
 end
 
 -- Starts a call. `max_events`: approximate maximum length of the stream of events. Most calls use few of the collections, so each
--- is false until it has an item.
+-- is false until it has an item. Reading a nil field would call `clock.__index`.
 function queue.open(root, max_events)
   return setmetatable({
     root = root,
@@ -84,7 +87,8 @@ function queue.digits(number)
   if number ~= last_large then
     -- `%d` is much faster than `%.0f`, but may have only 32 bits.
     local low = number % 1e9
-    last_large, last_digits = number, string.format('%d%09d', (number - low) / 1e9, low)
+    last_large = number
+    last_digits = string.format('%d%09d', (number - low) / 1e9, low)
   end
   return last_digits
 end
@@ -92,7 +96,8 @@ end
 -- Returns the items of a list, which may be nil, as a set.
 function queue.set_of(list)
   local set = {}
-  for i = 1, list and #list or 0 do set[list[i]] = true end
+  if not list then return set end
+  for i = 1, #list do set[list[i]] = true end
   return set
 end
 
@@ -174,7 +179,8 @@ end
 
 -- Changes a sorted set. `times` has the new score of each member, or false to remove it. `option` is an option of ZADD.
 function queue.write_times(key, times, option)
-  local added, removed = {}, {}
+  local added = {}
+  local removed = {}
   for member, time in pairs(times) do
     if time then
       added[#added + 1] = queue.digits(time)
@@ -246,7 +252,12 @@ end
 -- Like `close`, for a call that continues.
 function queue.flush(q)
   queue.close(q)
-  q.finished, q.events, q.counters, q.deferred, q.ended, q.others = false, false, false, false, false, nil
+  q.finished = false
+  q.events = false
+  q.counters = false
+  q.deferred = false
+  q.ended = false
+  q.others = nil
 end
 
 return queue

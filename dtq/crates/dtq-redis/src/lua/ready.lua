@@ -22,18 +22,29 @@
 local due = require('due')
 local queue = require('queue')
 
--- BYTES: approximate size of the payloads in one call. The server runs no other command during a call.
-local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, RESUMED = 12, CANCELLED = 13, LARGE = 8192, BYTES = 524288 }
+local ready = {
+  GROUP = queue.GROUP,
+  -- The numbers of the special streams.
+  FRONT = 10,
+  SUSPECTS = 11,
+  RESUMED = 12,
+  CANCELLED = 13,
+  LARGE = 8192,
+  BYTES = 524288, -- The approximate limit for the payloads of one call. The server runs no other command during a call.
+}
 
 -- PARKED: by priority, its stream for parked tasks. UNPARKED: the reverse. STREAMS: all streams, the most urgent first.
 ready.PARKED = {}
 ready.UNPARKED = {}
 ready.STREAMS = {}
 for number = ready.CANCELLED, 0, -1 do
-  local priority, parked = '' .. number, '' .. number + 20
+  local priority = '' .. number
+  local parked = '' .. number + 20
   ready.STREAMS[#ready.STREAMS + 1] = priority
   if number <= ready.FRONT then
-    ready.PARKED[priority], ready.UNPARKED[parked], ready.STREAMS[#ready.STREAMS + 1] = parked, priority, parked
+    ready.PARKED[priority] = parked
+    ready.UNPARKED[parked] = priority
+    ready.STREAMS[#ready.STREAMS + 1] = parked
   end
 end
 
@@ -49,11 +60,12 @@ function ready.locate(q, entry)
   return q.root .. 'p' .. string.sub(entry, 1, priority_end), string.sub(entry, priority_end + 2)
 end
 
--- Numbers sort as text if they begin with their length.
+-- Numbers sort as text if they begin with their length. Adding 10 gives each length two digits.
 local LENGTHS = {}
 for length = 1, 20 do LENGTHS[length] = '' .. 10 + length end
 
 -- Returns a text that sorts in the order of the ids, and names the entry. It begins with `prefixes[stream]`, two digits.
+-- With the prefix `15`, the entry `5-1796025140123-7` becomes `15` `23` `1796025140123` `-` `11` `7` ` 5`.
 function ready.sortable(entry, prefixes)
   local priority, time, number = string.match(entry, '^(%d+)%-(%d+)%-(%d+)$')
   return prefixes[priority] .. LENGTHS[#time] .. time .. '-' .. LENGTHS[#number] .. number .. ' ' .. priority
@@ -71,7 +83,8 @@ for i = 1, #ready.STREAMS do BY_STREAM[ready.STREAMS[i]] = '' .. 10 + i end
 
 -- Returns the id of the task whose first entry this is.
 function ready.first_id(entry)
-  return string.find(entry, '^2%d') and string.sub(entry, 2) or entry
+  if string.find(entry, '^2%d') then return string.sub(entry, 2) end -- The parked entry `25-..` belongs to the task `5-..`.
+  return entry
 end
 
 -- Returns the time at which an entry was added.
@@ -93,7 +106,8 @@ end
 function ready.refresh(q)
   local found = {}
   for _, priority in ipairs(ready.STREAMS) do
-    local stream, parked = q.root .. 'p' .. priority, q.root .. 'p' .. (ready.PARKED[priority] or priority)
+    local stream = q.root .. 'p' .. priority
+    local parked = q.root .. 'p' .. (ready.PARKED[priority] or priority)
     if redis.call('EXISTS', stream, parked) > 0 then found[#found + 1] = priority end
   end
   local priorities = table.concat(found, ' ')
@@ -101,7 +115,7 @@ function ready.refresh(q)
   return priorities
 end
 
--- Divides a list of streams into those of ordinary tasks and those of resumptions.
+-- Divides a list of streams into those of ordinary tasks and those of resumptions: `13 12 10 5` into `10 5` and `13 12`.
 function ready.split(priorities)
   local resumptions, others = string.match(priorities, '^(.*1[23]) ?(.*)$')
   return others or priorities, resumptions or ''
@@ -128,8 +142,9 @@ local function append(q, priority, wanted, ...)
     ready.create(q, priority)
     return redis.call('XADD', stream, wanted, ...)
   end
-  -- A reserved id can be too low if another program has changed a stream.
-  return type(id) == 'string' and id or redis.call('XADD', stream, '*', ...)
+  if type(id) == 'string' then return id end
+  -- XADD has failed. A reserved id can be too low if another program has changed a stream.
+  return redis.call('XADD', stream, '*', ...)
 end
 
 -- Uses up an id of a stream, and returns it.
@@ -152,7 +167,8 @@ local function next_id(sequence)
 end
 
 -- Reserves an id of a stream. From then on the call numbers the entries of that stream itself, so that further reservations need
--- no command. `q.sequences` has by priority the `time` and `number` of the last id, and that id if it is `unwritten`.
+-- no command. `q.sequences[priority]` has the `time` and `number` of the last id. `unwritten` is that id if the stream has not
+-- seen it yet. `write_reservations` then uses it up, so that no later call gets it.
 local function reserve_id(q, priority)
   if not q.sequences then
     q.sequences = {}
@@ -180,7 +196,11 @@ end
 
 local function update_largest(q)
   local size = redis.call('ZRANGE', q.root .. 'sizes', -1, -1, 'WITHSCORES')[2]
-  if size then redis.call('SET', q.root .. 'large', size) else redis.call('DEL', q.root .. 'large') end
+  if size then
+    redis.call('SET', q.root .. 'large', size)
+  else
+    redis.call('DEL', q.root .. 'large')
+  end
 end
 
 -- Records the size of an entry's payload if it is large.
@@ -198,8 +218,8 @@ function ready.forget_size(q, entry, payload)
   update_largest(q)
 end
 
--- Takes a list of sortable texts. Returns the position of the entry with which the large payloads reach `bytes`, or nil.
-function ready.fills(q, texts, bytes)
+-- Adds up the large payloads of a list of sortable texts. Returns the position at which the sum reaches `bytes`, or nil.
+function ready.position_reaching(q, texts, bytes)
   if not texts[1] then return nil end
   local entries = {}
   for i, text in ipairs(texts) do entries[i] = table.concat({ ready.parse_sortable(text) }, '-') end
@@ -250,7 +270,11 @@ end
 function ready.remove(q, entry)
   local stream, id = ready.locate(q, entry)
   local ids = q.ended and q.ended[stream]
-  if ids then ids[#ids + 1] = id else queue.acknowledge(q, stream, { id }) end
+  if ids then
+    ids[#ids + 1] = id
+  else
+    queue.acknowledge(q, stream, { id })
+  end
 end
 
 -- Returns the fields of an entry; nil if it is gone.
@@ -282,9 +306,10 @@ function ready.read_many(q, entries)
     local page = redis.call('XRANGE', stream, first, select(2, ready.locate(q, entries[last])))
     local at = 1
     for j = i, last do
-      -- Some entries may be deleted.
+      -- The ids are compared only if the page is incomplete, because some entries were deleted.
       if page[at] and (#page > last - i or page[at][1] == select(2, ready.locate(q, entries[j]))) then
-        found[j], at = page[at][2], at + 1
+        found[j] = page[at][2]
+        at = at + 1
       else
         found[j] = false
       end
@@ -296,16 +321,17 @@ end
 
 -- Returns the name in the consumer group of the worker that owns an entry, and the ms since its lease began. Returns nil if the
 -- entry is not pending.
-function ready.holder(q, entry)
+function ready.owner(q, entry)
   local stream, id = ready.locate(q, entry)
   local pending = redis.pcall('XPENDING', stream, ready.GROUP, id, id, '1')[1]
   if pending then return pending[2], pending[3] end
 end
 
--- Returns the group of a stream as a table; nil if there is none.
+-- Returns the consumer group of a stream, with the fields of XINFO GROUPS; nil if there is none.
 function ready.group(stream)
   local groups = redis.pcall('XINFO', 'GROUPS', stream)
-  for _, fields in ipairs(groups.err and {} or groups) do
+  if groups.err then return nil end
+  for _, fields in ipairs(groups) do
     local group = {}
     for i = 1, #fields, 2 do group[fields[i]] = fields[i + 1] end
     if group.name == ready.GROUP then return group end
@@ -319,11 +345,13 @@ function ready.peek(q, priority, count, bytes)
   local group = redis.call('XLEN', stream) > 0 and ready.group(stream)
   if not group then return {} end
 
-  local after, last = group['last-delivered-id'], '+'
+  local after = group['last-delivered-id']
+  local last = '+'
   if bytes then
-    local from, to = ready.sortable(priority .. '-' .. after, BY_STREAM), BY_STREAM[priority] .. '9'
+    local from = ready.sortable(priority .. '-' .. after, BY_STREAM)
+    local to = BY_STREAM[priority] .. '9'
     local large = redis.call('ZRANGEBYLEX', q.root .. 'large_ids', '(' .. from, '(' .. to, 'LIMIT', '0', queue.integer(count))
-    local position = ready.fills(q, large, bytes)
+    local position = ready.position_reaching(q, large, bytes)
     if position then last = select(2, ready.parse_sortable(large[position])) end
   end
 
@@ -360,7 +388,11 @@ function ready.has_unread(q, priorities, last_read)
   if last_read then read_stream, read_id = ready.locate(q, last_read) end
   for priority in string.gmatch(ready.without_parked(priorities), '%d+') do
     local stream = q.root .. 'p' .. priority
-    local last = stream == read_stream and read_id or (ready.group(stream) or {})['last-delivered-id']
+    local last = read_id
+    if stream ~= read_stream then
+      local group = ready.group(stream)
+      last = group and group['last-delivered-id']
+    end
     if redis.call('XRANGE', stream, last and '(' .. last or '-', '+', 'COUNT', '1')[1] then return true end
   end
   return false

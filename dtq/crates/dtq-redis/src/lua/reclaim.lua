@@ -18,6 +18,7 @@ local tasks = require('tasks')
 local trim_before = require('trim_before')
 local workflows = require('workflows')
 
+-- How many waiting tasks one cleanup checks, and the time to live of `order_checked` in ms.
 local MAX_CHECKED = 32
 local POSITION_RETENTION = 600000
 
@@ -29,14 +30,16 @@ local reclaim = { INTERVAL = 500, CONSUMER_RETENTION = 600000, CLEANUP_INTERVAL 
 local function close(q, entry, worker, reason, idle, lost)
   local fields = ready.read(q, entry)
   local task = tasks.load(q, entry, fields or { '', '' })
-  task.started, task.worker = task.record.started or q.now - idle, worker
+  task.started = task.record.started or q.now - idle
+  task.worker = worker
   local number = task.attempt
   local status
   if not fields then
     limits.release(q, task)
     ready.remove(q, entry)
     tasks.add_failure(q, task, 'undecodable', DELETED)
-    status, reason = attempt.fail(q, task), DELETED
+    status = attempt.fail(q, task)
+    reason = DELETED
   elseif tasks.check_duplicate(q, task) then
     ready.remove(q, entry)
     queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
@@ -118,9 +121,14 @@ function reclaim.run(q, claim, state)
   for _, owner in ipairs(owners) do close_expired(q, owner, budget, claim.lost) end
 
   local expiry = leases.next_expiry(q, owners)
-  if expiry then redis.call('SET', q.root .. 'expiry', expiry) elseif state.expiry then redis.call('DEL', q.root .. 'expiry') end
+  if expiry then
+    redis.call('SET', q.root .. 'expiry', expiry)
+  elseif state.expiry then
+    redis.call('DEL', q.root .. 'expiry')
+  end
   local is_complete = budget.tasks > 0 and budget.bytes > 0
-  state.expiry, state.sweep = expiry, is_complete and q.now + reclaim.INTERVAL or q.now
+  state.expiry = expiry
+  state.sweep = is_complete and q.now + reclaim.INTERVAL or q.now
   redis.call('SET', q.root .. 'sweep', state.sweep)
 
   local is_cleanup_due = q.now >= tonumber(state.cleanup or 0)

@@ -21,7 +21,8 @@ end
 function registry.renew(q, member)
   local entries, alive = keys_of(q, member.kind)
   local before = redis.call('HGET', entries, member.id)
-  local text = (before and string.match(before, '^%d+') or q.now) .. ' ' .. member.ttl .. ' ' .. member.description
+  local started = string.match(before or '', '^%d+') or q.now
+  local text = started .. ' ' .. member.ttl .. ' ' .. member.description
   if text ~= before then redis.call('HSET', entries, member.id, text) end
   redis.call('ZADD', alive, q.now + member.ttl, member.id)
   if before then return false end
@@ -49,7 +50,8 @@ end
 
 -- Returns the members with a current heartbeat.
 function registry.members(q, kind)
-  local members, found = {}, live_ids(q, kind)
+  local members = {}
+  local found = live_ids(q, kind)
   for i = 1, #found, 2 do members[#members + 1] = read_member(q, kind, found[i], found[i + 1]) end
   return members
 end
@@ -67,7 +69,9 @@ end
 -- Records the start of a new worker's `version`, unless it is the latest one or another live worker has it.
 function registry.record_version(q, worker, max_versions)
   local key = q.root .. 'versions'
-  if worker.version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == worker.version then return end
+  if worker.version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == worker.version then
+    return
+  end
   local found = live_ids(q, 'workers')
   for i = 1, #found, 2 do
     local other = found[i] ~= worker.id and read_member(q, 'workers', found[i], found[i + 1])

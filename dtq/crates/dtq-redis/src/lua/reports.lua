@@ -73,6 +73,7 @@ function reports.recover(q, task)
   if redis.call('HEXISTS', q.root .. 'flow:' .. task.id, 'writes') == 1 then flags.set(task, flags.STARTED_WORKFLOW) end
 end
 
+-- Runs a command on each key that a task has besides its record.
 local function each(q, task, command, ...)
   if not task.record.flags then return end
   redis.call(command, q.root .. 'reports:' .. task.id, ...)
@@ -83,7 +84,11 @@ end
 
 -- Called when a task finishes. `retention`: for how many ms its record is kept.
 function reports.finish(q, task, retention)
-  if retention == 0 then each(q, task, 'DEL') else each(q, task, 'PEXPIRE', retention) end
+  if retention == 0 then
+    each(q, task, 'DEL')
+  else
+    each(q, task, 'PEXPIRE', retention)
+  end
 end
 
 -- Called when a finished task is requeued.

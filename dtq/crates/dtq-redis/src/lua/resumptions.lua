@@ -36,6 +36,7 @@ end
 -- Promotes and starts workflows, and completes the reply. `read_state()` updates `claim` after tasks became ready.
 function resumptions.claim(q, claim, read_state)
   local is_paused = config.read(q).paused
+  -- In a paused queue, only cancelled workflows resume. Their score is 0.
   local latest = is_paused and 0 or q.now
   if promote(q, latest) then read_state() end
   local _, streams = ready.split(claim.streams)
@@ -43,10 +44,16 @@ function resumptions.claim(q, claim, read_state)
 
   local is_drained = delivery.start_resumptions(q, claim, streams)
   local first = tonumber(redis.call('ZRANGE', q.root .. 'timers', 0, 0, 'WITHSCORES')[2] or math.huge)
-  claim.has_more = claim.has_more or first <= latest or not is_drained and ready.has_unread(q, streams, claim.last_read)
+  claim.has_more = claim.has_more or first <= latest or (not is_drained and ready.has_unread(q, streams, claim.last_read))
   if not is_paused and first < math.huge then claim.next_due = math.max(0, first - q.now) end
 
-  claim.status = claim.has_more and 'more' or is_paused and 'paused' or ''
+  if claim.has_more then
+    claim.status = 'more'
+  elseif is_paused then
+    claim.status = 'paused'
+  else
+    claim.status = ''
+  end
   q.has_resumptions = claim.has_more
 end
 

@@ -51,8 +51,10 @@ end
 
 -- Returns the id of the latest run of a task's schedule, if that supersedes the task's retries.
 function schedules.later_run(q, task)
-  local schedule = schedules.yields_to_later_runs(task) and schedules.read(q, task.options.schedule)
-  return schedule and schedule.last_task ~= task.id and schedule.last_task or nil
+  if not schedules.yields_to_later_runs(task) then return nil end
+  local schedule = schedules.read(q, task.options.schedule)
+  if not schedule or schedule.last_task == task.id then return nil end
+  return schedule.last_task
 end
 
 function schedules.remove(q, name)
@@ -66,7 +68,11 @@ end
 
 -- Sets when a worker checks the schedule next, or never if `time` is nil.
 function schedules.set_next_check(q, name, time)
-  if time then due.set(q, due.schedule(name), time) else due.remove(q, due.schedule(name)) end
+  if time then
+    due.set(q, due.schedule(name), time)
+  else
+    due.remove(q, due.schedule(name))
+  end
 end
 
 -- Returns a new schedule. Its revision was never used before, because a worker may still compute the next run of a
@@ -80,21 +86,29 @@ end
 
 -- Makes the next claim compute the next run.
 function schedules.restart(q, name, schedule)
-  schedule.revision, schedule.since, schedule.next = schedule.revision + 1, q.now, nil
-  schedules.set_next_check(q, name, not schedule.paused and q.now or nil)
+  schedule.revision = schedule.revision + 1
+  schedule.since = q.now
+  schedule.next = nil
+  if schedule.paused then
+    schedules.set_next_check(q, name, nil)
+  else
+    schedules.set_next_check(q, name, q.now)
+  end
 end
 
 -- Checks a schedule that is due. Adds its name and text to `found` if a worker must compute its next run. The text of a
 -- damaged one is empty, and the worker logs it.
 function schedules.claim(q, name, found)
   local schedule, text = schedules.read(q, name)
-  if not text or schedule and schedule.paused and not schedule.left then return end
+  if not text then return end
+  if schedule and schedule.paused and not schedule.left then return end
   if not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
     found[#found + 1] = name
     found[#found + 1] = schedule and text or ''
     -- Hidden from other workers in the meantime.
     due.set(q, due.schedule(name), q.now + schedules.VISIBILITY_TIMEOUT)
   elseif not schedule.left then
+    -- No worker declares the schedule any more. It is deleted at its next check, unless a worker declares it before then.
     schedule.left = true
     schedules.write(q, name, schedule)
     due.set(q, due.schedule(name), q.now + schedules.UNDECLARED_RETENTION)

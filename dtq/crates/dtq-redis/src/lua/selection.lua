@@ -1,6 +1,9 @@
 -- selection.lua: chooses the tasks of a claim, in the order that `TaskStore::claim` states. operations/claim.lua describes the
 -- argument `claim`.
 --
+-- Priorities are served from the highest down. Within a priority, tasks without a group start oldest first, whether they are
+-- parked or not, and groups are served round-robin. If a priority has both kinds of tasks, they share the slots.
+--
 --   turn   a digit for each priority at which the tasks without a group go first in the next claim
 
 local config = require('limits/config')
@@ -17,14 +20,18 @@ local function has_own_lane(q, name) return parked.count(q, name) > 0 end
 
 -- Returns by name how many parked tasks may start, for the names that pass a test. Returns nil if none may.
 local function allowances(q, claim, test, priority)
-  local names = config.is_by_name(q) and delivery.capacity(claim) > 0 and eligible.candidates(q)
+  if not config.is_by_name(q) or delivery.capacity(claim) == 0 then return nil end
+  local names = eligible.candidates(q)
   if not names then return nil end
   local found
   for name in pairs(names) do
-    local count = not claim.unknown[name] and test(q, name, priority) and eligible.allowance(q, name) or 0
-    if count > 0 then
-      found = found or {}
-      found[name] = claim.quota_names[name] and math.min(count, claim.quota_left) or count
+    if not claim.unknown[name] and test(q, name, priority) then
+      local count = eligible.allowance(q, name)
+      if count > 0 then
+        if claim.quota_names[name] then count = math.min(count, claim.quota_left) end
+        found = found or {}
+        found[name] = count
+      end
     end
   end
   return found
@@ -32,11 +39,15 @@ end
 
 -- Returns the first `count` parked tasks without a group, down to a priority: their members, and the lane of each by member.
 local function oldest_parked(q, allowed, priority, count)
-  local members, lane_of, bound = {}, {}, parked.end_of(priority)
+  local members = {}
+  local lane_of = {}
+  local bound = parked.end_of(priority)
   for name, allowance in pairs(allowed) do
-    local lane, is_first = { name = name, lane = name, growth = 0 }, not members[1]
+    local lane = { name = name, lane = name, growth = 0 }
+    local is_first = not members[1]
     for _, member in ipairs(parked.peek(q, name, bound, math.min(count, allowance))) do
-      members[#members + 1], lane_of[member] = member, lane
+      members[#members + 1] = member
+      lane_of[member] = lane
     end
     if not is_first then table.sort(members) end
     for i = #members, count + 1, -1 do members[i] = nil end
@@ -63,7 +74,8 @@ local function take_oldest(q, claim, priority)
   if members[#members] ~= newest then table.sort(members) end
   for i = #members, count + 1, -1 do members[i] = nil end
 
-  local lanes, taken = {}, {}
+  local lanes = {}
+  local taken = {}
   for i, member in ipairs(members) do
     local lane = lane_of[member] or false
     lanes[i] = lane
@@ -84,14 +96,18 @@ end
 
 -- Returns the members that a round has taken, one of each group in turn, and the turn of each.
 local function interleave(round)
-  local members, turns = {}, {}
+  local members = {}
+  local turns = {}
   local at = 1
   repeat
     local before = #members
     for _, turn in ipairs(round) do
-      if turn.members[at] then members[#members + 1], turns[#turns + 1] = turn.members[at], turn end
+      if turn.members[at] then
+        members[#members + 1] = turn.members[at]
+        turns[#turns + 1] = turn
+      end
     end
-    at = at + 2
+    at = at + 2 -- Each member is followed by its score.
   until #members == before
   return members, turns
 end
@@ -109,22 +125,35 @@ local function start_grouped(q, claim, priority)
   until not round[1]
 end
 
--- Starts the tasks of a priority with and without a group. Those whose turn it is get half of the slots, and then what the others
--- have left. Returns false if the first side has more tasks to skip.
+-- Shares the slots of a priority between two sides: the tasks with a group, and those without. The first side gets half of the
+-- slots, then the second side gets the rest, and then the first side gets any that remain. The sides alternate in going first.
+-- Returns false if the first side has more tasks to skip.
 local function take_turns(q, claim, priority)
-  local first, second = start_grouped, start_ungrouped
+  local first = start_grouped
+  local second = start_ungrouped
   local next_turns, removed = string.gsub(claim.ungrouped_turns, priority, '')
-  if removed > 0 then first, second = second, first else next_turns = next_turns .. priority end
+  if removed > 0 then
+    first, second = second, first
+  else
+    next_turns = next_turns .. priority
+  end
 
-  local slots, reserved = claim.slots, math.floor(claim.slots / 2)
+  local slots = claim.slots
+  local reserved = math.floor(claim.slots / 2)
   claim.slots = slots - reserved
   first(q, claim, priority)
-  local has_used_half, is_finished = claim.slots == 0, claim.skips > 0
+  local has_used_half = claim.slots == 0
+  local is_finished = claim.skips > 0
   -- Many tasks to park or to drop on one side must not delay the other.
-  claim.slots, claim.skips = claim.slots + reserved, queue.BATCH
+  claim.slots = claim.slots + reserved
+  claim.skips = queue.BATCH
   if claim.slots < slots then
     claim.ungrouped_turns = next_turns
-    if next_turns == '' then redis.call('DEL', q.root .. 'turn') else redis.call('SET', q.root .. 'turn', next_turns) end
+    if next_turns == '' then
+      redis.call('DEL', q.root .. 'turn')
+    else
+      redis.call('SET', q.root .. 'turn', next_turns)
+    end
   end
 
   second(q, claim, priority)
@@ -148,7 +177,8 @@ end
 
 -- Returns whether the worker could start another task now if it had a slot.
 function selection.has_ready(q, claim, priorities)
-  return config.is_by_name(q) and eligible.any(q, claim.unknown) or ready.has_unread(q, priorities, claim.last_read)
+  if config.is_by_name(q) and eligible.any(q, claim.unknown) then return true end
+  return ready.has_unread(q, priorities, claim.last_read)
 end
 
 -- Returns whether a task could start if the quota were larger.

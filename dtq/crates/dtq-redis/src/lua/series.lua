@@ -1,20 +1,20 @@
 -- series.lua: the time series of a queue.
 --
 --   series:<span>          hash with a field for each point of the span. The fields are a ring: a new point replaces the
---                          one that left the span. A value is the start of the step in ms, a space, and the numbers
+--                          one that left the span. A value is the start of its interval in ms, a space, and the numbers
 --                          (see point_text.rs). The hash expires a span after its latest point began.
 --   series:<span>:<name>   the same for a task name
 --   counted:<span>         sorted set: these names, by the start of their latest point
 
 local series = {}
 
--- Returns the key of a series. `span` has its `name`, its `step` in ms and its number of `points`. `task` is empty for the
--- whole queue.
+-- Returns the key of a series. `span` has its `name`, its number of `points`, and `step`, the interval between them in ms. `task`
+-- is empty for the whole queue.
 local function key_of(q, span, task)
   return q.root .. 'series:' .. span.name .. (task ~= '' and ':' .. task or '')
 end
 
--- Returns the start and the field of the point that is `back` steps before the current one.
+-- Returns the start and the field of the point that is `back` intervals before the current one.
 local function locate(q, span, back)
   local number = math.floor(q.now / span.step) - back
   return number * span.step, number % span.points
@@ -29,11 +29,17 @@ end
 
 -- Merges numbers into the current point of a series. The first `maxima` of them are maxima, and the others are sums.
 function series.add(q, span, task, more, maxima)
-  local key, start, field = key_of(q, span, task), locate(q, span, 0)
+  local key = key_of(q, span, task)
+  local start, field = locate(q, span, 0)
   local before = string.match(redis.call('HGET', key, field) or '', '^' .. start .. ' (.*)$')
   local numbers = before and cjson.decode(before) or {}
   for i, number in ipairs(more) do
-    numbers[i] = i <= maxima and math.max(numbers[i] or 0, number) or (numbers[i] or 0) + number
+    local stored = numbers[i] or 0
+    if i <= maxima then
+      numbers[i] = math.max(stored, number)
+    else
+      numbers[i] = stored + number
+    end
   end
   redis.call('HSET', key, field, start .. ' ' .. (numbers[1] and cjson.encode(numbers) or '[]'))
   if before then return end
@@ -42,12 +48,13 @@ function series.add(q, span, task, more, maxima)
 end
 
 -- Returns the series of one task name, or of each if `task` is nil: its `task` and its `values`. They include those of the latest
--- `steps` points, and false for missing ones.
-function series.read(q, span, steps, task)
+-- `count` points, and false for missing ones.
+function series.read(q, span, count, task)
   if task then return { { task = task, values = redis.call('HVALS', key_of(q, span, task)) } } end
-  local found, fields = {}, {}
+  local found = {}
+  local fields = {}
   local first
-  for back = 0, steps - 1 do first, fields[back + 1] = locate(q, span, back) end
+  for back = 0, count - 1 do first, fields[back + 1] = locate(q, span, back) end
   for i, name in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'counted:' .. span.name, first, '+inf')) do
     found[i] = { task = name, values = redis.call('HMGET', key_of(q, span, name), unpack(fields)) }
   end

@@ -1,4 +1,7 @@
 -- steps.lua: enqueues and cancels the tasks of a workflow's steps. workflows.lua describes steps and links.
+--
+-- A step usually creates its own task. If another task owns its key, the step *shares* that task and ends with it, or is refused.
+-- The functions that find a task for a step return the step's link, or nil and a history entry if the step has already ended.
 
 local cancellation = require('cancellation')
 local create = require('create')
@@ -12,7 +15,7 @@ local workflows = require('workflows')
 
 local steps = {}
 
--- Why a step gets no task, each after the id of the task that holds its key.
+-- Why a step gets no task. In the message, each follows the id of the task that owns the key.
 local OTHER_ARGUMENTS = 'has the same key but other arguments: use another key, or pass the same arguments'
 local NOT_SHAREABLE = 'has the same key, and a step with a compensation cannot be shared: give each call its own key'
 
@@ -46,20 +49,23 @@ end
 
 -- Returns whether a cancelled task has released the idempotency key of a call, and another task has taken it.
 local function has_lost_key(q, task, call)
-  local owner = task.status == 'cancelled' and call.options.idempotency_key and keys.owner(q, call.name, call.options)
+  if task.status ~= 'cancelled' or not call.options.idempotency_key then return false end
+  local owner = keys.idempotency_owner(q, call.name, call.options)
   return owner and owner.id ~= task.id
 end
 
 -- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
 local function accepts_arguments(task, call)
-  local old, new = task.options, call.options
-  return tasks.has_payload(task, call.payload, new)
-    or old.group == new.group and old.idempotency_key == new.idempotency_key and old.unique_key == new.unique_key
+  local old = task.options
+  local new = call.options
+  if tasks.has_payload(task, call.payload, new) then return true end
+  return old.group == new.group and old.idempotency_key == new.idempotency_key and old.unique_key == new.unique_key
 end
 
 -- Continues a reopened step with its previous task, see `WorkflowStep::previous`. Returns nothing if it needs a new task.
 local function continue_previous(q, call, step, how)
-  local to, id = workflows.queue(q, how.previous[1]), how.previous[2]
+  local to = workflows.queue(q, how.previous[1])
+  local id = how.previous[2]
   local task = tasks.find(to, id)
   if not task then return end
   if not has_failed(task) then return share(to, step, task) end
@@ -67,12 +73,13 @@ local function continue_previous(q, call, step, how)
   local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
   if not has_continued and not accepts_arguments(task, call) then return end
 
-  local obstacle, holder = dead.obstacle(to, task)
+  local obstacle, owner = dead.obstacle(to, task)
   if obstacle == 'pruned' or obstacle == 'damaged' then return end
   if obstacle == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
-  if obstacle then return refuse(to, step, holder, 'holds one of its keys') end
+  if obstacle then return refuse(to, step, owner, 'holds one of its keys') end
 
-  local payload = not has_continued and call.payload or nil
+  local payload -- A workflow that has continued as new keeps its latest arguments.
+  if not has_continued then payload = call.payload end
   dead.requeue(to, task, {
     payload = payload, payload_hash = call.options.payload_hash, step = step,
     inherits_protection = call.options.inherits_protection,
@@ -84,8 +91,11 @@ end
 local function gives_up_keys(task, step, kind, how)
   if task.ended and how.declared_at and task.ended < how.declared_at then return true end
   local old = task.options.step or task.options.was_step
-  local is_repeated = has_failed(task) or task.ended and (kind == 'undoable' or kind == 'cleanup')
-  return is_repeated and old and old[1] == step[1] and old[2] == step[2] and old[3] < (how.first_after_requeue or 0)
+  local is_repeated = has_failed(task) or (task.ended and (kind == 'undoable' or kind == 'cleanup'))
+  if not is_repeated or not old then return false end
+  local is_same_workflow = old[1] == step[1] and old[2] == step[2]
+  local is_from_before_requeue = old[3] < (how.first_after_requeue or 0)
+  return is_same_workflow and is_from_before_requeue
 end
 
 local function create_task(q, call)
@@ -99,20 +109,20 @@ local function create_step(q, call, step, how)
   if is_new then return own(q, reply) end
 
   local word, id = string.match(reply, '^(%S+) (%S+)$')
-  local holder = tasks.find(q, id)
-  if not holder then return refuse(q, step, id, 'holds its unique key, and its record is deleted') end
+  local owner = tasks.find(q, id)
+  if not owner then return refuse(q, step, id, 'holds its unique key, and its record is deleted') end
   local kind = call.options.step_kind
-  if gives_up_keys(holder, step, kind, how) and keys.release_idempotency(q, holder) then
+  if gives_up_keys(owner, step, kind, how) and keys.release_idempotency(q, owner) then
     return create_step(q, call, step, how)
   end
   if string.find(word, '_other$') then return refuse(q, step, id, OTHER_ARGUMENTS) end
-  if workflows.performs(holder, step) then
+  if workflows.performs(owner, step) then
     -- A failover has lost the call of the workflow, but not its task.
-    if not holder.ended and not flags.has(holder, flags.CREATOR_LEFT) then return own(q, id) end
-  elseif kind == 'undoable' or holder.options.step_kind == 'undoable' then
+    if not owner.ended and not flags.has(owner, flags.CREATOR_LEFT) then return own(q, id) end
+  elseif kind == 'undoable' or owner.options.step_kind == 'undoable' then
     return refuse(q, step, id, NOT_SHAREABLE)
   end
-  return share(q, step, holder)
+  return share(q, step, owner)
 end
 
 -- `step`: the one that ends if the call is refused, or nil if it has no idempotency key.
@@ -126,7 +136,8 @@ end
 -- Enqueues a task of a workflow in the queue `name`. `call` has the arguments of `create.enqueue`. Returns the step, and then its
 -- link, or nil and its entry if it has already ended. Returns nothing for a detached task, unless it is refused.
 function steps.enqueue(q, name, call)
-  local step, how = call.options.step, tasks.decode(call.how)
+  local step = call.options.step
+  local how = tasks.decode(call.how)
   if not step then return create_detached(workflows.queue(q, name), call, how.detached) end
 
   if how.previous then
@@ -136,6 +147,7 @@ function steps.enqueue(q, name, call)
   return step, create_step(workflows.queue(q, name), call, step, how)
 end
 
+-- Cancels a task on behalf of a step. The task is revived if another caller needs it before it ends, see attempt.lua.
 local function drop(q, task, step, reason, force)
   -- A workflow that has committed is never revived. It keeps the request for its next round.
   if not task.record.cancel and not workflows.has_committed(q, task) then task.record.dropped = step end
@@ -149,19 +161,23 @@ function steps.cancel_task(q, step, id, cancel)
   if not task then return end
   local has_dropped = cjson.encode(task.record.dropped) == cjson.encode(step)
   local reason, mode, is_pivot = unpack(cancel)
-  local force, needs_outcome = mode == 'force', is_pivot or mode == 'unless_started'
-  if not has_dropped and workflows.has_other_owner(q, task, step) then
-    if force or not is_pivot and task.options.step_kind ~= 'undoable' then workflows.leave(q, task, step, reason) end
+  local force = mode == 'force'
+  local needs_outcome = is_pivot or mode == 'unless_started'
+  if not has_dropped and workflows.is_needed_by_others(q, task, step) then
+    if force or (not is_pivot and task.options.step_kind ~= 'undoable') then workflows.leave(q, task, step, reason) end
     return
   end
-  if not force and (workflows.is_protected(task) or needs_outcome and workflows.has_started(task)) then return end
+  if not force then
+    if workflows.is_protected(task) then return end
+    if needs_outcome and workflows.has_started(task) then return end
+  end
   drop(q, task, step, reason, force)
 end
 
 -- Cancels an orphan of the queue `q`, see transfers.lua. One with a key continues if it has started.
 function steps.cancel_orphan(q, step, id)
   local task = tasks.find_unfinished(q, id)
-  if not task or not workflows.performs(task, step) or workflows.has_other_owner(q, task, step) then return end
+  if not task or not workflows.performs(task, step) or workflows.is_needed_by_others(q, task, step) then return end
   local has_started = task.status == 'running' or tasks.is_started_workflow(task)
   if has_started and (task.options.idempotency_key or task.options.unique_key) then return end
   drop(q, task, step, 'its workflow lost the step in a failover', false)
@@ -174,7 +190,8 @@ function steps.cancel(q, step, link, cancel)
     steps.cancel_task(workflows.queue(q, link.queue), step, link.id, cancel)
   else
     -- The id of the task may be unknown, or change in a failover. exchange.lua calls this again when it learns the id.
-    link.cancel = link.cancel and link.cancel[2] == 'force' and link.cancel or cancel
+    local was_forced = link.cancel and link.cancel[2] == 'force'
+    if not was_forced then link.cancel = cancel end
     workflows.set_link(q, step, link)
     transfers.expect(q, link.queue)
     if link.id then transfers.add(q, link.queue, { 'cancel', step, link.id, link.cancel }, '') end

@@ -5,9 +5,11 @@
 -- `attempt.close`, which tests/standard/redis_store/fast_path.rs checks.
 --
 -- The tasks of a *run* share `worker`, `priority` (their stream), `attempt`, `retention` (ms) and `has_keys` (a key or an order).
--- It `has_first_entries` if their names give the ids.
--- A run has three lists, in the order of the stream: `ids`, `stream_ids`, and `records` (see tasks.lua) from the field after
--- `ended`. If the retention is zero, the records are not stored and have no payloads.
+-- `has_first_entries` is true if each task is still at its first entry, so that its id follows from the entry's name.
+--
+-- A run has three lists, in the order of the stream: `ids`, `stream_ids` and `records` (see tasks.lua). Each record lacks its
+-- *opening*, `{"ended":<time>,`, because only the store knows that time. If the retention is zero, the records are not stored and
+-- have no payloads.
 
 local failing = require('failing')
 local finished = require('finished')
@@ -29,7 +31,8 @@ local function close_record(q, run, at, text)
   local _, has_only_entry = tasks.is_fresh(text, entry)
   if has_only_entry then return true end
   local record = parse.record(text)
-  if not record or record.flags and record.flags ~= flags.ATTEMPTED or record.damaged then return false end
+  if not record or record.damaged then return false end
+  if record.flags and record.flags ~= flags.ATTEMPTED then return false end
 
   local task = { id = run.ids[at], entry = entry, record = record }
   limits.release(q, task)
@@ -43,14 +46,14 @@ end
 
 -- Removes the tasks that need the general path from a run, and deletes the records that the others had while they ran.
 local function remove_exceptions(q, run, stream, opening, fall_back)
-  local not_held = leases.not_held(stream, run.stream_ids, run.worker)
+  local not_owned = leases.not_owned(stream, run.stream_ids, run.worker)
   local running_records = tasks.records(q, run.ids)
   local removed = 0
   local closed
   for position = 1, #running_records do
     local record = running_records[position]
     local at = position - removed
-    if not_held[position] or record and not close_record(q, run, at, record) then
+    if not_owned[position] or (record and not close_record(q, run, at, record)) then
       local entry = run.priority .. '-' .. table.remove(run.stream_ids, at)
       fall_back(position, entry, tasks.decode_finished(table.remove(run.ids, at), opening .. table.remove(run.records, at)))
       removed = removed + 1
@@ -64,11 +67,13 @@ end
 
 -- Returns pairs of id and complete record, and the total length of the records.
 local function complete_records(run, opening)
-  local ids, records = run.ids, run.records
+  local ids = run.ids
+  local records = run.records
   local fields = {}
   local size = #ids * #opening
   for i = 1, #ids do
-    fields[2 * i - 1], fields[2 * i] = ids[i], opening .. records[i]
+    fields[2 * i - 1] = ids[i]
+    fields[2 * i] = opening .. records[i]
     size = size + #records[i]
   end
   return fields, size

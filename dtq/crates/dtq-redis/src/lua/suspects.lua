@@ -25,8 +25,8 @@ function suspects.split(priorities)
   return others, count > 0
 end
 
--- Returns whether a suspect is waiting.
-function suspects.any_waiting(q)
+-- Returns whether a suspect is queued.
+function suspects.any_queued(q)
   return redis.call('XLEN', stream(q)) > 0 and ready.count(q, tostring(ready.SUSPECTS)) > 0
 end
 
@@ -35,8 +35,8 @@ function suspects.record_reclaim(q)
   redis.call('SET', q.root .. 'reclaimed', 1, 'PX', PRECEDENCE)
 end
 
--- Returns whether other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
--- They count only for a while, because a limit may keep them waiting for long.
+-- Returns whether other reclaimed tasks are queued. One of them may have caused the crash, and must not run beside a suspect.
+-- They count only for PRECEDENCE ms, because a limit may delay them for a long time.
 function suspects.others_start_first(q)
   return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, tostring(ready.FRONT)) > 0
 end
@@ -47,8 +47,8 @@ local function is_last_chance(task)
   return task.attempt >= tasks.max_attempts(options) or (options.crashes or 0) + 1 >= (options.max_crashes or tasks.MAX_CRASHES)
 end
 
--- Assigns the first waiting suspect for which `may_start` is true to a claim. Returns its task and the fields of its
--- entry, or nil. Examines up to BATCH waiting suspects.
+-- Assigns the first queued suspect for which `may_start` is true to a claim. Returns its task and the fields of its
+-- entry, or nil. Examines up to BATCH queued suspects.
 function suspects.take(q, claim, may_start)
   if not ready.group(stream(q)) then redis.call('XGROUP', 'CREATE', stream(q), ready.GROUP, '0') end
   local cursor = q.root .. 'suspects_from'
@@ -60,12 +60,14 @@ function suspects.take(q, claim, may_start)
     if not found then return nil end
     local id, fields = unpack(found)
     local task = tasks.open(ready.SUSPECTS .. '-' .. id, fields)
-    if not ready.holder(q, task.entry) then
-      if not (claim.skips_last_chances and is_last_chance(task)) and may_start(task) then
+    if not ready.owner(q, task.entry) then
+      local is_skipped = claim.skips_last_chances and is_last_chance(task)
+      if not is_skipped and may_start(task) then
         redis.call('XCLAIM', stream(q), ready.GROUP, claim.consumer, '0', id, 'FORCE', 'JUSTID')
         return task, fields
       end
-      left, bytes = left - 1, bytes - #task.payload
+      left = left - 1
+      bytes = bytes - #task.payload
     end
     from = '(' .. id
   end

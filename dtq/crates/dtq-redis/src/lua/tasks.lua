@@ -5,12 +5,11 @@
 -- at that entry: running if the entry is pending, else queued. A record is a JSON object, then a line break and the
 -- payload, if it has one:
 --
---   tasks         hash: a record for each unfinished task about which there is more to say
+--   tasks         hash: the records of unfinished tasks
 --                   status         `delayed`, `retrying` or `waiting`: the record has the payload, `name`, `options` and `due`
 --                   since          with `due`: when the task got its status
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
---                   entry          else: where the task is. The payload of the record replaces the payload of the
---                                entry.
+--                   entry          without `status`: its current entry. A payload in the record replaces that of the entry.
 --                   merged         the options in MERGED, which replace those of the entry
 --                   payload_hash   with a payload: replaces this option of the entry
 --                   cancel         reason of a cancellation request
@@ -26,7 +25,7 @@
 --                   name, options, ended
 --                   status            unless it is `succeeded`
 --                   started, worker   of the attempt that succeeded
---                   dead, discarded   place among the dead letters, and the time at which that was given up
+--                   dead, discarded   its entry in the stream of dead letters, or when it was discarded
 --
 -- A record begins with `{ "entry"`, with that space, until it first changes after its task got that entry: see `tasks.is_fresh`.
 -- All records may have: `failures`, a list of texts, see `tasks.add_failure`; `flags`, see flags.lua;
@@ -102,7 +101,8 @@ end
 
 -- Returns the limit of attempts in some options, which may be infinite.
 function tasks.max_attempts(options)
-  return options.max_attempts == 0 and math.huge or options.max_attempts or tasks.MAX_ATTEMPTS
+  if options.max_attempts == 0 then return math.huge end
+  return options.max_attempts or tasks.MAX_ATTEMPTS
 end
 
 -- Returns how many attempts a task in the backlog has used.
@@ -110,9 +110,15 @@ function tasks.used_attempts(task)
   return task.status == 'retrying' and task.attempt or task.attempt - 1
 end
 
--- Sets that limit. From `UNLIMITED_ATTEMPTS` on, there is none.
+-- Sets the limit of attempts. MAX_COUNT (`UNLIMITED_ATTEMPTS` in Rust) or more means no limit.
 function tasks.set_max_attempts(task, limit)
-  task.options.max_attempts = limit >= MAX_COUNT and 0 or limit ~= tasks.MAX_ATTEMPTS and limit or nil
+  if limit >= MAX_COUNT then
+    task.options.max_attempts = 0
+  elseif limit == tasks.MAX_ATTEMPTS then
+    task.options.max_attempts = nil -- Defaults are not stored.
+  else
+    task.options.max_attempts = limit
+  end
 end
 
 -- Raises the limit of attempts, so that `count` are left.
@@ -127,8 +133,10 @@ end
 
 -- Returns the time from which the time to live of a task counts.
 local function ttl_start(task)
-  local requeued = task.options.requeued
-  return task.options.ttl_from or requeued and requeued[3] or tasks.enqueued_at(task)
+  local options = task.options
+  if options.ttl_from then return options.ttl_from end
+  if options.requeued then return options.requeued[3] end -- the time of the latest requeue
+  return tasks.enqueued_at(task)
 end
 
 -- Returns the time after which a task must not start, or nil.
@@ -156,8 +164,8 @@ function tasks.text(q, id)
   return redis.call('HGET', q.root .. 'tasks', id)
 end
 
--- Returns how the record of a task begins from when it gets an entry until the record changes, so that a claim need not decode
--- it. cjson writes no spaces.
+-- Returns the start of a *fresh* record: one that is unchanged since its task got this entry. A claim need not decode such a
+-- record. The space marks it, because cjson writes no spaces when it encodes a changed record.
 local function fresh_start(entry)
   return '{ "entry":"' .. entry .. '"'
 end
@@ -178,7 +186,8 @@ end
 
 -- Marks a task whose record cannot be trusted.
 function tasks.set_damaged(task)
-  task.record.damaged, task.defect = true, DAMAGED
+  task.record.damaged = true
+  task.defect = DAMAGED
 end
 
 -- Writes the record of an unfinished task.
@@ -196,7 +205,9 @@ end
 
 -- Like `update`, after a merged call has changed options. An entry cannot be changed.
 function tasks.update_merged(q, task)
-  task.record.merged, task.record.payload_hash, task.new_payload = {}, task.options.payload_hash, task.payload
+  task.record.merged = {}
+  task.record.payload_hash = task.options.payload_hash
+  task.new_payload = task.payload
   for _, name in ipairs(MERGED) do task.record.merged[name] = task.options[name] end
   tasks.update(q, task)
 end
@@ -206,15 +217,18 @@ end
 function tasks.record_start(q, id, entry, text, started)
   local record, payload = decode_record(text)
   if not record.started then
-    record.entry, record.started = entry, started
+    record.entry = entry
+    record.started = started
     tasks.write(q, id, record, payload)
   end
   return record.cancel
 end
 
 local function attach_record(task, record, payload)
-  task.record, task.new_payload = record, payload
-  task.has_record, task.payload = true, payload or task.payload
+  task.record = record
+  task.new_payload = payload
+  task.has_record = true
+  task.payload = payload or task.payload
   if record.damaged then tasks.set_damaged(task) end
   if not task.options then return end
   if record.payload_hash then tasks.set_payload_hash(task, record.payload_hash) end
@@ -241,7 +255,8 @@ end
 -- record may have had any arguments.
 function tasks.has_payload(task, payload, options)
   if task.record.damaged then return true end
-  return task.payload == payload or options.payload_hash ~= nil and options.payload_hash == task.options.payload_hash
+  if task.payload == payload then return true end
+  return options.payload_hash ~= nil and options.payload_hash == task.options.payload_hash
 end
 
 -- Returns whether a payload has secrets, which its hash ignores.
@@ -256,7 +271,8 @@ end
 
 -- Returns the head of a task (see ready.lua). `text`: its options as JSON, or nil or empty.
 function tasks.head(name, text)
-  return text and text ~= '' and name .. ' ' .. text or name
+  if not text or text == '' then return name end
+  return name .. ' ' .. text
 end
 
 -- Returns the name in a head, and the options as JSON if there are any.
@@ -268,16 +284,27 @@ end
 
 -- Returns the task at an entry, without its record. `defect` is set if another program has written an invalid entry.
 function tasks.open(entry, fields)
-  local name, text = fields[1], fields[3] ~= 'id' and fields[4]
+  local name = fields[1]
+  local text = fields[3] ~= 'id' and fields[4]
   if not text then name, text = tasks.split_head(name) end
-  local options = not text and {} or parse.options(text)
-  local defect = not options and 'invalid options: ' .. text
-    or not parse.is_name(name) and 'invalid task name: it has a brace or is not ASCII'
-  options = options or {}
+  local options
+  if text then
+    options = parse.options(text)
+  else
+    options = {}
+  end
+
+  local defect = false
+  if not options then
+    defect = 'invalid options: ' .. text
+    options = {}
+  elseif not parse.is_name(name) then
+    defect = 'invalid task name: it has a brace or is not ASCII'
+  end
   return {
     id = options.id or ready.first_id(entry), entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
     options = options, record = {}, defect = defect,
-    has_record = false, -- With a ninth field, the table has room for those that are added later.
+    has_record = false, -- A ninth field makes Lua allocate 16 slots, so later fields need no rehash.
   }
 end
 
@@ -299,9 +326,13 @@ end
 function tasks.find_unfinished(q, id)
   local text = tasks.text(q, id)
   local record, payload = decode_record(text)
+  -- A damaged record may not say where its task is. The task is then looked up among the due times, and at its first entry.
   local is_misplaced = record.damaged and not record.status and not record.entry
   local replacement = is_misplaced and replace_delayed(q, id)
-  if replacement then record, payload = replacement, text end
+  if replacement then
+    record = replacement
+    payload = text
+  end
   if record.status then
     return {
       id = id, status = record.status, attempt = record.options.attempt or 1, name = record.name, payload = payload,
@@ -309,11 +340,16 @@ function tasks.find_unfinished(q, id)
     }
   end
 
-  local entry, fields = record.entry, record.entry and ready.read(q, record.entry)
-  if not entry then entry, fields = ready.read_first(q, id) end
+  local entry = record.entry
+  local fields
+  if entry then
+    fields = ready.read(q, entry)
+  else
+    entry, fields = ready.read_first(q, id)
+  end
   local task = fields and tasks.open(entry, fields)
   if task and task.id == id then
-    task.status = ready.holder(q, entry) and 'running' or 'queued'
+    task.status = ready.owner(q, entry) and 'running' or 'queued'
   elseif is_misplaced then
     task = { id = id, status = 'queued', attempt = 1, name = tasks.UNKNOWN_NAME, payload = '', options = {} }
   else
@@ -338,7 +374,8 @@ function tasks.check_duplicate(q, task)
   return false
 end
 
--- Returns the key of the records of the tasks that were enqueued at about the same time.
+-- Returns the key of the records of the tasks that were enqueued in the same tenth of a second: `done:17960251401` for the task
+-- `5-1796025140123-7`.
 local function finished_key(q, id)
   return q.root .. 'done:' .. string.sub(id, 3, string.find(id, '-', 3, true) - 3)
 end
@@ -355,12 +392,16 @@ end
 function tasks.retention(task, status)
   if status == 'dead_lettered' then return tasks.DEAD_LETTER_RETENTION end
   local own = task.options.retention or tasks.RETENTION
-  return tasks.is_kept_step(task, status) and math.max(own, tasks.DEAD_LETTER_RETENTION) or own
+  if tasks.is_kept_step(task, status) then return math.max(own, tasks.DEAD_LETTER_RETENTION) end
+  return own
 end
 
 local function finished_task(id, record, body)
   local options = record.options or {}
-  if not record.status then record.status, record.from = 'succeeded', record.from or id end
+  if not record.status then
+    record.status = 'succeeded'
+    record.from = record.from or id
+  end
   local payload_size = #body - (record.result or 0)
   return {
     id = id, status = record.status, attempt = options.attempt or 1, name = record.name, options = options,
@@ -380,7 +421,8 @@ local function open_finished(q, id, text)
   local record, body = parse.finished(text)
   if not record then return nil, true end
   local task = finished_task(id, record, body)
-  return task.ended + tasks.retention(task, task.status) > q.now and task or nil
+  if task.ended + tasks.retention(task, task.status) <= q.now then return nil end
+  return task
 end
 
 -- Searches the dead letters since a task was enqueued, and returns the id of its entry. Only a damaged record needs this.
@@ -404,7 +446,8 @@ function tasks.find_finished(q, id)
   local task, is_damaged = open_finished(q, id, text)
   if not is_damaged then return task end
 
-  local dead = not hashed and tasks.find_dead_entry(q, id) or nil
+  local dead -- A dead letter has a key of its own, because of its long retention.
+  if not hashed then dead = tasks.find_dead_entry(q, id) end
   task = finished_task(id, { status = dead and 'dead_lettered' or 'failed', name = tasks.UNKNOWN_NAME, ended = q.now }, text)
   task.record.dead = dead
   tasks.set_damaged(task)
@@ -425,10 +468,11 @@ end
 
 -- Adds a failure to the record of a task. If an attempt failed, `task.started` and `task.worker` describe it.
 --
--- A failure is the text `<attempt> <start> <end> <kind> <length of worker> <worker><message>`. Each later attempt decodes and
--- encodes it several times, which takes much longer for numbers.
+-- A failure is the text `<attempt> <start> <end> <kind> <length of worker> <worker><message>`. It is not an object, because each
+-- later attempt decodes and encodes it several times, and cjson is much slower with numbers.
 function tasks.add_failure(q, task, kind, message)
-  local failures, worker = task.record.failures or {}, task.worker or ''
+  local failures = task.record.failures or {}
+  local worker = task.worker or ''
   -- Repeated postponements must not displace the other failures.
   local is_repeated = (kind == 'missing_key' or kind == 'undecodable') and tasks.last_failure(task) == kind
   if is_repeated and read_failure(failures[#failures - 1]) == kind then table.remove(failures) end
@@ -449,7 +493,8 @@ local OF_ENTRY = { id = true, attempt = true, reclaimed = true, suspect = true, 
 
 -- Returns the options of a task without an entry; nil if all have their default values.
 function tasks.own_options(task)
-  local own = task.attempt ~= 1 and { attempt = task.attempt } or nil
+  local own
+  if task.attempt ~= 1 then own = { attempt = task.attempt } end
   for name, value in pairs(task.options) do
     if not OF_ENTRY[name] then
       own = own or {}
@@ -474,7 +519,8 @@ function tasks.write_ready(q, task, entry)
   local old = task.record
   local record = { from = task.from, failures = old.failures, flags = old.flags, cancel = old.cancel, dropped = old.dropped }
   if old.damaged then
-    record.entry, record.damaged = entry, true
+    record.entry = entry
+    record.damaged = true
     return tasks.write(q, task.id, record)
   end
   local rest = next(record) and ',' .. string.sub(cjson.encode(record), 2) or '}'
@@ -484,9 +530,10 @@ end
 -- Returns a task as JSON for task_format.rs, with these of its failures.
 function tasks.describe(task, failures)
   local record = task.record
+  local since = record.since or record.ended
+  if task.status == 'queued' and task.entry then since = tasks.ready_since(task) end
   return cjson.encode({
-    status = task.status, name = task.name, options = task.options, failures = failures,
-    since = task.status == 'queued' and task.entry and tasks.ready_since(task) or record.since or record.ended,
+    status = task.status, name = task.name, options = task.options, failures = failures, since = since,
     due = record.due, started = record.started, ended = record.ended, discarded = record.discarded,
     worker = record.worker, cancel = record.cancel, suspended = record.suspended,
     is_started_workflow = tasks.is_started_workflow(task) or nil,
@@ -526,7 +573,9 @@ function tasks.store_finished(q, fields, retention, is_sorted)
   end
 
   local by_key = q.finished or {}
-  q.finished, q.finished_retention = by_key, retention
+  q.finished = by_key
+  q.finished_retention = retention
+  -- If the first and the last of the sorted ids have the same key, all of them do.
   local key = is_sorted and finished_key(q, fields[1])
   if key and (not fields[3] or key == finished_key(q, fields[#fields - 1])) then
     by_key[key] = queue.extend(by_key[key], fields)
@@ -535,7 +584,8 @@ function tasks.store_finished(q, fields, retention, is_sorted)
   for i = 1, #fields, 2 do
     key = finished_key(q, fields[i])
     local list = by_key[key] or {}
-    by_key[key], list[#list + 1] = list, fields[i]
+    by_key[key] = list
+    list[#list + 1] = fields[i]
     list[#list + 1] = fields[i + 1]
   end
 end
@@ -551,10 +601,14 @@ function tasks.write_finished(q, task, status, result)
     flags = task.record.flags,
   }
   if status == 'succeeded' then
-    record.started, record.worker, record.result = task.started, task.worker, result and #result
+    record.started = task.started
+    record.worker = task.worker
+    record.result = result and #result
     record.from = task.options.id and task.from
   else
-    record.status, record.from, record.cancel = status, task.from, task.record.cancel
+    record.status = status
+    record.from = task.from
+    record.cancel = task.record.cancel
     record.dead = status == 'dead_lettered' and add_dead_letter(q, task) or nil
   end
   local text = cjson.encode(record) .. '\n' .. task.payload .. (result or '')

@@ -74,7 +74,8 @@ end
 
 -- Called when a task finishes. Cancels the orphans of a workflow.
 function transfers.cancel_orphans(q, task)
-  local orphans = flags.has(task, flags.WORKFLOW_KEYS) and orphans_of(q, task) or {}
+  if not flags.has(task, flags.WORKFLOW_KEYS) then return end
+  local orphans = orphans_of(q, task)
   for _, orphan in ipairs(orphans) do cancel_orphan(q, orphan[1], orphan[2], orphan[3]) end
   if orphans[1] then redis.call('HDEL', q.root .. 'flow:' .. task.id, 'orphans') end
 end
@@ -85,6 +86,7 @@ local function trim(q, peer, applied)
   if q.now < tonumber(at) then return end
   local key = q.root .. 'outbox:' .. peer
   local last = time .. '-' .. number
+  -- After a failover, the peer may be behind the transfer that it had reached, and needs the later ones again.
   local has_lost_some = redis.call('XRANGE', key, '(' .. applied, last, 'COUNT', 1)[1]
   if not has_lost_some then trim_before(key, time .. '-' .. (number + 1)) end
   redis.call('HSET', q.root .. 'trims', peer, (q.now + transfers.RETENTION) .. ' ' .. applied)
@@ -108,9 +110,11 @@ function transfers.read(q, peer, applied, visit)
   local bytes = 0
   trim(q, peer, applied)
   for _ = 1, queue.BATCH do
-    local entry = bytes < ready.BYTES and redis.call('XRANGE', key, '(' .. after, '+', 'COUNT', 1)[1]
+    if bytes >= ready.BYTES then break end
+    local entry = redis.call('XRANGE', key, '(' .. after, '+', 'COUNT', 1)[1]
     if not entry then break end
-    after, bytes = entry[1], bytes + #entry[2][2]
+    after = entry[1]
+    bytes = bytes + #entry[2][2]
     visit(after, entry[2][2])
   end
   if is_after(after, passed) then redis.call('HSET', q.root .. 'passed', peer, after) end

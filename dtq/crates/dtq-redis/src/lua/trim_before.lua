@@ -8,6 +8,6 @@ return function(stream, id)
   local before = '(' .. id
   if not redis.call('XRANGE', stream, '-', before, 'COUNT', 1)[1] then return 0 end
   local deleted = redis.call('XTRIM', stream, 'MINID', '~', id, 'LIMIT', 0)
-  local kept = redis.call('XLEN', stream) - #redis.call('XRANGE', stream, '-', before)
-  return deleted + redis.call('XTRIM', stream, 'MAXLEN', kept)
+  local remaining = redis.call('XLEN', stream) - #redis.call('XRANGE', stream, '-', before)
+  return deleted + redis.call('XTRIM', stream, 'MAXLEN', remaining)
 end

@@ -2,12 +2,18 @@
 -- *suspended*: a `waiting` task that a new entry of its history resumes, or its due time if there is one.
 --
 --   history:<id>    list: the entries of `HistoryEntry` in workflows.rs, each after its time in ms
---   flow:<id>       hash: the counters `writes`, `wakes` and `signals` of `History`; `handled`, how many signals were read;
---                   `last_write`, a digest of the latest write; `generation`, how often the history was replaced; `continued`,
---                   set once it has continued as new; `open:<number>`, how many tasks of a step with many are unfinished;
---                   `orphans`, see transfers.lua; `unreadable`, 1 if it has signals that a worker could not read;
---                   `cancelled`, set if its cancellation was requested, and `forced`; `committed`, see `Milestone`
---   unreadable      sorted set: the unfinished workflows that have such signals
+--   flow:<id>       hash:
+--                     writes, wakes, signals   the counters of `History`
+--                     handled                  how many signals were read
+--                     last_write               a digest of the latest write
+--                     generation               how often the history was replaced
+--                     continued                set once the workflow has continued as new
+--                     open:<number>            for a step with many tasks: how many are unfinished
+--                     orphans                  see transfers.lua
+--                     unreadable               1 if the workflow has signals that a worker could not read
+--                     cancelled, forced        set if its cancellation was requested, and if that was by force
+--                     committed                see `Milestone`
+--   unreadable      sorted set: the unfinished workflows that have unreadable signals
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
 --   waiters:<id>    set: the steps that wait for this task although they did not create it
 --   kept_steps      sorted set: the finished steps that a requeue of their workflow may need, by the time of their next check.
@@ -17,8 +23,9 @@
 -- pivot has `pivot`. On a cluster it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the
 -- arguments of its cancellation.
 --
--- A *step* is a list: queue and id of the workflow, number of the step, and the position of one of many tasks. The task that a
--- step creates stores this list in its `step` option. The flags of a task say which of the keys above exist, and who needs it.
+-- A *step* is the list `{ workflow's queue, workflow's id, number, position }`. It has a position only if the step has many
+-- tasks. The task that a step creates stores this list in its `step` option. The flags of a task say which of the keys above
+-- exist, and who needs the task.
 
 local due = require('due')
 local flags = require('flags')
@@ -26,7 +33,7 @@ local queue = require('queue')
 local tasks = require('tasks')
 local transfers = require('transfers')
 
--- As `MAX_UNREAD_SIGNALS` and `MAX_WAITING_STEPS` in workflows.rs.
+-- As `MAX_UNREAD_SIGNALS` and `MAX_STEPS_PER_TASK` in workflows.rs.
 local workflows = { MAX_UNREAD_SIGNALS = 1000, MAX_WAITERS = 10000 }
 
 -- How many steps `end_lost_steps` checks. A lost one is among them once the others have ended.
@@ -39,13 +46,18 @@ end
 
 -- Returns the fingerprint of a cursor. `entry`: the last entry before it.
 function workflows.fingerprint(generation, entry)
-  return entry and (generation or 0) .. ' ' .. redis.sha1hex(entry) or ''
+  if not entry then return '' end
+  return (generation or 0) .. ' ' .. redis.sha1hex(entry)
 end
 
 -- Writes the changed record of a task in any status.
 function workflows.update(q, task)
   if task.ended then return tasks.rewrite_finished(q, task) end
-  if task.record.status then tasks.write(q, task.id, task.record, task.payload) else tasks.update(q, task) end
+  if task.record.status then
+    tasks.write(q, task.id, task.record, task.payload)
+  else
+    tasks.update(q, task)
+  end
 end
 
 -- Sets a flag of a task, and writes its record.
@@ -55,7 +67,9 @@ end
 
 -- Makes a workflow due that waits for an entry, a retry or a time.
 function workflows.resume(q, task)
-  task.record.suspended, task.record.due, task.record.delay = nil, q.now, 0
+  task.record.suspended = nil
+  task.record.due = q.now
+  task.record.delay = 0
   workflows.update(q, task)
   due.move_task(q, task.id, task.record)
   due.set_timer(q, task, q.now)
@@ -70,7 +84,11 @@ function workflows.append(q, id, entry, resumes, at)
   redis.call('HINCRBY', counters, 'wakes', 1)
   local task = { id = id, record = {} }
   tasks.attach(task, tasks.text(q, id))
-  if task.record.suspended then workflows.resume(q, task) elseif task.defect then due.hasten(q, id) end
+  if task.record.suspended then
+    workflows.resume(q, task)
+  elseif task.defect then
+    due.hasten(q, id)
+  end
 end
 
 -- Records that a started workflow runs again.
@@ -94,7 +112,7 @@ end
 -- Returns whether a task is a cleanup, or a pivot that has started.
 function workflows.is_protected(task)
   local kind = task.options.step_kind
-  return kind == 'cleanup' or kind == 'pivot' and workflows.has_started(task)
+  return kind == 'cleanup' or (kind == 'pivot' and workflows.has_started(task))
 end
 
 -- Returns why only force cancels a task, or nil.
@@ -119,7 +137,8 @@ function workflows.has_unreadable_signals(q, task)
   return redis.call('ZSCORE', q.root .. 'unreadable', task.id) ~= false
 end
 
--- Returns the state of a queue, which is written at the end of the call. A queue has only one, because it buffers writes.
+-- Returns the `q` of the queue with this name, which is closed at the end of the call. A call opens each queue only once, because
+-- `q` buffers writes.
 function workflows.queue(q, name)
   local root = string.gsub(q.root, '{.*}', '{' .. name .. '}')
   local first = q.opened_by or q
@@ -127,7 +146,8 @@ function workflows.queue(q, name)
   first.others = first.others or {}
   if not first.others[root] then
     local other = queue.open(root, q.max_events)
-    first.others[root], other.opened_by = other, first
+    first.others[root] = other
+    other.opened_by = first
     queue.defer(first, function() queue.close(other) end)
   end
   return first.others[root]
@@ -186,9 +206,13 @@ function workflows.failure_stage(q, task, status)
   if not workflows.has_started(task) then return 'never_started' end
   if task.options.workflow or tasks.is_started_workflow(task) then
     local was_forced = redis.call('HEXISTS', (workflows.keys(q, task.id)), 'forced') == 1
-    return (was_forced or workflows.may_owe_cleanups(task)) and 'in_doubt' or nil
+    if was_forced or workflows.may_owe_cleanups(task) then return 'in_doubt' end
+    return nil
   end
-  if status == 'expired' or not task.cancels_itself and tasks.last_failure(task) ~= 'permanent' then return 'in_doubt' end
+  if status == 'expired' then return 'in_doubt' end
+  -- The outcome is certain only if the task's own function has decided it.
+  if task.cancels_itself or tasks.last_failure(task) == 'permanent' then return nil end
+  return 'in_doubt'
 end
 
 -- Commits the workflow of a pivot if this entry says so, like `StepEnd::commits`.
@@ -210,7 +234,11 @@ function workflows.end_step(q, step, entry)
 
   -- The entry is added first, so that a transfer which fails here can be repeated.
   workflows.append(q, step[2], entry, is_last)
-  if open and is_last then redis.call('HDEL', counters, open) elseif open then redis.call('HINCRBY', counters, open, -1) end
+  if open and is_last then
+    redis.call('HDEL', counters, open)
+  elseif open then
+    redis.call('HINCRBY', counters, open, -1)
+  end
   redis.call('HDEL', field(q, step))
 end
 
@@ -224,9 +252,14 @@ function workflows.end_lost_steps(q, id)
     if other and not tasks.find_unfinished(other, link.id) then
       local step = workflows.step_at(q, id, links[i])
       local task = tasks.find_finished(other, link.id)
-      local status = task and task.status or 'failed'
-      local value = task and workflows.value_of(task, status, task.result) or '"its task is no longer in the store"'
-      local stage = not task and 'in_doubt' or workflows.failure_stage(other, task, status)
+      local status = 'failed'
+      local value = '"its task is no longer in the store"'
+      local stage = 'in_doubt'
+      if task then
+        status = task.status
+        value = workflows.value_of(task, status, task.result)
+        stage = workflows.failure_stage(other, task, status)
+      end
       workflows.end_step(q, step, workflows.step_entry(step, link, status, value, stage))
     end
   end
@@ -241,12 +274,12 @@ function workflows.add_waiter(q, task, step)
   return true
 end
 
--- Records that a call outside of a step relies on the unfinished holder of its key. `options`: those of the call.
-function workflows.join(q, holder, options)
-  if options.step or not (holder.options.step or holder.options.was_step) then return end
-  if holder.options.step_kind == 'undoable' then return end
-  workflows.mark(q, holder, flags.JOINED)
-  if options.dead_letter ~= false then workflows.mark(q, holder, flags.WANTS_DEAD_LETTER) end
+-- Records that a call outside of a step relies on the unfinished owner of its key. `options`: those of the call.
+function workflows.join(q, owner, options)
+  if options.step or not (owner.options.step or owner.options.was_step) then return end
+  if owner.options.step_kind == 'undoable' then return end
+  workflows.mark(q, owner, flags.JOINED)
+  if options.dead_letter ~= false then workflows.mark(q, owner, flags.WANTS_DEAD_LETTER) end
 end
 
 -- Returns whether a task was created for a step.
@@ -254,12 +287,14 @@ function workflows.performs(task, step)
   return task.options.step ~= nil and cjson.encode(task.options.step) == cjson.encode(step)
 end
 
--- Returns whether anyone but a step waits for a task of the queue `q`.
-function workflows.has_other_owner(q, task, step)
+-- Returns whether any caller other than this step needs a task of the queue `q`.
+function workflows.is_needed_by_others(q, task, step)
   if not task.options.step or flags.has(task, flags.JOINED) then return true end
   if not workflows.performs(task, step) and not flags.has(task, flags.CREATOR_LEFT) then return true end
+  if not flags.has(task, flags.WAITERS) then return false end
   local waiters = q.root .. 'waiters:' .. task.id
-  return flags.has(task, flags.WAITERS) and redis.call('SCARD', waiters) > redis.call('SISMEMBER', waiters, cjson.encode(step))
+  local other_waiters = redis.call('SCARD', waiters) - redis.call('SISMEMBER', waiters, cjson.encode(step))
+  return other_waiters > 0
 end
 
 -- Tells a workflow in any queue that a task of the queue `q` has ended.
@@ -288,7 +323,8 @@ function workflows.task_ended(q, task, status, result)
   end
   local has_waiters = flags.has(task, flags.WAITERS)
   if not task.options.step and not has_waiters then return end
-  local value, stage = workflows.value_of(task, status, result), workflows.failure_stage(q, task, status)
+  local value = workflows.value_of(task, status, result)
+  local stage = workflows.failure_stage(q, task, status)
   local name = queue.name(q)
   if task.options.step then report_end(q, task.options.step, { queue = name, id = task.id }, status, value, stage) end
   if not has_waiters then return end

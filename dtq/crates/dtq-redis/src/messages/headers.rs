@@ -23,9 +23,9 @@ pub(super) fn encode(headers: &[(String, Bytes)], payload: &Bytes) -> Bytes {
     }
     let mut out = BytesMut::from(MAGIC);
     for (name, value) in headers {
-        escape(name.as_bytes(), b':', &mut out);
+        escape(name.as_bytes(), b"%:", &mut out);
         out.put_slice(b": ");
-        escape(value, b'%', &mut out);
+        escape(value, b"%", &mut out);
         out.put_u8(b'\n');
     }
     out.put_u8(b'\n');
@@ -35,12 +35,15 @@ pub(super) fn encode(headers: &[(String, Bytes)], payload: &Bytes) -> Bytes {
 
 /// Returns the headers and the payload of a value. A value without a valid header block is a payload.
 pub(super) fn decode(raw: &Bytes) -> (Vec<(String, Bytes)>, Bytes) {
-    framed(raw).unwrap_or_else(|| (Vec::new(), raw.clone()))
+    split_header_block(raw).unwrap_or_else(|| (Vec::new(), raw.clone()))
 }
 
-fn framed(raw: &Bytes) -> Option<(Vec<(String, Bytes)>, Bytes)> {
+fn split_header_block(raw: &Bytes) -> Option<(Vec<(String, Bytes)>, Bytes)> {
+    if !raw.starts_with(MAGIC) {
+        return None;
+    }
     let mut headers = Vec::new();
-    let mut at = raw.starts_with(MAGIC).then_some(MAGIC.len())?;
+    let mut at = MAGIC.len();
     loop {
         let end = at + raw[at..].iter().position(|byte| *byte == b'\n')?;
         let line = &raw[at..end];
@@ -54,9 +57,10 @@ fn framed(raw: &Bytes) -> Option<(Vec<(String, Bytes)>, Bytes)> {
     }
 }
 
-fn escape(bytes: &[u8], also: u8, out: &mut BytesMut) {
+/// Percent-encodes control characters and the `reserved` bytes.
+fn escape(bytes: &[u8], reserved: &[u8], out: &mut BytesMut) {
     for byte in bytes {
-        if *byte == b'%' || *byte == also || byte.is_ascii_control() {
+        if reserved.contains(byte) || byte.is_ascii_control() {
             out.put_slice(format!("%{byte:02X}").as_bytes());
         } else {
             out.put_u8(*byte);

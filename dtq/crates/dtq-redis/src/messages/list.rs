@@ -1,4 +1,7 @@
 //! Lists, with a processing list for unsettled values (`reliable_list`) or without one (`list`).
+//!
+//! A consumer of a reliable list moves each value to its own processing list, and removes it there when it is settled.
+//! If the consumer's heartbeat is older than `min_idle`, another consumer moves those values back.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -13,10 +16,10 @@ use dtq_core::types::{Incoming, SubscriberDef, SubscriptionForm, WorkerId};
 use redis::Value;
 use tokio::runtime::Handle;
 
+use super::commands::{Command, Fence};
 use super::reader::Reader;
 use super::scripts::SCRIPTS;
-use super::steps::{Fence, Step};
-use super::{message_format, message_keys, millis, move_due, steps};
+use super::{commands, message_format, message_keys, millis, move_due};
 use crate::connection::server::Connections;
 use crate::reply;
 
@@ -58,8 +61,11 @@ impl ListConsumer {
         let consumer = message_keys::consumer(worker);
         let shared = ListState {
             def,
-            processing: (def.form == SubscriptionForm::ReliableList)
-                .then(|| message_keys::processing_of(list) + &consumer),
+            processing: if def.form == SubscriptionForm::ReliableList {
+                Some(message_keys::processing_of(list) + &consumer)
+            } else {
+                None
+            },
             deliveries: message_keys::deliveries_of(list) + &consumer,
             consumer,
             consumers: message_keys::consumers(list),
@@ -71,29 +77,32 @@ impl ListConsumer {
     }
 
     /// Returns the commands that settle a message, in order.
-    fn steps(&self, message: &Incoming, disposition: &Disposition) -> Vec<Step> {
+    fn commands(&self, message: &Incoming, disposition: &Disposition) -> Vec<Command> {
         let ListState { def, processing, deliveries, delayed, .. } = &*self.shared;
         let copy = |counted| message_format::value(message, &message_format::again(message, counted));
         let first = match disposition {
             Disposition::Ack | Disposition::Drop => None,
-            Disposition::Retry => Some(Step::push(def.source, copy(true))),
+            Disposition::Retry => Some(Command::push(def.source, copy(true))),
             Disposition::Release => {
-                Some(Step::push(def.source, message_format::value(message, &message_format::released(message))))
+                Some(Command::push(def.source, message_format::value(message, &message_format::released(message))))
             }
             Disposition::Later { delay, counted } => {
-                Some(Step::delay(delayed, message_format::delayed(&[copy(*counted)]), *delay))
+                Some(Command::delay(delayed, message_format::delayed(&[copy(*counted)]), *delay))
             }
             Disposition::Dead { kind, reason } => def.dead_letter.map(|list| {
-                Step::push(list, message_format::value(message, &message_format::dead(message, kind.as_str(), reason)))
+                Command::push(
+                    list,
+                    message_format::value(message, &message_format::dead(message, kind.as_str(), reason)),
+                )
             }),
         };
-        let mut steps = Vec::from_iter(first);
+        let mut commands = Vec::from_iter(first);
         if let Some(processing) = processing {
             // Removes the oldest of equal values, because the newest may not be delivered yet.
-            steps.push(Step::new("LREM", processing, [Bytes::from_static(b"-1"), message.raw.clone()]));
-            steps.push(Step::new("HDEL", deliveries, [message.delivery_id.to_string().into()]));
+            commands.push(Command::new("LREM", processing, [Bytes::from_static(b"-1"), message.raw.clone()]));
+            commands.push(Command::new("HDEL", deliveries, [message.delivery_id.to_string().into()]));
         }
-        steps
+        commands
     }
 
     fn fence(&self, message: &Incoming) -> Fence {
@@ -158,8 +167,10 @@ impl ListConsumer {
         let mut wait = redis::cmd("BRPOP");
         wait.arg(key).arg(block.as_secs_f64().max(0.001));
         let first = reply::list_or_nil(reader.run(&self.connections, READ, &wait, block).await?).unwrap_or_default();
-        let mut found: Vec<Bytes> = first.into_iter().nth(1).and_then(reply::bytes).into_iter().collect();
-        if !found.is_empty() && max > 1 {
+        // BRPOP replies with the key and the value.
+        let Some(first) = first.into_iter().nth(1).and_then(reply::bytes) else { return Ok(Vec::new()) };
+        let mut found = vec![first];
+        if max > 1 {
             let mut more = redis::cmd("RPOP");
             more.arg(key).arg(max - 1);
             match reader.run(&self.connections, READ, &more, Duration::ZERO).await {
@@ -197,16 +208,16 @@ impl ListConsumer {
             call.arg(value.as_ref()).arg(copy.as_ref());
         }
 
-        let put = super::count(Some(&self.connections.eval(CLEAN_UP, script, &call).await?));
-        report.recovered += put;
-        if put > 0 {
+        let recovered = super::count(Some(&self.connections.eval(CLEAN_UP, script, &call).await?));
+        report.recovered += recovered;
+        if recovered > 0 {
             tracing::warn!(
                 list = def.source,
-                values = put,
+                values = recovered,
                 "list values reclaimed from a worker that was idle for min_idle"
             );
         }
-        Ok(put > 0)
+        Ok(recovered > 0)
     }
 }
 
@@ -236,25 +247,28 @@ impl Consumer for ListConsumer {
             None => self.pop(max, block).await?.into_iter().map(|value| self.message(value)).collect(),
             Some(processing) => self.take_or_wait(processing, max, block).await?,
         };
-        // A problem with the delayed copies does not block new messages.
-        if found.is_empty() { moved.map(|()| found) } else { Ok(found) }
+        // A problem with the delayed copies must not block new messages, so it is reported only if there are none.
+        if found.is_empty() {
+            moved?;
+        }
+        Ok(found)
     }
 
     async fn settle(&self, message: &Incoming, disposition: &Disposition) -> Result<AckOutcome> {
-        let settling = match self.steps(message, disposition).as_slice() {
+        let outcome = match self.commands(message, disposition).as_slice() {
             [] => AckOutcome::Done,
-            steps => steps::run(&self.connections, &self.fence(message), steps, &mut 0).await?,
+            commands => commands::run(&self.connections, &self.fence(message), commands, &mut 0).await?,
         };
         lock(&self.shared.received).unsettled.remove(&message.delivery_id);
-        Ok(settling)
+        Ok(outcome)
     }
 
     async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()> {
-        let step = Step::push(
+        let command = Command::push(
             self.shared.def.source,
             message_format::value(message, &message_format::again(message, counted)),
         );
-        steps::run(&self.connections, &Fence::None, &[step], &mut 0).await.map(drop)
+        commands::run(&self.connections, &Fence::None, &[command], &mut 0).await.map(drop)
     }
 
     async fn renew(&self) -> Result<Vec<String>> {
@@ -266,8 +280,10 @@ impl Consumer for ListConsumer {
 
     async fn clean_up(&self) -> Result<CleanupReport> {
         let mut report = CleanupReport::default();
-        if let (Some(_), Some(idle)) = (&self.shared.processing, self.shared.def.min_idle) {
-            // Bounded. The next call continues.
+        if self.shared.processing.is_some()
+            && let Some(idle) = self.shared.def.min_idle
+        {
+            // If more is left after these rounds, the next cleanup continues.
             for _ in 0..BATCH {
                 if !self.recover(idle, &mut report).await? {
                     break;

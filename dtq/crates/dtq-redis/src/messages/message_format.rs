@@ -1,4 +1,6 @@
 //! Converts stored entries and values to messages, and messages to copies.
+//!
+//! A *copy* is a message that dtq writes again with other headers, as a retry or as a dead letter.
 
 use bytes::Bytes;
 use dtq_core::types::{Incoming, SubscriberDef, SubscriptionForm, header};
@@ -46,13 +48,18 @@ fn is_marked(headers: &Headers) -> bool {
 /// Returns true if a message is a [suspect](Incoming::suspect) in this attempt, given that the previous one was lost. A
 /// message without attempts left does not run.
 pub(super) fn is_suspect_after_loss(def: &SubscriberDef, attempt: u32) -> bool {
-    (def.max_attempts.min(3)..=def.max_attempts).contains(&attempt)
+    const FIRST_SUSPECT_ATTEMPT: u32 = 3;
+    let is_last = attempt == def.max_attempts;
+    is_last || (FIRST_SUSPECT_ATTEMPT..def.max_attempts).contains(&attempt)
 }
 
 /// Returns the name of a header, or `None` if the field is not one. A header's field is the prefix followed by a name
 /// in UTF-8.
 fn header_name(prefix: &str, field: &[u8]) -> Option<String> {
-    let name = field.strip_prefix(prefix.as_bytes()).filter(|name| !name.is_empty())?;
+    let name = field.strip_prefix(prefix.as_bytes())?;
+    if name.is_empty() {
+        return None;
+    }
     std::str::from_utf8(name).ok().map(str::to_owned)
 }
 
@@ -69,10 +76,10 @@ pub(super) fn value(message: &Incoming, headers: &Headers) -> Bytes {
     headers::encode(headers, message.payload.as_ref().unwrap_or(&message.raw))
 }
 
-/// Returns the headers of a copy for another attempt.
+/// Returns the headers of a copy for another attempt. `counted` is true if the current delivery uses up an attempt.
 pub(super) fn again(message: &Incoming, counted: bool) -> Headers {
     // The server's delivery count belongs to the original entry, so the copy stores it in a header.
-    let spent = message.attempt() - u32::from(!counted);
+    let spent = if counted { message.attempt() } else { message.attempt() - 1 };
     let mut headers = message.headers.clone();
     headers.retain(|(name, _)| name != header::SUSPECT);
     if spent > 0 {
@@ -141,14 +148,17 @@ pub(super) fn delayed(parts: &[Bytes]) -> Bytes {
     out.into()
 }
 
-/// Parses such a member. Returns `None` if it is invalid.
+/// Splits a member that [`delayed`] wrote into its netstrings, such as `3:abc,`. Returns `None` if it is invalid.
 pub(super) fn parts(member: &Bytes) -> Option<Vec<Bytes>> {
     let mut parts = Vec::new();
     let mut at = 0;
     while at < member.len() {
         let colon = at + member[at..].iter().position(|byte| *byte == b':')?;
         let size: usize = std::str::from_utf8(&member[at..colon]).ok()?.parse().ok()?;
-        let end = colon.checked_add(1)?.checked_add(size).filter(|end| member.get(*end) == Some(&b','))?;
+        let end = colon.checked_add(1)?.checked_add(size)?;
+        if member.get(end) != Some(&b',') {
+            return None;
+        }
         parts.push(member.slice(colon + 1..end));
         at = end + 1;
     }

@@ -1,7 +1,7 @@
 //! Names of the keys that dtq adds to a user's stream or list. The user's key is the hash tag, so that all of them are
 //! in one slot. The table uses the name `orders`. If a name already contains a hash tag, that tag is kept.
 //!
-//! | key | type | holds | bound | written by | drained by |
+//! | key | type | contains | bound | written by | drained by |
 //! |---|---|---|---|---|---|
 //! | `{orders}:delayed:<group>` (stream), `{orders}:delayed` (list) | zset | delayed copies, as netstrings: a random id, then the entry's names and values, or the value; by due time (ms) | delayed copies | settling | reading |
 //! | `{orders}:unfinished:<group>` | set | ids of repeated deliveries whose attempt has not ended (claiming), see `stream/unfinished.rs` | pending entries | reading | settling, expiry |

@@ -3,6 +3,7 @@
 //! Each subscriber reads on its own connection (`reader.rs`). All other commands use the shared connection of the
 //! store.
 
+mod commands;
 mod headers;
 mod list;
 mod message_format;
@@ -11,7 +12,6 @@ mod publish;
 mod pubsub;
 mod reader;
 mod scripts;
-mod steps;
 mod stream;
 mod unsettled;
 
@@ -29,7 +29,7 @@ use super::reply;
 
 const MOVE: &str = "move due messages";
 
-/// A Redis or Valkey server that holds messages.
+/// A Redis or Valkey server that stores messages.
 #[derive(Debug)]
 pub(crate) struct RedisBroker {
     connections: Arc<Connections>,
@@ -71,26 +71,27 @@ impl Broker for RedisBroker {
     }
 }
 
-/// Returns due delayed copies to the source, at most one batch.
-async fn move_due(connections: &Connections, set: &str, to: &str, with: &str) -> Result<()> {
+/// Moves at most one batch of due copies from the sorted set of delayed copies back to their source. `command` is
+/// `XADD` or `LPUSH`.
+async fn move_due(connections: &Connections, set: &str, to: &str, command: &str) -> Result<()> {
     let script = &scripts::SCRIPTS.due;
     let mut call = script.call_on(&[set, to]);
-    call.arg(with).arg(BATCH);
-    let left = reply::list(connections.eval(MOVE, script, &call).await?).unwrap_or_default();
-    for member in left.into_iter().filter_map(reply::bytes) {
+    call.arg(command).arg(BATCH);
+    let too_long = reply::list(connections.eval(MOVE, script, &call).await?).unwrap_or_default();
+    for member in too_long.into_iter().filter_map(reply::bytes) {
         move_long(connections, set, to, &member).await?;
     }
     Ok(())
 }
 
-/// Returns a copy with too many fields for a script. Two workers may do so at the same time, which causes a duplicate.
+/// Moves a copy with too many fields for a script. Two workers may do so at the same time, which causes a duplicate.
 async fn move_long(connections: &Connections, set: &str, to: &str, member: &Bytes) -> Result<()> {
     let parts = message_format::parts(member).ok_or_else(|| connections.corrupt(MOVE, "an invalid delayed copy"))?;
     let mut append = redis::cmd("XADD");
     append.arg(to).arg("*");
-    parts.iter().skip(1).for_each(|part| {
+    for part in parts.iter().skip(1) {
         append.arg(part.as_ref());
-    });
+    }
     let mut remove = redis::cmd("ZREM");
     remove.arg(set).arg(member.as_ref());
     let mut both = Pipeline::with_capacity(2);

@@ -57,9 +57,11 @@ fn command(message: &OutgoingMessage) -> Result<Cmd, &'static str> {
                 Body::Fields(fields) if fields.is_empty() && message.headers.is_empty() => {
                     return Err("a stream entry needs at least one field");
                 }
-                Body::Fields(fields) => fields.iter().for_each(|(name, value)| {
-                    command.arg(name.as_ref()).arg(value.as_ref());
-                }),
+                Body::Fields(fields) => {
+                    for (name, value) in fields {
+                        command.arg(name.as_ref()).arg(value.as_ref());
+                    }
+                }
             }
             for (name, value) in &message.headers {
                 command.arg(format!("{headers}{name}")).arg(value.as_ref());

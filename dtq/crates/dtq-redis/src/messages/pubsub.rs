@@ -37,7 +37,7 @@ struct Listening {
     connection: Connection,
     messages: mpsc::Receiver<PushInfo>,
     lost: Arc<AtomicU64>,
-    heard: Instant,
+    last_reply: Instant,
 }
 
 /// Receives the messages of the connection without blocking it.
@@ -74,24 +74,25 @@ impl ChannelConsumer {
         });
         subscribe.arg(self.def.source);
         self.connections.run_blocking(READ, &mut connection, &subscribe, Duration::ZERO).await?;
-        Ok(Listening { connection, messages, lost, heard: Instant::now() })
+        Ok(Listening { connection, messages, lost, last_reply: Instant::now() })
     }
 
     fn message(&self, info: PushInfo) -> Option<Incoming> {
         let mut parts = info.data.into_iter();
         if info.kind == PushKind::PMessage {
+            // Skips the pattern, which comes before the channel.
             parts.next();
         }
         let channel = parts.next().and_then(name)?;
         Some(message_format::of_value(channel, reply::bytes(parts.next()?)?))
     }
 
-    /// Publishes a copy to the configured channel, or to the channel of the message if there is none.
+    /// Publishes a copy to a channel, and warns if nobody receives it.
     async fn send(&self, channel: &str, value: &[u8]) -> Result<()> {
         let mut publish = redis::cmd(if self.def.form == SubscriptionForm::Sharded { "SPUBLISH" } else { "PUBLISH" });
         publish.arg(channel).arg(value);
-        let heard = reply::int(&self.connections.run("publish", &publish).await?).unwrap_or(0);
-        if heard == 0 {
+        let receivers = reply::int(&self.connections.run("publish", &publish).await?).unwrap_or(0);
+        if receivers == 0 {
             tracing::warn!(channel, "message lost: its retry was published to a channel without subscribers");
         }
         Ok(())
@@ -104,18 +105,18 @@ fn name(value: Value) -> Option<String> {
 }
 
 impl Listening {
-    /// Returns the waiting messages. If there are none, waits up to `block` for the first one.
+    /// Returns the buffered messages. If there are none, waits up to `block` for the first one.
     async fn next(&mut self, connections: &Connections, max: usize, block: Duration) -> Result<Vec<PushInfo>> {
         let mut found = Vec::new();
         // Returns immediately on a message, and when the connection ends, which closes the channel.
         match tokio::time::timeout(block, self.messages.recv_many(&mut found, max)).await {
             Ok(0) => return Err(connections.broken(READ)),
-            Ok(_) => self.heard = Instant::now(),
+            Ok(_) => self.last_reply = Instant::now(),
             Err(_) if !self.connection.is_open() => return Err(connections.broken(READ)),
-            Err(_) if self.heard.elapsed() >= MAX_IDLE_TIME => {
+            Err(_) if self.last_reply.elapsed() >= MAX_IDLE_TIME => {
                 // A broken connection looks like a channel without messages, so it is checked.
                 connections.run_blocking(READ, &mut self.connection, &redis::cmd("PING"), Duration::ZERO).await?;
-                self.heard = Instant::now();
+                self.last_reply = Instant::now();
             }
             Err(_) => {}
         }
@@ -159,9 +160,8 @@ impl Consumer for ChannelConsumer {
                     self.send(channel, &letter).await?;
                 }
             }
-            Disposition::Retry | Disposition::Later { .. } => {
-                self.requeue(message, !matches!(disposition, Disposition::Later { counted: false, .. })).await?;
-            }
+            Disposition::Retry => self.requeue(message, true).await?,
+            Disposition::Later { counted, .. } => self.requeue(message, *counted).await?,
             Disposition::Ack | Disposition::Drop | Disposition::Release => {}
         }
         Ok(AckOutcome::Done)

@@ -9,7 +9,7 @@ pub(super) static SCRIPTS: LazyLock<Scripts> = LazyLock::new(Scripts::build);
 
 /// The scripts, one for each operation that must be atomic.
 pub(super) struct Scripts {
-    pub(super) steps: Script,
+    pub(super) commands: Script,
     pub(super) create_group: Script,
     pub(super) due: Script,
     pub(super) claim: Script,
@@ -24,7 +24,7 @@ impl Scripts {
     fn build() -> Self {
         let script = |text: &str| Script::new(text.to_owned());
         Self {
-            steps: script(include_str!("lua/steps.lua")),
+            commands: script(include_str!("lua/commands.lua")),
             create_group: script(include_str!("lua/create_group.lua")),
             due: script(include_str!("lua/due.lua")),
             claim: script(include_str!("lua/claim.lua")),

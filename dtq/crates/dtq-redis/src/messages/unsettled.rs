@@ -13,15 +13,15 @@ pub(super) struct Unsettled {
 }
 
 impl Unsettled {
-    pub(super) fn take(&self, id: Bytes) {
+    pub(super) fn insert(&self, id: Bytes) {
         lock(&self.ids).insert(id);
     }
 
-    pub(super) fn release(&self, id: &[u8]) {
+    pub(super) fn remove(&self, id: &[u8]) {
         lock(&self.ids).remove(id);
     }
 
-    pub(super) fn holds(&self, id: &[u8]) -> bool {
+    pub(super) fn contains(&self, id: &[u8]) -> bool {
         lock(&self.ids).contains(id)
     }
 

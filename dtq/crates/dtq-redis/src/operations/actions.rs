@@ -11,13 +11,14 @@ use crate::task_format;
 
 pub(super) async fn act(store: &RedisStore, request: &ActionRequest) -> Result<Vec<ActionOutcome>> {
     let mut outcomes = Vec::with_capacity(request.targets.len());
-    while let Some(rest @ [_, ..]) = request.targets.get(outcomes.len()..) {
+    while outcomes.len() < request.targets.len() {
+        let rest = &request.targets[outcomes.len()..];
         let reply = for_targets(store, request, &rest[..rest.len().min(BATCH)]).send(&store.router).await?;
         outcomes.extend(reply.read("the outcomes", |reply| {
             let all: Vec<_> =
                 reply.objects("outcomes").map(|one| outcome(&request.queue, one)).collect::<Option<_>>()?;
             // A call handles fewer targets if their payloads are large, but at least one.
-            (!all.is_empty()).then_some(all)
+            if all.is_empty() { None } else { Some(all) }
         })?);
     }
     Ok(outcomes)
@@ -27,7 +28,7 @@ fn for_targets(store: &RedisStore, request: &ActionRequest, targets: &[Target]) 
     let name = request.action.audited_as().as_str();
     let target = |target: &Target| {
         let finished_at = target.finished_at.map(Timestamp::as_millis);
-        json!({ "id": task_format::place(&target.id), "finished_at": finished_at })
+        json!({ "id": task_format::local_id(&target.id), "finished_at": finished_at })
     };
     for_action(store, request).named(name).with(json!({
         "action": name,
@@ -43,18 +44,17 @@ fn for_action(store: &RedisStore, request: &ActionRequest) -> Request {
     };
     // The reason of a cancellation is stored as a failure of each task, so it has the same maximum length.
     let reason = Failure::new(ErrorKind::Cancelled, request.actor.reason.as_str()).message;
-    let cancel = |statuses: &[Status], force: bool, delete: bool| {
-        start(&LIBRARY.cancel).with(json!({ "reason": reason, "statuses": statuses, "force": force, "delete": delete }))
-    };
+    let cancel = |statuses: &[Status]| start(&LIBRARY.cancel).with(json!({ "reason": reason, "statuses": statuses }));
     match &request.action {
-        TaskAction::Cancel { statuses, force } => cancel(statuses, *force, false),
-        TaskAction::PurgeBacklog { statuses } => cancel(statuses, false, true),
+        TaskAction::Cancel { statuses, force } => cancel(statuses).with(json!({ "force": force, "delete": false })),
+        TaskAction::PurgeBacklog { statuses } => cancel(statuses).with(json!({ "force": false, "delete": true })),
         TaskAction::Requeue { from, payload, mode } => {
             let applies_to = |status: &Status| match from {
                 RequeueFrom::DeadLetters => *status == Status::DeadLettered,
                 RequeueFrom::Unsuccessful => status.is_terminal() && *status != Status::Succeeded,
                 RequeueFrom::Finished => status.is_terminal(),
             };
+            let cancel_reason = if *mode == RequeueMode::Cancel { Some(&reason) } else { None };
             let mut requeue = start(&LIBRARY.requeue);
             let fields = json!({
                 "statuses": Vec::from_iter(Status::ALL.into_iter().filter(applies_to)),
@@ -62,7 +62,7 @@ fn for_action(store: &RedisStore, request: &ActionRequest) -> Request {
                 "payload": payload.clone().map(|payload| requeue.attach(payload)),
                 "payload_hash": payload.as_deref().map(task_format::payload_hash),
                 "mode": mode,
-                "cancel": (*mode == RequeueMode::Cancel).then_some(&reason),
+                "cancel": cancel_reason,
             });
             requeue.with(fields)
         }

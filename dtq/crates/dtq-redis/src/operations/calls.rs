@@ -24,24 +24,29 @@ pub(super) struct Call<'a> {
     pub(super) bytes: usize,
 }
 
+impl Call<'_> {
+    fn can_take(&self, item: &Item<'_>) -> bool {
+        let fits = self.items.len() < BATCH && self.bytes + item.bytes <= BATCH_BYTES;
+        fits && item.once.is_none_or(|task| !self.tasks.contains(task))
+    }
+}
+
 /// Splits items into calls by queue, [`BATCH`] and [`BATCH_BYTES`].
 pub(super) fn split<'a>(items: impl Iterator<Item = Item<'a>>) -> Vec<Call<'a>> {
     let mut calls: Vec<Call<'_>> = Vec::new();
-    for Item { index, queue, once, bytes } in items {
+    for item in items {
         // Only the last call of a queue can take the item, so that the items of a queue stay in order.
-        let open = calls.iter().rposition(|call| call.queue == queue).filter(|&at| {
-            let call = &calls[at];
-            call.items.len() < BATCH
-                && call.bytes + bytes <= BATCH_BYTES
-                && once.is_none_or(|task| !call.tasks.contains(task))
-        });
-        let at = open.unwrap_or_else(|| {
-            calls.push(Call { queue, items: Vec::new(), tasks: HashSet::new(), bytes: 0 });
-            calls.len() - 1
-        });
-        calls[at].items.push(index);
-        calls[at].tasks.extend(once);
-        calls[at].bytes += bytes;
+        let position = match calls.iter().rposition(|call| call.queue == item.queue) {
+            Some(last) if calls[last].can_take(&item) => last,
+            _ => {
+                calls.push(Call { queue: item.queue, items: Vec::new(), tasks: HashSet::new(), bytes: 0 });
+                calls.len() - 1
+            }
+        };
+        let call = &mut calls[position];
+        call.items.push(item.index);
+        call.tasks.extend(item.once);
+        call.bytes += item.bytes;
     }
     calls
 }

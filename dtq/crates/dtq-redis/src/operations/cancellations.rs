@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dtq_core::internal::join_boxed;
 use dtq_core::store::{CancellationQuery, Cancellations, Result};
-use dtq_core::types::{QueueName, TaskId};
+use dtq_core::types::QueueName;
 use redis::{Cmd, Value};
 
 use crate::connection::router::poll;
@@ -20,21 +20,19 @@ const OPERATION: &str = "cancellations";
 const MAX_REQUESTS: usize = 1024;
 
 pub(super) async fn cancellations(store: &RedisStore, query: &CancellationQuery) -> Result<Cancellations> {
-    let mut places = read_positions(query.after.as_deref().unwrap_or_default());
+    let positions = read_positions(query.after.as_deref().unwrap_or_default());
     let logs = match store.router.only_server() {
         Some(server) => {
-            let command = command(store, &query.queues, &places, query.wait);
+            let command = command(store, &query.queues, &positions, query.wait);
             logs(store, server.run_on_own_connection(OPERATION, &command, query.wait).await?)?
         }
-        None => poll(query.wait, || read_each(store, &query.queues, &places), Vec::is_empty).await?,
+        None => poll(query.wait, || read_each(store, &query.queues, &positions), Vec::is_empty).await?,
     };
-    let read = read(store, &query.queues, logs, &mut places);
-    let (tasks, incomplete) =
-        read.ok_or_else(|| store.router.corrupt(OPERATION, "a cancellation log cannot be read"))?;
-    Ok(Cancellations { tasks, incomplete, next: Some(write_positions(&places)) })
+    read(store, &query.queues, logs, positions)
+        .ok_or_else(|| store.router.corrupt(OPERATION, "a cancellation log cannot be read"))
 }
 
-fn command(store: &RedisStore, queues: &[QueueName], places: &BTreeMap<String, String>, wait: Duration) -> Cmd {
+fn command(store: &RedisStore, queues: &[QueueName], positions: &BTreeMap<String, String>, wait: Duration) -> Cmd {
     let mut command = redis::cmd("XREAD");
     if !wait.is_zero() {
         // Zero would block without a limit.
@@ -45,7 +43,7 @@ fn command(store: &RedisStore, queues: &[QueueName], places: &BTreeMap<String, S
         command.arg(store.keys.cancelled(queue));
     }
     for queue in queues {
-        command.arg(places.get(queue.as_str()).map_or("0", String::as_str));
+        command.arg(positions.get(queue.as_str()).map_or("0", String::as_str));
     }
     command
 }
@@ -55,9 +53,13 @@ fn logs(store: &RedisStore, answer: Value) -> Result<Vec<Value>> {
 }
 
 /// Reads the stream of each queue of a cluster. Skips queues with an outage, which their heartbeats report.
-async fn read_each(store: &RedisStore, queues: &[QueueName], places: &BTreeMap<String, String>) -> Result<Vec<Value>> {
+async fn read_each(
+    store: &RedisStore,
+    queues: &[QueueName],
+    positions: &BTreeMap<String, String>,
+) -> Result<Vec<Value>> {
     let reads = queues.chunks(1).map(|queue| async move {
-        let command = command(store, queue, places, Duration::ZERO);
+        let command = command(store, queue, positions, Duration::ZERO);
         store.router.run_at(OPERATION, &store.keys.root(&queue[0]), &command).await
     });
     let mut found = Vec::new();
@@ -76,16 +78,16 @@ fn read_positions(cursor: &str) -> BTreeMap<String, String> {
     words.map(|(name, id)| (name.to_owned(), id.to_owned())).collect()
 }
 
-fn write_positions(places: &BTreeMap<String, String>) -> String {
-    places.iter().map(|(name, id)| format!("{name}={id}")).collect::<Vec<_>>().join(";")
+fn write_positions(positions: &BTreeMap<String, String>) -> String {
+    positions.iter().map(|(name, id)| format!("{name}={id}")).collect::<Vec<_>>().join(";")
 }
 
 fn read(
     store: &RedisStore,
     queues: &[QueueName],
     logs: Vec<Value>,
-    places: &mut BTreeMap<String, String>,
-) -> Option<(Vec<TaskId>, bool)> {
+    mut positions: BTreeMap<String, String>,
+) -> Option<Cancellations> {
     let mut tasks = Vec::new();
     let mut incomplete = false;
     for log in logs {
@@ -98,10 +100,10 @@ fn read(
         for entry in entries {
             let (id, fields) = reply::entry(entry)?;
             tasks.push(task_format::task_id(queue, &reply::field(&fields, "id")?)?);
-            places.insert(queue.to_string(), id);
+            positions.insert(queue.to_string(), id);
         }
     }
-    Some((tasks, incomplete))
+    Some(Cancellations { tasks, incomplete, next: Some(write_positions(&positions)) })
 }
 
 #[cfg(test)]
@@ -110,9 +112,9 @@ mod tests {
 
     #[test]
     fn positions_read_back() {
-        let places = read_positions("a=1-2;b=3-4");
-        assert_eq!(places.len(), 2);
-        assert_eq!(write_positions(&places), "a=1-2;b=3-4");
+        let positions = read_positions("a=1-2;b=3-4");
+        assert_eq!(positions.len(), 2);
+        assert_eq!(write_positions(&positions), "a=1-2;b=3-4");
         assert!(read_positions("").is_empty());
     }
 }

@@ -33,12 +33,12 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimRepl
     }
 
     let answer = store.router.call(claim.kind.operation(), &LIBRARY.claim, &call).await?;
-    let (claimed, only_others) = read(claim, answer).ok_or_else(|| {
+    let (claimed, has_only_unknown_tasks) = read(claim, answer).ok_or_else(|| {
         let detail = format!("the tasks of queue {:?} cannot be read", claim.queue);
         store.router.corrupt(claim.kind.operation(), detail)
     })?;
-    if only_others {
-        store.waiting.ignore_unknown(&claim.queue);
+    if has_only_unknown_tasks {
+        store.waiters.ignore_unknown(&claim.queue);
     }
     Ok(claimed)
 }
@@ -87,19 +87,19 @@ impl<'a> RareArguments<'a> {
             skips_last_chances: claim.skips_last_chances,
             unknown: &claim.unknown,
             quota: claim.quota.as_ref().map(|quota| QuotaArgument { names: &quota.names, max: quota.max }),
-            running: claim.holding.as_ref().map(entries),
+            running: claim.owned_leases.as_ref().map(entries),
         }
     }
 }
 
-/// Parses the reply. Also returns whether the only ready tasks are such that the worker does not know.
+/// Parses the reply, which `lua/operations/claim.lua` describes. The flag is true if tasks are ready, but the worker
+/// knows none of them.
 fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
     let mut values = reply::list(answer)?.into_iter();
     let now = Timestamp::from_millis(reply::int(&values.next()?)?);
     let state = reply::text(values.next()?)?;
-    let mut time = || Some(u64::try_from(reply::int(&values.next()?)?).ok().map(Duration::from_millis));
-    let next_due = time()?;
-    let next_upkeep = time()?;
+    let next_due = time_until(reply::int(&values.next()?)?);
+    let next_upkeep = time_until(reply::int(&values.next()?)?);
     let next_due = next_due.filter(|due| now.plus(*due) < Timestamp::NEVER);
 
     let due_schedules = schedules::due_schedules(&claim.queue, now, values.next()?);
@@ -107,6 +107,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
     let has_suspects = values.next()? != Value::Nil;
     let over_quota = values.next()? != Value::Nil;
 
+    // Three values follow for each task: its entry, its head (name and options) and its payload.
     let mut deliveries = Vec::with_capacity(values.len() / 3);
     while let Some(entry) = values.next() {
         let entry = reply::text(entry)?;
@@ -132,6 +133,11 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
         lost,
     };
     Some((claimed, state == "others"))
+}
+
+/// Converts the milliseconds until an event. The server sends -1 if there is no such event.
+fn time_until(millis: i64) -> Option<Duration> {
+    u64::try_from(millis).ok().map(Duration::from_millis)
 }
 
 fn lost(queue: &QueueName, now: Timestamp, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
@@ -160,6 +166,7 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Va
     let id = task_format::task_id(&claim.queue, task)?;
     let attempt = options.attempt();
     let token = Token { entry, task, attempt, started: now, worker: claim.worker.as_str(), options: text }.write();
+    // The head begins with the task name, so its allocation is reused.
     head.truncate(name.len());
     Some(Delivery {
         task: head,

@@ -1,5 +1,6 @@
 //! Stores new tasks.
 
+use std::borrow::Cow;
 use std::sync::Mutex;
 
 use dtq_core::internal::lock;
@@ -74,11 +75,8 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
     let mut next = calls.iter();
     let mut in_progress = FuturesOrdered::new();
     // Calls that are repeated after a broken connection may overtake each other, which ordered and merged tasks must not.
-    let concurrent_calls = if tasks.iter().any(|task| task.ordered.is_some() || task.merge_key().is_some()) {
-        1
-    } else {
-        CONCURRENT_CALLS
-    };
+    let must_keep_order = tasks.iter().any(|task| task.ordered.is_some() || task.merge_key().is_some());
+    let concurrent_calls = if must_keep_order { 1 } else { CONCURRENT_CALLS };
     let mut is_first = true;
     loop {
         let limit = if is_first { 1 } else { concurrent_calls };
@@ -122,14 +120,14 @@ pub(super) async fn list_queue(store: &RedisStore, queue: &QueueName) -> Result<
                 .await?;
         }
         // The set may be on another node, whose outage must not stop a queue that was listed before.
-        Err(error) if store.router.is_cluster() && error.is_transient() && has_held_tasks(store, queue).await? => {}
+        Err(error) if store.router.is_cluster() && error.is_transient() && has_had_tasks(store, queue).await? => {}
         Err(error) => return Err(error),
     }
     lock(&store.listed).insert(queue.clone());
     Ok(())
 }
 
-async fn has_held_tasks(store: &RedisStore, queue: &QueueName) -> Result<bool> {
+async fn has_had_tasks(store: &RedisStore, queue: &QueueName) -> Result<bool> {
     let exists = store.router.run(OPERATION, redis::cmd("EXISTS").arg(store.keys.priorities(queue))).await?;
     Ok(reply::int(&exists) == Some(1))
 }
@@ -156,16 +154,25 @@ async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<
     Ok(call.items.iter().copied().zip(replies.ok_or_else(unexpected)?).collect())
 }
 
-/// Writes tasks in runs that differ only in their payloads.
+/// The arguments that the tasks of a run share, see `lua/operations/enqueue.lua`.
+#[derive(PartialEq)]
+struct RunHeader<'a> {
+    priority: u8,
+    name: &'a str,
+    options: String,
+    how: Cow<'static, str>,
+}
+
+/// Writes tasks in *runs*: consecutive tasks that differ only in their payloads.
 fn write_runs<'a>(command: &mut Cmd, tasks: impl Iterator<Item = &'a NewTask>) {
     let header = |task: &'a NewTask| {
         let (options, how) = task_format::enqueue_arguments(task);
         let how = if task.is_limited && task.group.is_none() { format!("limited {how}").into() } else { how };
-        (task.priority.level(), &task.task, (options, how))
+        RunHeader { priority: task.priority.level(), name: &task.task, options, how }
     };
     let tasks: Vec<_> = tasks.map(|task| (header(task), &task.payload[..])).collect();
     for run in tasks.chunk_by(|(one, _), (other, _)| one == other) {
-        let ((priority, name, (options, how)), _) = &run[0];
+        let (RunHeader { priority, name, options, how }, _) = &run[0];
         command.arg(priority).arg(name).arg(options).arg(&**how).arg(run.len());
         for (_, payload) in run {
             command.arg(payload);
@@ -184,7 +191,10 @@ pub(super) fn read(queue: &QueueName, text: &str) -> Option<EnqueueOutcome> {
         return Some(EnqueueOutcome::Refused(Refusal::Full(full)));
     }
     let id = task_format::task_id(queue, rest)?;
-    let (word, other_arguments) = word.strip_suffix("_other").map_or((word, false), |word| (word, true));
+    let (word, other_arguments) = match word.strip_suffix("_other") {
+        Some(word) => (word, true),
+        None => (word, false),
+    };
     Some(match word {
         "existing" => EnqueueOutcome::Existing { id, other_arguments },
         "in_progress" => EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }),

@@ -13,7 +13,7 @@ use crate::connection::server::Connections;
 use crate::{RedisStore, reply, task_format};
 
 const OPERATION: &str = "events";
-/// The number of entries read from one log at a time. Each may hold the events of a whole batch.
+/// The number of entries read from one log at a time. Each may contain the events of a whole batch.
 const PAGE: usize = 256;
 /// The name of the log of worker events in a cursor.
 const FLEET: &str = "@";
@@ -33,12 +33,15 @@ pub(super) async fn events(store: &RedisStore, query: &EventQuery) -> Result<Eve
     self::page(store, query, &logs, cursor).await
 }
 
+/// Returns true if a log no longer has the entry at the cursor, so that the reader may have missed events.
 pub(super) async fn has_gap(store: &RedisStore, query: &EventQuery) -> Result<bool> {
     let cursor = cursor(query)?;
     let mut commands = redis::pipe();
     for log in logs(store, &query.queues) {
         // `0-0` is the position in an empty log.
-        if let Some(id) = cursor.of(&log).filter(|id| id != "0-0") {
+        if let Some(id) = cursor.of(&log)
+            && id != "0-0"
+        {
             commands.cmd("XRANGE").arg(&log.key).arg(&id).arg(&id);
         }
     }
@@ -80,7 +83,7 @@ fn logs(store: &RedisStore, queues: &[QueueName]) -> Vec<Log> {
 /// cursor contains `$`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Cursor {
-    places: BTreeMap<String, (u64, u64)>,
+    positions: BTreeMap<String, EntryId>,
     from_end: bool,
 }
 
@@ -92,50 +95,66 @@ impl Cursor {
                 read.from_end = true;
             } else {
                 let (name, id) = word.split_once('=')?;
-                read.places.insert(name.to_owned(), entry_id(id)?);
+                read.positions.insert(name.to_owned(), entry_id(id)?);
             }
         }
         Some(read)
     }
 
     fn write(&self) -> EventCursor {
-        let end = self.from_end.then(|| EventCursor::END.to_owned());
-        let places = self.places.iter().map(|(name, (time, sequence))| format!("{name}={time}-{sequence}"));
-        EventCursor::from_text(end.into_iter().chain(places).collect::<Vec<_>>().join(";"))
+        let mut words = Vec::new();
+        if self.from_end {
+            words.push(EventCursor::END.to_owned());
+        }
+        for (name, EntryId { time, sequence }) in &self.positions {
+            words.push(format!("{name}={time}-{sequence}"));
+        }
+        EventCursor::from_text(words.join(";"))
     }
 
     fn of(&self, log: &Log) -> Option<String> {
-        self.places.get(log.name()).map(|(time, sequence)| format!("{time}-{sequence}"))
+        self.positions.get(log.name()).map(|EntryId { time, sequence }| format!("{time}-{sequence}"))
     }
 }
 
-fn entry_id(text: &str) -> Option<(u64, u64)> {
+/// The id of a stream entry.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct EntryId {
+    time: u64,
+    sequence: u64,
+}
+
+fn entry_id(text: &str) -> Option<EntryId> {
     let (time, sequence) = text.split_once('-')?;
-    Some((time.parse().ok()?, sequence.parse().ok()?))
+    Some(EntryId { time: time.parse().ok()?, sequence: sequence.parse().ok()? })
 }
 
 /// Finds the last entry of each log that is read from its end.
 async fn resolve_end(store: &RedisStore, logs: &[Log], cursor: &mut Cursor) -> Result<()> {
-    let unplaced: Vec<_> = logs.iter().filter(|log| cursor.from_end && cursor.of(log).is_none()).collect();
-    if unplaced.is_empty() {
+    if !cursor.from_end {
+        return Ok(());
+    }
+    let unresolved: Vec<_> = logs.iter().filter(|log| cursor.of(log).is_none()).collect();
+    if unresolved.is_empty() {
         return Ok(());
     }
     let mut commands = redis::pipe();
-    for log in &unplaced {
+    for log in &unresolved {
         commands.cmd("XREVRANGE").arg(&log.key).arg("+").arg("-").arg("COUNT").arg(1);
     }
     let answers = store.router.run_all(OPERATION, &commands).await?;
-    for (log, answer) in unplaced.into_iter().zip(answers) {
+    for (log, answer) in unresolved.into_iter().zip(answers) {
         let last = reply::list_or_nil(answer).and_then(|mut entries| reply::entry(entries.pop()?));
-        let place = last.and_then(|(id, _)| entry_id(&id)).unwrap_or_default();
-        cursor.places.insert(log.name().to_owned(), place);
+        let position = last.and_then(|(id, _)| entry_id(&id)).unwrap_or_default();
+        cursor.positions.insert(log.name().to_owned(), position);
     }
     Ok(())
 }
 
 /// An entry of a log.
 struct Entry {
-    id: (u64, u64),
+    id: EntryId,
+    /// The index of its log.
     log: usize,
     events: Vec<Event>,
 }
@@ -158,7 +177,7 @@ async fn page(store: &RedisStore, query: &EventQuery, logs: &[Log], mut cursor: 
     while events.len() < limit
         && let Some(entry) = entries.next()
     {
-        cursor.places.insert(logs[entry.log].name().to_owned(), entry.id);
+        cursor.positions.insert(logs[entry.log].name().to_owned(), entry.id);
         events.extend(entry.events);
     }
     Ok(EventPage { events, next: cursor.write(), _non_exhaustive: NonExhaustive })
@@ -168,32 +187,32 @@ async fn page(store: &RedisStore, query: &EventQuery, logs: &[Log], mut cursor: 
 /// left for the next page.
 fn merge(logs: &[Log], answers: Vec<Value>, count: usize) -> Option<Vec<Entry>> {
     let mut all = Vec::new();
-    let mut horizon = u64::MAX;
-    for (place, (log, answer)) in logs.iter().zip(answers).enumerate() {
+    let mut complete_until = u64::MAX;
+    for (index, (log, answer)) in logs.iter().zip(answers).enumerate() {
         let entries = reply::list_or_nil(answer)?;
-        let cut = entries.len() == count;
+        let may_have_more = entries.len() == count;
         for value in entries {
-            all.push(read_entry(place, log, value)?);
+            all.push(read_entry(index, log, value)?);
         }
-        if let Some(last) = all.last().filter(|_| cut) {
-            horizon = horizon.min(last.id.0);
+        if may_have_more && let Some(last) = all.last() {
+            complete_until = complete_until.min(last.id.time);
         }
     }
-    all.retain(|entry| entry.id.0 <= horizon);
-    all.sort_by_key(|entry| (entry.id.0, entry.log, entry.id.1));
+    all.retain(|entry| entry.id.time <= complete_until);
+    all.sort_by_key(|entry| (entry.id.time, entry.log, entry.id.sequence));
     Some(all)
 }
 
 /// Parses an entry. Events that this version cannot read, such as those of a newer version, are left out, so that they
 /// do not block the reader.
-fn read_entry(place: usize, log: &Log, value: Value) -> Option<Entry> {
+fn read_entry(index: usize, log: &Log, value: Value) -> Option<Entry> {
     let (id, fields) = reply::entry(value)?;
     let at = task_format::entry_time(&id)?;
     let events = match &log.queue {
         Some(queue) => task_events(queue, at, &fields),
         None => worker_event(at, &fields).into_iter().collect(),
     };
-    Some(Entry { id: entry_id(&id)?, log: place, events })
+    Some(Entry { id: entry_id(&id)?, log: index, events })
 }
 
 /// Parses pairs of an event kind and the ids of its tasks, see `lua/queue.lua`.
@@ -202,8 +221,8 @@ fn task_events(queue: &QueueName, at: Timestamp, fields: &[(String, Bytes)]) -> 
     for (name, ids) in fields {
         let Some(kind) = kind(name) else { continue };
         events.extend(std::str::from_utf8(ids).unwrap_or_default().split(' ').filter_map(|word| {
-            let (place, attempt) = word.split_once('/').unwrap_or((word, "1"));
-            let task = Some(task_format::task_id(queue, place)?);
+            let (local_id, attempt) = word.split_once('/').unwrap_or((word, "1"));
+            let task = Some(task_format::task_id(queue, local_id)?);
             Some(Event { kind, at, task, attempt: attempt.parse().ok()?, worker: None, _non_exhaustive: NonExhaustive })
         }));
     }
@@ -252,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_holds_the_events_of_a_call() {
+    fn an_entry_contains_the_events_of_a_call() {
         let fields = [
             ("reclaimed", "5-17-0"),
             ("started", "5-17-0/2 5-17-1"),

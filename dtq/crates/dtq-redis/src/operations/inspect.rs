@@ -13,7 +13,7 @@ use crate::protocol::Fields;
 use crate::{RedisStore, key_names, reply, task_format};
 
 pub(super) async fn get(store: &RedisStore, id: &TaskId) -> Result<Option<Record>> {
-    let request = store.request(&LIBRARY.get, id.queue()).with(json!({ "id": task_format::place(id) }));
+    let request = store.request(&LIBRARY.get, id.queue()).with(json!({ "id": task_format::local_id(id) }));
     let reply = request.send(&store.router).await?;
     if !reply.fields().flag("exists") {
         return Ok(None);
@@ -112,7 +112,7 @@ pub(super) async fn queues(store: &RedisStore) -> Result<Vec<QueueName>> {
     Ok(names)
 }
 
-/// Returns the queues that have held tasks on the nodes that reply.
+/// Returns the queues that have ever had tasks on the nodes that reply.
 pub(super) async fn reachable_queues(store: &RedisStore) -> Result<Vec<QueueName>> {
     let mut names = Vec::new();
     for (_, found) in store.router.on_primaries("queues", |node| queues_on(store, node)).await? {

@@ -11,7 +11,9 @@ use crate::task_format;
 
 /// The first call reads as many tasks as the page needs, and each further call doubles the total.
 pub(super) async fn list(store: &RedisStore, query: &TaskQuery) -> Result<ListedTasks> {
-    if let Some(cursor) = query.after.as_ref().filter(|cursor| !is_cursor(query.status, cursor)) {
+    if let Some(cursor) = &query.after
+        && !is_cursor(query.status, cursor)
+    {
         return Err(StoreError::InvalidCursor(cursor.clone()));
     }
 
@@ -64,12 +66,16 @@ fn is_cursor(status: Status, cursor: &str) -> bool {
     match status {
         Status::Queued | Status::Running => numbers(cursor, 3),
         Status::DeadLettered => numbers(cursor, 2),
-        // A score and a member of `due:<status>`. Some servers write a score with an exponent.
-        _ if status.has_due_time() => cursor
-            .split_once(' ')
-            .is_some_and(|(time, member)| time.parse().is_ok_and(f64::is_finite) && !member.is_empty()),
-        // The end of a retention, and a task.
-        _ => cursor.split_once(' ').is_some_and(|(time, task)| is_number(time) && numbers(task, 3)),
+        _ => {
+            let Some((time, task)) = cursor.split_once(' ') else { return false };
+            if status.has_due_time() {
+                // A score and a member of `due:<status>`. Some servers write a score with an exponent.
+                time.parse().is_ok_and(f64::is_finite) && !task.is_empty()
+            } else {
+                // The end of a retention, and a task id.
+                is_number(time) && numbers(task, 3)
+            }
+        }
     }
 }
 

@@ -108,7 +108,7 @@ impl TaskStore for RedisStore {
     }
 
     async fn wait(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {
-        self.waiting.wait(wait).await
+        self.waiters.wait(wait).await
     }
 
     async fn cancellations(&self, query: CancellationQuery) -> Result<Cancellations> {

@@ -45,7 +45,8 @@ pub(super) async fn results(store: &RedisStore, queue: &QueueName, after: Option
     scan.arg(after.as_deref().unwrap_or("0")).arg("MATCH").arg(literal(&prefix) + "*").arg("COUNT").arg(1000);
     let (cursor, keys): (String, Vec<String>) =
         redis::from_redis_value(store.router.run_at(OPERATION, &root, &scan).await?).map_err(corrupt)?;
-    let mut page = OncePage { results: Vec::new(), next: Some(cursor).filter(|cursor| cursor != "0") };
+    let next = if cursor == "0" { None } else { Some(cursor) };
+    let mut page = OncePage { results: Vec::new(), next };
     if keys.is_empty() {
         return Ok(page);
     }

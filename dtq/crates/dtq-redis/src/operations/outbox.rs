@@ -62,7 +62,7 @@ fn attach_row(request: &mut Request, OutboxRow { token, action, order_key }: &Ou
         }
         RowAction::Signal { workflow, name, value, age } => {
             let workflow = match workflow {
-                WorkflowRef::Id(id) => json!({ "id": task_format::place(id) }),
+                WorkflowRef::Id(id) => json!({ "id": task_format::local_id(id) }),
                 WorkflowRef::Key { names, key } => json!({ "names": names, "key": key }),
             };
             let entry =

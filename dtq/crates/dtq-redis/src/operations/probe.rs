@@ -54,11 +54,13 @@ pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
     if let Servers::Sentinel(sentinels) = &store.router.url().servers {
         let failing = sentinels.failing().await;
         let danger = "some sentinels do not report a primary. Repair them: a failover needs a majority";
-        found.extend((!failing.is_empty()).then(|| (danger.to_owned(), failing)));
+        if !failing.is_empty() {
+            found.push((danger.to_owned(), failing));
+        }
     }
     let warnings = found.into_iter().map(with_nodes).collect();
 
-    // Finds a server or a user without Lua calls that read undeclared keys. All other problems may be temporary.
+    // A trial call shows whether the server and the user permit Lua code that reads undeclared keys.
     match store.fleet_request(&LIBRARY.queue_status).named(OPERATION).send(&store.router).await {
         Err(error) if !error.is_transient() => Err(error),
         _ => Ok(warnings),
@@ -111,19 +113,28 @@ pub(super) async fn describe(store: &RedisStore) -> Result<StoreInfo> {
         version => ("Valkey", version),
     };
 
-    let settings = SETTINGS.map(|name| (name, field(&info, name).to_owned()));
+    let mut settings = Vec::from(SETTINGS.map(|name| (name, field(&info, name).to_owned())));
     let url = store.router.url();
-    let primary = if let Servers::Sentinel(sentinels) = &url.servers { sentinels.primary() } else { None };
-    let others = [
-        ("prefix", Some(store.router.options().prefix.clone()).filter(|prefix| prefix != DEFAULT_PREFIX)),
-        ("tls", server.encryption().map(str::to_owned)),
-        ("primary", primary.map(|host| host.to_string())),
-        ("primaries", node.is_some().then(|| count.to_string())),
-        ("fullest_node", node.map(|host| host.to_string())),
-        ("replicas", (url.replicas > 0).then(|| url.replicas.to_string())),
-    ];
-    let others = others.map(|(name, value)| (name, value.unwrap_or_default()));
-    let settings = settings.into_iter().chain(others).filter(|(_, value)| !value.is_empty()).collect();
+    let prefix = &store.router.options().prefix;
+    if prefix != DEFAULT_PREFIX {
+        settings.push(("prefix", prefix.clone()));
+    }
+    if let Some(tls_version) = server.encryption() {
+        settings.push(("tls", tls_version.to_owned()));
+    }
+    if let Servers::Sentinel(sentinels) = &url.servers
+        && let Some(primary) = sentinels.primary()
+    {
+        settings.push(("primary", primary.to_string()));
+    }
+    if let Some(node) = node {
+        settings.push(("primaries", count.to_string()));
+        settings.push(("fullest_node", node.to_string()));
+    }
+    if url.replicas > 0 {
+        settings.push(("replicas", url.replicas.to_string()));
+    }
+    let settings = settings.into_iter().filter(|(_, value)| !value.is_empty()).collect();
     Ok(StoreInfo { product, version: version.to_owned(), now, settings })
 }
 
@@ -142,7 +153,9 @@ pub(super) async fn now(store: &RedisStore) -> Result<Timestamp> {
 
 /// Returns the bytes of memory that a server uses, and its limit, which is zero if it has none.
 pub(super) fn memory(info: &str) -> (u64, u64) {
-    ["used_memory", "maxmemory"].map(|name| field(info, name).parse().unwrap_or(0)).into()
+    let used = field(info, "used_memory").parse().unwrap_or(0);
+    let limit = field(info, "maxmemory").parse().unwrap_or(0);
+    (used, limit)
 }
 
 /// Returns the used share of a server's memory limit in thousandths, and the used bytes.
@@ -184,21 +197,25 @@ fn check_single(info: &str) -> Result<(), &'static str> {
 fn replication(url: &Url, info: &str) -> Option<StoreWarning> {
     let connected = field(info, "connected_slaves").parse::<u32>().ok()?;
     let wanted = url.replicas;
-    // INFO has this field only if min-replicas-to-write is set.
-    let is_unprotected = wanted == 0 && field(info, "min_slaves_good_slaves").is_empty();
-    let danger = match url.servers {
-        _ if connected < wanted => &format!(
+    if connected < wanted {
+        return Some(StoreWarning::new(format!(
             "enqueue fails, because the URL has replicas={wanted} and the primary has {connected}: start a replica, or \
              lower the option"
-        ),
-        Servers::Sentinel(_) | Servers::Cluster(_) if connected == 0 => {
-            "no failover is possible, because the primary has no replica: start one"
-        }
-        Servers::Sentinel(_) | Servers::Cluster(_) if connected > 0 && is_unprotected => {
-            "a failover can lose enqueued tasks: min-replicas-to-write is 0. Limit the loss with CONFIG SET \
-             min-replicas-to-write 1 on each server, or make enqueue wait for replicas with replicas=N in the URL"
-        }
-        _ => return None,
+        )));
+    }
+    if matches!(url.servers, Servers::Single) {
+        return None;
+    }
+
+    // INFO has this field only if min-replicas-to-write is set.
+    let is_unprotected = wanted == 0 && field(info, "min_slaves_good_slaves").is_empty();
+    let danger = if connected == 0 {
+        "no failover is possible, because the primary has no replica: start one"
+    } else if is_unprotected {
+        "a failover can lose enqueued tasks: min-replicas-to-write is 0. Limit the loss with CONFIG SET \
+         min-replicas-to-write 1 on each server, or make enqueue wait for replicas with replicas=N in the URL"
+    } else {
+        return None;
     };
     Some(StoreWarning::new(danger.to_owned()))
 }
@@ -206,7 +223,7 @@ fn replication(url: &Url, info: &str) -> Option<StoreWarning> {
 async fn coverage(node: &Connections) -> Option<StoreWarning> {
     let danger = "all queues stop if one hash slot has no primary: set cluster-require-full-coverage no";
     let setting = node.config(OPERATION, "cluster-require-full-coverage").await?;
-    (setting == "yes").then(|| StoreWarning::new(danger.to_owned()))
+    if setting == "yes" { Some(StoreWarning::new(danger.to_owned())) } else { None }
 }
 
 fn check_version(server: &Connections, version: &str) -> Result<()> {
@@ -243,7 +260,7 @@ fn eviction(server: &Connections, policy: &str, limited: bool) -> Result<Option<
 fn durability(aof: bool) -> Option<StoreWarning> {
     let danger = "append-only persistence is off: tasks enqueued since the last snapshot are lost when the server \
          stops. Set appendonly yes, and appendfsync always if you cannot afford to lose the last second of writes";
-    (!aof).then(|| StoreWarning::new(danger.to_owned()))
+    if aof { None } else { Some(StoreWarning::new(danger.to_owned())) }
 }
 
 #[cfg(test)]

@@ -36,14 +36,14 @@ pub(super) async fn prunable_bytes(store: &RedisStore, queue: &QueueName) -> Res
     reply.read("the size of the records", |reply| reply.get("bytes"))
 }
 
-/// Derives the size from the memory of the queue's server.
+/// Returns 10% of the memory limit of the queue's server, or 1% if more than 80% is in use.
 async fn default_retention_size(store: &RedisStore, queue: &QueueName) -> Result<u64> {
     let answer = store.router.run_at("prune", &store.keys.root(queue), redis::cmd("INFO").arg("memory")).await;
     let (used, limit) = probe::memory(&probe::info_text(answer)?);
-    Ok(match limit {
-        0 => DEFAULT_RETENTION_SIZE,
-        // Unfinished tasks and the records of other queues need the rest.
-        _ if used > limit / 5 * 4 => limit / 100,
-        _ => limit / 10,
-    })
+    if limit == 0 {
+        return Ok(DEFAULT_RETENTION_SIZE);
+    }
+    // Unfinished tasks and the records of other queues need the rest.
+    let is_nearly_full = used > limit / 5 * 4;
+    Ok(if is_nearly_full { limit / 100 } else { limit / 10 })
 }

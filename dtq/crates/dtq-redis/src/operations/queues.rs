@@ -42,9 +42,15 @@ fn limit_changes(changes: &LimitChanges) -> Vec<Value> {
         limit.map(|limit| limit.bound().map_or(json!(UNLIMITED), |rate| json!(rate.parts())))
     };
     let mut list = Vec::new();
-    list.extend(changes.depth.map(|limit| json!({ "field": "depth", "limit": count(limit) })));
-    list.extend(changes.concurrency.map(|limit| json!({ "field": "concurrency", "limit": count(limit) })));
-    list.extend(changes.rate.map(|limit| json!({ "field": "rate", "limit": rate(limit) })));
+    if let Some(limit) = changes.depth {
+        list.push(json!({ "field": "depth", "limit": count(limit) }));
+    }
+    if let Some(limit) = changes.concurrency {
+        list.push(json!({ "field": "concurrency", "limit": count(limit) }));
+    }
+    if let Some(limit) = changes.rate {
+        list.push(json!({ "field": "rate", "limit": rate(limit) }));
+    }
     for (task, &limit) in &changes.tasks {
         list.push(json!({ "field": "set", "task": task, "limit": count(limit) }));
     }
@@ -84,7 +90,7 @@ fn queue_limits(queue: &QueueName, fields: Fields<'_>) -> Option<QueueLimits> {
         depth: fields.get("depth").unwrap_or(0),
         running: fields.get("running")?,
         held_group_count: fields.get("held_group_count")?,
-        held_groups: fields.objects("held_groups").map(|group| held_group(queue, group)).collect::<Option<_>>()?,
+        held_groups: fields.objects("held_groups").map(|group| blocked_group(queue, group)).collect::<Option<_>>()?,
         overridden_group_count: fields.get("overridden_group_count")?,
         paused_group_count: fields.get("paused_group_count")?,
         paused_groups: fields.objects("paused_groups").filter_map(paused_group).collect(),
@@ -130,7 +136,7 @@ fn task_limit(fields: Fields<'_>) -> Option<TaskLimit> {
     })
 }
 
-fn held_group(queue: &QueueName, fields: Fields<'_>) -> Option<HeldGroup> {
+fn blocked_group(queue: &QueueName, fields: Fields<'_>) -> Option<HeldGroup> {
     Some(HeldGroup {
         dead_letter: fields.task_id(queue, "dead_letter")?,
         since: fields.time("since")?,

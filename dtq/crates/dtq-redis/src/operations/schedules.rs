@@ -84,10 +84,15 @@ pub(super) async fn list(store: &RedisStore, queue: &QueueName) -> Result<Schedu
 /// Parses the due schedules in the reply to a claim: the name and the text of each.
 pub(super) fn due_schedules(queue: &QueueName, now: Timestamp, due: redis::Value) -> Vec<DueSchedule> {
     let mut values = reply::list(due).unwrap_or_default().into_iter();
-    let pairs = std::iter::from_fn(|| Some((reply::lossy_text(values.next()?)?, reply::bytes(values.next()?)?)));
-    pairs
-        .filter_map(|(name, text)| Some(DueSchedule { schedule: read_or_log(queue, &name, now, &text)?, now }))
-        .collect()
+    let mut schedules = Vec::new();
+    while let Some(name) = values.next().and_then(reply::lossy_text)
+        && let Some(text) = values.next().and_then(reply::bytes)
+    {
+        if let Some(schedule) = read_or_log(queue, &name, now, &text) {
+            schedules.push(DueSchedule { schedule, now });
+        }
+    }
+    schedules
 }
 
 fn read_or_log(queue: &QueueName, name: &str, now: Timestamp, text: &Bytes) -> Option<Schedule> {
@@ -118,15 +123,19 @@ struct State {
 /// Parses a schedule: its state, its definition and its payload, separated by line breaks.
 fn read(id: ScheduleId, now: Timestamp, text: &Bytes) -> Option<Schedule> {
     let line_end = |from: usize| Some(from + text[from..].iter().position(|&byte| byte == b'\n')?);
-    let head = line_end(0)?;
-    let body = line_end(head + 1)?;
-    let state: State = serde_json::from_slice(&text[..head]).ok()?;
+    let state_end = line_end(0)?;
+    let definition_end = line_end(state_end + 1)?;
+    let state: State = serde_json::from_slice(&text[..state_end]).ok()?;
 
     let instant = |millis: Option<i64>| millis.map(Timestamp::from_millis);
     let is_declared = !state.left && instant(state.declared_until).is_some_and(|until| now < until);
     let queue = id.queue().clone();
     Some(Schedule {
-        spec: schedule_text::read(id, std::str::from_utf8(&text[head + 1..body]).ok()?, text.slice(body + 1..))?,
+        spec: schedule_text::read(
+            id,
+            std::str::from_utf8(&text[state_end + 1..definition_end]).ok()?,
+            text.slice(definition_end + 1..),
+        )?,
         origin: if state.origin == "code" { ScheduleOrigin::Code } else { ScheduleOrigin::Client },
         revision: state.revision,
         paused: state.paused,
@@ -134,7 +143,7 @@ fn read(id: ScheduleId, now: Timestamp, text: &Bytes) -> Option<Schedule> {
         since: Timestamp::from_millis(state.since),
         next_run_at: instant(state.next),
         last_run_at: instant(state.last),
-        last_task_id: state.last_task.and_then(|place| task_format::task_id(&queue, &place)),
+        last_task_id: state.last_task.and_then(|local_id| task_format::task_id(&queue, &local_id)),
         enqueued: state.runs,
         skipped: state.skipped,
         _non_exhaustive: NonExhaustive,

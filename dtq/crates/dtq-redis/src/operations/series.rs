@@ -29,7 +29,7 @@ pub(super) async fn read(store: &RedisStore, query: &SeriesQuery) -> Result<Stor
         SeriesSelector::Task(name) => Some(name.as_str()),
         SeriesSelector::EachTask => None,
     };
-    let fields = json!({ "span": span(query.span), "steps": query.steps, "task": task });
+    let fields = json!({ "span": span(query.span), "steps": query.intervals, "task": task });
     let reply = store.request(&LIBRARY.series, &query.queue).with(fields).send(&store.router).await?;
     reply.read(format_args!("the series of {:?}", query.queue), |reply| points(query, reply))
 }
@@ -42,8 +42,10 @@ fn points(query: &SeriesQuery, reply: Fields<'_>) -> Option<StoredPoints> {
         // A damaged point counts as missing.
         let point = |text: &str| {
             let (at, numbers) = text.split_once(' ')?;
-            let at =
-                Some(Timestamp::from_millis(at.parse().ok()?)).filter(|at| (query.start(now)..=now).contains(at))?;
+            let at = Timestamp::from_millis(at.parse().ok()?);
+            if !(query.start(now)..=now).contains(&at) {
+                return None;
+            }
             Some((task.clone(), point_text::read(at, numbers)?))
         };
         points.extend(series.texts("values").filter_map(point));

@@ -1,4 +1,10 @@
-//! Settles attempts.
+//! Settles attempts. `lua/operations/settle.lua` describes the arguments and the reply.
+//!
+//! Most successes take the *fast path*: the worker encodes their records, which saves time on the server. They are sent
+//! in *runs*, whose common arguments are written once. All other settlements take the *general path*, on which the
+//! server reads and changes each task.
+//!
+//! The server replies only for attempts that did not end as requested.
 
 use dtq_core::store::{Result, SettleOutcome, Settlement, Suspension, Transition};
 use dtq_core::types::{QueueName, Timestamp};
@@ -38,8 +44,7 @@ struct Attempt<'a> {
     index: usize,
     settlement: &'a Settlement,
     token: Token<'a>,
-    /// The priority, time and number of its entry.
-    entry: [u64; 3],
+    entry: EntryName,
     /// `None` if it needs the general path.
     run: Option<Run<'a>>,
     options: Option<SuccessOptions<'a>>,
@@ -49,7 +54,7 @@ struct Attempt<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Run<'a> {
     worker: &'a str,
-    priority: u64,
+    stream: u64,
     /// `None` for first entries, whose names are the ids of their tasks.
     attempt: Option<u32>,
     retention: u64,
@@ -59,14 +64,14 @@ struct Run<'a> {
 impl<'a> Attempt<'a> {
     fn new((index, settlement): (usize, &'a Settlement)) -> Option<Self> {
         let token = Token::of(&settlement.delivery.lease)?;
-        let entry = numbers(token.entry);
+        let entry = EntryName::parse(token.entry);
         let is_success = matches!(settlement.transition, Transition::Succeeded { .. });
         let is_small = settlement.delivery.payload.len() <= MAX_RESENT_PAYLOAD;
         let options = if is_success && is_small { SuccessOptions::read(token.options) } else { None };
         let run = options.as_ref().map(|&SuccessOptions { retention, has_key_or_order, .. }| Run {
             worker: token.worker,
-            priority: entry[0],
-            attempt: (!token.is_first_entry()).then_some(token.attempt),
+            stream: entry.stream,
+            attempt: if token.is_first_entry() { None } else { Some(token.attempt) },
             retention,
             has_key_or_order,
         });
@@ -83,7 +88,7 @@ impl<'a> Attempt<'a> {
     fn item(&self, position: usize) -> Item<'a> {
         let task = &self.settlement.delivery.lease.task_id;
         let bytes = self.settlement.delivery.payload.len() + self.result().map_or(0, <[u8]>::len);
-        // A call reads the records of several tasks before it writes any.
+        // A task must not occur twice in a call, which reads the records of several tasks before it writes any.
         Item { index: position, queue: task.queue(), once: Some(task), bytes }
     }
 }
@@ -94,7 +99,8 @@ async fn send(
     call: &Call<'_>,
     mut attempts: Vec<&Attempt<'_>>,
 ) -> Result<Vec<(usize, SettleOutcome)>> {
-    // The library reads consecutive entries with one command.
+    // This puts the general path first, because `None` sorts first, and then each run. Within those, entries are in
+    // stream order, so that the server can read consecutive ones with one command.
     attempts.sort_unstable_by_key(|attempt| (attempt.run, attempt.entry));
     let (general, successes) = attempts.split_at(attempts.partition_point(|attempt| attempt.run.is_none()));
 
@@ -112,26 +118,42 @@ async fn send(
     let answer = store.router.call(OPERATION, &LIBRARY.settle, &command).await?;
     let Reply { exceptions, peers } =
         read(&attempts, answer).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
-    peers.iter().for_each(|peer| store.exchanges.start(call.queue, peer));
+    for peer in &peers {
+        store.exchanges.start(call.queue, peer);
+    }
     Ok(exceptions)
 }
 
-/// Returns the priority, time and number of an entry, for sorting.
-fn numbers(entry: &str) -> [u64; 3] {
-    let mut parts = entry.split('-').map(|part| part.parse().unwrap_or_default());
-    std::array::from_fn(|_| parts.next().unwrap_or_default())
+/// The parts of an entry's name, such as `5-1796025140123-7`, for sorting.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct EntryName {
+    stream: u64,
+    time: u64,
+    sequence: u64,
+}
+
+impl EntryName {
+    fn parse(entry: &str) -> Self {
+        let mut parts = entry.split('-').map(|part| part.parse::<u64>().unwrap_or_default());
+        let stream = parts.next().unwrap_or_default();
+        let time = parts.next().unwrap_or_default();
+        let sequence = parts.next().unwrap_or_default();
+        Self { stream, time, sequence }
+    }
 }
 
 /// Writes a run of successes.
 fn write_run(command: &mut Cmd, attempts: &[&Attempt<'_>]) {
     let Some(run) = attempts.first().and_then(|attempt| attempt.run) else { return };
-    command.arg(run.worker).arg(run.priority).arg(run.attempt.map(|number| number.to_string()).unwrap_or_default());
+    command.arg(run.worker).arg(run.stream).arg(run.attempt.map(|number| number.to_string()).unwrap_or_default());
     command.arg(run.retention).arg(if run.has_key_or_order { "keys" } else { "" }).arg(attempts.len());
     for attempt in attempts {
+        // The id within the stream, without the stream's number.
         command.arg(attempt.token.entry.split_once('-').map_or("", |(_, id)| id));
     }
     let mut buffer = Vec::new();
-    for (attempt, options) in attempts.iter().filter_map(|attempt| Some((attempt, attempt.options.as_ref()?))) {
+    for attempt in attempts {
+        let Some(options) = &attempt.options else { continue };
         let delivery = &attempt.settlement.delivery;
         command.arg(task_format::success_record(&mut buffer, delivery, &attempt.token, options, attempt.result()));
     }
@@ -142,7 +164,7 @@ fn write_run(command: &mut Cmd, attempts: &[&Attempt<'_>]) {
     }
 }
 
-/// Writes the outcome, delay, kind of failure and text.
+/// Writes four arguments: the outcome, the delay, the kind of failure and a text. Those that do not apply are empty.
 fn write_transition(command: &mut Cmd, Settlement { delivery, transition }: &Settlement) {
     match transition {
         Transition::Succeeded { result: None } => command.arg("succeeded").arg("").arg("").arg(""),
@@ -187,6 +209,7 @@ fn read(attempts: &[&Attempt<'_>], answer: Value) -> Option<Reply> {
     let mut found = Reply::default();
     while let (Some(number), Some(word)) = (values.next(), values.next()) {
         let word = reply::text(word)?;
+        // Attempts are numbered from 1. After a 0, the word is the name of a peer.
         let Some(item) = usize::try_from(reply::int(&number)?).ok()?.checked_sub(1) else {
             found.peers.push(QueueName::new(&word).ok()?);
             continue;

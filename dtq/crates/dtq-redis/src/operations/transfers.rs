@@ -1,8 +1,16 @@
-//! Moves the transfers of workflows between the queues of a cluster. `lua/transfers.lua` describes them.
+//! Carries messages between a workflow and its steps if they are in different queues of a cluster.
+//!
+//! On a cluster, a Lua call can use the keys of only one queue. So it stores a message for the other queue instead,
+//! such as "enqueue this step" or "this step has ended". The message is a *transfer*, and the other queue is the
+//! *peer*.
+//!
+//! An *exchange* delivers the transfers of two queues in both directions: it calls them alternately, and passes each
+//! one the reply of the other. Several processes may do that at once, because a queue applies each transfer once and in
+//! order. See `lua/transfers.lua`.
 //!
 //! An exchange runs in the background, so that the outage of one queue does not delay calls to the other. It starts after
 //! a workflow has called steps, and after a step was settled. The heartbeats of both queues start one, too. That covers
-//! all other ends of a step, processes that died, and failovers.
+//! steps that end without a settlement, processes that died, and failovers.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::AtomicBool;
@@ -20,27 +28,33 @@ use crate::key_names::Keys;
 use crate::library::LIBRARY;
 use crate::protocol::{Fields, Reply, Request};
 
-/// The calls of one exchange. Without a limit, an exchange between busy queues would never end.
+/// The maximum number of calls that pass on a batch in one exchange. If transfers are left, another exchange follows.
 const MAX_CALLS: usize = 16;
 /// How long a workflow waits for the cancellation of its steps to reach their queues.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The transfers that are left after an exchange.
+/// How an exchange ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Remaining {
-    Nothing,
-    More,
-    /// Another process exchanges at the same time, and continues alone. After a failover, a heartbeat does.
-    ToOthers,
+enum ExchangeEnd {
+    /// Neither queue has transfers for the other.
+    Drained,
+    /// The exchange has made [`MAX_CALLS`], and transfers may be left.
+    CallLimit,
+    /// A queue refused transfers, because they were not the next ones that it expected. Either another process was
+    /// faster and delivers the rest, or there was a failover and the next heartbeat starts over.
+    Refused,
 }
 
-/// The exchanges of one handle.
+/// Runs the exchanges of one `RedisStore`, with at most one background task for each pair of queues.
 #[derive(Debug)]
 pub(crate) struct Exchanges {
     router: Arc<Router>,
     keys: Keys,
-    /// The pairs of queues with an exchange in the background. The value is true if another one must follow.
-    /// The background task owns it, so that the pair is idle once the runtime of that task has ended.
+    /// The sorted pairs of queues that have a background task, each with a flag that requests another exchange from it.
+    ///
+    /// The task owns the flag. If the task is dropped with its runtime, the weak reference dies, and the next request
+    /// starts a new task. The flag changes only while this mutex is locked, so no request is lost to a task that is
+    /// about to end.
     running: Mutex<HashMap<[QueueName; 2], Weak<AtomicBool>>>,
 }
 
@@ -49,13 +63,15 @@ impl Exchanges {
         Arc::new(Self { router, keys, running: Mutex::default() })
     }
 
-    /// Starts an exchange between two queues, or repeats the one that is running.
+    /// Starts an exchange between two queues in the background. If one is running, another follows it, because the
+    /// running one may have missed the caller's transfers.
     pub(crate) fn start(self: &Arc<Self>, queue: &QueueName, peer: &QueueName) {
         let pair = [queue.min(peer).clone(), queue.max(peer).clone()];
         let requested = {
             let mut running = lock(&self.running);
             if let Some(requested) = running.get(&pair).and_then(Weak::upgrade) {
-                return requested.store(true, Relaxed);
+                requested.store(true, Relaxed);
+                return;
             }
             let requested = Arc::new(AtomicBool::new(true));
             running.insert(pair.clone(), Arc::downgrade(&requested));
@@ -64,7 +80,7 @@ impl Exchanges {
         let exchanges = self.clone();
         self.router.runtime().spawn(boxed(async move {
             while exchanges.take_request(&pair, &requested) {
-                exchanges.finish(&pair[0], &pair[1]).await;
+                exchanges.drain(&pair[0], &pair[1]).await;
             }
         }));
     }
@@ -72,29 +88,34 @@ impl Exchanges {
     /// Exchanges the transfers for some peers, and waits for that up to [`FLUSH_TIMEOUT`]. The rest follows in the background,
     /// so that a peer that is down does not stop the caller.
     pub(crate) async fn flush(self: &Arc<Self>, queue: &QueueName, peers: &BTreeSet<QueueName>) {
-        let exchanges = join_boxed(peers.iter().map(|peer| self.finish(queue, peer)));
+        let exchanges = join_boxed(peers.iter().map(|peer| self.drain(queue, peer)));
         if tokio::time::timeout(FLUSH_TIMEOUT, exchanges).await.is_err() {
-            peers.iter().for_each(|peer| self.start(queue, peer));
+            for peer in peers {
+                self.start(queue, peer);
+            }
         }
     }
 
     /// Exchanges until no transfer is left for this process. After an error, a later heartbeat continues.
-    async fn finish(&self, queue: &QueueName, peer: &QueueName) {
-        let error = loop {
-            match self.run(queue, peer).await {
-                Ok(Remaining::More) => {}
-                Ok(Remaining::Nothing | Remaining::ToOthers) => return,
-                Err(error) => break error,
+    async fn drain(&self, queue: &QueueName, peer: &QueueName) {
+        loop {
+            match self.exchange(queue, peer).await {
+                Ok(ExchangeEnd::CallLimit) => {}
+                Ok(ExchangeEnd::Drained | ExchangeEnd::Refused) => return,
+                Err(error) => {
+                    if error.is_transient() {
+                        tracing::debug!(%queue, %peer, %error, "workflow steps are waiting for an unavailable queue");
+                    } else {
+                        tracing::error!(%queue, %peer, %error, "workflow steps could not be transferred");
+                    }
+                    return;
+                }
             }
-        };
-        if error.is_transient() {
-            tracing::debug!(%queue, %peer, %error, "workflow steps are waiting for an unavailable queue");
-        } else {
-            tracing::error!(%queue, %peer, %error, "workflow steps could not be transferred");
         }
     }
 
-    /// Returns true if an exchange was requested since the last call. Otherwise the pair counts as idle.
+    /// Returns true if an exchange was requested since the last call. Otherwise removes the pair from `running`, and
+    /// its background task must end.
     fn take_request(&self, pair: &[QueueName; 2], requested: &AtomicBool) -> bool {
         let mut running = lock(&self.running);
         let is_requested = requested.swap(false, Relaxed);
@@ -104,28 +125,33 @@ impl Exchanges {
         is_requested
     }
 
-    /// Calls the two queues in turn, each with the reply of the other. For one new step, the replies are:
+    /// Calls the two queues alternately. Each replies with a *batch*: its transfers for the other queue, and the id of
+    /// the last transfer that it has applied from there. If a workflow in `queue` has called one step, the calls are:
     ///
-    /// 1. peer: the last transfer that it has applied
-    /// 2. queue: the transfer `enqueue`
-    /// 3. peer: the transfer `enqueued`
-    /// 4. queue, then peer: no transfers
-    async fn run(&self, queue: &QueueName, peer: &QueueName) -> Result<Remaining> {
+    /// 1. `peer` reports the last transfer that it has applied.
+    /// 2. `queue` returns the transfer after that one: `enqueue`.
+    /// 3. `peer` enqueues the step, and returns the transfer `enqueued`.
+    /// 4. `queue` applies that, and returns no transfers.
+    /// 5. `peer` returns no transfers either.
+    async fn exchange(&self, queue: &QueueName, peer: &QueueName) -> Result<ExchangeEnd> {
         let mut reply = self.call(peer, queue, None).await?;
-        let mut other_is_empty = false;
-        for (to, from) in [(queue, peer), (peer, queue)].into_iter().cycle().take(MAX_CALLS) {
-            reply = self.call(to, from, reply.fields().object("batch")).await?;
-            // Without a batch, the call refused the transfers: see `lua/operations/exchange.lua`.
-            let Some(batch) = reply.fields().object("batch") else { return Ok(Remaining::ToOthers) };
+        let mut receiver = queue;
+        let mut sender = peer;
+        let mut previous_was_empty = false;
+        for _ in 0..MAX_CALLS {
+            reply = self.call(receiver, sender, reply.fields().object("batch")).await?;
+            let Some(batch) = reply.fields().object("batch") else { return Ok(ExchangeEnd::Refused) };
             let is_empty = batch.list("transfers").is_empty();
-            if is_empty && other_is_empty {
-                return Ok(Remaining::Nothing);
+            if is_empty && previous_was_empty {
+                return Ok(ExchangeEnd::Drained);
             }
-            other_is_empty = is_empty;
+            previous_was_empty = is_empty;
+            std::mem::swap(&mut receiver, &mut sender);
         }
-        Ok(Remaining::More)
+        Ok(ExchangeEnd::CallLimit)
     }
 
+    /// Applies a batch from `peer` to `queue`, see `lua/operations/exchange.lua`.
     async fn call(&self, queue: &QueueName, peer: &QueueName, batch: Option<Fields<'_>>) -> Result<Reply<'_>> {
         let mut request = Request::new(&LIBRARY.exchange, self.keys.root(queue));
         let batch = batch.map(|batch| attach_batch(&mut request, batch));

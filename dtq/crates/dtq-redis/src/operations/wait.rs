@@ -42,12 +42,13 @@ const IGNORE_UNKNOWN: Duration = Duration::from_secs(1);
 /// The maximum number of queues of one watcher.
 const MAX_QUEUES: usize = 64;
 
-/// How long the other watchers of a notified call keep their notifications for its next wait. Otherwise a burst in many queues
-/// would make each of them take and return a notification for every claim.
-const KEEP: Duration = Duration::from_millis(10);
+/// A call may wait on several watchers. After one has notified it, all of them buffer a notification for this long,
+/// because the worker will soon wait again. Otherwise, during a burst in many queues, each watcher would take a
+/// notification and return it to the server for every claim.
+const BUFFER_TIME: Duration = Duration::from_millis(10);
 
 /// The result of a wait: a notification, or the error of the connection.
-type Outcome = Result<Token>;
+type Outcome = Result<Notification>;
 
 /// The watchers of one handle, by the queues that they watch.
 #[derive(Debug)]
@@ -64,17 +65,18 @@ type Ignored = Mutex<HashMap<QueueName, Instant>>;
 /// Each runtime has its own watchers, because another one may be idle.
 type WatcherKey = (runtime::Id, ClaimKind, Vec<QueueName>);
 
-type Watchers = Arc<Mutex<HashMap<WatcherKey, Watched>>>;
+type Watchers = Arc<Mutex<HashMap<WatcherKey, RunningWatcher>>>;
 
 enum Registration {
     /// Notifications that arrived since the last call.
-    Kept(Vec<Token>),
-    Waiting(Vec<(Arc<Watcher>, oneshot::Receiver<Outcome>)>),
+    Buffered(Vec<Notification>),
+    /// The watchers with which the call is registered, each with the channel for its result.
+    Pending(Vec<(Arc<Watcher>, oneshot::Receiver<Outcome>)>),
 }
 
 /// A watcher and its background task.
 #[derive(Debug)]
-struct Watched {
+struct RunningWatcher {
     watcher: Arc<Watcher>,
     task: JoinHandle<()>,
 }
@@ -86,8 +88,10 @@ impl Waiters {
 
     pub(crate) async fn wait(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {
         let (watchers, mut answers): (Vec<_>, Vec<_>) = match self.register(wait.kind, wait.queues) {
-            Registration::Kept(tokens) => return Ok(tokens.into_iter().map(Token::mark_used).collect()),
-            Registration::Waiting(registered) => registered.into_iter().unzip(),
+            Registration::Buffered(notifications) => {
+                return Ok(notifications.into_iter().map(Notification::mark_used).collect());
+            }
+            Registration::Pending(registered) => registered.into_iter().unzip(),
         };
         let first = match tokio::time::timeout(wait.timeout, select_all(&mut answers)).await {
             Ok((Ok(outcome), ..)) => outcome?,
@@ -95,10 +99,12 @@ impl Waiters {
             Err(_) | Ok((Err(_), ..)) => return Ok(Vec::new()),
         };
 
-        let keep_until = Instant::now() + KEEP;
-        watchers.iter().for_each(|watcher| *lock(&watcher.keep_until) = Some(keep_until));
+        let buffer_until = Instant::now() + BUFFER_TIME;
+        for watcher in &watchers {
+            *lock(&watcher.buffer_until) = Some(buffer_until);
+        }
         let others = answers.iter_mut().filter_map(|answer| answer.try_recv().ok()?.ok());
-        Ok(std::iter::once(first).chain(others).map(Token::mark_used).collect())
+        Ok(std::iter::once(first).chain(others).map(Notification::mark_used).collect())
     }
 
     /// Ignores the notification for unknown tasks of a queue for a second, because its ready tasks are unknown to this
@@ -107,14 +113,14 @@ impl Waiters {
         lock(&self.ignored).insert(queue.clone(), Instant::now() + IGNORE_UNKNOWN);
     }
 
-    /// Registers a waiting call with the watchers of these queues, unless they have kept notifications. Starts the watchers that
-    /// are missing.
+    /// Registers a waiting call with the watchers of these queues, unless they have buffered notifications. Starts the
+    /// watchers that are missing.
     fn register(&self, kind: ClaimKind, mut queues: Vec<QueueName>) -> Registration {
         queues.sort();
         queues.dedup();
         let mut all = lock(&self.watchers);
-        // The runtime of such a task has ended.
-        all.retain(|_, watched| !watched.task.is_finished());
+        // A watcher removes itself when it stops, so a finished task here was dropped with its runtime.
+        all.retain(|_, running| !running.task.is_finished());
 
         let runtime = self.router.runtime().id();
         let watcher_of = |queues: &[QueueName]| {
@@ -126,14 +132,14 @@ impl Waiters {
         let size = if self.router.is_cluster() { 1 } else { MAX_QUEUES };
         let watchers: Vec<_> = queues.chunks(size).map(watcher_of).collect();
 
-        let kept: Vec<_> = watchers.iter().filter_map(|watcher| lock(&watcher.kept).take()).collect();
-        if !kept.is_empty() {
-            return Registration::Kept(kept);
+        let buffered: Vec<_> = watchers.iter().filter_map(|watcher| lock(&watcher.buffered).take()).collect();
+        if !buffered.is_empty() {
+            return Registration::Buffered(buffered);
         }
-        Registration::Waiting(watchers.into_iter().map(|watcher| (watcher.clone(), watcher.add_waiter())).collect())
+        Registration::Pending(watchers.into_iter().map(|watcher| (watcher.clone(), watcher.add_waiter())).collect())
     }
 
-    fn start(&self, key: WatcherKey) -> Watched {
+    fn start(&self, key: WatcherKey) -> RunningWatcher {
         let (_, kind, queues) = &key;
         let watcher = Arc::new(Watcher::new(&self.keys, *kind, queues, self.ignored.clone()));
         let router = self.router.clone();
@@ -150,30 +156,39 @@ impl Waiters {
                 }
             }
         }));
-        Watched { watcher, task }
+        RunningWatcher { watcher, task }
     }
 }
 
 impl Drop for Waiters {
     fn drop(&mut self) {
-        for watched in lock(&self.watchers).values() {
-            watched.watcher.closed.store(true, Ordering::Release);
-            watched.watcher.changed.notify_one();
+        for running in lock(&self.watchers).values() {
+            running.watcher.closed.store(true, Ordering::Release);
+            running.watcher.changed.notify_one();
         }
     }
 }
 
 #[derive(Debug)]
+struct WatchedQueue {
+    name: QueueName,
+    /// The key of the queue's notification.
+    key: String,
+    /// The key of the notification for tasks that some workers do not know. Resumptions have none.
+    others_key: Option<String>,
+}
+
+/// Takes the notifications of some queues from the server, and passes each to one call.
+#[derive(Debug)]
 struct Watcher {
-    /// The queues, each with the key of its notification, and of the one for unknown tasks.
-    queues: Vec<(QueueName, String, Option<String>)>,
+    queues: Vec<WatchedQueue>,
     /// The position of the queue whose notification takes precedence. It rotates, so that a busy queue cannot starve the others.
     first: AtomicUsize,
     ignored: Arc<Ignored>,
     waiters: Mutex<VecDeque<oneshot::Sender<Outcome>>>,
-    /// A notification for the next call, see [`KEEP`].
-    kept: Mutex<Option<Token>>,
-    keep_until: Mutex<Option<Instant>>,
+    /// A notification for the next call, see [`BUFFER_TIME`].
+    buffered: Mutex<Option<Notification>>,
+    buffer_until: Mutex<Option<Instant>>,
     /// Notifies the watcher that a call was registered or the handle was dropped.
     changed: Notify,
     closed: AtomicBool,
@@ -181,13 +196,22 @@ struct Watcher {
 
 impl Watcher {
     fn new(keys: &Keys, kind: ClaimKind, queues: &[QueueName], ignored: Arc<Ignored>) -> Self {
-        let notifications = |queue: &QueueName| match kind {
-            ClaimKind::Tasks => (queue.clone(), keys.wake(queue), Some(keys.others(queue))),
-            ClaimKind::Resumptions => (queue.clone(), keys.resume(queue), None),
+        let watch = |queue: &QueueName| match kind {
+            ClaimKind::Tasks => {
+                WatchedQueue { name: queue.clone(), key: keys.wake(queue), others_key: Some(keys.others(queue)) }
+            }
+            ClaimKind::Resumptions => WatchedQueue { name: queue.clone(), key: keys.resume(queue), others_key: None },
         };
-        let queues = queues.iter().map(notifications).collect();
-        let (first, waiters, kept, keep_until, changed, closed) = Default::default();
-        Self { queues, first, ignored, waiters, kept, keep_until, changed, closed }
+        Self {
+            queues: queues.iter().map(watch).collect(),
+            first: AtomicUsize::new(0),
+            ignored,
+            waiters: Mutex::default(),
+            buffered: Mutex::default(),
+            buffer_until: Mutex::default(),
+            changed: Notify::new(),
+            closed: AtomicBool::new(false),
+        }
     }
 
     fn add_waiter(&self) -> oneshot::Receiver<Outcome> {
@@ -205,12 +229,17 @@ impl Watcher {
         let mut block = BLOCK;
         let ignored = lock(&self.ignored);
         let (last, first) = self.queues.split_at(self.first.load(Ordering::Relaxed));
-        for (queue, wake, others) in first.iter().chain(last) {
-            pop.arg(wake);
-            let Some(others) = others else { continue };
-            match ignored.get(queue).map(|until| until.saturating_duration_since(Instant::now())) {
-                Some(rest) if !rest.is_zero() => block = block.min(rest),
-                _ => drop(pop.arg(others)),
+        for queue in first.iter().chain(last) {
+            pop.arg(&queue.key);
+            let Some(others_key) = &queue.others_key else { continue };
+            let ignored_for = ignored
+                .get(&queue.name)
+                .map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()));
+            if ignored_for.is_zero() {
+                pop.arg(others_key);
+            } else {
+                // The command ends when the key must be watched again.
+                block = block.min(ignored_for);
             }
         }
         pop.arg(block.as_secs_f64());
@@ -222,7 +251,7 @@ impl Watcher {
         loop {
             if self.has_waiters() {
                 match self.next(router).await {
-                    Ok(Some(token)) => self.deliver(token).await,
+                    Ok(Some(notification)) => self.deliver(notification).await,
                     Ok(None) => {}
                     Err(error) => self.fail(&error),
                 }
@@ -240,7 +269,7 @@ impl Watcher {
         !waiters.is_empty()
     }
 
-    async fn next(&self, router: &Arc<Router>) -> Result<Option<Token>> {
+    async fn next(&self, router: &Arc<Router>) -> Result<Option<Notification>> {
         let answer = router.run_blocking(OPERATION, &self.pop(), BLOCK).await?;
         let key = match answer {
             Value::Nil => return Ok(None),
@@ -248,33 +277,38 @@ impl Watcher {
         };
         let unexpected = || router.corrupt(OPERATION, "an unexpected reply to BZPOPMIN");
         let key = key.ok_or_else(unexpected)?;
-        let has_key = |(_, wake, others): &(_, String, Option<String>)| *wake == key || others.as_ref() == Some(&key);
+        let has_key = |queue: &WatchedQueue| queue.key == key || queue.others_key.as_ref() == Some(&key);
         let position = self.queues.iter().position(has_key).ok_or_else(unexpected)?;
         self.first.store(position + 1, Ordering::Relaxed);
-        Ok(Some(Token { router: router.clone(), queue: self.queues[position].0.clone(), key, used: false }))
+        Ok(Some(Notification { router: router.clone(), queue: self.queues[position].name.clone(), key, used: false }))
     }
 
-    /// Passes a notification to a waiting call. If there is none, it may be kept for a moment.
-    async fn deliver(&self, token: Token) {
-        let keep_until = *lock(&self.keep_until);
-        let Some(until) = keep_until.filter(|until| Instant::now() < *until && !self.has_waiters()) else {
-            return self.forward(token);
-        };
-        *lock(&self.kept) = Some(token);
+    /// Passes a notification to a waiting call. If there is none, it may be buffered for a moment.
+    async fn deliver(&self, notification: Notification) {
+        let buffer_until = *lock(&self.buffer_until);
+        let Some(until) = buffer_until else { return self.forward(notification) };
+        if Instant::now() >= until || self.has_waiters() {
+            return self.forward(notification);
+        }
+
+        *lock(&self.buffered) = Some(notification);
         let next_call = async {
             while !self.has_waiters() {
                 self.changed.notified().await;
             }
         };
         let _ = tokio::time::timeout_at(until.into(), next_call).await;
-        let left = lock(&self.kept).take();
-        left.into_iter().for_each(|token| self.forward(token));
+        // `register` may have taken the notification in the meantime.
+        let left = lock(&self.buffered).take();
+        if let Some(notification) = left {
+            self.forward(notification);
+        }
     }
 
-    /// Passes the notification to the first call that is still waiting. If there is none, the token is dropped, which
+    /// Passes the notification to the first call that is still waiting. If there is none, it is dropped, which
     /// returns it to the server.
-    fn forward(&self, token: Token) {
-        let mut outcome = Ok(token);
+    fn forward(&self, notification: Notification) {
+        let mut outcome = Ok(notification);
         loop {
             let Some(waiter) = lock(&self.waiters).pop_front() else { return };
             match waiter.send(outcome) {
@@ -294,14 +328,14 @@ impl Watcher {
 
 /// A notification taken from the server. If it is dropped unused, it is returned for another worker.
 #[derive(Debug)]
-struct Token {
+struct Notification {
     router: Arc<Router>,
     queue: QueueName,
     key: String,
     used: bool,
 }
 
-impl Token {
+impl Notification {
     /// Returns the queue of the notification, which is then not returned to the server.
     fn mark_used(mut self) -> QueueName {
         self.used = true;
@@ -309,7 +343,7 @@ impl Token {
     }
 }
 
-impl Drop for Token {
+impl Drop for Notification {
     fn drop(&mut self) {
         // Without a runtime no command can be sent. Other workers then claim after their own timeouts.
         if self.used || Handle::try_current().is_err() {

@@ -22,7 +22,7 @@ const SCAN_BOUNDARY: &str = "0";
 pub(super) async fn history(store: &RedisStore, workflow: &TaskId, after: &HistoryCursor) -> Result<History> {
     let mut history = History { end: after.clone(), ..History::default() };
     loop {
-        let fields = json!({ "id": task_format::place(workflow), "cursor": history_cursor(&history.end) });
+        let fields = json!({ "id": task_format::local_id(workflow), "cursor": history_cursor(&history.end) });
         let reply = store.request(&LIBRARY.history, workflow.queue()).with(fields).send(&store.router).await?;
         let mut page = reply.read(format_args!("the history of {workflow}"), read_page)?;
         // The page begins at zero if the history was replaced meanwhile.
@@ -84,7 +84,7 @@ pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Resu
     }
 
     let mut request = store.request(&LIBRARY.advance, queue);
-    let cluster_queue = store.router.is_cluster().then_some(queue);
+    let cluster_queue = if store.router.is_cluster() { Some(queue) } else { None };
     let fields = json!({
         "lease": token.to_json(),
         "cursor": history_cursor(&read),
@@ -100,7 +100,9 @@ pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Resu
 
     let reply = request.with(fields).send(&store.router).await?;
     if store.router.is_cluster() {
-        others.into_iter().for_each(|peer| store.exchanges.start(queue, peer));
+        for peer in others {
+            store.exchanges.start(queue, peer);
+        }
     }
     Ok(reply.fields().flag("is_applied"))
 }
@@ -133,7 +135,7 @@ pub(super) async fn unfinished_steps(store: &RedisStore, workflow: &TaskId) -> R
     let mut steps = BTreeSet::new();
     let mut cursor = SCAN_BOUNDARY.to_owned();
     loop {
-        let fields = json!({ "id": task_format::place(workflow), "cursor": cursor });
+        let fields = json!({ "id": task_format::local_id(workflow), "cursor": cursor });
         let reply = store.request(&LIBRARY.steps, workflow.queue()).with(fields).send(&store.router).await?;
         cursor = reply.read(format_args!("the steps of {workflow}"), |reply| {
             for step in reply.objects("steps") {
@@ -174,7 +176,7 @@ pub(super) async fn due_kept_steps(store: &RedisStore, queue: &QueueName) -> Res
 
 pub(super) async fn delete_kept_steps(store: &RedisStore, queue: &QueueName, steps: &[KeptStep]) -> Result<()> {
     let step =
-        |step: &KeptStep| json!({ "id": task_format::place(&step.id), "finished_at": step.finished_at.as_millis() });
+        |step: &KeptStep| json!({ "id": task_format::local_id(&step.id), "finished_at": step.finished_at.as_millis() });
     let fields = json!({ "steps": Value::from_iter(steps.iter().map(step)) });
     store.request(&LIBRARY.delete_kept_steps, queue).with(fields).send(&store.router).await.map(drop)
 }
@@ -205,7 +207,7 @@ pub(super) async fn signal(store: &RedisStore, signal: SignalRequest) -> Result<
     let SignalRequest { workflow, id, name, value } = signal;
     let mut request = store.request(&LIBRARY.signal, workflow.queue());
     let entry = attach_entry(&mut request, &HistoryEntry::Signal { name, value });
-    let request = request.with(json!({ "id": task_format::place(&workflow), "token": id, "entry": entry }));
+    let request = request.with(json!({ "id": task_format::local_id(&workflow), "token": id, "entry": entry }));
     let reply = enqueue::repeat_once(|| request.send(&store.replicated)).await?;
     reply.read("the outcome", |reply| read_signal_outcome(reply.text("outcome")?))
 }

@@ -1,4 +1,7 @@
 //! Applies an action to all tasks that match a filter. Every front end uses [`BulkAction`].
+//!
+//! An action reads and changes one page at a time, while producers and workers continue. So it must leave out tasks that match only
+//! after it has begun (see `Snapshot`), and find tasks that move to a part of the listing that it has already read (see `Passes`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -157,7 +160,7 @@ pub struct BulkReport {
     pub superseded: u64,
     /// How many of those were dead letters that are now discarded.
     pub discarded: u64,
-    /// The tasks that were not requeued because another task holds one of their keys.
+    /// The tasks that were not requeued because another task owns one of their keys.
     pub key_conflicts: Vec<KeyConflict>,
     /// The tasks that were not requeued because they have unconfirmed effects or could not continue, and those that
     /// cannot have the options of a change.
@@ -174,13 +177,13 @@ pub struct RefusedTask {
     pub outcome: ActionOutcome,
 }
 
-/// A task that was not requeued because another task holds one of its keys.
+/// A task that was not requeued because another task owns one of its keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyConflict {
     /// The task that was not requeued.
     pub id: TaskId,
-    /// The task that holds the key.
+    /// The task that owns the key.
     pub holder: TaskId,
 }
 
@@ -193,9 +196,11 @@ impl BulkReport {
             ActionOutcome::TooLate | ActionOutcome::Protected => self.need_force += 1,
             ActionOutcome::Superseded { discarded, .. } => {
                 self.superseded += 1;
-                self.discarded += u64::from(discarded);
+                if discarded {
+                    self.discarded += 1;
+                }
             }
-            ActionOutcome::KeyConflict(holder) => self.key_conflicts.push(KeyConflict { id, holder }),
+            ActionOutcome::KeyConflict(owner) => self.key_conflicts.push(KeyConflict { id, holder: owner }),
             ActionOutcome::Unchangeable(ChangeRefusal::StartedWorkflow) => self.skipped += 1,
             ActionOutcome::Unconfirmed(_) | ActionOutcome::CannotContinue(_) | ActionOutcome::Unchangeable(_) => {
                 self.refused.push(RefusedTask { id, outcome });
@@ -224,10 +229,11 @@ impl BulkReport {
             parts
                 .push(format!("{} skipped (requeue the workflow instead)", count(self.skipped_steps, "workflow step")));
         }
-        for (number, fate) in
-            [(self.discarded, "discarded"), (self.superseded.saturating_sub(self.discarded), "skipped")]
-        {
-            parts.extend((number > 0).then(|| format!("{number} {fate} (superseded by a later call)")));
+        if self.discarded > 0 {
+            parts.push(format!("{} discarded (superseded by a later call)", self.discarded));
+        }
+        if self.superseded > self.discarded {
+            parts.push(format!("{} skipped (superseded by a later call)", self.superseded - self.discarded));
         }
         if !self.key_conflicts.is_empty() {
             parts.push(format!("{} skipped (key in use)", self.key_conflicts.len()));
@@ -334,16 +340,19 @@ impl BulkAction {
         let mut scan = self.scan().await?.resume(after)?;
         loop {
             let tasks = self.next_page(&mut scan).await?.unwrap_or_default();
-            let (need_force, skipped, refused) = (report.need_force, report.skipped, report.refused.len());
-            if self.apply(tasks, reason, &mut report).await? > 0 && self.needs_repeating() {
+            let need_force_before = report.need_force;
+            let skipped_before = report.skipped;
+            let refused_before = report.refused.len();
+            let changed = self.apply(tasks, reason, &mut report).await?;
+            if changed > 0 && self.needs_repeating() {
                 passes.extend();
             }
             if passes.current > 0 {
-                // These tasks stay in the selection, and the first pass has counted them.
-                report.need_force = need_force;
-                report.refused.truncate(refused);
+                // Each pass finds the tasks that the action has left unchanged. Only the first pass counts them.
+                report.need_force = need_force_before;
+                report.refused.truncate(refused_before);
                 if !self.action.cancels() {
-                    report.skipped = skipped;
+                    report.skipped = skipped_before;
                 }
             }
             if scan.cursor().is_none() {
@@ -439,7 +448,8 @@ impl BulkAction {
     /// Returns true for a step that is a dead letter in its own right: a child whose cleanup has failed, or a task that another
     /// caller has joined and whose workflow has not failed.
     async fn stands_alone(&self, step: &TaskSummary) -> Result<bool, StoreError> {
-        if step.status != Status::DeadLettered || !step.is_workflow && step.key().is_none() {
+        let is_child_or_shareable = step.is_workflow || step.key().is_some();
+        if step.status != Status::DeadLettered || !is_child_or_shareable {
             return Ok(false);
         }
         if step.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Cleanup) {
@@ -447,10 +457,8 @@ impl BulkAction {
         }
         let client = &self.tasks.client;
         let Some(parent) = client.get(&step.id).await?.and_then(|step| step.parent) else { return Ok(false) };
-        Ok(client
-            .get(&parent)
-            .await?
-            .is_none_or(|parent| !matches!(parent.status, Status::DeadLettered | Status::Failed)))
+        let Some(parent) = client.get(&parent).await? else { return Ok(true) };
+        Ok(!matches!(parent.status, Status::DeadLettered | Status::Failed))
     }
 
     /// Returns the store's action for tasks that were listed with a status. The store skips those that have left the
@@ -473,7 +481,9 @@ impl BulkAction {
 /// Counts the passes of a bulk action over its selection. A pass reads one status after the other, so it can miss a
 /// task that a worker moves meanwhile.
 struct Passes {
+    /// The number of the current pass, from 0.
     current: u32,
+    /// The number of the last pass that is planned.
     last: u32,
 }
 
@@ -481,32 +491,39 @@ impl Passes {
     /// Ends an action that keeps finding tasks, as it would if the store's clock stood still while tasks are enqueued.
     const MAX: u32 = 20;
 
+    /// How many more passes must change nothing, once a task has been missed.
+    const EXTRA: u32 = 2;
+
     fn new(needs_repeating: bool) -> Self {
-        Self { current: 0, last: needs_repeating.into() }
+        if needs_repeating { Self { current: 0, last: 1 } } else { Self { current: 0, last: 0 } }
     }
 
-    /// Records that this pass has changed a task. If an earlier pass had missed that task, two more passes must find
-    /// nothing.
+    /// Records that this pass has changed a task. Unless it is the first pass, that task had been missed, so more passes follow.
     fn extend(&mut self) {
         if self.current > 0 {
-            self.last = self.current.saturating_add(2).min(Self::MAX).max(self.current);
+            self.last = self.current.saturating_add(Self::EXTRA).min(Self::MAX).max(self.current);
         }
     }
 
     /// Moves on to the next pass. Returns false if this was the last one.
     fn advance(&mut self) -> bool {
         let has_next = self.current < self.last;
-        self.current += u32::from(has_next);
+        if has_next {
+            self.current += 1;
+        }
         has_next
     }
 
-    /// Splits the cursor of a bulk action into its passes and the cursor of its scan.
+    /// Splits the cursor of a bulk action into its passes and the cursor of its scan. `1+2 queued mail ..` is in pass 1, with two
+    /// more to come.
     fn split_off(cursor: &str) -> Option<(Self, Option<&str>)> {
         let (passes, scan) = cursor.split_once(' ')?;
         let (current, left) = passes.split_once('+')?;
         let current: u32 = current.parse().ok()?;
-        let left = left.parse().ok().filter(|&left| left <= 2)?;
-        Some((Self { current, last: current.checked_add(left)? }, Some(scan).filter(|scan| !scan.is_empty())))
+        let left = left.parse().ok().filter(|&left| left <= Self::EXTRA)?;
+        let passes = Self { current, last: current.checked_add(left)? };
+        let scan = if scan.is_empty() { None } else { Some(scan) };
+        Some((passes, scan))
     }
 }
 
@@ -536,19 +553,14 @@ impl BulkAction {
         let mut dry_run = super::dry_run::DryRun::new(&self.tasks.client, self.action == Action::Requeue).await?;
         while let Some(mut tasks) = self.next_page(&mut scan).await? {
             skipped.skipped_steps += self.remove_steps(&mut tasks).await?;
-            let may_be_refused =
-                matches!(self.action, Action::Requeue | Action::RunNow | Action::Change(_) | Action::DropSignals)
-                    || self.action.cancels() && tasks.iter().any(|task| task.is_step || task.is_workflow);
+            let may_be_refused = match self.action {
+                Action::Requeue | Action::RunNow | Action::Change(_) | Action::DropSignals => true,
+                Action::Cancel | Action::PurgeBacklog => tasks.iter().any(|task| task.is_step || task.is_workflow),
+                Action::Discard | Action::Purge => false,
+            };
             if may_be_refused && let Some(first) = tasks.first() {
-                tasks = dry_run
-                    .filter(
-                        &self.tasks.client,
-                        &self.store_action(first.status),
-                        &self.tasks.guard,
-                        tasks,
-                        &mut skipped,
-                    )
-                    .await?;
+                let action = self.store_action(first.status);
+                tasks = dry_run.filter(&self.tasks.client, &action, &self.tasks.guard, tasks, &mut skipped).await?;
             }
             for task in tasks {
                 *counts.entry(task.id.queue().clone()).or_default() += 1;
@@ -610,7 +622,7 @@ impl Snapshot {
         Self { conditions, has_backlog, action, as_of }
     }
 
-    /// Returns true if the action follows a task from one status to the next.
+    /// Returns true if the action still applies to a task whose status has changed since `as_of`.
     fn follows_tasks(&self, now: Timestamp) -> bool {
         match self.action {
             // Once the new due time has passed, such a task may be one that the action has already changed.
@@ -619,6 +631,7 @@ impl Snapshot {
         }
     }
 
+    /// `now` is the store's time when it listed the task.
     fn contains(&self, task: &TaskSummary, now: Timestamp) -> bool {
         // A time in the future was recorded earlier, before the store's clock was set back.
         let is_later = |time: Timestamp| self.as_of < time && time <= now.plus(Self::MARGIN);

@@ -97,7 +97,7 @@ impl Requeue {
     /// Makes the tasks start from the beginning. An ordinary task loses its [checkpoint](crate::Context::checkpoint).
     ///
     /// A [workflow](crate::Flow) discards its history, so that all steps run again. Unread signals are kept. A step
-    /// with an idempotency key and no compensation does not run again while a succeeded task holds that key, which you must
+    /// with an idempotency key and no compensation does not run again while a succeeded task owns that key, which you must
     /// [confirm](Requeue::confirm).
     pub fn restart(mut self) -> Self {
         self.modes.insert(RequeueMode::Restart);
@@ -160,7 +160,8 @@ impl Requeue {
         let mut outcomes = Vec::with_capacity(self.ids.len());
         // Tasks with secrets have their own payloads. All others share one action.
         for same in payloads.chunk_by(|one, other| one == other) {
-            let ids = &self.ids[outcomes.len()..][..same.len()];
+            let start = outcomes.len();
+            let ids = &self.ids[start..start + same.len()];
             let payload = same[0].clone();
             let action = TaskAction::Requeue { from: self.from, payload, mode };
             outcomes.extend(self.client.act_on_ids(ids, &action, &self.guard, &reason).await?);
@@ -197,7 +198,7 @@ impl Client {
     ///
     /// Each task is queued behind the others of its priority, and starts again at attempt 1 with its full time to live.
     /// It keeps its id, its priority and its history. The depth limit of the queue does not apply. A task whose unique
-    /// key another task holds is not requeued: [`ActionOutcome::KeyConflict`] names the other task.
+    /// key another task owns is not requeued: [`ActionOutcome::KeyConflict`] names the other task.
     ///
     /// A [workflow](crate::Flow) continues from its last failure. Whatever it has started since must be
     /// [confirmed](Requeue::confirm).

@@ -1,4 +1,7 @@
 //! Counts the tasks to which an action would apply. The store decides, with the checks that it makes before the action.
+//!
+//! The store checks each task as if it were the only one. But of two requeued tasks with the same key, only the first would get that
+//! key, so this module tracks the keys.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +17,8 @@ use crate::registry::definition::Definition;
 /// A dry run of one action, over any number of calls.
 pub(super) struct DryRun {
     is_requeue: bool,
-    /// The requeued tasks that would hold a key by now, by queue, task name and key.
-    holders: BTreeMap<(QueueName, String, Key), TaskId>,
+    /// The requeued tasks that would own a key by now, by queue, task name and key.
+    owners: BTreeMap<(QueueName, String, Key), TaskId>,
     /// The name of the task that each alias stands for. A task shares its keys with its aliases.
     names: BTreeMap<String, String>,
 }
@@ -40,7 +43,7 @@ impl DryRun {
         for definition in definitions.values().filter_map(|text| serde_json::from_str::<Definition>(text).ok()) {
             names.extend(definition.aliases.into_iter().map(|alias| (alias, definition.name.clone())));
         }
-        Ok(Self { is_requeue, holders: BTreeMap::new(), names })
+        Ok(Self { is_requeue, owners: BTreeMap::new(), names })
     }
 
     /// Returns those tasks to which the action would apply, and adds the others to `skipped`. All are in one queue.
@@ -78,10 +81,10 @@ impl DryRun {
         }
         let name = self.names.get(name).map_or(name, String::as_str);
         let keys: Vec<_> = keys.map(|key| (id.queue().clone(), name.to_owned(), key)).collect();
-        if let Some(holder) = keys.iter().filter_map(|key| self.holders.get(key)).find(|holder| *holder != id) {
-            return ActionOutcome::KeyConflict(holder.clone());
+        if let Some(owner) = keys.iter().filter_map(|key| self.owners.get(key)).find(|owner| *owner != id) {
+            return ActionOutcome::KeyConflict(owner.clone());
         }
-        self.holders.extend(keys.into_iter().map(|key| (key, id.clone())));
+        self.owners.extend(keys.into_iter().map(|key| (key, id.clone())));
         alone
     }
 }

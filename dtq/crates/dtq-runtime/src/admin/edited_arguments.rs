@@ -22,16 +22,26 @@ pub(super) fn merge_secrets(
     let Ok(arguments) = serde_json::from_slice::<Arguments<'_>>(edited) else {
         return stored_secrets::reject(edited).map(|()| edited.clone());
     };
-    let mut secret: Arguments<'_> = serde_json::from_slice(stored).unwrap_or_default();
-    secret.retain(|_, value| stored_secrets::any(value.get().as_bytes()));
+    let mut with_secrets: Arguments<'_> = serde_json::from_slice(stored).unwrap_or_default();
+    with_secrets.retain(|_, value| stored_secrets::any(value.get().as_bytes()));
 
-    let is_kept =
-        |(name, value): &(String, &RawValue)| secret.get(name).is_some_and(|stored| is_shown_as(stored, value));
-    let (kept, others): (Arguments<'_>, Arguments<'_>) = arguments.into_iter().partition(is_kept);
+    // `restored` gets the stored value of each argument with a secret that the operator has left as it was shown.
+    let mut restored = Arguments::new();
+    let mut others = Arguments::new();
+    for (name, value) in arguments {
+        if let Some(&stored_value) = with_secrets.get(&name)
+            && is_shown_as(stored_value, value)
+        {
+            restored.insert(name, stored_value);
+        } else {
+            others.insert(name, value);
+        }
+    }
+
     // The text that is checked must be the text that is stored.
-    let changed = if kept.is_empty() { edited.clone() } else { encode(&others) };
+    let changed = if restored.is_empty() { edited.clone() } else { encode(&others) };
     stored_secrets::reject(&changed)?;
-    for (name, value) in others.iter().filter(|(name, _)| secret.contains_key(*name)) {
+    for (name, value) in others.iter().filter(|(name, _)| with_secrets.contains_key(*name)) {
         if value.get().contains(REDACTED) {
             return Err(format!(
                 "the changed argument `{name}` still contains {REDACTED}: replace it with the secret's real value"
@@ -40,16 +50,15 @@ pub(super) fn merge_secrets(
         if definition.signature.is_none() {
             return Err(format!(
                 "the argument `{name}` contains a secret, which only a program with the task function can change: \
-                 requeue the task \
-                 through that program"
+                 requeue the task through that program"
             ));
         }
     }
 
-    secret.retain(|name, _| kept.contains_key(name));
-    let payload = if kept.is_empty() { edited.clone() } else { encode(&others.into_iter().chain(secret).collect()) };
+    let payload =
+        if restored.is_empty() { edited.clone() } else { encode(&others.into_iter().chain(restored).collect()) };
     match &definition.signature {
-        // Arguments that do not decode may have a secret after the error.
+        // The task is known to have secrets, so its arguments must decode. A secret after a decoding error would stay plain text.
         Some(signature) if stored_secrets::any(stored) => client.with_secrets(|| signature.reencode(&payload)),
         Some(signature) => signature.protect_secrets(client, payload),
         None => definition.reject_plain_secrets(&changed).map(|()| payload),

@@ -68,7 +68,10 @@ impl Definition {
         }
         // This precedes the check of the types, which would decode a stored secret.
         stored_secrets::reject(payload).map_err(PayloadError::Undecodable)?;
-        self.signature.iter().try_for_each(|own| payload_check::check_types(own, payload))
+        if let Some(signature) = &self.signature {
+            payload_check::check_types(signature, payload)?;
+        }
+        Ok(())
     }
 
     /// Checks a call, and returns its task.
@@ -86,7 +89,7 @@ impl Definition {
 
         let missing = [task.idempotency.is_none(), task.unique.is_none(), task.group.is_none()];
         for ((option, template), is_missing) in self.templates().into_iter().zip(missing) {
-            if let Some(template) = template.filter(|_| is_missing) {
+            if is_missing && let Some(template) = template {
                 return Err(CallError::NeedsFunction { option, template: template.to_owned() });
             }
         }
@@ -95,10 +98,13 @@ impl Definition {
 
     /// The same for the call of a schedule, which can have a group but no other key.
     pub fn resolve_scheduled(&self, client: &Client, call: NamedCall) -> Result<NewTask, CallError> {
-        match self.templates() {
-            [(option, Some(_)), _, _] | [_, (option, Some(_)), _] => Err(CallError::InSchedule(option)),
-            _ => self.resolve(client, call),
+        let [idempotency, unique, _group] = self.templates();
+        for (option, template) in [idempotency, unique] {
+            if template.is_some() {
+                return Err(CallError::InSchedule(option));
+            }
         }
+        self.resolve(client, call)
     }
 
     /// Returns arguments that were written as JSON in their stored form. Only their types show where the secrets are.

@@ -43,10 +43,19 @@ pub struct ErrorGroup {
     pub example: TaskId,
 }
 
+/// What the tasks of an [`ErrorGroup`] have in common.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct GroupKey {
+    queue: QueueName,
+    name: String,
+    kind: ErrorKind,
+    pattern: String,
+}
+
 /// Builds [`ErrorGroups`] from one task at a time.
 #[derive(Default)]
 pub(super) struct Grouper {
-    groups: HashMap<(QueueName, String, ErrorKind, String), ErrorGroup>,
+    groups: HashMap<GroupKey, ErrorGroup>,
     others: u64,
 }
 
@@ -56,7 +65,12 @@ impl Grouper {
         let Some(failure) = task.last_failure else { return };
         let at = task.status_since.unwrap_or(task.enqueued_at);
         let is_full = self.groups.len() >= ErrorGroups::MAX_GROUPS;
-        let key = (task.id.queue().clone(), task.task, failure.kind, ErrorGroup::pattern_of(&failure.message));
+        let key = GroupKey {
+            queue: task.id.queue().clone(),
+            name: task.task,
+            kind: failure.kind,
+            pattern: ErrorGroup::pattern_of(&failure.message),
+        };
         match self.groups.entry(key) {
             Entry::Occupied(entry) => {
                 let group = entry.into_mut();
@@ -69,7 +83,7 @@ impl Grouper {
             }
             Entry::Vacant(_) if is_full => self.others += 1,
             Entry::Vacant(entry) => {
-                let (queue, name, kind, pattern) = entry.key().clone();
+                let GroupKey { queue, name, kind, pattern } = entry.key().clone();
                 let example = task.id;
                 entry.insert(ErrorGroup {
                     queue,
@@ -104,7 +118,7 @@ impl ErrorGroup {
     /// The maximum length of a pattern in bytes.
     pub const MAX_PATTERN: usize = 200;
 
-    /// Returns true if a message has a pattern, or the same pattern as another message.
+    /// Returns true if `other` is the pattern of `message`, or another message with that pattern.
     pub(super) fn is_alike(message: &str, other: &str) -> bool {
         let pattern = Self::pattern_of(message);
         pattern == other || pattern == Self::pattern_of(other)
@@ -118,13 +132,13 @@ impl ErrorGroup {
         let mut out = String::new();
         let mut rest = message.lines().next().unwrap_or_default();
         while let Some(first) = rest.chars().next() {
-            let word = rest.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(rest.len());
-            if word == 0 {
+            let word_len = rest.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(rest.len());
+            if word_len == 0 {
                 out.push(first);
                 rest = &rest[first.len_utf8()..];
                 continue;
             }
-            let (word, after) = rest.split_at(word);
+            let (word, after) = rest.split_at(word_len);
             if is_http_status(&out, word, after) {
                 out.push_str(word);
             } else {
@@ -141,22 +155,25 @@ fn is_http_status(before: &str, word: &str, after: &str) -> bool {
     let Some(status) = http::StatusCode::from_bytes(word.as_bytes()).ok().filter(|status| status.as_u16() < 600) else {
         return false;
     };
+    // Skips separators, and then a version: `HTTP/1.1` has already become `HTTP/#.#`.
     let mut words = before
         .trim_end_matches([' ', ':', '=', '(', '"'])
         .trim_end_matches(['/', '#', '.'])
         .rsplit(|c: char| !c.is_ascii_alphabetic());
     let previous = words.next().unwrap_or_default().to_ascii_lowercase();
+    // After a slash, the number is part of a path, such as `/status/200`.
     let is_announced = ["http", "status", "statuscode", "code", "returned", "responded"].contains(&&*previous)
         && !before.ends_with('/');
     is_announced
         || status.canonical_reason().is_some_and(|reason| after.trim_start_matches([' ', ':', '(']).starts_with(reason))
 }
 
+/// Appends `#` for a hexadecimal word, or else the word with `#` for each run of digits.
 fn without_numbers(word: &str, out: &mut String) {
     let digits = word.strip_prefix("0x").unwrap_or(word);
     let hexadecimal =
         digits.bytes().all(|byte| byte.is_ascii_hexdigit()) && digits.bytes().any(|byte| byte.is_ascii_digit());
-    if hexadecimal && !digits.is_empty() {
+    if hexadecimal {
         out.push('#');
         return;
     }

@@ -262,7 +262,7 @@ pub fn parse_pair(text: &str) -> Result<(String, String), String> {
 
 fn join(values: &[impl Display]) -> Option<String> {
     let names: Vec<_> = values.iter().map(ToString::to_string).collect();
-    (!names.is_empty()).then(|| names.join(","))
+    if names.is_empty() { None } else { Some(names.join(",")) }
 }
 
 /// Formats the filter as `field:value` terms, which [`FromStr`] parses again.
@@ -298,7 +298,10 @@ impl FromStr for TaskFilter {
             let value = take_value(&mut rest).map_err(ParseFilterError)?;
             match name {
                 Some(name) => filter.set(name, &value).map_err(ParseFilterError)?,
-                None => words.push((value, &term[..term.len() - rest.len()])),
+                None => {
+                    let as_written = &term[..term.len() - rest.len()];
+                    words.push((value, as_written));
+                }
             }
             rest = rest.trim_start();
         }
@@ -338,7 +341,9 @@ fn take_field_name<'a>(rest: &mut &'a str) -> Option<&'a str> {
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_lowercase() || c == '_' || c == '-');
     let has_value = value.starts_with(|c: char| !c.is_whitespace() && c != ':' && c != '/');
     let is_field = FIELDS.iter().any(|field| field.name == name);
-    if !(is_field || is_name && has_value) {
+    // A misspelled field must cause an error, and not become a search.
+    let looks_like_field = is_name && has_value;
+    if !is_field && !looks_like_field {
         return None;
     }
     *rest = value;

@@ -37,15 +37,9 @@ impl Definition {
     }
 }
 
-/// Returns whether the idempotency key, the unique key and the group of a task certainly stay valid.
-fn still_valid(signature: Option<&Signature>, task: &Record, payload: &[u8]) -> [bool; 3] {
-    let keys_of = |payload| signature.and_then(|signature| signature.keys(payload).ok()).unwrap_or_default();
-    let Keys { idempotency, unique, group } = keys_of(payload);
-    [
-        task.idempotency_key.is_none() || task.idempotency_key == idempotency.map(|new| new.key),
-        task.unique_key.is_none() || task.unique_key == unique,
-        group.is_some() && group == keys_of(&task.payload).group,
-    ]
+/// Returns no keys if the program lacks the function, or cannot decode the arguments.
+fn build_keys(signature: Option<&Signature>, payload: &[u8]) -> Keys {
+    signature.and_then(|signature| signature.keys(payload).ok()).unwrap_or_default()
 }
 
 /// Returns an error if new arguments would give a task another key or group.
@@ -55,15 +49,22 @@ fn still_valid(signature: Option<&Signature>, task: &Record, payload: &[u8]) -> 
 pub(super) fn check_unchanged(definition: &Definition, task: &Record, payload: &[u8]) -> Result<(), RequeueError> {
     let old = arguments(&task.payload);
     let new = arguments(payload);
-    let parts = [
-        ("idempotency key", &definition.idempotency_key),
-        ("unique key", &definition.unique),
-        ("group", &definition.group),
-    ];
-    for ((part, template), is_valid) in
-        parts.into_iter().zip(still_valid(definition.signature.as_deref(), task, payload))
-    {
-        if let Some(template) = template.as_deref().filter(|_| !is_valid)
+
+    let signature = definition.signature.as_deref();
+    let built = build_keys(signature, payload);
+    let keeps_idempotency_key =
+        task.idempotency_key.is_none() || task.idempotency_key == built.idempotency.map(|new| new.key);
+    let keeps_unique_key = task.unique_key.is_none() || task.unique_key == built.unique;
+    // The call may have overridden the stored group, so this compares with the group of the old arguments.
+    let keeps_group = built.group.is_some() && built.group == build_keys(signature, &task.payload).group;
+
+    for (part, template, is_certainly_unchanged) in [
+        ("idempotency key", &definition.idempotency_key, keeps_idempotency_key),
+        ("unique key", &definition.unique, keeps_unique_key),
+        ("group", &definition.group, keeps_group),
+    ] {
+        if !is_certainly_unchanged
+            && let Some(template) = template
             && let Some(argument) = definition.changed_argument(template, &old, &new)
         {
             return Err(RequeueError::ChangesKey { id: task.id.clone(), part, argument: argument.to_owned() });
@@ -99,6 +100,7 @@ impl Signature {
             if stored.is_none() || *stored == new {
                 continue;
             }
+            // If the deployed template or a bare `unique` reproduces the stored key, the caller did not choose that key.
             let is_certain =
                 template.into_iter().chain([ALL_ARGUMENTS]).any(|template| fill_in(template, &task.payload) == *stored);
             if is_certain || new.is_some() {

@@ -111,10 +111,11 @@ impl<'a> Scan<'a> {
             }
         }
 
-        let (progress, conditions) = (tasks.progress.clone(), tasks.conditions.clone());
+        let progress = tasks.progress.clone();
+        let typed_search = tasks.typed_search.clone();
         let predicate = Arc::new(move |task: &TaskSummary, now| {
             progress.scanned.fetch_add(1, Ordering::Relaxed);
-            conditions.matches(task) && predicate(task, now)
+            typed_search.matches(task) && predicate(task, now)
         });
         Ok(Self {
             tasks,
@@ -151,8 +152,9 @@ impl<'a> Scan<'a> {
             return Ok(self);
         }
 
-        let first = self.remaining.iter().position(|part| part.0 == status).ok_or_else(invalid)?;
-        let done = self.remaining.range(first..).take_while(|part| part.0 == status && part.1 < queue).count();
+        // Drops the earlier statuses, and then the earlier queues of the cursor's status.
+        let first = self.remaining.iter().position(|(other, _)| *other == status).ok_or_else(invalid)?;
+        let done = self.remaining.range(first..).take_while(|(other, name)| *other == status && *name < queue).count();
         self.remaining.drain(..first + done);
         if self.remaining.front() == Some(&(status, queue)) {
             self.within = parts.next().filter(|within| !within.is_empty()).map(str::to_owned);
@@ -172,6 +174,7 @@ impl<'a> Scan<'a> {
             };
 
             let Some((tasks, within)) = read else {
+                // The queue's node is down, so its other statuses are skipped too.
                 self.remaining.retain(|(_, other)| *other != queue);
                 self.within = None;
                 return Ok(Some(Vec::new()));
@@ -226,7 +229,9 @@ impl<'a> Scan<'a> {
         while tasks.len() < limit && full_calls < MAX_FULL_CALLS {
             let Some(found) = self.next(limit - tasks.len()).await? else { break };
             tasks.extend(found);
-            full_calls += usize::from(self.within.is_some());
+            if self.within.is_some() {
+                full_calls += 1;
+            }
             if started.elapsed() >= MAX_PAGE_TIME {
                 break;
             }

@@ -18,7 +18,7 @@ impl Queue {
         self.points(SeriesSelector::Queue, span, span.points()).await
     }
 
-    /// Returns the attempts of one task name, like [`Queue::series`] but without samples. The steps are 5 min for spans
+    /// Returns the attempts of one task name, like [`Queue::series`] but without samples. The intervals are 5 min for spans
     /// up to eight hours, and 2 h for longer ones.
     ///
     /// # Errors
@@ -26,8 +26,8 @@ impl Queue {
     /// store fails.
     pub async fn task_series(&self, task: &str, span: SeriesSpan) -> Result<Vec<SeriesPoint>, StoreError> {
         check_task_name(task)?;
-        let steps = span.length().as_secs() / span.of_tasks().step().as_secs();
-        self.points(SeriesSelector::Task(task.to_owned()), span.of_tasks(), steps as usize).await
+        let intervals = span.length().as_secs() / span.of_tasks().step().as_secs();
+        self.points(SeriesSelector::Task(task.to_owned()), span.of_tasks(), intervals as usize).await
     }
 
     /// Returns the length of a recent window, between 10 and 15 min, and the attempts in that window by task name.
@@ -39,7 +39,7 @@ impl Queue {
             queue: self.name()?.clone(),
             of: SeriesSelector::EachTask,
             span: SeriesSpan::EightHours,
-            steps: 3,
+            intervals: 3,
         };
         let StoredPoints { points, now } = self.client.store().series(query.clone()).await?;
         let mut tasks = BTreeMap::<_, AttemptCounts>::new();
@@ -47,12 +47,17 @@ impl Queue {
         Ok((now.since(query.start(now)), tasks))
     }
 
-    /// Returns the latest steps of one series, also those without data.
-    async fn points(&self, of: SeriesSelector, span: SeriesSpan, steps: usize) -> Result<Vec<SeriesPoint>, StoreError> {
-        let query = SeriesQuery { queue: self.name()?.clone(), of, span, steps };
+    /// Returns the latest points of one series, also those without data.
+    async fn points(
+        &self,
+        of: SeriesSelector,
+        span: SeriesSpan,
+        intervals: usize,
+    ) -> Result<Vec<SeriesPoint>, StoreError> {
+        let query = SeriesQuery { queue: self.name()?.clone(), of, span, intervals };
         let StoredPoints { points, now } = self.client.store().series(query).await?;
         let mut stored: BTreeMap<_, _> = points.into_iter().map(|(_, point)| (point.at, point)).collect();
-        let starts = (0..steps).rev().map(|back| span.step_start(now, back));
+        let starts = (0..intervals).rev().map(|back| span.interval_start(now, back));
         Ok(starts
             .map(|at| stored.remove(&at).unwrap_or_else(|| SeriesPoint { at, ..SeriesPoint::default() }))
             .collect())

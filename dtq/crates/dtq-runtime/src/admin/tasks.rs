@@ -40,8 +40,9 @@ use crate::client::{ActionCall, Client, Queue};
 pub struct Tasks {
     pub(super) client: Client,
     pub(super) filter: TaskFilter,
-    /// What a [`TaskList`](super::TaskList) demands in addition.
-    pub(super) conditions: TaskSearch,
+    /// The search of the [`TaskList`](super::TaskList) that this selection was made from. A task must match it too, because `filter`
+    /// cannot express aliases or a key. The default matches every task.
+    pub(super) typed_search: TaskSearch,
     pub(super) order: ListOrder,
     /// An invalid queue name, which the first call to the store reports.
     pub(super) invalid_queue: Option<NameError>,
@@ -58,7 +59,7 @@ impl Client {
         Tasks {
             client: self.clone(),
             filter: TaskFilter::default(),
-            conditions: TaskSearch::default(),
+            typed_search: TaskSearch::default(),
             order: ListOrder::OldestFirst,
             invalid_queue: None,
             progress: Arc::default(),
@@ -313,16 +314,18 @@ impl Tasks {
         })
     }
 
+    /// Returns the selection for an action in a transaction, which supports only one group of one queue.
     fn targets(&self) -> Targets {
+        // Moves the supported conditions out of `rest`. Any condition that remains is unsupported.
         let mut rest = self.filter.clone();
         let queue = rest.queue.pop();
         let statuses = std::mem::take(&mut rest.status);
         let search =
             TaskSearch { names: Vec::from_iter(rest.task.take()), group: rest.group.take(), key: None, statuses };
-        let is_complete = queue.is_some() && self.invalid_queue.is_none() && rest == TaskFilter::default();
+        let is_supported = queue.is_some() && self.invalid_queue.is_none() && rest == TaskFilter::default();
         Targets {
             place: Place { client: Some(self.client.clone()), queue: queue.unwrap_or_default().to_string() },
-            selection: if is_complete { search.to_selection() } else { None },
+            selection: if is_supported { search.to_selection() } else { None },
         }
     }
 

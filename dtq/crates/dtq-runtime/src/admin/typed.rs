@@ -62,7 +62,7 @@ impl<T: Task> TaskList<T> {
         self
     }
 
-    /// Selects the tasks with this idempotency key or unique key, including earlier ones that no longer hold it.
+    /// Selects the tasks with this idempotency key or unique key, including earlier ones that no longer own it.
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.search.key = Some(key.into());
         self
@@ -159,8 +159,10 @@ impl<T: Task> TaskList<T> {
         let mut tasks = client.tasks().queue(queue);
         tasks.filter.group.clone_from(&self.search.group);
         // The filter is what the audit log shows, but it can have only one name.
-        tasks.filter.task = T::DEF.aliases.is_empty().then(|| T::DEF.name.to_owned());
-        tasks.conditions = self.search.clone();
+        if T::DEF.aliases.is_empty() {
+            tasks.filter.task = Some(T::DEF.name.to_owned());
+        }
+        tasks.typed_search = self.search.clone();
         Ok(tasks)
     }
 }

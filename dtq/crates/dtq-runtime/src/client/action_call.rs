@@ -60,7 +60,11 @@ impl Place {
     }
 
     pub(crate) fn resolve(&self) -> Result<(Client, QueueName), StoreError> {
-        Ok((self.client.clone().map_or_else(Client::current, Ok)?, QueueName::new(&self.queue)?))
+        let client = match &self.client {
+            Some(client) => client.clone(),
+            None => Client::current()?,
+        };
+        Ok((client, QueueName::new(&self.queue)?))
     }
 }
 

@@ -1,4 +1,7 @@
 //! Batches concurrent single-task enqueue calls: calls made while another call is in flight share the next round trip.
+//!
+//! The first call is sent at once by its own caller, so a lone call needs no timer and no Tokio task. If a second call arrives
+//! meanwhile, it spawns a [`Sender`], which sends one batch after the other until no call is pending.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -30,11 +33,11 @@ type FirstCall = Shared<BoxFuture<'static, Result<Vec<EnqueueOutcome>>>>;
 struct Backlog {
     /// The call in flight, or `None` once a [`Sender`] has taken over.
     first: Option<FirstCall>,
-    waiting: Vec<WaitingCall>,
+    pending: Vec<PendingCall>,
 }
 
 /// An enqueue call that waits for the next batch.
-struct WaitingCall {
+struct PendingCall {
     task: NewTask,
     reply: oneshot::Sender<Result<EnqueueOutcome>>,
 }
@@ -54,11 +57,11 @@ impl Batcher {
         };
         let key = (Handle::current().id(), task.queue.clone());
         match self.join(&key, task) {
-            Turn::Now(call) => {
+            Dispatch::Now(call) => {
                 let guard = FirstCallGuard { batcher: self, key, call };
                 guard.call.clone().await
             }
-            Turn::Later(reply) => {
+            Dispatch::Later(reply) => {
                 let reply = reply.await.unwrap_or_else(|_| {
                     let store = self.store.location().address.clone();
                     let detail = "the Tokio runtime of this call has shut down".into();
@@ -70,35 +73,35 @@ impl Batcher {
     }
 
     /// Makes a task the first call, or adds it to the next batch. The first task that has to wait starts the sender.
-    fn join(self: &Arc<Self>, key: &BatchKey, task: NewTask) -> Turn {
+    fn join(self: &Arc<Self>, key: &BatchKey, task: NewTask) -> Dispatch {
         let mut backlogs = lock(&self.backlogs);
         let backlog = match backlogs.entry(key.clone()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 let store = self.store.clone();
                 let call = async move { store.enqueue(vec![task]).await }.boxed().shared();
-                entry.insert(Backlog { first: Some(call.clone()), waiting: Vec::new() });
-                return Turn::Now(call);
+                entry.insert(Backlog { first: Some(call.clone()), pending: Vec::new() });
+                return Dispatch::Now(call);
             }
         };
         let (reply, receiver) = oneshot::channel();
-        backlog.waiting.push(WaitingCall { task, reply });
+        backlog.pending.push(PendingCall { task, reply });
         let first = backlog.first.take();
         drop(backlogs);
 
         if let Some(first) = first {
             tokio::spawn(in_process(Sender { batcher: self.clone(), key: key.clone(), is_done: false }.run(first)));
         }
-        Turn::Later(receiver)
+        Dispatch::Later(receiver)
     }
 
     /// Takes the calls of the next batch. If there are none, removes the backlog, and the sender must stop.
-    fn next(&self, key: &BatchKey) -> Vec<WaitingCall> {
+    fn next_batch(&self, key: &BatchKey) -> Vec<PendingCall> {
         let mut backlogs = lock(&self.backlogs);
-        let Some(Backlog { waiting, .. }) = backlogs.get_mut(key) else { return Vec::new() };
+        let Some(Backlog { pending, .. }) = backlogs.get_mut(key) else { return Vec::new() };
         // Calls that were dropped are not sent.
-        waiting.retain(|call| !call.reply.is_closed());
-        let next: Vec<_> = waiting.drain(..waiting.len().min(BATCH)).collect();
+        pending.retain(|call| !call.reply.is_closed());
+        let next: Vec<_> = pending.drain(..pending.len().min(BATCH)).collect();
         if next.is_empty() {
             backlogs.remove(key);
         }
@@ -106,7 +109,7 @@ impl Batcher {
     }
 
     /// Sends the tasks of several calls in one round trip, and returns the store's reply to each call.
-    async fn send_batch(&self, calls: Vec<WaitingCall>) {
+    async fn send_batch(&self, calls: Vec<PendingCall>) {
         let (tasks, replies): (Vec<_>, Vec<_>) = calls.into_iter().map(|call| (call.task, call.reply)).unzip();
         let mut sent = self.store.enqueue(tasks).await.map(Vec::into_iter);
         for reply in replies {
@@ -114,14 +117,16 @@ impl Batcher {
                 Ok(accepted) => accepted.next().map(Ok),
                 Err(error) => Some(Err(error.clone())),
             };
-            // The call may have been dropped meanwhile.
-            let _ = answer.map(|answer| reply.send(answer));
+            if let Some(answer) = answer {
+                // The call may have been dropped meanwhile.
+                let _ = reply.send(answer);
+            }
         }
     }
 }
 
 /// When a call is sent.
-enum Turn {
+enum Dispatch {
     Now(FirstCall),
     Later(oneshot::Receiver<Result<EnqueueOutcome>>),
 }
@@ -156,7 +161,7 @@ impl Sender {
         // The first caller gets this reply, too.
         let _ = first.await;
         loop {
-            let calls = self.batcher.next(&self.key);
+            let calls = self.batcher.next_batch(&self.key);
             if calls.is_empty() {
                 self.is_done = true;
                 return;
@@ -167,7 +172,7 @@ impl Sender {
 }
 
 impl Drop for Sender {
-    /// Fails the waiting calls if the runtime shuts down.
+    /// Fails the pending calls if the runtime shuts down.
     fn drop(&mut self) {
         if !self.is_done {
             lock(&self.batcher.backlogs).remove(&self.key);

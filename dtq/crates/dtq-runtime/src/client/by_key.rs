@@ -47,7 +47,7 @@ pub(crate) struct KeyQuery {
     pub(crate) def: &'static TaskDef,
     pub(crate) key: String,
     pub(crate) place: Place,
-    /// True if an equal idempotency key does not count.
+    /// True to look up only the unique key, and ignore an idempotency key with the same text.
     is_unique: bool,
 }
 

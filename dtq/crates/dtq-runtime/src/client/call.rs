@@ -11,6 +11,7 @@ use dtq_core::internal::poll_or_keep;
 use dtq_core::types::{Delay, Idempotency, NewTask, Timestamp, UniqueMode};
 use tokio::time::Instant;
 
+use super::defaults::Purpose;
 use super::overrides::Overrides;
 use super::payloads::Payloads;
 use super::request::{Reply, Request, enqueue, handles, into_handle, into_handles};
@@ -153,11 +154,12 @@ impl Options {
     fn client(&self) -> Result<Client, EnqueueError> {
         match &self.client {
             Some(client) => Ok(client.clone()),
-            None => current::get(true).map_err(|cause| EnqueueError::Store { tasks: 1, cause }),
+            None => current::get(Purpose::Enqueue).map_err(|cause| EnqueueError::Store { tasks: 1, cause }),
         }
     }
 }
 
+/// The methods that [`Call`] and [`CallMany`] have in common.
 macro_rules! option_methods {
     () => {
         /// Enqueues the task in this queue instead of the task's own.
@@ -287,8 +289,7 @@ macro_rules! option_methods {
         }
 
         /// Adds a pair to the task's [`Metadata`](dtq_core::types::Metadata). It replaces an inherited pair with the same key.
-        /// The enqueue fails
-        /// with [`EnqueueError::Invalid`] if the metadata exceeds its limits.
+        /// The enqueue fails with [`EnqueueError::Invalid`] if the metadata exceeds its limits.
         pub fn meta(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
             self.options.overrides.metadata.insert(key, value);
             self
@@ -354,7 +355,7 @@ macro_rules! option_methods {
 ///   has been stored, and enqueuing it again creates a duplicate unless it has an [idempotency
 ///   key](Call::idempotency_key).
 /// - [`QueueFull`](EnqueueError::QueueFull) if the queue has reached its depth limit.
-/// - [`InProgress`](EnqueueError::InProgress) if another task holds the call's key.
+/// - [`InProgress`](EnqueueError::InProgress) if another task owns the call's key.
 /// - Another variant if the call is invalid, for example because it exceeds the [`ClientLimits`](crate::ClientLimits).
 ///   Nothing was sent.
 ///
@@ -518,6 +519,7 @@ impl<T: Task> fmt::Debug for CallMany<T> {
 
 fn unencodable(def: &TaskDef, error: &serde_json::Error, limit: usize) -> EnqueueError {
     let task = def.name.to_owned();
+    // The encoder reports the size limit as an I/O error.
     if error.is_io() {
         EnqueueError::PayloadTooLarge { task, limit }
     } else {

@@ -130,7 +130,8 @@ impl Client {
         changes: TaskChanges,
         reason: impl Into<String>,
     ) -> ActionCall<Result<ActionOutcome, ChangeError>> {
-        let (client, id) = (self.clone(), id.clone());
+        let client = self.clone();
+        let id = id.clone();
         ActionCall::new(Targets::of_id(self, &id), Some(changes), reason.into(), |reason| async move {
             Ok(client.act_on(&id, TaskAction::Change(changes.check(&client)?), reason).await?)
         })

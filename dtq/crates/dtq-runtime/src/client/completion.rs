@@ -52,8 +52,8 @@ struct State {
     waiters: Waiters,
     /// The queues that the reader is reading. Interrupting it for another one closes its connection.
     queues: Vec<QueueName>,
-    /// The number of the running reader; 0 when there is none.
-    reader: u64,
+    /// The number of the running reader, if there is one.
+    reader: Option<u64>,
     readers_started: u64,
 }
 
@@ -82,10 +82,10 @@ impl CompletionWatcher {
         let is_new_queue = !state.queues.contains(id.queue());
         let sender = state.waiters.entry(id.clone()).or_insert_with(|| watch::channel(Notice::default()).0);
         let receiver = sender.subscribe();
-        if state.reader == 0 {
+        if state.reader.is_none() {
             state.readers_started += 1;
-            state.reader = state.readers_started;
-            let guard = ReaderGuard { shared: shared.clone(), number: state.reader };
+            state.reader = Some(state.readers_started);
+            let guard = ReaderGuard { shared: shared.clone(), number: state.readers_started };
             // A runtime that is shutting down drops the task at once, and the guard then takes the lock.
             drop(state);
             tokio::spawn(in_process(boxed(async move { read(&guard.shared).await })));
@@ -107,7 +107,7 @@ impl WatcherState {
         queues.sort();
         queues.dedup();
         if queues.is_empty() {
-            state.reader = 0;
+            state.reader = None;
         }
         state.queues.clone_from(&queues);
         queues
@@ -141,12 +141,13 @@ struct ReaderGuard {
 impl Drop for ReaderGuard {
     fn drop(&mut self) {
         let mut state = lock(&self.shared.state);
-        if state.reader == self.number {
-            state.reader = 0;
+        if state.reader == Some(self.number) {
+            state.reader = None;
         }
     }
 }
 
+/// Follows the event logs of the watched queues, until no waiter is left.
 async fn read(shared: &WatcherState) {
     let mut after = EventCursor::end();
     let mut covered = Vec::new();
@@ -156,8 +157,8 @@ async fn read(shared: &WatcherState) {
             return;
         }
         // The first read of a queue only finds the end of its event log.
-        let begins = queues != covered;
-        let wait = if begins { Duration::ZERO } else { READ_WAIT };
+        let is_first_read = queues != covered;
+        let wait = if is_first_read { Duration::ZERO } else { READ_WAIT };
         let query = EventQuery::new(queues.clone(), after.clone()).wait(wait);
         let page = tokio::select! {
             biased;
@@ -168,7 +169,7 @@ async fn read(shared: &WatcherState) {
             Ok(page) => {
                 shared.notify(&page.events);
                 after = page.next;
-                if begins {
+                if is_first_read {
                     covered = queues;
                     shared.request_checks();
                 }

@@ -4,7 +4,8 @@ use dtq_core::store::StoreError;
 use dtq_core::types::Metadata;
 use tokio::task::futures::TaskLocalFuture;
 
-use super::{Client, defaults};
+use super::Client;
+use super::defaults::{self, Purpose};
 use crate::secret::{KEY_RING, KeyRing};
 
 tokio::task_local! {
@@ -14,12 +15,12 @@ tokio::task_local! {
 /// The future of [`Client::scope`].
 pub type ClientScope<F> = TaskLocalFuture<Client, TaskLocalFuture<KeyRing, F>>;
 
-/// Returns the client of the surrounding scope, or else the default. `enqueues`: the caller enqueues a task.
-pub(super) fn get(enqueues: bool) -> Result<Client, StoreError> {
-    SCOPED.try_with(Client::clone).or_else(|_| defaults::get(enqueues))
+/// Returns the client of the surrounding scope, or else the default.
+pub(super) fn get(purpose: Purpose) -> Result<Client, StoreError> {
+    SCOPED.try_with(Client::clone).or_else(|_| defaults::get(purpose))
 }
 
-/// Returns the current client for a call in a database transaction, unless it would have to be created.
+/// Returns the current client for a call through an outbox, unless it would have to be created.
 pub(super) fn for_encoding() -> Result<Option<Client>, StoreError> {
     SCOPED.try_with(|client| Some(client.clone())).or_else(|_| defaults::for_encoding())
 }

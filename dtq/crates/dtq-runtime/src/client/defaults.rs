@@ -51,6 +51,7 @@ struct Runtime {
 struct Candidates {
     first: Client,
     location: String,
+    /// The store of a client that does not use `location`, if there is one.
     other_location: Option<String>,
     /// True if any of them encrypts secrets.
     has_keys: bool,
@@ -72,8 +73,12 @@ impl Candidates {
         self.other_location = other.or(self.other_location.take());
     }
 
+    /// Returns the first client, or an error if the clients use different stores.
     fn only(&self) -> Result<&Client, StoreError> {
-        self.other_location.as_ref().map_or(Ok(&self.first), |other| Err(ambiguous(&self.location, other)))
+        match &self.other_location {
+            None => Ok(&self.first),
+            Some(other) => Err(ambiguous(&self.location, other)),
+        }
     }
 }
 
@@ -88,12 +93,15 @@ impl Defaults {
     fn of_runtime(&self, id: Option<Id>) -> Result<Option<&Client>, StoreError> {
         let Some(runtime) = self.runtimes.iter().find(|runtime| Some(runtime.id) == id) else { return Ok(None) };
         let client = runtime.clients.only()?;
-        match self.process.as_ref().filter(|_| !runtime.has_test) {
-            None => Ok(Some(client)),
-            Some(process) if process.location == runtime.clients.location => Ok(Some(&process.first)),
-            // The caller may be the application, or a future that a handler has spawned.
-            Some(process) => Err(ambiguous(&process.location, &runtime.clients.location)),
+        if runtime.has_test {
+            return Ok(Some(client));
         }
+        let Some(process) = &self.process else { return Ok(Some(client)) };
+        if process.location != runtime.clients.location {
+            // The caller may be the application, or a future that a handler has spawned.
+            return Err(ambiguous(&process.location, &runtime.clients.location));
+        }
+        Ok(Some(&process.first))
     }
 
     /// Returns the client for a call on any other runtime; `None` if it has to be created.
@@ -107,11 +115,14 @@ impl Defaults {
 
     /// Returns the clients that a call on any other runtime could mean. Its caller may be a thread that a handler has spawned.
     fn process_candidates(&self) -> Option<Candidates> {
-        let workers = self.workers.iter().filter(|_| !self.is_chosen);
-        self.process.iter().chain(workers).cloned().reduce(|mut all, more| {
-            all.merge(more);
-            all
-        })
+        if self.is_chosen {
+            return self.process.clone();
+        }
+        let Some(mut candidates) = self.process.clone() else { return self.workers.clone() };
+        if let Some(workers) = &self.workers {
+            candidates.merge(workers.clone());
+        }
+        Some(candidates)
     }
 }
 
@@ -119,8 +130,16 @@ fn current_runtime() -> Option<Id> {
     Handle::try_current().ok().map(|runtime| runtime.id())
 }
 
-/// `enqueues`: the caller enqueues a task. If this creates a store, the program may not be in the folder of its workers.
-pub(super) fn get(enqueues: bool) -> Result<Client, StoreError> {
+/// Why a caller needs a client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Creating a SQLite file for this logs a warning, because the program may not be in the directory of its workers.
+    Enqueue,
+    Other,
+}
+
+/// Returns the client of the current runtime, or else that of the process, which the first call creates.
+pub(super) fn get(purpose: Purpose) -> Result<Client, StoreError> {
     // Locked while the client is created, so that concurrent first uses share one client. This does no network I/O.
     let mut defaults = lock(&DEFAULTS);
     if let Some(client) = defaults.of_runtime(current_runtime())? {
@@ -130,14 +149,14 @@ pub(super) fn get(enqueues: bool) -> Result<Client, StoreError> {
         return Ok(client);
     }
 
-    let client = connect_as_configured(enqueues)?;
+    let client = connect_as_configured(purpose)?;
     defaults.process = Some(Candidates::of(&client));
     Ok(client)
 }
 
-fn connect_as_configured(enqueues: bool) -> Result<Client, StoreError> {
+fn connect_as_configured(purpose: Purpose) -> Result<Client, StoreError> {
     let url = connect::configured_url()?;
-    let is_new = enqueues && connect::missing_file(&url).is_some();
+    let is_new = purpose == Purpose::Enqueue && connect::missing_file(&url).is_some();
     let client = Client::connect(&url)?;
     let store = client.store().location().address.as_str();
     if is_new {
@@ -153,7 +172,7 @@ fn connect_as_configured(enqueues: bool) -> Result<Client, StoreError> {
     Ok(client)
 }
 
-/// Returns the client whose settings apply to a call in a database transaction, unless it would have to be created. The relay
+/// Returns the client whose settings apply to a call through an outbox, unless it would have to be created. The relay
 /// chooses the store for such a call, so workers on other runtimes make it ambiguous only if it has a secret to encrypt.
 pub(super) fn for_encoding() -> Result<Option<Client>, StoreError> {
     let defaults = lock(&DEFAULTS);
@@ -210,6 +229,7 @@ pub(super) fn use_on_runtime(client: &Client, user: RuntimeUser) {
     // A runtime that is shutting down drops the task at once, which needs the lock.
     drop(defaults);
 
+    // Tokio has no shutdown hook, but a runtime drops its unfinished tasks when it shuts down.
     let forget = ForgetRuntime(handle.id());
     handle.spawn(async move {
         let _forget = forget;

@@ -20,7 +20,7 @@ pub(crate) struct Encoder {
     /// The pairs that its tasks inherit.
     pub(super) metadata: Metadata,
     pub(super) enqueue_hook: Option<EnqueueHook>,
-    /// In a test, a flag that each call in a transaction sets.
+    /// In a test, a flag that each call through an outbox sets.
     pub(super) needs_relay: Option<Arc<AtomicBool>>,
 }
 
@@ -39,8 +39,10 @@ impl Encoder {
     /// client would have, and opens no store. Returns an error if the configured key ring is invalid, or if several
     /// clients are possible.
     pub(crate) fn of(client: Option<&super::Client>) -> Result<Self, String> {
-        let client = client.map_or_else(current::for_encoding, |client| Ok(Some(client.clone())));
-        match client.map_err(|error| error.to_string())? {
+        if let Some(client) = client {
+            return Ok(client.encoder.clone());
+        }
+        match current::for_encoding().map_err(|error| error.to_string())? {
             Some(client) => Ok(client.encoder),
             None => KeyRing::from_env().map(Self::new),
         }

@@ -34,7 +34,9 @@ impl Counters {
     /// Counts the tasks that the store has created.
     pub(super) fn count(self, replies: &[EnqueueOutcome]) {
         for (counter, reply) in self.first.iter().chain(&self.others).zip(replies) {
-            counter.fetch_add(matches!(reply, EnqueueOutcome::New(_)).into(), Ordering::Relaxed);
+            if matches!(reply, EnqueueOutcome::New(_)) {
+                counter.fetch_add(1, Ordering::Relaxed);
+            }
         }
     }
 }

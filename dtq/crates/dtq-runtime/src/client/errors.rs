@@ -122,7 +122,7 @@ pub enum EnqueueError {
     ///
     /// Some of the tasks may have been stored, in which case the message says so. Enqueuing them again creates
     /// duplicates, unless they have an [idempotency key](super::Call::idempotency_key).
-    #[error("{cause}{}", if may_be_stored(.cause) { again(*.tasks) } else { String::new() })]
+    #[error("{cause}{}", if may_be_stored(.cause) { duplicate_warning(*.tasks) } else { String::new() })]
     Store {
         /// How many tasks were sent.
         tasks: usize,
@@ -153,7 +153,7 @@ fn may_be_stored(cause: &StoreError) -> bool {
 }
 
 /// Returns a note that tasks may have been stored.
-fn again(tasks: usize) -> String {
+fn duplicate_warning(tasks: usize) -> String {
     let what = if tasks > 1 { format!("any of the {tasks} tasks") } else { "the task".to_owned() };
     format!(" ({what} may have been stored; without an idempotency key, enqueuing again may create a duplicate)")
 }
@@ -267,10 +267,12 @@ fn days(duration: Duration) -> String {
     const DAY: u64 = 86_400;
     let days = duration.as_secs() / DAY;
     let rest = Duration::from_secs(duration.as_secs() % DAY);
-    match (days, rest.is_zero()) {
-        (0, _) => humantime::format_duration(duration).to_string(),
-        (days, true) => format!("{days}d"),
-        (days, false) => format!("{days}d {}", humantime::format_duration(rest)),
+    if days == 0 {
+        humantime::format_duration(duration).to_string()
+    } else if rest.is_zero() {
+        format!("{days}d")
+    } else {
+        format!("{days}d {}", humantime::format_duration(rest))
     }
 }
 
@@ -280,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_failure_says_how_many_tasks_may_have_been_stored() {
-        assert!(again(1).contains("the task may have been stored"));
-        assert!(again(300).contains("any of the 300 tasks may have been stored"));
+        assert!(duplicate_warning(1).contains("the task may have been stored"));
+        assert!(duplicate_warning(300).contains("any of the 300 tasks may have been stored"));
     }
 }

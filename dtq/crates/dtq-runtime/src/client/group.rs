@@ -1,9 +1,10 @@
 //! One group of a queue: its pause and its own limits.
 
 use dtq_core::store::{BATCH, OverrideQuery, QueueChange, StoreError};
-use dtq_core::types::{GroupOverride, LimitChanges, MAX_KEY_LEN};
+use dtq_core::types::{GroupOverride, LimitChanges};
 
 use super::Queue;
+use super::validation::has_valid_key_length;
 
 /// A handle to one group of a queue, such as a tenant, for pausing it and giving it its own limits.
 ///
@@ -44,6 +45,7 @@ impl Queue {
             let last = all.last().map(|last| last.group.as_str()).or(after).unwrap_or_default().to_owned();
             let page = self.overrides_from(last.clone(), BATCH).await?;
             let is_last_page = page.len() < BATCH;
+            // A page begins with `last` itself, if that group has overrides.
             all.extend(page.into_iter().filter(|found| found.group != last));
             if is_last_page {
                 break;
@@ -107,7 +109,7 @@ impl Group {
     }
 
     fn name(&self) -> Result<String, StoreError> {
-        if self.name.is_empty() || self.name.len() > MAX_KEY_LEN {
+        if !has_valid_key_length(&self.name) {
             return Err(
                 self.invalid("the name is empty or too long; pass the text that the task's `group` option produces")
             );

@@ -168,7 +168,7 @@ impl<T: DeserializeOwned> Handle<T> {
                 let decoded = self.client.with_secrets(|| codec::decode_result(result.as_ref()));
                 decoded.map_err(|detail| ResultError::Undecodable { id, detail })
             }
-            Success::NotKept { id } => codec::decode_result(None).map_err(|_| ResultError::ResultExpired { id }),
+            Success::Deleted { id } => codec::decode_result(None).map_err(|_| ResultError::ResultExpired { id }),
         }
     }
 }
@@ -180,7 +180,7 @@ enum Success {
         result: Option<Bytes>,
     },
     /// With a retention of zero, only the event shows how the task ended.
-    NotKept {
+    Deleted {
         id: TaskId,
     },
 }
@@ -198,7 +198,15 @@ fn wait_for_success(client: &Client, mut id: TaskId, timeout: Duration) -> BoxFu
     })
 }
 
+/// Returns the reply to a read, or `None` at the deadline. Even a read that starts after the deadline gets a moment to finish.
+async fn read_by<T>(deadline: Option<Instant>, read: impl Future<Output = T>) -> Option<T> {
+    const MIN_READ_TIME: Duration = Duration::from_millis(250);
+    let Some(deadline) = deadline else { return Some(read.await) };
+    tokio::time::timeout_at(deadline.max(Instant::now() + MIN_READ_TIME), read).await.ok()
+}
+
 impl Handle<()> {
+    /// Waits for this task to end. `Continue` has the id of a task to wait for instead. `timeout` is only for the error message.
     async fn success_or_successor(
         &self,
         timeout: Duration,
@@ -206,48 +214,49 @@ impl Handle<()> {
     ) -> Result<ControlFlow<Success, TaskId>, ResultError> {
         // Subscribes before the first read of the record, so that no end is missed in between.
         let mut waiter = self.client.inner.watch.subscribe(&self.id);
-        let mut missed = false;
+        let mut has_awaited_event = false;
         let mut status = None;
         loop {
             let seen = waiter.status();
             let is_past_deadline = deadline.is_some_and(|deadline| Instant::now() >= deadline);
-            let record = self.record_by(deadline).await;
-            if let Some(Ok(Some(record))) = &record {
-                status = Some(record.status);
-            }
-            match record {
-                // The events of a merged call have the id of its task.
-                Some(Ok(Some(record))) if record.id != self.id => return Ok(ControlFlow::Continue(record.id)),
-                Some(Ok(Some(record))) if record.status.is_terminal() => {
-                    return match record.superseded_by() {
-                        Some(successor) => Ok(ControlFlow::Continue(successor)),
-                        None => self.success_of(record).map(ControlFlow::Break),
-                    };
+            let Some(reply) = read_by(deadline, self.record()).await else { break };
+            match reply {
+                Ok(Some(record)) => {
+                    // The call was merged into another task, whose id the events will have.
+                    if record.id != self.id {
+                        return Ok(ControlFlow::Continue(record.id));
+                    }
+                    if record.status.is_terminal() {
+                        return match record.superseded_by() {
+                            Some(successor) => Ok(ControlFlow::Continue(successor)),
+                            None => self.success_of(record).map(ControlFlow::Break),
+                        };
+                    }
+                    status = Some(record.status);
                 }
-                // With a retention of zero the record is deleted when the task ends. The event of the end may still be
-                // in flight.
-                Some(Ok(None)) if seen.is_none() && !is_past_deadline && !std::mem::replace(&mut missed, true) => {
+                Ok(None) => {
+                    if seen.is_some() || is_past_deadline || has_awaited_event {
+                        return self.success_without_record(seen).map(ControlFlow::Break);
+                    }
+                    // With a retention of zero, the record is deleted when the task ends. The event of the end may still be
+                    // in flight.
+                    has_awaited_event = true;
                     waiter.changed_soon(deadline).await;
+                    continue;
                 }
-                Some(Ok(None)) => return self.success_without_record(seen).map(ControlFlow::Break),
-                // A transient error may pass before the deadline.
-                Some(Err(error)) if is_past_deadline || !error.is_transient() => return Err(error.into()),
-                None => return Err(ResultError::Timeout { id: self.id.clone(), after: timeout, status }),
-                Some(_) if is_past_deadline => {
-                    return Err(ResultError::Timeout { id: self.id.clone(), after: timeout, status });
+                Err(error) => {
+                    // A transient error may pass before the deadline.
+                    if is_past_deadline || !error.is_transient() {
+                        return Err(error.into());
+                    }
                 }
-                Some(_) => waiter.changed(deadline).await,
             }
+            if is_past_deadline {
+                break;
+            }
+            waiter.changed(deadline).await;
         }
-    }
-
-    /// Reads the record; returns `None` when the store did not reply in time. The first read has at least 250 ms.
-    async fn record_by(&self, deadline: Option<Instant>) -> Option<Result<Option<Record>, StoreError>> {
-        const MIN_READ_TIME: Duration = Duration::from_millis(250);
-        match deadline.map(|deadline| deadline.max(Instant::now() + MIN_READ_TIME)) {
-            Some(deadline) => tokio::time::timeout_at(deadline, self.record()).await.ok(),
-            None => Some(self.record().await),
-        }
+        Err(ResultError::Timeout { id: self.id.clone(), after: timeout, status })
     }
 
     fn success_of(&self, record: Record) -> Result<Success, ResultError> {
@@ -262,7 +271,7 @@ impl Handle<()> {
     fn success_without_record(&self, seen: Option<Status>) -> Result<Success, ResultError> {
         let id = self.id.clone();
         match seen {
-            Some(Status::Succeeded) => Ok(Success::NotKept { id }),
+            Some(Status::Succeeded) => Ok(Success::Deleted { id }),
             Some(status) => Err(ResultError::NotSucceeded { id, status, failure: None }),
             None => Err(ResultError::NotFound { id }),
         }

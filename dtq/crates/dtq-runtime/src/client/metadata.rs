@@ -50,7 +50,9 @@ impl Client {
     pub fn with_enqueue_hook(&self, hook: impl Fn(&str, &mut Metadata) + Send + Sync + 'static) -> Self {
         let earlier = self.encoder.enqueue_hook.clone();
         let both = move |task: &str, metadata: &mut Metadata| {
-            earlier.iter().for_each(|earlier| earlier(task, metadata));
+            if let Some(earlier) = &earlier {
+                earlier(task, metadata);
+            }
             hook(task, metadata);
         };
         let mut client = self.clone();

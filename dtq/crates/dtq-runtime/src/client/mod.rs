@@ -53,7 +53,7 @@ pub use handle::Handle;
 pub use queue::Queue;
 pub(crate) use request::CallGuard;
 pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
-use tokio::time::Instant;
+use tokio::time::timeout;
 pub use validation::ClientLimits;
 
 use crate::environment::connect;
@@ -284,7 +284,7 @@ impl Client {
     /// Returns the errors of [`Client::connect`] if the client has to be created, and [`StoreError::Unusable`] if
     /// `dtq.toml` is needed but cannot be read.
     pub fn current() -> Result<Self, StoreError> {
-        current::get(false)
+        current::get(defaults::Purpose::Other)
     }
 
     /// Sets the store of the whole program: of [`Client::current`], and of the worker and the commands of `dtq::Cli`. Call it at
@@ -426,9 +426,10 @@ impl Client {
 
         let store = &self.inner.store;
         let after = self.limits().time_for(count);
-        let too_late =
-            || Err(StoreError::Timeout { operation: "enqueue", store: store.location().address.clone(), after });
-        let replies = within(after, self.inner.batcher.enqueue(tasks)).await.unwrap_or_else(too_late);
+        let replies = match timeout(after, self.inner.batcher.enqueue(tasks)).await {
+            Ok(replies) => replies,
+            Err(_) => Err(StoreError::Timeout { operation: "enqueue", store: store.location().address.clone(), after }),
+        };
         let replies = replies.map_err(|cause| EnqueueError::Store { tasks: count, cause })?;
 
         counters.count(&replies);
@@ -479,7 +480,8 @@ impl Client {
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
     pub fn cancel(&self, id: &TaskId, reason: impl Into<String>) -> ActionCall<Result<ActionOutcome, StoreError>> {
-        let (client, id) = (self.clone(), id.clone());
+        let client = self.clone();
+        let id = id.clone();
         ActionCall::new(Targets::of_id(self, &id), None, reason.into(), |reason| async move {
             ActionRequest::cancel(&id, false, client.actor(reason)).send_one(&**client.store()).await
         })
@@ -537,21 +539,6 @@ impl Client {
     /// This method is cancel safe. Reading does not consume events, so you can repeat the query with the same cursor.
     pub async fn events(&self, query: EventQuery) -> Result<EventPage, StoreError> {
         self.inner.store.events(query).await
-    }
-}
-
-/// Returns the future's value, or `None` after `limit`. It measures real time: when a test pauses tokio's clock, a
-/// tokio timer fires as soon as the runtime is idle.
-async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
-    let began = Instant::now();
-    let mut future = std::pin::pin!(future);
-    loop {
-        let left = limit.saturating_sub(began.elapsed());
-        match tokio::time::timeout(left, &mut future).await {
-            Ok(value) => return Some(value),
-            Err(_) if began.elapsed() >= limit => return None,
-            Err(_) => {}
-        }
     }
 }
 

@@ -133,7 +133,7 @@ impl NamedOption {
     }
 }
 
-/// All options. The settings of a key follow that key.
+/// All options, in the order in which they are set. Some setters read an earlier option: `idempotency_keep` needs `idempotency_key`.
 const OPTIONS: &[NamedOption] = &[
     NamedOption::new("queue", ValueKind::Queue, "The queue", |call, value| {
         let queue = QueueName::new(&text(value)?).map_err(|error| error.to_string())?;
@@ -303,6 +303,7 @@ impl<'de> Visitor<'de> for Overrides {
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<Self, A::Error> {
+        // Sorts the fields into the order of `OPTIONS`.
         let mut values = BTreeMap::new();
         while let Some((name, value)) = fields.next_entry::<String, Option<Value>>()? {
             let index = OPTIONS.iter().position(|option| option.name == name).ok_or_else(|| unknown_field(&name))?;
@@ -311,7 +312,8 @@ impl<'de> Visitor<'de> for Overrides {
             }
         }
         for (index, value) in values {
-            let (NamedOption { name, set, .. }, Some(value)) = (&OPTIONS[index], value) else { continue };
+            let Some(value) = value else { continue };
+            let NamedOption { name, set, .. } = &OPTIONS[index];
             set(&mut self, value).map_err(|error| de::Error::custom(format!("the `{name}` option: {error}")))?;
         }
         Ok(self)

@@ -57,7 +57,9 @@ impl Overrides {
         if self.unique_mode.is_some() && self.keys.unique.is_none() && !task.has_unique_key {
             return Err(invalid("unique", "the call has a mode but no unique key: set a key"));
         }
-        if let Some(option) = self.limit_on_attempts().filter(|_| task.policy.workflow) {
+        if task.policy.workflow
+            && let Some(option) = self.limit_on_attempts()
+        {
             return Err(invalid(option, "it does not apply to a workflow: set it on the workflow's steps"));
         }
 
@@ -75,9 +77,15 @@ impl Overrides {
 
     /// Returns an option that limits the number or the length of the attempts.
     fn limit_on_attempts(&self) -> Option<&'static str> {
-        let max_attempts = self.max_attempts.and_then(Policy::attempt_limit).map(|_| "max_attempts");
-        let timeout = self.timeout.and_then(Limit::bound).map(|_| "timeout");
-        max_attempts.or(self.max_crashes.map(|_| "max_crashes")).or(timeout)
+        if self.max_attempts.and_then(Policy::attempt_limit).is_some() {
+            Some("max_attempts")
+        } else if self.max_crashes.is_some() {
+            Some("max_crashes")
+        } else if self.timeout.and_then(Limit::bound).is_some() {
+            Some("timeout")
+        } else {
+            None
+        }
     }
 
     fn policy(&self, own: Policy) -> Policy {

@@ -193,7 +193,7 @@ impl Queue {
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn find_by_key(&self, key: &str) -> Result<Vec<TaskId>, StoreError> {
         let by_name = self.client.store().find_by_key(self.name()?, key).await?.by_name();
-        // A task holds its key under each of its aliases, too.
+        // A task owns its key under each of its aliases, too.
         Ok(Vec::from_iter(BTreeSet::from_iter(by_name.into_values().flatten())))
     }
 }

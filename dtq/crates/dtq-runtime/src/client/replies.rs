@@ -21,11 +21,14 @@ struct Named {
 impl Names {
     /// Returns `None` when no task has an idempotency key, so that none can be refused for its key.
     pub(super) fn of(tasks: &[NewTask]) -> Option<Self> {
+        if tasks.iter().all(|task| task.idempotency.is_none()) {
+            return None;
+        }
         let named = |task: &NewTask| Named {
             task: task.task.clone(),
             idempotency_key: task.idempotency.as_ref().map(|key| key.key.clone()).unwrap_or_default(),
         };
-        tasks.iter().any(|task| task.idempotency.is_some()).then(|| Self(tasks.iter().map(named).collect()))
+        Some(Self(tasks.iter().map(named).collect()))
     }
 }
 
@@ -35,6 +38,7 @@ pub(super) fn into_results(
     replies: Vec<EnqueueOutcome>,
     names: Option<&Names>,
 ) -> Vec<Result<Handle<serde_json::Value>, EnqueueError>> {
+    // Only a refusal needs the ids of the stored tasks.
     let refused = replies.iter().any(|reply| matches!(reply, EnqueueOutcome::Refused(_)));
     let stored: Arc<[TaskId]> = if refused { replies.iter().filter_map(stored).collect() } else { Arc::default() };
     let known: HashSet<&TaskId> = stored.iter().collect();

@@ -26,6 +26,8 @@ thread_local! {
 }
 
 /// Forbids calls on this thread until it is dropped. A call that is awaited meanwhile enqueues nothing and never completes.
+///
+/// A workflow's function runs under this guard, because each replay would enqueue the task again.
 pub(crate) struct CallGuard(());
 
 impl CallGuard {
@@ -37,7 +39,11 @@ impl CallGuard {
 
     /// Reports a call to the guard of this thread. Returns false if there is none.
     pub(crate) fn intercept() -> bool {
-        ON_CALL.with_borrow(|on_call| on_call.as_ref().map(|on_call| on_call()).is_some())
+        ON_CALL.with_borrow(|on_call| {
+            let Some(on_call) = on_call else { return false };
+            on_call();
+            true
+        })
     }
 }
 

@@ -156,8 +156,12 @@ pub struct ScheduleInfo {
 impl ScheduleInfo {
     pub(super) fn of(schedule: Schedule) -> Self {
         let recurrence = Recurrence::from_timing(&schedule.spec.timing);
-        let first = |recurrence: &Recurrence| schedule.next_run_at.or_else(|| recurrence.next_after(schedule.since));
-        let next = recurrence.as_ref().ok().filter(|_| !schedule.paused && schedule.declared).and_then(first);
+        let is_active = schedule.declared && !schedule.paused;
+        let next = if is_active && let Ok(recurrence) = &recurrence {
+            schedule.next_run_at.or_else(|| recurrence.next_after(schedule.since))
+        } else {
+            None
+        };
         // The schedule may be from a program with more features, or from a newer version.
         let description = recurrence.map_or_else(|error| error.to_string(), |recurrence| recurrence.to_string());
         Self { schedule, description, next }
@@ -169,9 +173,13 @@ impl fmt::Display for ScheduleInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Schedule { spec, paused, declared, .. } = &self.schedule;
         write!(f, "{}: {}, {}; ", spec.id, spec.task, self.description)?;
+        if *paused {
+            return f.write_str("paused");
+        }
+        if !declared {
+            return f.write_str("no worker declares it any more");
+        }
         match self.next {
-            _ if *paused => f.write_str("paused"),
-            _ if !declared => f.write_str("no worker declares it any more"),
             Some(next) => write!(f, "next {next}"),
             None => f.write_str("no next run"),
         }
@@ -307,8 +315,9 @@ impl Schedules {
         for _ in 0..MAX_TRIES {
             let info = self.get(id).await?.ok_or_else(|| ScheduleError::NotFound(id.clone()))?;
             let schedule = info.schedule;
-            // At least the time from now to the next run, without reading a clock.
-            let next_run = info.next.unwrap_or(Timestamp::MAX).since(schedule.last_run_at.unwrap_or(schedule.since));
+            // An upper bound on the time until the next run. It counts from the last run, so that no clock is needed.
+            let until_next_run =
+                info.next.unwrap_or(Timestamp::MAX).since(schedule.last_run_at.unwrap_or(schedule.since));
             let run = ScheduleRun {
                 id: id.clone(),
                 revision: schedule.revision,
@@ -316,7 +325,7 @@ impl Schedules {
                 next: None,
                 latest: None,
                 missed: 0,
-                tasks: vec![schedule.spec.task_before(next_run)],
+                tasks: vec![schedule.spec.task_before(until_next_run)],
                 requested_by: Some(self.client.actor(&*self.reason)),
             };
             if let RunOutcome::Applied(mut tasks) = self.client.store().run_schedule(run).await?

@@ -16,11 +16,11 @@ pub(super) enum Route {
 
 struct Sender {
     latest: CallStamp,
-    /// The task names that this process has called in a transaction.
+    /// The task names that this process has called through an outbox.
     outbox_names: BTreeSet<String>,
 }
 
-// All clients of a process share it, because a call in a transaction may have none.
+// All clients of a process share it, because a call through an outbox may have none.
 static SENDER: LazyLock<Mutex<Sender>> = LazyLock::new(|| {
     // The id has 53 bits, so that it survives any JSON tool. It must not use up a random number of a simulation.
     let sender = (RandomState::new().hash_one(()) >> 11).cast_signed();

@@ -13,7 +13,7 @@ use super::EnqueueError;
 /// must not give a submitter access to the task, so no caller may choose such a key.
 pub const RESERVED_KEY_PREFIX: &str = "dtq-submitter:";
 
-/// The error message for arguments that are nested more deeply.
+/// The error message for arguments that are nested too deeply.
 pub(crate) const TOO_DEEP: &str = "they are nested more than 127 levels deep, and no worker could decode them";
 
 /// The limits that a client applies when it enqueues tasks.
@@ -71,8 +71,8 @@ impl ClientLimits {
 
     /// Returns the time limit for enqueuing this many tasks.
     pub(super) fn time_for(&self, tasks: usize) -> Duration {
-        let steps = tasks.div_ceil(BATCH).max(1);
-        self.enqueue_timeout.saturating_mul(u32::try_from(steps).unwrap_or(u32::MAX))
+        let batches = tasks.div_ceil(BATCH).max(1);
+        self.enqueue_timeout.saturating_mul(u32::try_from(batches).unwrap_or(u32::MAX))
     }
 
     #[doc(hidden)]
@@ -189,25 +189,25 @@ fn order_conflict(task: &NewTask) -> Option<(&'static str, &'static str)> {
 
 /// Returns true when an argument in this JSON object is nested too deeply to be decoded.
 pub(crate) fn is_too_deep(payload: &[u8]) -> bool {
-    // The object that holds the arguments adds one level.
+    // The object that contains the arguments adds one level.
     codec::is_deeper_than(payload, codec::MAX_DEPTH + 1)
 }
 
+/// Returns true if a key or a group is neither empty nor too long.
+pub(crate) fn has_valid_key_length(key: &str) -> bool {
+    (1..=MAX_KEY_LEN).contains(&key.len())
+}
+
 fn check_key(task: &str, option: &'static str, key: &str) -> Result<(), EnqueueError> {
-    match key.len() {
-        0 => Err(EnqueueError::Invalid {
-            task: task.to_owned(),
-            option,
-            rule: "the key is empty, or an argument in it is a secret or could not be formatted",
-        }),
-        size if size > MAX_KEY_LEN => {
-            Err(EnqueueError::KeyTooLong { task: task.to_owned(), option, size, limit: MAX_KEY_LEN })
-        }
-        _ if key.starts_with(RESERVED_KEY_PREFIX) => Err(EnqueueError::Invalid {
-            task: task.to_owned(),
-            option,
-            rule: "keys that start with `dtq-submitter:` are reserved",
-        }),
-        _ => Ok(()),
+    let invalid = |rule| Err(EnqueueError::Invalid { task: task.to_owned(), option, rule });
+    if key.is_empty() {
+        return invalid("the key is empty, or an argument in it is a secret or could not be formatted");
     }
+    if key.len() > MAX_KEY_LEN {
+        return Err(EnqueueError::KeyTooLong { task: task.to_owned(), option, size: key.len(), limit: MAX_KEY_LEN });
+    }
+    if key.starts_with(RESERVED_KEY_PREFIX) {
+        return invalid("keys that start with `dtq-submitter:` are reserved");
+    }
+    Ok(())
 }

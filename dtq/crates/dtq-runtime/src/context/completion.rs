@@ -17,6 +17,7 @@ pub(crate) struct Completion {
     max_result: usize,
     /// The caller may be a thread that the function has started, outside of the attempt's scope.
     key_ring: KeyRing,
+    /// `None` until the function calls `complete_in`.
     latest_result: Mutex<Option<StoredResult>>,
 }
 

@@ -370,7 +370,9 @@ impl Context {
     #[cfg(feature = "test-util")]
     pub(crate) fn repeat_as(&self, attempt: u32) {
         self.inner.repeated_as.get_or_init(|| attempt);
-        self.completion().inspect(|completion| completion.forget());
+        if let Some(completion) = self.completion() {
+            completion.forget();
+        }
     }
 
     pub(crate) fn completion(&self) -> Option<&Completion> {

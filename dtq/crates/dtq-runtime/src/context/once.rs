@@ -88,12 +88,12 @@ impl OnceResults {
             )));
         }
 
-        let own = lock(&self.keys).entry(key.clone()).or_default().clone();
-        let mut own = own.lock().await;
+        let key_lock = lock(&self.keys).entry(key.clone()).or_default().clone();
+        let mut local_result = key_lock.lock().await;
         let request = BeginOnceRequest { lease: lease.clone(), key, run: fastrand::u64(..) };
         let found = match &self.store {
             Some(store) => begin(&**store, &request).await?,
-            None => own.clone(),
+            None => local_result.clone(),
         };
         let BeginOnceRequest { lease, key, run } = request;
         if let Some(result) = found {
@@ -113,13 +113,15 @@ impl OnceResults {
         };
 
         let Some(store) = &self.store else {
-            *own = done.map(|(result, _)| result);
+            *local_result = done.map(|(result, _)| result);
             return returned;
         };
         let end = EndOnceRequest { lease, key, run, done };
         let ended = until_answered(|| store.end_once(end.clone())).await;
         // The error of the work is returned even if the lease is lost.
-        if returned.is_ok() && !ended.map_err(TaskError::new)? { Err(lost(&end.key)) } else { returned }
+        let value = returned?;
+        let is_stored = ended.map_err(TaskError::new)?;
+        if is_stored { Ok(value) } else { Err(lost(&end.key)) }
     }
 }
 

@@ -72,8 +72,15 @@ pub(crate) struct ReportBuffer {
     /// For log lines.
     pub(crate) metadata: Metadata,
     state: Mutex<State>,
-    /// How many reports were sent or rejected, and the result for the last one.
-    sent: watch::Sender<(u64, SendResult)>,
+    sent: watch::Sender<Sent>,
+}
+
+/// The latest reports that were sent or rejected.
+#[derive(Debug, Default)]
+struct Sent {
+    /// The [`State::revision`] that they include.
+    revision: u64,
+    result: SendResult,
 }
 
 #[derive(Debug, Default)]
@@ -111,9 +118,9 @@ impl ReportBuffer {
     /// Records the result of sending all reports up to `revision`. Ignores a second result.
     pub(crate) fn done(&self, revision: u64, written: SendResult) {
         self.sent.send_if_modified(|sent| {
-            let is_new = sent.0 < revision;
+            let is_new = sent.revision < revision;
             if is_new {
-                *sent = (revision, written);
+                *sent = Sent { revision, result: written };
             }
             is_new
         });
@@ -191,7 +198,7 @@ impl Reporting {
                 sent: watch::Sender::default(),
             })
         });
-        if matches!(reports.sent.borrow().1, SendResult::Lost) {
+        if matches!(reports.sent.borrow().result, SendResult::Lost) {
             return;
         }
         let mut state = lock(&reports.state);
@@ -199,7 +206,7 @@ impl Reporting {
         state.revision += 1;
         let was_pending = std::mem::replace(&mut state.pending, true);
         drop(state);
-        if let Some(pending_reports) = self.pending_reports.as_ref().filter(|_| !was_pending) {
+        if !was_pending && let Some(pending_reports) = &self.pending_reports {
             lock(&pending_reports.attempts).push(reports.clone());
             pending_reports.added.notify_one();
         }
@@ -212,12 +219,12 @@ impl Reporting {
         };
         let revision = lock(&reports.state).revision;
         let mut sent = reports.sent.subscribe();
-        if sent.borrow().0 < revision {
+        if sent.borrow().revision < revision {
             pending_reports.urgent.notify_one();
         }
         tokio::select! {
             biased;
-            Ok(sent) = sent.wait_for(|(sent, _)| *sent >= revision) => sent.1.clone(),
+            Ok(sent) = sent.wait_for(|sent| sent.revision >= revision) => sent.result.clone(),
             () = pending_reports.closed.cancelled() => SendResult::Refused("the worker has stopped".into()),
         }
     }

@@ -53,7 +53,7 @@ impl States {
         self.values.get(&TypeId::of::<T>())?.downcast_ref::<Arc<T>>().map(Arc::as_ref)
     }
 
-    pub(crate) fn holds(&self, state: &StateType) -> bool {
+    pub(crate) fn contains(&self, state: &StateType) -> bool {
         (state.is_in)(self)
     }
 }

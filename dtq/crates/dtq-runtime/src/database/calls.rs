@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::drivers::{BlockingTransaction, Transaction};
 use super::statement::{Connection, Statement, run, run_blocking};
 use crate::client::action_call::{DeferredAction, Targets};
+use crate::client::validation::has_valid_key_length;
 use crate::client::{ActionCall, Call, CallMany, Client, EnqueueError, Handle, enqueue_counts};
 use crate::task::definition::Task;
 use crate::workflow::signals::{EncodedSignal, signal_result};
@@ -167,16 +168,19 @@ fn act(connection: Connection, action: DeferredAction) -> Result<Statement<(), A
     }))
 }
 
+/// Returns the selection, or explains why a transaction cannot use it.
 fn selection_of(targets: &Targets) -> Result<Selection, String> {
-    match &targets.selection {
-        None => Err("a transaction selects tasks by an id, with `by_key`, or as one group of one queue, as in \
-                     `export::tasks().group(\"7\")`; use one of these without further conditions, or act after the commit"
-            .into()),
-        Some(Selection::Key { key: text, .. } | Selection::Group { group: text, .. }) if !(1..=MAX_KEY_LEN).contains(&text.len()) => {
-            Err(format!("a key or a group must be 1 to {MAX_KEY_LEN} bytes long"))
-        }
-        Some(selection) => Ok(selection.clone()),
+    let Some(selection) = &targets.selection else {
+        let rule = "a transaction selects tasks by an id, with `by_key`, or as one group of one queue, as in \
+                    `export::tasks().group(\"7\")`; use one of these without further conditions, or act after the commit";
+        return Err(rule.into());
+    };
+    if let Selection::Key { key, .. } | Selection::Group { group: key, .. } = selection
+        && !has_valid_key_length(key)
+    {
+        return Err(format!("a key or a group must be 1 to {MAX_KEY_LEN} bytes long"));
     }
+    Ok(selection.clone())
 }
 
 impl<T: Serialize> SignalCall<T> {

@@ -229,6 +229,8 @@ macro_rules! driver {
         });
     };
 
+    // The rules that start with `@` are internal. Each driver defines a `texts` function, which runs a statement and returns its only
+    // column, and implements the traits with it.
     (@diesel_async_connection deadpool) => { ::diesel_async::pooled_connection::deadpool::Object<AsyncPgConnection> };
     (@diesel_async_connection bb8) => { ::diesel_async::pooled_connection::bb8::PooledConnection<'_, AsyncPgConnection> };
     (@diesel_is_open $connection:ty) => {
@@ -300,6 +302,7 @@ macro_rules! driver {
             $crate::driver!(@transaction &$connection, texts, |_own| "postgres", $is_open);
         };
     };
+    // Implements `Transaction`. `$database` is the database's name, and `$is_open` is true inside a transaction.
     // Both expressions can refer to the connection as `$own`.
     (@transaction $connection:ty, $query:ident, |$own:ident| $database:expr, $is_open:expr) => {
         impl Transaction<Driver> for $connection {

@@ -60,7 +60,8 @@ impl<T, E: From<DatabaseError>> Statement<T, E> {
         read: impl FnOnce(TransactionOutcome) -> Result<T, E> + Send + 'static,
     ) -> Self {
         let text = Box::pin({
-            let (store, queue) = (store.clone(), queue.clone());
+            let store = store.clone();
+            let queue = queue.clone();
             async move { Ok(transactions_of(&*store, connection)?.statement(&queue, request).await) }
         });
         let read: Reader<T, E> = Box::new(move |rows| {
@@ -73,17 +74,21 @@ impl<T, E: From<DatabaseError>> Statement<T, E> {
 }
 
 fn transactions_of(store: &dyn Store, connection: Connection) -> Result<&dyn TransactionStore, DatabaseError> {
-    store.transactions().filter(|_| connection.dialect == Dialect::Postgres).ok_or_else(|| {
-        let message = format!(
-            "this call needs the store in the transaction's own Postgres database, but the store is at {}; set DTQ_URL to that \
-             database, or use `TestApp::postgres` in a test; with a store elsewhere, enqueue and signal with `via_outbox`, \
-             write only once with `outbox::first_time`, and cancel or change tasks after the commit",
-            store.location().address
-        );
-        DatabaseError::new(message.into())
-    })
+    if let Some(transactions) = store.transactions()
+        && connection.dialect == Dialect::Postgres
+    {
+        return Ok(transactions);
+    }
+    let message = format!(
+        "this call needs the store in the transaction's own Postgres database, but the store is at {}; set DTQ_URL to that \
+         database, or use `TestApp::postgres` in a test; with a store elsewhere, enqueue and signal with `via_outbox`, \
+         write only once with `outbox::first_time`, and cancel or change tasks after the commit",
+        store.location().address
+    );
+    Err(DatabaseError::new(message.into()))
 }
 
+/// Builds a statement with `prepare` at once, and returns a future that runs it and reads its reply.
 // This is not an `async fn`, whose lifetimes would keep the futures of some callers from being `Send`.
 pub(crate) fn run<'a, M, T: Send + 'a, E: From<DatabaseError> + Send + 'a>(
     mut transaction: impl Transaction<M> + 'a,

@@ -66,14 +66,25 @@ fn as_text(name: &str, value: &Value) -> Result<String, String> {
         return Err(suggest::unknown_field(name, &known));
     }
 
-    let (text, expected) = if name == "keys" || setting.is_some_and(WorkerSetting::is_list) {
-        let items = value.as_array().and_then(|items| items.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
-        let items = items.filter(|items| !items.iter().any(|item| item.contains(',')));
-        (items.map(|items| items.join(",")), "an array of strings without commas")
+    let must_be = |expected: &str| format!("`{name}` must be {expected}");
+    if name == "keys" || setting.is_some_and(WorkerSetting::is_list) {
+        join_list(value).ok_or_else(|| must_be("an array of strings without commas"))
     } else if setting.is_some_and(WorkerSetting::is_integer) {
-        (value.as_integer().map(|number| number.to_string()), "an integer")
+        value.as_integer().map(|number| number.to_string()).ok_or_else(|| must_be("an integer"))
     } else {
-        (value.as_str().map(str::to_owned), "a string")
-    };
-    text.ok_or_else(|| format!("`{name}` must be {expected}"))
+        value.as_str().map(str::to_owned).ok_or_else(|| must_be("a string"))
+    }
+}
+
+/// Converts `["a", "b"]` to `a,b`.
+fn join_list(value: &Value) -> Option<String> {
+    let mut items = Vec::new();
+    for item in value.as_array()? {
+        let item = item.as_str()?;
+        if item.contains(',') {
+            return None;
+        }
+        items.push(item);
+    }
+    Some(items.join(","))
 }

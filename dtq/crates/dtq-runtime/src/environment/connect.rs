@@ -82,19 +82,21 @@ pub(crate) fn url_from_file() -> Result<Option<String>, StoreError> {
 /// Opens the store at a URL.
 ///
 /// # Errors
-/// When the URL is invalid, or its file cannot be opened. The error does not contain an invalid URL, which may hold a
+/// When the URL is invalid, or its file cannot be opened. The error does not contain an invalid URL, which may include a
 /// password.
 pub fn open(url: &str) -> Result<Arc<dyn Store>, StoreError> {
-    match url.split_once(':').map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest)) {
-        Some((scheme, rest)) if scheme == "sqlite" => sqlite_url(rest),
-        _ if is_postgres(url) => postgres_url(url),
-        // The Redis store reads what follows a '+'.
-        Some((scheme, _))
-            if matches!(scheme.split('+').next(), Some("redis" | "rediss" | "valkey" | "valkeys" | "unix")) =>
-        {
-            redis_url(url)
-        }
-        _ => Err(unusable("that URL", UNKNOWN)),
+    let (scheme, rest) = url.split_once(':').unwrap_or_default();
+    let scheme = scheme.to_ascii_lowercase();
+    // The Redis store reads what follows a '+', as in `redis+sentinel`.
+    let is_redis = matches!(scheme.split('+').next(), Some("redis" | "rediss" | "valkey" | "valkeys" | "unix"));
+    if scheme == "sqlite" {
+        sqlite_url(rest)
+    } else if is_postgres(url) {
+        postgres_url(url)
+    } else if is_redis {
+        redis_url(url)
+    } else {
+        Err(unusable("that URL", UNKNOWN))
     }
 }
 
@@ -108,25 +110,26 @@ pub fn missing_file(url: &str) -> Option<std::path::PathBuf> {
     let (scheme, rest) = url.split_once(':')?;
     let path = sqlite_path(rest, cfg!(windows)).ok()?;
     let is_file = scheme.eq_ignore_ascii_case("sqlite") && path != ":memory:";
-    (is_file && !Path::new(path).exists()).then(|| path.into())
+    if is_file && !Path::new(path).exists() { Some(path.into()) } else { None }
 }
 
 /// Returns the path in a SQLite URL, given the text after `sqlite:`. The error says why there is none.
 fn sqlite_path(rest: &str, is_windows: bool) -> Result<&str, String> {
-    // `canonicalize` returns paths with this prefix on Windows. Its question mark starts no option.
-    let without_verbatim_prefix =
-        |path| [r"\\?\", "//?/"].into_iter().find_map(|prefix| str::strip_prefix(path, prefix));
     let mut path = rest.strip_prefix("//").unwrap_or(rest);
+    let mut file = path;
     if is_windows {
-        path = match path.as_bytes() {
-            _ if without_verbatim_prefix(rest).is_some() => rest,
+        if without_verbatim_prefix(rest).is_some() {
+            path = rest;
+        } else if let [b'/', drive, b':', ..] = path.as_bytes()
+            && drive.is_ascii_alphabetic()
+        {
             // As in `file:///C:/..`, the slash before a drive is not part of the path.
-            [b'/', drive, b':', ..] if drive.is_ascii_alphabetic() => &path[1..],
-            _ => path,
-        };
+            path = &path[1..];
+        }
+        // The question mark in this prefix starts no option.
+        file = without_verbatim_prefix(path).unwrap_or(path);
     }
 
-    let file = without_verbatim_prefix(path).filter(|_| is_windows).unwrap_or(path);
     match file.split_once('?') {
         None if file.is_empty() => Err("the URL names no file; use sqlite:FILE or sqlite::memory:".to_owned()),
         None => Ok(path),
@@ -136,6 +139,11 @@ fn sqlite_path(rest: &str, is_windows: bool) -> Result<&str, String> {
             query.split(['=', '&']).next().unwrap_or_default()
         )),
     }
+}
+
+/// Strips the prefix that `canonicalize` adds on Windows. Returns `None` if the path does not have it.
+fn without_verbatim_prefix(path: &str) -> Option<&str> {
+    path.strip_prefix(r"\\?\").or_else(|| path.strip_prefix("//?/"))
 }
 
 /// Opens a SQLite file, or `:memory:`.

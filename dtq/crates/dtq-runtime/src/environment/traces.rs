@@ -49,9 +49,15 @@ pub(crate) fn attempt_ended(span: Span, failure: Option<&Failure>) {
 fn traceparent(context: &Context) -> Option<String> {
     let span = context.span();
     let span_context = span.span_context();
-    span_context.is_valid().then(|| {
-        format!("00-{}-{}-{:02x}", span_context.trace_id(), span_context.span_id(), span_context.trace_flags().to_u8())
-    })
+    if !span_context.is_valid() {
+        return None;
+    }
+    Some(format!(
+        "00-{}-{}-{:02x}",
+        span_context.trace_id(),
+        span_context.span_id(),
+        span_context.trace_flags().to_u8()
+    ))
 }
 
 fn parse(traceparent: &str) -> Option<SpanContext> {

@@ -246,7 +246,8 @@ impl WorkerConfig {
     /// Sets the server that subscribers read from, as `redis://[USER:PASSWORD@]HOST:PORT[/DB]`. An empty URL
     /// means the store's server, which is the default.
     pub fn subscribe_url(mut self, url: impl Into<String>) -> Self {
-        self.subscribe_url = Some(ServerUrl(url.into())).filter(|url| !url.0.is_empty());
+        let url: String = url.into();
+        self.subscribe_url = if url.is_empty() { None } else { Some(ServerUrl(url)) };
         self
     }
 

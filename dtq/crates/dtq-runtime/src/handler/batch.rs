@@ -22,7 +22,8 @@ pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
     if T::DEFINITION.blocking { thread.run(handler) } else { handler }
 }
 
-/// Decodes the arguments of each task. Returns how a task ends whose arguments do not fit the function.
+/// Decodes the arguments of each task. The first list has an entry for each task: its outcome if its arguments could
+/// not be decoded, or else `None`. The second list has the decoded arguments, one for each `None`.
 fn decode<T: Task>(payload: Bytes, others: Vec<Bytes>) -> (Vec<Option<AttemptOutcome>>, Vec<T>) {
     let mut outcomes = Vec::with_capacity(others.len() + 1);
     let mut calls = Vec::with_capacity(others.len() + 1);
@@ -38,7 +39,8 @@ fn decode<T: Task>(payload: Bytes, others: Vec<Bytes>) -> (Vec<Option<AttemptOut
     (outcomes, calls)
 }
 
-/// Returns how each task ended. `returned` is the outcome of the function for the tasks that have no end yet.
+/// Fills each `None` in `outcomes` from what the function `returned`, which is one outcome for all of these tasks or one
+/// for each.
 fn assign(outcomes: Vec<Option<AttemptOutcome>>, returned: AttemptOutcome) -> AttemptOutcome {
     let called = outcomes.iter().filter(|outcome| outcome.is_none()).count();
     let mut returned = match returned {

@@ -62,11 +62,11 @@ pub(crate) fn run_blocking<T: Implementation>(call: ExecutionCall) -> HandlerFut
 /// Decodes the arguments of a task. The error is how the attempt ends.
 fn decode<T: Task>(payload: &[u8]) -> Result<T, AttemptOutcome> {
     let observer = Observer::start();
-    match (erased::decode(payload), secret_failure(observer)) {
-        (_, Some(outcome)) => Err(outcome),
-        (Err(error), None) => Err(undecodable(&error)),
-        (Ok(args), None) => Ok(args),
+    let decoded = erased::decode(payload);
+    if let Some(outcome) = secret_failure(observer) {
+        return Err(outcome);
     }
+    decoded.map_err(|error| undecodable(&error))
 }
 
 /// Returns how the attempt ends if the arguments do not fit the function.

@@ -67,8 +67,13 @@ pub(crate) fn catch_sync(function: impl FnOnce() -> AttemptOutcome) -> AttemptOu
 
 /// Returns the message of a panic.
 pub fn message(payload: &(dyn Any + Send)) -> &str {
-    let formatted = || payload.downcast_ref::<String>().map(String::as_str);
-    payload.downcast_ref::<&str>().copied().or_else(formatted).unwrap_or("the panic payload is not a string")
+    if let Some(literal) = payload.downcast_ref::<&str>() {
+        literal
+    } else if let Some(formatted) = payload.downcast_ref::<String>() {
+        formatted
+    } else {
+        "the panic payload is not a string"
+    }
 }
 
 fn panicked(payload: Box<dyn Any + Send>) -> AttemptOutcome {

@@ -1,4 +1,4 @@
-//! Threads for plain functions. A running function cannot be stopped, so that each slot of a worker has its own thread.
+//! Threads for plain functions. A running function cannot be stopped, so each slot of a worker has its own thread.
 
 use std::io;
 
@@ -68,7 +68,8 @@ impl Thread {
             let program = Handle::current();
             self.run_outside(move || {
                 let _program = program.enter();
-                // A plain function may start its own runtime, which is not possible inside `block_on`.
+                // The handler of a plain function finishes in its first poll. `block_on` is avoided, because the
+                // function may start its own runtime, which is not possible inside it.
                 handler.now_or_never().unwrap_or_else(not_ready)
             })
             .await

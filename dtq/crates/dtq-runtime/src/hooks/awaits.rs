@@ -39,7 +39,7 @@ struct Attempt {
     is_stopped: AtomicBool,
     /// The innermost marked `.await` that was pending in the latest poll.
     suspended_at: Mutex<Option<&'static Location<'static>>>,
-    /// Each running work of `Context::once` holds a clone.
+    /// Each running work of `Context::once` owns a clone, so the reference count shows whether any is running.
     once: Arc<()>,
 }
 

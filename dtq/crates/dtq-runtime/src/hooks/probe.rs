@@ -3,6 +3,9 @@
 //! A *probe* is a deserializer that follows a path into the type, asks one question there, and then fails. It therefore needs no
 //! valid values for the other fields. `serde-reflection` traces types in a similar way, but it stops at the first one that validates
 //! its input, such as a UUID, and sees neither defaults nor aliases.
+//!
+//! For example, take `struct Order { note: Option<String> }`. The path `[Field("note"), Content]` pretends that the
+//! input has a `note` that is not null. The type then calls `deserialize_string`, which reveals a `String` there.
 
 use std::any::type_name;
 use std::cell::RefCell;
@@ -135,7 +138,8 @@ fn end() -> Error {
 }
 
 fn decode<S: DeserializeSeed<'static>>(seed: S, json: &str) -> Result<S::Value> {
-    // Workers use this deserializer, so its code exists already. The value may borrow the text, and only a test gets here.
+    // Workers also decode from a slice, so this compiles no further decoder for the type. The text is leaked, because
+    // the value may borrow it for `'static`. Only tests get here.
     seed.deserialize(&mut serde_json::Deserializer::from_slice(json.as_bytes().to_vec().leak()))
 }
 
@@ -151,6 +155,7 @@ impl Probe<'_> {
         Self { path: self.path.get(1..).unwrap_or_default(), ..self }
     }
 
+    /// Records the Rust type, if the probe is at the end of its path.
     fn arrive(self, rust_type: &'static str) {
         if self.path.is_empty() {
             ANSWER.with_borrow_mut(|answer| answer.rust_type = Some(rust_type));
@@ -190,7 +195,8 @@ fn record_acceptance(acceptance: Result<()>) {
 
 fn record_member(rust_type: &str, discriminant: &dyn std::fmt::Debug) {
     let is_derived = rust_type.ends_with("::__Field");
-    ANSWER.with_borrow_mut(|answer| answer.member_id = is_derived.then(|| format!("{discriminant:?}")));
+    let member_id = if is_derived { Some(format!("{discriminant:?}")) } else { None };
+    ANSWER.with_borrow_mut(|answer| answer.member_id = member_id);
 }
 
 macro_rules! scalars {

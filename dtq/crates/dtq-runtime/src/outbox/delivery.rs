@@ -1,4 +1,10 @@
 //! Sends the rows of one queue to the store, and decides what happens to each of them in the outbox.
+//!
+//! A row is *failing* if the store has no receipt for it after a delivery, for example because it is invalid. A failing row is an
+//! *obstacle* to the later rows with its [order key](super::order), which must not overtake it.
+//!
+//! Every row is sent, because it may have a receipt from its first delivery or from another relay. A row that must not be applied
+//! now is sent as [`RowAction::Unknown`], which only asks for that receipt.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -15,7 +21,7 @@ use super::clocks::Reading;
 use super::expiry::SIGNAL_TTL;
 use super::order::Order;
 use super::resolve::{ResolveError, Resolver};
-use super::table::{DueRow, Outbox, RowState};
+use super::table::{DueRow, FailingRow, Outbox, RowState};
 use crate::client::{Client, enqueue_counts};
 use crate::registry::Registry;
 
@@ -110,10 +116,12 @@ impl Prepared {
 
     /// Returns the order key of the rows that this one waits for.
     fn waits_on(&self) -> Option<&str> {
-        self.order.as_ref().filter(|order| order.waits).map(|order| order.key.as_str())
+        let order = self.order.as_ref()?;
+        if order.waits { Some(order.key.as_str()) } else { None }
     }
 }
 
+/// Separates an outage, which fails the whole delivery (the outer error), from the reason why one row is invalid (the inner one).
 fn unless_outage<T>(result: Result<T, ResolveError>) -> Result<Result<T, String>, StoreError> {
     match result {
         Ok(value) => Ok(Ok(value)),
@@ -122,29 +130,31 @@ fn unless_outage<T>(result: Result<T, ResolveError>) -> Result<Result<T, String>
     }
 }
 
-/// The sequence number and the token of the first failing row with each order key.
-struct Obstacles(HashMap<String, (i64, String)>);
+/// The first failing row with each order key.
+struct Obstacles(HashMap<String, FailingRow>);
 
 impl Obstacles {
-    /// Reads those that are not among these rows.
+    /// Reads the obstacles to these rows that are outside of this batch.
     async fn read(outbox: &Outbox, rows: &[Prepared]) -> Result<Self, DatabaseError> {
         let keys = rows.iter().filter(|row| row.state.may_wait).filter_map(Prepared::waits_on).collect();
         let tokens: Vec<_> = rows.iter().map(|row| row.state.token.as_str()).collect();
         let found = outbox.first_failing(&keys, &tokens).await?;
-        Ok(Self(found.into_iter().map(|(key, seq, token)| (key, (seq, token))).collect()))
+        Ok(Self(found.into_iter().map(|row| (row.order_key.clone(), row)).collect()))
     }
 
     fn add(&mut self, row: &Prepared) {
         if let Some(order) = &row.order
-            && self.0.get(&order.key).is_none_or(|&(first, _)| row.state.seq < first)
+            && self.0.get(&order.key).is_none_or(|first| row.state.seq < first.seq)
         {
-            self.0.insert(order.key.clone(), (row.state.seq, row.state.token.clone()));
+            let first = FailingRow { order_key: order.key.clone(), seq: row.state.seq, token: row.state.token.clone() };
+            self.0.insert(order.key.clone(), first);
         }
     }
 
     /// Returns the token of the row that a row must wait for.
     fn before(&self, row: &Prepared) -> Option<&str> {
-        self.0.get(row.waits_on()?).filter(|(seq, _)| *seq < row.state.seq).map(|(_, token)| token.as_str())
+        let first = self.0.get(row.waits_on()?)?;
+        if first.seq < row.state.seq { Some(first.token.as_str()) } else { None }
     }
 }
 
@@ -165,11 +175,11 @@ pub(super) fn deliver<'a>(
         let mut obstacles = Obstacles::read(outbox, &rows).await?;
         rows.iter().filter(|row| row.action.is_err()).for_each(|row| obstacles.add(row));
 
+        // To tell which of two merged calls is the later one, the store needs the time of each insert on its own clock.
         let merges = |row: &Prepared| matches!(&row.action, Ok(RowAction::Enqueue(task)) if task.merge_key().is_some());
         let clock =
             if rows.iter().any(merges) { Some(Reading::of_queue(&**client.store(), queue).await?) } else { None };
 
-        // A row that must not be applied now may still have a receipt: from its first delivery, or from another relay.
         let to_send = |row: &Prepared| match &row.action {
             Ok(action) if !row.precedes_workflow && obstacles.before(row).is_none() => OutboxRow {
                 token: row.state.token.clone(),
@@ -204,6 +214,7 @@ async fn send(
     }
 
     let mut outcomes = Vec::with_capacity(rows.len());
+    // The store applies order keys only within one call, so this loop has to keep the order itself.
     let mut refused = HashSet::new();
     for mut row in rows {
         let order_key = row.order_key.take();
@@ -214,7 +225,10 @@ async fn send(
             Err(error) if error.is_call_specific() => Err(error.to_string()),
             outcome => Ok(outcome?.pop().unwrap_or(RelayOutcome::NotApplied)),
         };
-        refused.extend(order_key.filter(|_| outcome.as_ref().map_or(true, RelayOutcome::is_refusal)));
+        let has_receipt = outcome.as_ref().is_ok_and(|outcome| !outcome.is_refusal());
+        if !has_receipt && let Some(key) = order_key {
+            refused.insert(key);
+        }
         outcomes.push(outcome);
     }
     Ok(outcomes)
@@ -242,18 +256,24 @@ impl Answers<'_> {
         let reason = self.registry.redaction().apply_to(reason);
         self.obstacles.add(&row);
         let has_expired = self.has_expired(&row);
-        let order_key = row.order.filter(|_| !has_expired).map(|order| order.key);
+        // An expired signal will not be applied, so later rows need not wait for it.
+        let order_key = if has_expired { None } else { row.order.map(|order| order.key) };
         Answered { row: row.state, result: Err(Failing { reason, order_key, has_expired }) }
     }
 
     fn has_no_workflow(&self, row: &Prepared) -> bool {
         let order_key = row.waits_on().unwrap_or(&row.state.token);
-        row.precedes_workflow || row.action.is_ok() && self.without_workflow.contains(order_key)
+        let was_not_found = row.action.is_ok() && self.without_workflow.contains(order_key);
+        row.precedes_workflow || was_not_found
     }
 
-    /// After an outage, the row that starts the workflow may be just behind the signal, so the first failure is not final.
     fn has_expired(&self, row: &Prepared) -> bool {
-        row.precedes_workflow || self.has_no_workflow(row) && row.state.age >= SIGNAL_TTL && row.state.error.is_some()
+        if row.precedes_workflow {
+            return true;
+        }
+        // After an outage, the row that starts the workflow may be just behind the signal, so the first failure is not final.
+        let has_failed_before = row.state.error.is_some();
+        self.has_no_workflow(row) && row.state.age >= SIGNAL_TTL && has_failed_before
     }
 
     fn accept(&self, action: RowAction, outcome: RelayOutcome) -> Accepted {
@@ -276,6 +296,7 @@ impl Answers<'_> {
         Accepted { queue: self.queue.clone(), action, outcome }
     }
 
+    /// Returns the error message of a refused row. Also records an unknown workflow, for the later signals to it.
     fn explain(&mut self, row: &Prepared, refusal: &RelayOutcome) -> String {
         if *refusal == RelayOutcome::Signal(SignalOutcome::NotFound) {
             self.without_workflow.insert(row.waits_on().unwrap_or(&row.state.token).to_owned());

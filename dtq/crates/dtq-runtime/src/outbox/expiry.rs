@@ -26,8 +26,8 @@ pub(super) async fn workflow_age(
     names: &[String],
     key: &str,
 ) -> Result<Option<Duration>, StoreError> {
-    let holders = store.find_by_key(queue, key).await?.idempotent;
-    let Some(id) = names.iter().find_map(|name| holders.get(name)) else { return Ok(None) };
+    let owners = store.find_by_key(queue, key).await?.idempotent;
+    let Some(id) = names.iter().find_map(|name| owners.get(name)) else { return Ok(None) };
     let Some(workflow) = store.get(id).await? else { return Ok(None) };
     let delay =
         workflow.metadata.get(Metadata::OUTBOX_DELAY).and_then(|seconds| seconds.parse().ok()).unwrap_or_default();

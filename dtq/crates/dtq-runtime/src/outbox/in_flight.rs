@@ -64,7 +64,7 @@ impl InFlight {
     }
 
     /// Returns the queues whose rows must not be read now: those with a delivery in progress, or one that has just failed.
-    pub(super) fn blocked_queues(&mut self) -> Vec<&QueueName> {
+    pub(super) fn omitted_queues(&mut self) -> Vec<&QueueName> {
         self.failed.retain(|_, failed_at| failed_at.elapsed() < RETRY_PAUSE);
         self.busy.iter().chain(self.failed.keys()).collect()
     }

@@ -7,6 +7,7 @@ use dtq_core::types::{DatabaseError, MAX_KEY_LEN};
 use futures_util::future::BoxFuture;
 
 use crate::client::Client;
+use crate::client::validation::has_valid_key_length;
 use crate::database::drivers::{BlockingTransaction, Transaction};
 use crate::database::statement::{Connection, Statement, run, run_blocking};
 
@@ -118,7 +119,7 @@ fn insert_key(
     InboxKey { key, scopes }: InboxKey,
     keep: Duration,
 ) -> Result<Statement<bool, InboxError>, InboxError> {
-    if !(1..=MAX_KEY_LEN).contains(&key.len()) || key.contains('\0') {
+    if !has_valid_key_length(&key) || key.contains('\0') {
         return Err(InboxError::InvalidKey);
     }
     if keep.is_zero() {
@@ -128,6 +129,7 @@ fn insert_key(
         return Err(InboxError::NoTask);
     }
     connection.require_transaction()?;
+    // The key is stored under the task's name and each alias. It is new only if none of these rows existed.
     let keys: Vec<_> = scopes.iter().map(|scope| format!("{scope}/{key}")).collect();
     let parameter = serde_json::json!([keys, keep.min(MAX_RETENTION).as_secs_f64()]).to_string();
     Ok(Statement::new(connection.dialect.statements().insert_key, parameter, move |inserted| {

@@ -45,13 +45,13 @@ mod in_flight;
 mod locked_rows;
 mod order;
 mod ownership;
+mod pending_rows;
 mod relay;
 mod resolve;
 mod status;
 mod table;
 #[cfg(feature = "sqlite")]
 mod test_relay;
-mod waiting_rows;
 
 pub use crate::database::drivers::Database;
 pub use dtq_core::store::outbox_sql::Dialect;

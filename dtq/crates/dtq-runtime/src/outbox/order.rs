@@ -1,6 +1,8 @@
 //! Which rows must not overtake each other: the signals to one workflow, the tasks of one ordered group, and the calls that replace
 //! each other. Such rows have the same *order key*, and wait for an earlier one that is failing.
 
+use std::fmt::Display;
+
 use dtq_core::internal::canonical::text_hash;
 use dtq_core::internal::codec::json;
 use dtq_core::store::{RowAction, WorkflowRef};
@@ -10,6 +12,7 @@ use serde_json::Value;
 use super::resolve::{ResolveError, Resolver};
 use super::row_format::{Options, Resolved};
 use super::table::Content;
+use crate::task::keys;
 
 /// The place of a row among others.
 pub(super) struct Order {
@@ -18,7 +21,7 @@ pub(super) struct Order {
     pub(super) waits: bool,
 }
 
-/// What an order key is built from.
+/// What an order key is built from. The number of the variant is part of the stored hash.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     Group,
@@ -50,29 +53,32 @@ impl Resolver<'_> {
             }
             Ok(Options::Resolved(Resolved::SignalById(id))) => Some(WorkflowRef::Id(id)),
             Ok(Options::Resolved(Resolved::SignalByKey { names, key })) => Some(WorkflowRef::Key { names, key }),
-            _ => match option("workflow").zip(option("workflow_key")) {
-                Some((name, key)) => Some(WorkflowRef::Key { names: vec![name], key }),
-                None => option("workflow_id").and_then(|id| id.parse().ok()).map(WorkflowRef::Id),
+            _ => match (option("workflow"), option("workflow_key")) {
+                (Some(name), Some(key)) => Some(WorkflowRef::Key { names: vec![name], key }),
+                _ => option("workflow_id").and_then(|id| id.parse().ok()).map(WorkflowRef::Id),
             },
         };
         if let Some(workflow) = workflow {
             return self.order_of_signal(queue, &workflow).await.map(Some);
         }
 
+        // The row is a call that was written in SQL. This chooses its key like `order_of_task`.
         let definition = self.definition(&content.name).await?;
         let [idempotency, unique, group] = definition.templates();
         let merges = match option("unique_mode") {
             Some(mode) => mode == "latest",
             None => definition.unique_mode.merges_calls() || option("debounce").is_some(),
         };
-        let (source, (name, template)) = if definition.ordered.is_some() {
+        let (_, unique_template) = unique;
+        let has_unique_key = unique_template.is_some() || option("unique").is_some();
+        let (source, (option_name, template)) = if definition.ordered.is_some() {
             (Source::Group, group)
-        } else if merges && (unique.1.is_some() || option("unique").is_some()) {
+        } else if merges && has_unique_key {
             (Source::UniqueKey, unique)
         } else {
             (Source::Workflow, idempotency)
         };
-        let key = option(name).or_else(|| fill(template?, &content.payload));
+        let key = option(option_name).or_else(|| fill(template?, &content.payload));
         Ok(key.map(|key| Order {
             key: self.order_key(queue, source, &content.name, &key),
             waits: source != Source::Workflow,
@@ -80,10 +86,15 @@ impl Resolver<'_> {
     }
 
     fn order_of_task(&self, task: &NewTask) -> Option<Order> {
-        let group = task.ordered.and(task.group.as_deref()).map(|group| (Source::Group, group));
-        let unique = task.merge_key().map(|key| (Source::UniqueKey, key));
-        let workflow = task.idempotency.as_ref().map(|idempotency| (Source::Workflow, &*idempotency.key));
-        let (source, key) = group.or(unique).or(workflow)?;
+        let (source, key) = if task.ordered.is_some()
+            && let Some(group) = &task.group
+        {
+            (Source::Group, group.as_str())
+        } else if let Some(key) = task.merge_key() {
+            (Source::UniqueKey, key)
+        } else {
+            (Source::Workflow, task.idempotency.as_ref()?.key.as_str())
+        };
         Some(Order { key: self.order_key(&task.queue, source, &task.task, key), waits: source != Source::Workflow })
     }
 
@@ -109,8 +120,22 @@ impl Resolver<'_> {
 /// Builds a key from arguments that cannot all be decoded. This gives the true key if those in the template are strings or numbers.
 fn fill(template: &str, payload: &str) -> Option<String> {
     let arguments: Value = serde_json::from_str(payload).ok()?;
-    let text_of =
-        |argument| arguments.get(argument).map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
-    let parts = template.split(['{', '}']).enumerate();
-    parts.map(|(index, part)| if index % 2 == 0 { Some(part.to_owned()) } else { text_of(part) }).collect()
+    let mut values: Vec<&dyn Display> = Vec::new();
+    for name in keys::names_in(template) {
+        values.push(match arguments.get(name)? {
+            Value::String(text) => text,
+            other => other,
+        });
+    }
+    Some(keys::key(template, &values))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_of_an_invalid_row_is_escaped_like_that_of_a_valid_one() {
+        assert_eq!(fill("{shop}-{user}", r#"{"shop":"eu-1","user":7}"#).as_deref(), Some(r"eu\-1-7"));
+    }
 }

@@ -59,18 +59,23 @@ pub(super) async fn keep_checking(outbox: &Outbox, store: &dyn Store, status: &S
     }
 }
 
-/// `own_id`: the id that the store had at an earlier check.
+/// Finds the owner of an outbox, and makes this store the owner if there is none.
+///
+/// `own_id` is the id that the store had at an earlier check.
 async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Result<Ownership, DatabaseError> {
     let location = location(store);
     let owner = outbox.owner().await?;
     let local_owner = owner.as_ref().filter(|owner| owner.location == location && is_local(store));
     let former_id = own_id.or(local_owner.map(|owner| owner.store.as_str()));
     let proposed = former_id.map_or_else(|| unique_id().simple().to_string(), str::to_owned);
-    let id = match timeout(TIMEOUT, store.identity(&proposed)).await {
-        Ok(Ok(id)) => id,
-        // On a cluster, the other nodes may still accept rows.
-        _ if former_id.is_some() => proposed,
-        _ => return Ok(Ownership::Unknown),
+    // The store adopts the proposed id only if it has none.
+    let id = if let Ok(Ok(id)) = timeout(TIMEOUT, store.identity(&proposed)).await {
+        id
+    } else if former_id.is_some() {
+        // On a cluster, only the node with the id may be down, while the others still accept rows.
+        proposed
+    } else {
+        return Ok(Ownership::Unknown);
     };
 
     let own = Owner { store: id, location };
@@ -85,14 +90,16 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
         message: format!("the outbox belongs to another store ({}), not to this one ({})", owner.location, own.location),
         remedy: "give each store its own outbox, in another database or schema; if the other store is retired or has lost its \
                  data, stop its relays, then run `DELETE FROM dtq_outbox_owner`"
-            .to_owned(), _non_exhaustive: NonExhaustive }))
+            .to_owned(),
+        _non_exhaustive: NonExhaustive,
+    }))
 }
 
 /// Returns true if a store is on this host.
 fn is_local(store: &dyn Store) -> bool {
     let location = &store.location().unique_name;
-    !(location.starts_with("redis") || location.starts_with("postgres"))
-        || ["localhost", "127.0.0.1", "[::1]"].iter().any(|host| location.contains(host))
+    let is_server = location.starts_with("redis") || location.starts_with("postgres");
+    !is_server || ["localhost", "127.0.0.1", "[::1]"].iter().any(|host| location.contains(host))
 }
 
 /// Returns the location of a store in ASCII, with the name of this host if it is local.

@@ -1,7 +1,7 @@
 //! Moves committed rows from the outbox to the store.
 //!
-//! A relay needs no leader, no open transaction and no cursor, because rows commit out of order. Each round has four
-//! steps:
+//! A relay needs no leader and no open transaction. It keeps no cursor, because rows commit out of order. Each round has four
+//! phases:
 //!
 //! 1. Read a batch of due rows.
 //! 2. Send the rows of each queue in order. The store writes a receipt with each, and ignores rows that have one.
@@ -46,6 +46,8 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(32);
 
 /// An expired signal stays in the outbox until it has this age, so that an operator can see it.
 const EXPIRED_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The time between two deliveries of an expired signal.
 const EXPIRED_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The pause after a slow read is ten times its duration, up to this limit.
@@ -161,9 +163,12 @@ impl<'a> Rounds<'a> {
     }
 
     async fn run(mut self, mut is_owner: watch::Receiver<bool>, stopping: &CancellationToken) {
-        while !stopping.is_cancelled()
-            && stopping.run_until_cancelled(is_owner.wait_for(|is_owner| *is_owner)).await.is_some()
-        {
+        while !stopping.is_cancelled() {
+            // The relay sends nothing unless the outbox belongs to its store.
+            let was_stopped = stopping.run_until_cancelled(is_owner.wait_for(|is_owner| *is_owner)).await.is_none();
+            if was_stopped {
+                break;
+            }
             let pause = self.status.observe(Activity::Relay, boxed(self.round())).await.unwrap_or(RETRY_PAUSE);
             // The jitter keeps relays from reading the same rows at the same time.
             let jitter = 0.75 + fastrand::f64() / 4.0;
@@ -181,27 +186,27 @@ impl<'a> Rounds<'a> {
         }
         self.record(&late).await?;
 
-        let omit = Omit { queues: self.in_flight.blocked_queues(), tokens: self.locked.tokens() };
+        let omit = Omit { queues: self.in_flight.omitted_queues(), tokens: self.locked.tokens() };
         let read_at = Instant::now();
         let Batch { rows, is_full } = outbox.read_due(&omit, client.limits().max_payload).await?;
         let read_time = read_at.elapsed();
         self.status.record_read(read_time);
 
-        // New rows are read first, the oldest before the others.
-        let left_behind = rows
-            .first()
-            .filter(|row| is_full && row.state.error.is_none())
-            .map(|row| row.state.age)
-            .unwrap_or_default();
+        // The deadlines of workflows wait for signals in the outbox, so they need to know how old an unsent row can be. New rows are
+        // read first, oldest first, so those that did not fit into the batch are no older than its first row.
+        let backlog_age = match rows.first() {
+            Some(first) if is_full && first.state.error.is_none() => first.state.age,
+            _ => Duration::ZERO,
+        };
         let mut behind: Vec<_> = omit.queues.into_iter().cloned().collect();
         self.in_flight.deliver(rows, read_at).await;
         let answered = self.in_flight.take_answered();
-        behind.extend(self.in_flight.blocked_queues().into_iter().cloned());
-        self.relay.progress.advance(read_at, left_behind, behind);
+        behind.extend(self.in_flight.omitted_queues().into_iter().cloned());
+        self.relay.progress.advance(read_at, backlog_age, behind);
         let has_progressed = self.record(&answered).await?;
 
         Ok(if !answered.is_empty() && !has_progressed {
-            // Another relay continues with the next rows.
+            // Another relay was first with these rows. This one backs off, so that they do not keep sending the same batches.
             RETRY_PAUSE.max(*poll_interval)
         } else if is_full {
             Duration::ZERO
@@ -217,7 +222,9 @@ impl<'a> Rounds<'a> {
         let retry_interval = retry_interval(self.status.failing_rows());
         for one in answered {
             match postponement(one, retry_interval) {
-                Some(postponement) => drop(postponed.insert(one.row.token.as_str(), postponement)),
+                Some(postponement) => {
+                    postponed.insert(one.row.token.as_str(), postponement);
+                }
                 None => confirmed.push(one.row.token.as_str()),
             }
         }
@@ -238,8 +245,12 @@ impl<'a> Rounds<'a> {
         for Answered { row, result } in answered {
             let is_changed = updated.contains(&row.token) || deleted.contains(&row.token);
             let is_locked = !is_changed && self.locked.add(&row.token);
-            has_progressed |=
-                is_locked || result.as_ref().map_or(is_changed, |accepted| accepted.earlier_receipt().is_none());
+            let was_first = match result {
+                Ok(accepted) => accepted.earlier_receipt().is_none(),
+                Err(_) => is_changed,
+            };
+            // A locked row is no sign of another relay, and the next read leaves it out.
+            has_progressed |= was_first || is_locked;
         }
         Ok(has_progressed)
     }
@@ -252,6 +263,7 @@ impl<'a> Rounds<'a> {
             }
         }
 
+        // Removes the finished releases from the set.
         while self.releases.try_join_next().is_some() {}
         for (queue, tokens) in tokens {
             let store = self.relay.client.store().clone();
@@ -294,13 +306,19 @@ fn postponement(Answered { row, result }: &Answered, retry_interval: Duration) -
     match result {
         Ok(accepted) => {
             let left = CONFIRMATION_AGE.saturating_sub(accepted.earlier_receipt().unwrap_or_default());
-            (!left.is_zero()).then_some(Postponement::Confirm(left + CONFIRMATION_MARGIN))
+            if left.is_zero() {
+                return None;
+            }
+            Some(Postponement::Confirm(left + CONFIRMATION_MARGIN))
         }
         Err(Failing { reason, order_key, has_expired }) => {
             let error = row.error_text(reason);
-            let is_done = *has_expired && row.age >= EXPIRED_RETENTION && row.error.as_ref() == Some(&error);
+            let is_error_recorded = row.error.as_ref() == Some(&error);
+            if *has_expired && row.age >= EXPIRED_RETENTION && is_error_recorded {
+                return None;
+            }
             let interval = if *has_expired { EXPIRED_INTERVAL } else { retry_interval };
-            (!is_done).then(|| Postponement::Retry { interval, error, order_key: order_key.clone() })
+            Some(Postponement::Retry { interval, error, order_key: order_key.clone() })
         }
     }
 }

@@ -188,14 +188,18 @@ impl<'a> Resolver<'a> {
             let definition = Definition::find(self.client, Some(self.registry), name).await?;
             self.definitions.insert(name.to_owned(), definition);
         }
-        self.definitions.get(name).filter(|definition| !definition.is_unknown).ok_or_else(|| {
-            let names: Vec<_> = self.registry.all_names().collect();
-            let remedy = suggest::nearest(name, &names)
-                .map_or("correct the name, or deploy a worker that has the task".into(), |name| {
-                    format!("did you mean {name:?}?")
-                });
-            invalid(format!("no worker has a task named {name:?}: {remedy}"))
-        })
+        if let Some(definition) = self.definitions.get(name)
+            && !definition.is_unknown
+        {
+            return Ok(definition);
+        }
+
+        let names: Vec<_> = self.registry.all_names().collect();
+        let remedy = match suggest::nearest(name, &names) {
+            Some(nearest) => format!("did you mean {nearest:?}?"),
+            None => "correct the name, or deploy a worker that has the task".to_owned(),
+        };
+        Err(invalid(format!("no worker has a task named {name:?}: {remedy}")))
     }
 }
 

@@ -18,11 +18,12 @@ use serde_json::Value;
 
 use crate::client::EnqueueError;
 use crate::client::overrides::Overrides;
+use crate::client::validation::has_valid_key_length;
 use crate::registry::payload_check::without_position;
 use crate::workflow::SignalError;
 use crate::workflow::signals::{EncodedSignal, Recipient};
 
-/// The queue, the name of the task or the signal, the payload and the options.
+/// The queue, the name of the task or the signal, the payload and the options. The statement takes them as a JSON array.
 pub(super) type Columns = (QueueName, String, String, String);
 
 /// The `options` column.
@@ -99,8 +100,16 @@ fn strictly<'de, D: Deserializer<'de>, T: Serialize + DeserializeOwned>(deserial
 
 /// Returns a field at any depth that has a value in `stored`, and is missing from `decoded`.
 fn lost_field<'a>(stored: &'a Value, decoded: &Value) -> Option<&'a str> {
-    let mut fields = stored.as_object()?.iter().filter(|(_, value)| !value.is_null());
-    fields.find_map(|(name, value)| decoded.get(name).map_or(Some(name.as_str()), |known| lost_field(value, known)))
+    for (name, value) in stored.as_object()? {
+        if value.is_null() {
+            continue;
+        }
+        let Some(known) = decoded.get(name) else { return Some(name.as_str()) };
+        if let Some(nested) = lost_field(value, known) {
+            return Some(nested);
+        }
+    }
+    None
 }
 
 pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
@@ -158,7 +167,10 @@ pub(super) fn write_signal(EncodedSignal { recipient, name, value }: EncodedSign
     }
     let (queue, resolved) = match recipient {
         Recipient::Id(_, id) => (id.queue().clone(), Resolved::SignalById(id)),
-        Recipient::Key(query) if (1..=MAX_KEY_LEN).contains(&query.key.len()) => {
+        Recipient::Key(query) => {
+            if !has_valid_key_length(&query.key) {
+                return Err(invalid(format!("a workflow key must be 1 to {MAX_KEY_LEN} bytes long")));
+            }
             let queue = QueueName::new(&query.place.queue).map_err(|error| invalid(error.to_string()))?;
             let names = query.def.names().map(str::to_owned).collect();
             (queue, Resolved::SignalByKey { names, key: query.key })
@@ -166,7 +178,6 @@ pub(super) fn write_signal(EncodedSignal { recipient, name, value }: EncodedSign
         Recipient::Each(..) => {
             return Err(invalid("an outbox row names one workflow: signal each by its id or its key".into()));
         }
-        Recipient::Key(_) => return Err(invalid(format!("a workflow key must be 1 to {MAX_KEY_LEN} bytes long"))),
     };
     Ok((queue, name, value.get().to_owned(), json(&ResolvedOptions { resolved })))
 }

@@ -20,7 +20,7 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Statements that take longer are reported as a problem. A pool may try to connect for much longer before it returns an error.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 
-/// How long the relay waits for them.
+/// How long the relay waits for a statement before it abandons it.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the relay deletes expired inbox keys after each count, at most.
@@ -180,7 +180,7 @@ impl Status {
             backlog: state.backlog.clone(),
             database_problem: state.problem().cloned(),
             delivery_error: recent_error.map(|(error, _)| error.clone()),
-            slow_read: (state.slow_reads >= SLOW_READS).then_some(state.last_read),
+            slow_read: if state.slow_reads >= SLOW_READS { Some(state.last_read) } else { None },
             _non_exhaustive: NonExhaustive,
         }
     }
@@ -204,9 +204,9 @@ impl Status {
                 }
                 had_row_security = has_row_security;
 
-                // This is no problem of the relay, which does not need the inbox.
+                // Relaying works without the inbox, so an error here is only logged, and only when it begins.
                 let expired = delete_expired_keys(&self.outbox).await;
-                if let (Err(error), false) = (&expired, inbox_fails) {
+                if !inbox_fails && let Err(error) = &expired {
                     tracing::warn!(%error, "expired inbox keys could not be deleted");
                 }
                 inbox_fails = expired.is_err();

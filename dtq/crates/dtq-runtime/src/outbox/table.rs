@@ -77,7 +77,7 @@ pub(super) struct Content {
 /// A row that is due.
 pub(super) struct DueRow {
     pub(super) state: RowState,
-    /// Not checked yet.
+    /// The queue's name, which may be invalid.
     pub(super) queue: String,
     /// The error says why it cannot be read.
     pub(super) content: Result<Content, String>,
@@ -97,6 +97,14 @@ pub(super) struct Batch {
     pub(super) is_full: bool,
 }
 
+/// A line of [`Statements::first_failing`], which is a JSON array of these fields.
+#[derive(Deserialize)]
+pub(super) struct FailingRow {
+    pub(super) order_key: String,
+    pub(super) seq: i64,
+    pub(super) token: String,
+}
+
 /// The store to which an outbox belongs.
 #[derive(Deserialize)]
 pub(super) struct Owner {
@@ -105,7 +113,7 @@ pub(super) struct Owner {
     pub(super) location: String,
 }
 
-/// A line of [`Statements::read_due`].
+/// A line of [`Statements::read_due`], which is a JSON array of these fields. Times are in seconds.
 #[derive(Deserialize)]
 struct Line {
     token: String,
@@ -115,6 +123,7 @@ struct Line {
     now: f64,
     error: Option<String>,
     queue: String,
+    /// Missing if the row is too large to be loaded.
     #[serde(default)]
     name: Option<String>,
     #[serde(default)]
@@ -160,18 +169,18 @@ impl Outbox {
     }
 
     /// Returns the next rows after a sequence number that the store has not accepted, whether they are due or not.
-    pub(super) async fn read_waiting(&self, after: i64, max_payload: usize) -> Result<Vec<DueRow>, DatabaseError> {
+    pub(super) async fn read_pending(&self, after: i64, max_payload: usize) -> Result<Vec<DueRow>, DatabaseError> {
         let parameter = json!({ "after": after, "row_size": max_payload.saturating_add(MAX_OVERHEAD) });
-        Ok(read_batch(&self.query(|sql| sql.read_waiting, parameter.to_string()).await?, max_payload, Instant::now())?
+        Ok(read_batch(&self.query(|sql| sql.read_pending, parameter.to_string()).await?, max_payload, Instant::now())?
             .rows)
     }
 
-    /// Returns the order key, the sequence number and the token of the first failing row with each key. Ignores some tokens.
+    /// Returns the first failing row with each order key, leaving out the rows whose tokens are in `ignored`.
     pub(super) async fn first_failing(
         &self,
         keys: &BTreeSet<&str>,
         ignored: &[&str],
-    ) -> Result<Vec<(String, i64, String)>, DatabaseError> {
+    ) -> Result<Vec<FailingRow>, DatabaseError> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
@@ -313,7 +322,7 @@ fn from_hex(digits: &str) -> Option<Vec<u8>> {
         bytes.push((value(*high)? << 4) | value(*low)?);
         digits = rest;
     }
-    digits.is_empty().then_some(bytes)
+    if digits.is_empty() { Some(bytes) } else { None }
 }
 
 fn seconds(seconds: f64) -> Duration {

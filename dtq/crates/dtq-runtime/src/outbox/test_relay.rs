@@ -21,7 +21,10 @@ pub(crate) async fn relay_for_test(
 ) -> Result<Vec<String>, Box<dyn Error + Send + Sync>> {
     loop {
         let mut rows = outbox.read_due(&Omit::default(), client.limits().max_payload).await?.rows;
-        rows.iter_mut().for_each(|row| (row.state.age, row.state.clock) = (Duration::ZERO, None));
+        for row in &mut rows {
+            row.state.age = Duration::ZERO;
+            row.state.clock = None;
+        }
         let (queues, mut answered) = delivery::by_queue(rows);
         for (queue, rows) in queues {
             answered.extend(delivery::deliver(outbox, client, registry, &queue, rows).await?);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dtq_core::internal::boxed;
-use dtq_core::store::StoreError;
+use dtq_core::store::{Store, StoreError};
 use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, UniqueMode, millis};
 use futures_util::future::BoxFuture;
 use serde::de::IgnoredAny;
@@ -95,7 +95,7 @@ impl Definition {
             if let Some(signature) = Signature::find(own, task) {
                 return Ok(Self::of(signature));
             }
-            let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else {
+            let Some(text) = stored_json(&**client.store(), task).await? else {
                 return Ok(Self { name: task.to_owned(), is_unknown: true, ..Self::new(&TaskDef::new("")) });
             };
             serde_json::from_str(&text).map_err(|error| StoreError::Corrupt {
@@ -106,15 +106,25 @@ impl Definition {
         })
     }
 
+    /// Returns the definition that a worker has stored. Unlike [`Self::find`], this ignores one that cannot be parsed.
+    pub(crate) async fn stored_if_readable(store: &dyn Store, task: &str) -> Result<Option<Self>, StoreError> {
+        let Some(json) = stored_json(store, task).await? else { return Ok(None) };
+        Ok(serde_json::from_str(&json).ok())
+    }
+
     /// Returns the definitions that workers have stored, by name. Those of this program replace them.
     pub async fn all(client: &Client, own: Option<&Registry>) -> Result<Vec<Self>, StoreError> {
         let mut stored = client.store().definitions(None).await?;
         stored.extend(own.into_iter().flat_map(Registry::definitions));
-        // A definition is also stored under each of its aliases.
-        let without_aliases = |(name, json): (String, String)| {
-            serde_json::from_str(&json).ok().filter(|definition: &Self| definition.name == name)
-        };
-        Ok(stored.into_iter().filter_map(without_aliases).collect())
+        let mut definitions = Vec::new();
+        for (name, json) in stored {
+            let Ok(definition) = serde_json::from_str::<Self>(&json) else { continue };
+            // Skip the copies that are stored under the task's aliases.
+            if definition.name == name {
+                definitions.push(definition);
+            }
+        }
+        Ok(definitions)
     }
 
     /// Returns the definition of one of this program's tasks.
@@ -123,10 +133,9 @@ impl Definition {
     }
 
     fn new(def: &TaskDef) -> Self {
-        let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
         Self {
             name: def.name.to_owned(),
-            aliases: owned(def.aliases),
+            aliases: to_strings(def.aliases),
             queue: def.queue.to_owned(),
             priority: def.priority,
             policy: def.stored_policy(),
@@ -142,18 +151,18 @@ impl Definition {
             on_failure: def.failure_handler().map(Arc::unwrap_or_clone),
             blocking: def.blocking,
             batch: def.batch.is_some(),
-            arguments: owned(def.arguments),
-            argument_aliases: owned(def.argument_aliases),
+            arguments: to_strings(def.arguments),
+            argument_aliases: to_strings(def.argument_aliases),
             argument_types: def
                 .argument_types
                 .iter()
                 .map(|&(names, written, has_default)| ArgumentDefinition {
-                    names: owned(names),
+                    names: to_strings(names),
                     r#type: written.to_owned(),
                     has_default,
                 })
                 .collect(),
-            secret_arguments: owned(def.secret_arguments),
+            secret_arguments: to_strings(def.secret_arguments),
             schedule: recurrence(def),
             file: def.location.file().to_owned(),
             line: def.location.line(),
@@ -170,10 +179,10 @@ impl Definition {
     /// Returns whether the task is a workflow, if that is known. A declaration does not say it.
     pub fn is_workflow(&self) -> Option<bool> {
         let is_declaration = self.signature.as_ref().is_some_and(|own| own.def.is_declaration);
-        (!self.is_unknown && !is_declaration).then_some(self.policy.workflow)
+        if self.is_unknown || is_declaration { None } else { Some(self.policy.workflow) }
     }
 
-    /// Returns what a call starts from. `name` may be an alias.
+    /// Returns the options that apply unless a call overrides them. `name` may be an alias.
     pub(crate) fn defaults<'a>(&'a self, name: &'a str) -> Defaults<'a> {
         let Self { ref queue, priority, policy, ordered, .. } = *self;
         Defaults {
@@ -217,10 +226,17 @@ impl Definition {
     }
 }
 
+async fn stored_json(store: &dyn Store, task: &str) -> Result<Option<String>, StoreError> {
+    Ok(store.definitions(Some(task)).await?.remove(task))
+}
+
 /// Formats the backoff of a task. A workflow has none.
 pub fn backoff(def: &TaskDef) -> Option<String> {
+    if def.workflow {
+        return None;
+    }
     let show = humantime::format_duration;
-    (!def.workflow).then(|| match &def.backoff {
+    Some(match &def.backoff {
         Backoff::Exponential { base, factor, cap, jitter } => {
             format!("exponential {} x{factor} to {} ±{:.0}%", show(*base), show(*cap), jitter * 100.0)
         }
@@ -232,5 +248,10 @@ pub fn backoff(def: &TaskDef) -> Option<String> {
 
 /// Formats the schedule of a task.
 pub fn recurrence(def: &TaskDef) -> Option<String> {
-    Some(def.recurrence().ok()??.to_string())
+    let Ok(Some(recurrence)) = def.recurrence() else { return None };
+    Some(recurrence.to_string())
+}
+
+pub(crate) fn to_strings(names: &[&str]) -> Vec<String> {
+    names.iter().map(ToString::to_string).collect()
 }

@@ -116,8 +116,9 @@ impl Next {
         }))
     }
 
+    /// Calls the task function. The timeout is applied here, inside the middleware, so that the middleware sees it.
     fn call_handler(self) -> HandlerFuture {
-        let Some((limit, left)) = self.call.ctx.timeout().zip(self.call.ctx.time_until_timeout()) else {
+        let (Some(limit), Some(left)) = (self.call.ctx.timeout(), self.call.ctx.time_until_timeout()) else {
             return (self.handler)(self.call);
         };
         let limited = tokio::time::timeout(left, (self.handler)(self.call));

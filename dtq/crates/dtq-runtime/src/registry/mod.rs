@@ -194,7 +194,8 @@ impl Registry {
     /// Returns an alias under which this program can run a task that another version has renamed. `stored` is the definition of
     /// that version.
     pub fn known_alias(&self, task: &Record, stored: Option<&Definition>) -> Option<String> {
-        // Keys and positions in an ordered group exist only under the aliases that the task itself has.
+        // The task's keys and its position in an ordered group exist only under the aliases in its own record. So the
+        // aliases of the stored definition are a fallback only for a task that has neither.
         let has_key = task.idempotency_key.is_some() || task.unique_key.is_some();
         let aliases = match stored {
             Some(stored) if !has_key && stored.ordered.is_none() && task.aliases.is_empty() => &stored.aliases,
@@ -270,7 +271,7 @@ impl Registry {
 
     /// Returns the schedules in the options of the tasks, sorted by queue.
     pub(crate) fn schedules(&self) -> Vec<ScheduleSpec> {
-        let mut specs: Vec<_> = self.iter().filter_map(|task| declared(&task.def)).collect();
+        let mut specs: Vec<_> = self.iter().filter_map(|task| declared_schedule(&task.def)).collect();
         specs.sort_by(|a, b| a.id.cmp(&b.id));
         specs
     }
@@ -278,7 +279,7 @@ impl Registry {
     /// Checks that the program provides the shared state of every task.
     pub(crate) fn check_state(&self, states: &States) -> Result<(), RegistryError> {
         for registration in self.iter() {
-            if let Some(missing) = registration.state.iter().find(|state| !states.holds(state)) {
+            if let Some(missing) = registration.state.iter().find(|state| !states.contains(state)) {
                 return Err(RegistryError::MissingState { task: registration.def.name, state: missing.name() });
             }
         }
@@ -293,8 +294,9 @@ fn aliases(
     let mut aliases: BTreeMap<&'static str, &'static str> = BTreeMap::new();
     for Registration { def, .. } in tasks.values() {
         for name in def.aliases.iter().copied() {
-            let claimed = aliases.insert(name, def.name).unwrap_or(name);
-            if let Some(other) = tasks.get(claimed) {
+            // The alias conflicts with the task that already has it as an alias, or else with a task of that name.
+            let other_name = aliases.insert(name, def.name).unwrap_or(name);
+            if let Some(other) = tasks.get(other_name) {
                 return Err(RegistryError::Duplicate { name, first: other.def.location, second: def.location });
             }
         }
@@ -312,10 +314,13 @@ fn check(def: &TaskDef) -> Result<(), RegistryError> {
     Ok(())
 }
 
+/// Checks that the tasks of each queue agree on its limits.
 fn check_queues(tasks: &BTreeMap<&'static str, Registration>) -> Result<(), RegistryError> {
     let mut declared = BTreeMap::new();
     for def in tasks.values().map(|task| &task.def).filter(|def| def.queue_limits.is_some()) {
-        if let Some(first) = declared.insert(def.queue, def).filter(|first| first.queue_limits != def.queue_limits) {
+        if let Some(first) = declared.insert(def.queue, def)
+            && first.queue_limits != def.queue_limits
+        {
             return Err(RegistryError::QueueLimits { queue: def.queue, first: first.location, second: def.location });
         }
     }
@@ -323,10 +328,11 @@ fn check_queues(tasks: &BTreeMap<&'static str, Registration>) -> Result<(), Regi
 }
 
 /// Returns the schedule in a task's options. The registry has already checked the options.
-fn declared(def: &TaskDef) -> Option<ScheduleSpec> {
-    // All arguments have a default, so that the payload can be empty.
+fn declared_schedule(def: &TaskDef) -> Option<ScheduleSpec> {
+    // All arguments have a default, so the payload can be empty.
     let task = NewTask { payload: "{}".into(), ..Overrides::default().resolve(def.defaults()).ok()? };
-    let spec = ScheduleSpec::new(def.name, def.recurrence().ok()??.timing().clone(), task).ok()?;
+    let Ok(Some(recurrence)) = def.recurrence() else { return None };
+    let spec = ScheduleSpec::new(def.name, recurrence.timing().clone(), task).ok()?;
     Some(ScheduleSpec { missed: def.missed, overlap: def.overlap, ..spec })
 }
 

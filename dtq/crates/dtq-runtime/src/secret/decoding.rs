@@ -37,7 +37,10 @@ impl Observer {
 
     pub(crate) fn finish(self) -> Report {
         let report = REPORT.replace(self.outer);
-        report.error.iter().for_each(record_error);
+        // The outer observer learns of the error too.
+        if let Some(error) = &report.error {
+            record_error(error);
+        }
         report
     }
 }
@@ -56,7 +59,10 @@ pub(super) fn record_plain_value() {
 pub(crate) fn isolated<T>(decode: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     let outer = REPORT.replace(Report::EMPTY);
     let decoded = decode();
-    REPORT.replace(outer).error.map_or(decoded, |error| Err(error.to_string()))
+    match REPORT.replace(outer).error {
+        Some(error) => Err(error.to_string()),
+        None => decoded,
+    }
 }
 
 /// Decodes a value that an earlier attempt has stored. `describe` formats the error if the value has another type.

@@ -124,7 +124,7 @@ impl KeyRing {
         self.keys().iter().find(|key| key.id == id)
     }
 
-    /// Returns the stored text of a secret.
+    /// Returns the stored text of a secret: `KEY_ID:BASE64`. The id is empty if the value is not encrypted.
     pub(super) fn seal(&self, plaintext: &[u8]) -> Result<String, &'static str> {
         match self.0.as_deref() {
             None => Ok(format!(":{}", BASE64_STANDARD.encode(plaintext))),
@@ -160,10 +160,12 @@ impl FromStr for KeyRing {
     type Err = KeyRingError;
 
     fn from_str(text: &str) -> Result<Self, KeyRingError> {
-        text.split(',').zip(1..).try_fold(Self::empty(), |key_ring, (entry, position)| {
-            let (id, key) = parse_entry(entry.trim()).ok_or(KeyRingError::InvalidEntry(position))?;
-            key_ring.with_key(id, key)
-        })
+        let mut key_ring = Self::empty();
+        for (index, entry) in text.split(',').enumerate() {
+            let (id, key) = parse_entry(entry.trim()).ok_or(KeyRingError::InvalidEntry(index + 1))?;
+            key_ring = key_ring.with_key(id, key)?;
+        }
+        Ok(key_ring)
     }
 }
 

@@ -124,18 +124,20 @@ fn seal(json: &[u8]) -> Result<String, &'static str> {
 
 /// Returns the JSON of a secret's value, given its stored form or a plain value.
 fn plaintext(value: &Value) -> Result<Vec<u8>, String> {
-    let stored = value.as_object().filter(|fields| fields.len() == 1).and_then(|fields| fields.get(FIELD)?.as_str());
-    match stored {
-        Some(_) if !codec::is_decoding_stored() => {
-            Err(format!("only dtq decodes a secret from `{FIELD}`: give its plain value"))
+    if let Some(fields) = value.as_object()
+        && fields.len() == 1
+        && let Some(Value::String(stored)) = fields.get(FIELD)
+    {
+        if !codec::is_decoding_stored() {
+            return Err(format!("only dtq decodes a secret from `{FIELD}`: give its plain value"));
         }
-        Some(stored) => open(stored).inspect_err(decoding::record_error).map_err(|error| error.to_string()),
-        None if value == REDACTED => Err(format!("a secret is {REDACTED:?}: give its value instead")),
-        None => {
-            decoding::record_plain_value();
-            Ok(value.to_string().into_bytes())
-        }
+        return open(stored).inspect_err(decoding::record_error).map_err(|error| error.to_string());
     }
+    if value == REDACTED {
+        return Err(format!("a secret is {REDACTED:?}: give its value instead"));
+    }
+    decoding::record_plain_value();
+    Ok(value.to_string().into_bytes())
 }
 
 /// Replaces the secrets in stored JSON with their values, including secrets within secrets. Uses the key ring of the scope.
@@ -143,7 +145,13 @@ pub fn reveal(json: &[u8]) -> Result<Cow<'_, [u8]>, OpenError> {
     let mut error = None;
     let revealed = stored_secrets::replace(json, |stored| {
         let value = open(stored).and_then(|value| Ok(String::from_utf8_lossy(&reveal(&value)?).into_owned()));
-        value.map_err(|found| error = Some(found)).unwrap_or_default()
+        match value {
+            Ok(value) => value,
+            Err(found) => {
+                error = Some(found);
+                String::new()
+            }
+        }
     });
     error.map_or(Ok(revealed), Err)
 }

@@ -39,7 +39,7 @@ struct Inner {
 /// Settles a message for its handler.
 #[async_trait]
 pub(crate) trait Settle: Send + Sync + 'static {
-    async fn settle(&self, message: &Incoming, ending: Disposition) -> Result<AckOutcome, StoreError>;
+    async fn settle(&self, message: &Incoming, disposition: Disposition) -> Result<AckOutcome, StoreError>;
 }
 
 /// A message, and the thread for a plain handler.
@@ -143,7 +143,10 @@ impl Message {
     /// Returns the number of attempts after which the message becomes a dead letter, or `None` if there is no
     /// limit.
     pub fn max_attempts(&self) -> Option<u32> {
-        Some(self.inner.def.max_attempts).filter(|max| *max < u32::MAX)
+        match self.inner.def.max_attempts {
+            u32::MAX => None,
+            limit => Some(limit),
+        }
     }
 
     /// Returns true if this is the last attempt.
@@ -199,7 +202,7 @@ impl Message {
         self.settle(Disposition::Drop).await
     }
 
-    async fn settle(&self, ending: Disposition) -> Result<(), AckError> {
+    async fn settle(&self, disposition: Disposition) -> Result<(), AckError> {
         let Inner { incoming, def, settler, settled, .. } = &*self.inner;
         if !def.form.acknowledges() {
             return Err(AckError::Unsupported { form: def.form });
@@ -210,12 +213,12 @@ impl Message {
             return Err(AckError::Settled);
         }
 
-        let settling = match settler {
-            Some(settler) => settler.settle(incoming, ending).await?,
+        let outcome = match settler {
+            Some(settler) => settler.settle(incoming, disposition).await?,
             None => AckOutcome::Done,
         };
         *settled = true;
-        match settling {
+        match outcome {
             AckOutcome::Done => Ok(()),
             AckOutcome::Lost => Err(AckError::Lost),
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dtq_core::types::Incoming;
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 /// A template such as `{customer}` or `{shop.id}/{customer}`. Fields are searched in the JSON payload, then
@@ -17,7 +18,9 @@ impl OrderKey {
     /// Returns a description of the problem.
     pub(crate) fn parse(template: &'static str) -> Result<Self, &'static str> {
         let braces: String = template.matches(['{', '}']).collect();
-        if braces.is_empty() || !braces.replace("{}", "").is_empty() || template.contains("{}") {
+        let are_paired = braces.replace("{}", "").is_empty();
+        let has_empty_name = template.contains("{}");
+        if braces.is_empty() || !are_paired || has_empty_name {
             return Err("ordered_by: write each field in braces, such as \"{customer}\"");
         }
         Ok(Self(template))
@@ -38,17 +41,29 @@ impl OrderKey {
     }
 }
 
+/// Returns a field as text: from the payload, or else the stream entry, or else the headers.
 fn field(name: &str, json: Option<&RawValue>, message: &Incoming) -> Option<String> {
-    // Only the field is parsed, because a handler may ignore other parts that no `Value` can hold, such as a huge number.
-    let inside = json.and_then(|json| name.split('.').try_fold(json, child));
-    let inside = inside.and_then(|json| serde_json::from_str::<serde_json::Value>(json.get()).ok());
-    let from_json = inside.map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
-    from_json
-        .or_else(|| {
-            let (_, value) = message.fields.iter().find(|(key, _)| key == name.as_bytes())?;
-            String::from_utf8(value.to_vec()).ok()
-        })
-        .or_else(|| message.header_text(name).map(str::to_owned))
+    if let Some(json) = json
+        && let Some(text) = json_field(json, name)
+    {
+        return Some(text);
+    }
+    if let Some((_, value)) = message.fields.iter().find(|(key, _)| key == name.as_bytes())
+        && let Ok(text) = String::from_utf8(value.to_vec())
+    {
+        return Some(text);
+    }
+    message.header_text(name).map(str::to_owned)
+}
+
+/// Returns the value at a path such as `shop.id`. A string loses its quotes.
+fn json_field(json: &RawValue, path: &str) -> Option<String> {
+    // Only the field is parsed, because a handler may ignore other parts that no `Value` can represent, such as a huge number.
+    let field = path.split('.').try_fold(json, child)?;
+    match serde_json::from_str::<Value>(field.get()).ok()? {
+        Value::String(text) => Some(text),
+        other => Some(other.to_string()),
+    }
 }
 
 fn child<'a>(object: &'a RawValue, name: &str) -> Option<&'a RawValue> {

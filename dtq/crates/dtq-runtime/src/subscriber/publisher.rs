@@ -71,7 +71,7 @@ impl Publisher {
         &self,
         messages: impl IntoIterator<Item = OutgoingMessage>,
     ) -> impl Future<Output = Result<Vec<PublishReceipt>, StoreError>> + Send {
-        // Collected first, because a future that holds the iterator may not be `Send`.
+        // Collected first, because a future that contains the iterator may not be `Send`.
         let mut left = Vec::from_iter(messages).into_iter();
         async move {
             let mut answers = Vec::new();

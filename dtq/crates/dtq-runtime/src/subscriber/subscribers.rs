@@ -73,18 +73,18 @@ impl Subscribers {
 
     /// Returns these subscribers. Duplicates with the same source are removed.
     fn of(all: impl IntoIterator<Item = SubscriberRegistration>) -> Self {
-        let mut kept: Vec<SubscriberRegistration> = Vec::new();
+        let mut distinct: Vec<SubscriberRegistration> = Vec::new();
         for one in all {
             let source = |one: &SubscriberRegistration| {
                 let SubscriberDef { form, source, group, min_idle, .. } = one.def;
                 ((one.identity)(), form, source, group, min_idle)
             };
-            if !kept.iter().any(|other| source(other) == source(&one)) {
-                kept.push(one);
+            if !distinct.iter().any(|other| source(other) == source(&one)) {
+                distinct.push(one);
             }
         }
-        kept.sort_by_key(|one| (one.def.name, one.def.source));
-        Self { all: kept }
+        distinct.sort_by_key(|one| (one.def.name, one.def.source));
+        Self { all: distinct }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &SubscriberRegistration> {
@@ -99,7 +99,7 @@ impl Subscribers {
     pub(crate) fn check(&self, states: &States) -> Result<(), SubscriberError> {
         for SubscriberRegistration { def, state, .. } in &self.all {
             let subscriber = def.name;
-            if let Some(missing) = state.iter().find(|state| !states.holds(state)) {
+            if let Some(missing) = state.iter().find(|state| !states.contains(state)) {
                 return Err(SubscriberError::MissingState { subscriber, state: missing.name() });
             }
             let template = def.ordered_by.and_then(|template| OrderKey::parse(template).err());

@@ -189,6 +189,7 @@ const UNDECODABLE: &str = "no worker could decode it: inside an untagged or inte
 #[derive(Default)]
 struct FragileValues {
     were_written: bool,
+    /// True if a string was written since the latest map key began. A numeric key writes none.
     has_text: bool,
 }
 
@@ -214,7 +215,9 @@ impl Formatter for &mut FragileValues {
     }
 
     fn end_object_key<W: ?Sized + io::Write>(&mut self, _: &mut W) -> io::Result<()> {
-        self.were_written |= !self.has_text;
+        if !self.has_text {
+            self.were_written = true;
+        }
         Ok(())
     }
 }

@@ -79,7 +79,7 @@ pub trait Task: Sized + 'static {
 }
 
 /// A task that a [workflow](crate::Flow) can await as a step. `#[dtq::task]` implements it unless the task has
-/// `debounce`, `unique` in its default mode, or an ordered group that a dead letter holds.
+/// `debounce`, `unique` in its default mode, or an ordered group that a dead letter blocks.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be awaited as a step",
     label = "this task must be detached: write `flow.enqueue(..)`",
@@ -232,7 +232,9 @@ impl TaskDef {
     /// Returns true if it has a concurrency limit or a rate, for its name, its groups or its batches.
     pub(crate) fn has_limits(&self) -> bool {
         let of_batches = self.batch.and_then(|batch| batch.concurrency);
-        self.concurrency.or(self.group_concurrency).or(of_batches).is_some() || self.rate.or(self.group_rate).is_some()
+        let limits_concurrency = self.concurrency.is_some() || self.group_concurrency.is_some() || of_batches.is_some();
+        let limits_rate = self.rate.is_some() || self.group_rate.is_some();
+        limits_concurrency || limits_rate
     }
 
     /// Returns true if its options promise that certain tasks never run at the same time.

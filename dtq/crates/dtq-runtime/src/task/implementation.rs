@@ -103,6 +103,8 @@ pub const fn implementation_conflict(def: &TaskDef, arguments: usize, each: Opti
         || def.rate.is_some()
         || def.group.is_some()
         || def.batch.is_some();
+    let is_scheduled = def.cron.is_some() || def.every.is_some();
+    let handles_overlap = matches!(def.missed, MissedRunPolicy::All) || matches!(def.overlap, OverlapPolicy::Skip);
 
     if arguments < def.arguments.len() {
         Some("the implementation must take all arguments of its declaration: write an unused one as `_name: Type`")
@@ -113,11 +115,7 @@ pub const fn implementation_conflict(def: &TaskDef, arguments: usize, each: Opti
             "a workflow cannot have `timeout`, `max_attempts`, `max_crashes`, `concurrency`, `rate`, `group` or `batch`: \
              move these options from its declaration to its steps",
         )
-    } else if def.workflow
-        && (def.cron.is_some() || def.every.is_some())
-        && !matches!(def.missed, MissedRunPolicy::All)
-        && !matches!(def.overlap, OverlapPolicy::Skip)
-    {
+    } else if def.workflow && is_scheduled && !handles_overlap {
         Some(
             "the runs of a workflow would pile up while a step fails: declare it with `overlap = \"skip\"`, or with \
              `missed = \"all\"` if every run counts",

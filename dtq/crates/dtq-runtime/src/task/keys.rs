@@ -29,6 +29,7 @@ pub struct Keys {
 /// The key is empty when an argument's `Display` failed, because a truncated key could equal that of another call. The
 /// client rejects an empty key.
 pub fn key(template: &str, arguments: &[&dyn Display]) -> String {
+    // Literal texts and names alternate: `a-{x}:{y}` splits into "a-", "x", ":", "y" and "".
     let mut texts = template.split(['{', '}']).step_by(2);
     let mut key = texts.next().unwrap_or_default().to_owned();
     for (n, (argument, text)) in arguments.iter().zip(texts).enumerate() {
@@ -37,9 +38,13 @@ pub fn key(template: &str, arguments: &[&dyn Display]) -> String {
             return String::new();
         }
         if n + 1 < arguments.len() {
-            let special = |char| char == '\\' || text.starts_with(char);
-            let escape = |char| special(char).then_some('\\').into_iter().chain([char]);
-            let escaped: String = key[begin..].chars().flat_map(escape).collect();
+            let mut escaped = String::with_capacity(2 * (key.len() - begin));
+            for char in key[begin..].chars() {
+                if char == '\\' || text.starts_with(char) {
+                    escaped.push('\\');
+                }
+                escaped.push(char);
+            }
             key.replace_range(begin.., &escaped);
         }
         key.push_str(text);

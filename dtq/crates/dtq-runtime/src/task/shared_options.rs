@@ -80,7 +80,8 @@ impl QueueOption<&'static str> {
     /// Puts a task into this queue.
     pub const fn apply(self, def: &mut TaskDef) {
         if !is_same_text(def.queue, self.0) {
-            (def.queue, def.queue_limits) = (self.0, None);
+            def.queue = self.0;
+            def.queue_limits = None;
         }
     }
 }

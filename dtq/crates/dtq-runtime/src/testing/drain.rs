@@ -22,8 +22,8 @@ use crate::worker::{Amount, Claimed, ManualWorker, WorkerConfig};
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to check for new tasks while handlers run, because handlers may wait for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The maximum number of clock steps in [`TestApp::run_to_end`].
-const MAX_CLOCK_STEPS: usize = 1_000;
+/// How often [`TestApp::run_to_end`] may advance the clock.
+const MAX_CLOCK_ADVANCES: usize = 1_000;
 
 /// The line of the test that called, for the message of a panic: a future does not know its caller.
 pub(super) type Caller = &'static Location<'static>;
@@ -92,7 +92,7 @@ impl TestApp {
         let caller = Location::caller();
         async move {
             let mut all = self.run_tasks(Amount::All, DRAIN_TIMEOUT, caller).await;
-            for _ in 0..MAX_CLOCK_STEPS {
+            for _ in 0..MAX_CLOCK_ADVANCES {
                 let is_blocked = |ran: &&AttemptReport| {
                     ran.failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked)
                 };
@@ -104,10 +104,10 @@ impl TestApp {
                 let more = self.run_tasks(Amount::All, DRAIN_TIMEOUT, caller).await;
                 all.ran.extend(more.ran);
                 all.next_due = more.next_due;
-                all.held_back = more.held_back;
+                all.left_over = more.left_over;
             }
             panic!(
-                "{caller}: there are still tasks to run after advancing the clock {MAX_CLOCK_STEPS} times; does a task snooze forever?\n{all}"
+                "{caller}: there are still tasks to run after advancing the clock {MAX_CLOCK_ADVANCES} times; does a task snooze forever?\n{all}"
             )
         }
     }
@@ -149,22 +149,22 @@ impl TestApp {
 
         loop {
             let failing_rows = self.relay_outboxes(caller).await;
-            let step = self.step.lock().await;
+            let clock_guard = self.clock_lock.lock().await;
             let has_started = !running.is_empty() || !report.ran.is_empty();
             let claimed = if amount == Amount::One && has_started {
                 Claimed::default()
             } else {
                 self.claimed(&worker, amount, caller).await
             };
-            let some = claimed.more || !claimed.tasks.is_empty();
+            let has_work = claimed.more || !claimed.tasks.is_empty();
             for (delivery, permits) in claimed.tasks {
                 self.check_state(&delivery, &states, caller);
                 self.call_log().record_delivery(&delivery);
                 running.insert(delivery.lease.clone(), delivery.task.clone());
                 worker.start(delivery, permits);
             }
-            if running.is_empty() && !some {
-                // Until now, a row may have waited for a running task.
+            if running.is_empty() && !has_work {
+                // Outbox rows count as failed only now, because until now they may have waited for a running task.
                 if amount == Amount::All || !has_started {
                     assert_no_row_fails(&failing_rows, caller);
                 }
@@ -177,7 +177,7 @@ impl TestApp {
             // Renews leases after the claim: a lease that expired when the clock was advanced is then reclaimed, as if
             // this worker had been paused.
             ok(worker.renew().await, caller);
-            drop(step);
+            drop(clock_guard);
             // The wait is short, because handlers may wait for tasks that they enqueued, or for the cancellation of
             // their own task.
             for (settlement, reply) in ok(worker.settle(POLL_INTERVAL).await, caller) {
@@ -189,7 +189,7 @@ impl TestApp {
         self.add_tasks_without_attempt(&mut report, log, caller).await;
         for queue in ok(self.client.queues().await, caller) {
             let stats = ok(self.client.queue(queue).stats().await, caller);
-            report.held_back += stats.queued + stats.waiting;
+            report.left_over += stats.queued + stats.waiting;
         }
         report
     }
@@ -226,7 +226,7 @@ impl TestApp {
         if lock(&self.mocks).contains_key(task.def.name) {
             return;
         }
-        if let Some(missing) = task.state.iter().find(|state| !states.holds(state)) {
+        if let Some(missing) = task.state.iter().find(|state| !states.contains(state)) {
             let name = task.def.name;
             let state = missing.name();
             panic!(

@@ -1,6 +1,6 @@
 //! Assertions on enqueued tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::ops::Deref;
 use std::time::Duration;
 
@@ -88,8 +88,9 @@ impl CallLog {
 
     /// Adds the missing ones among the tasks of a Postgres store, whose numbers give their order.
     pub(super) fn record_stored(&mut self, records: Vec<Record>) {
+        let known: HashSet<TaskId> = self.0.iter().map(|call| call.id.clone()).collect();
         for Record { id, task, payload, priority, metadata, due_at, enqueued_at, .. } in records {
-            if !self.0.iter().any(|known| known.id == id) {
+            if !known.contains(&id) {
                 let delay = due_at.map_or(Delay::None, |due_at| Delay::After(due_at.since(enqueued_at)));
                 self.0.push(RecordedCall { id, task, payload, priority, delay, metadata });
             }
@@ -213,18 +214,21 @@ impl TestApp {
         };
 
         let mut others: BTreeMap<&str, usize> = BTreeMap::new();
-        let of_others = call_log.0.iter().filter(|recorded| !call_log.of::<T>().any(|mine| mine.id == recorded.id));
-        of_others.for_each(|recorded| *others.entry(recorded.task.as_str()).or_default() += 1);
+        for recorded in &call_log.0 {
+            if !T::DEF.has_name(&recorded.task) {
+                *others.entry(recorded.task.as_str()).or_default() += 1;
+            }
+        }
         let names: Vec<&str> = others.keys().copied().collect();
         let counted: Vec<String> = others.iter().map(|(name, count)| format!("`{name}` ({count})")).collect();
-        match (of_task.len(), counted.len()) {
-            (0, 0) => message.push_str(
+        if !counted.is_empty() {
+            let heading = if of_task.is_empty() { "enqueued" } else { "other tasks" };
+            message.push_str(&format!("\n  {heading}: {}", counted.join(", ")));
+        } else if of_task.is_empty() {
+            message.push_str(
                 "\n  nothing was enqueued: a call does nothing until it is awaited and its transaction commits, and a thread \
                  that was not started by the test's runtime uses a different store",
-            ),
-            (_, 0) => {}
-            (0, _) => message.push_str(&format!("\n  enqueued: {}", counted.join(", "))),
-            _ => message.push_str(&format!("\n  other tasks: {}", counted.join(", "))),
+            );
         }
 
         if of_task.is_empty()

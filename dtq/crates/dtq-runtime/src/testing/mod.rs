@@ -139,7 +139,7 @@ pub struct TestApp {
     schedules: Schedules,
     /// Locked while tasks are claimed and leases are renewed. The clock advances only before or after that, so that
     /// expired leases are detected.
-    step: Arc<tokio::sync::Mutex<()>>,
+    clock_lock: Arc<tokio::sync::Mutex<()>>,
     /// Set in a test with [`Interruptions`].
     #[cfg(feature = "test-util")]
     run: Option<Arc<interruptions::Run>>,
@@ -161,10 +161,13 @@ impl TestApp {
         let store = open(Clock::Manual(clock.clone()))
             .unwrap_or_else(|error| panic!("the test's store could not be opened: {error}"));
         let call_log: Arc<Mutex<CallLog>> = Arc::default();
-        let notes = Arc::clone(&call_log);
+        let log_for_client = Arc::clone(&call_log);
         let needs_relay = Arc::<AtomicBool>::default();
-        let client =
-            Client::recorded(store, Arc::new(move |task, reply| lock(&notes).record(task, reply)), needs_relay.clone());
+        let client = Client::recorded(
+            store,
+            Arc::new(move |task, reply| lock(&log_for_client).record(task, reply)),
+            needs_relay.clone(),
+        );
         Self {
             client,
             clock,
@@ -173,7 +176,7 @@ impl TestApp {
             call_log,
             needs_relay,
             schedules: Schedules::default(),
-            step: Arc::default(),
+            clock_lock: Arc::default(),
             #[cfg(feature = "test-util")]
             run: None,
         }
@@ -224,17 +227,20 @@ impl TestApp {
         T::Output: Storable,
     {
         let mocks = self.mocks.clone();
+        // The middleware of an earlier mock stays registered, so each one checks by its number that it is the latest.
         let number = *lock(&mocks).entry(T::DEF.name).and_modify(|count| *count += 1).or_default();
         lock(&self.app).register_fallback::<Stub<T>>();
         lock(&self.app).middleware(move |ctx, next| {
             let is_mocked = ctx.task() == T::DEF.name && lock(&mocks).get(T::DEF.name) == Some(&number);
-            let ended = is_mocked.then(|| {
+            let ended = if is_mocked {
                 let run = |payload| {
                     let args = T::from_payload(payload).map_err(TaskError::permanent);
                     settled(args.and_then(&function))
                 };
-                AttemptOutcome::Batch(next.arguments_of_each().map(run).collect())
-            });
+                Some(AttemptOutcome::Batch(next.arguments_of_each().map(run).collect()))
+            } else {
+                None
+            };
             async move {
                 match ended {
                     Some(ended) => ended,
@@ -311,7 +317,7 @@ impl TestApp {
     pub fn advance<S: IntoDuration>(&self, by: S) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let clock = self.clock.clone();
         let by = by.into_duration();
-        let step = Arc::clone(&self.step);
+        let clock_lock = Arc::clone(&self.clock_lock);
         let schedules = self.schedules.clone();
         let store = self.client.store().clone();
         let caller = Location::caller();
@@ -322,7 +328,7 @@ impl TestApp {
             // The delays of committed rows begin before the clock moves. A drain reports the rows that fail.
             relay.await;
             drain::ok(postgres::record_commits(&*store, &call_log).await, caller);
-            let _step = step.lock().await;
+            let _clock_guard = clock_lock.lock().await;
             schedules.advance(&*store, &clock, by, caller).await;
             // Lets futures continue that wait for the time that was reached.
             tokio::task::yield_now().await;

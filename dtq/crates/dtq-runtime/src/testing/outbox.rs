@@ -47,7 +47,7 @@ impl TestApp {
             "{caller}: a task was enqueued in a transaction, but {NO_OUTBOX}"
         );
 
-        let registry = (!outboxes.is_empty()).then(|| self.registry(caller));
+        let registry = if outboxes.is_empty() { None } else { Some(self.registry(caller)) };
         let client = self.client.clone();
         let call_log = self.call_log.clone();
         async move {

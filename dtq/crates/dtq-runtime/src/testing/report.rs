@@ -45,16 +45,22 @@ impl AttemptReport {
             SettleOutcome::Applied(status) => status,
             SettleOutcome::Stale => Status::Running,
         };
-        let (failure, due_in, result) = match transition {
-            Transition::Succeeded { result } => (None, None, result),
-            Transition::Retry { delay, failure }
-            | Transition::RateLimited { delay, failure }
-            | Transition::Postpone { delay, failure } => (Some(failure), Some(delay), None),
-            Transition::Snooze { delay } => (None, Some(delay), None),
-            Transition::Failed { failure } => (Some(failure), None, None),
-            Transition::Cancelled { reason } => (Some(Failure::new(ErrorKind::Cancelled, reason)), None, None),
-            Transition::Release | Transition::Rename(_) | Transition::Suspend(_) => (None, None, None),
-        };
+        let mut failure = None;
+        let mut due_in = None;
+        let mut result = None;
+        match transition {
+            Transition::Succeeded { result: value } => result = value,
+            Transition::Retry { delay, failure: error }
+            | Transition::RateLimited { delay, failure: error }
+            | Transition::Postpone { delay, failure: error } => {
+                failure = Some(error);
+                due_in = Some(delay);
+            }
+            Transition::Snooze { delay } => due_in = Some(delay),
+            Transition::Failed { failure: error } => failure = Some(error),
+            Transition::Cancelled { reason } => failure = Some(Failure::new(ErrorKind::Cancelled, reason)),
+            Transition::Release | Transition::Rename(_) | Transition::Suspend(_) => {}
+        }
         Self {
             id: delivery.lease.task_id,
             task: delivery.task,
@@ -110,17 +116,16 @@ impl fmt::Display for AttemptReport {
         write!(f, "{} {}: {}", self.task, redacted_text(&self.arguments), self.status)?;
         match (self.attempt, self.status) {
             (0, Status::Expired) => write!(f, ": it did not start in time")?,
-            (0, _) => {}
+            (0, _) | (_, Status::Succeeded) => {}
             (attempt, Status::Running) => {
                 write!(f, ": attempt {attempt} lost its lease, so the store rejected its result")?;
             }
-            (attempt, _) if self.status != Status::Succeeded => {
+            (attempt, _) => {
                 write!(f, " after attempt {attempt}")?;
                 if let Some(limit) = self.max_attempts {
                     write!(f, " of {limit}")?;
                 }
             }
-            _ => {}
         }
         if let Some(failure) = &self.failure {
             write!(f, ": {failure}")?;
@@ -141,7 +146,7 @@ pub struct DrainReport {
     /// The time until the next delayed task or retry of any queue.
     pub(super) next_due: Option<Duration>,
     /// The number of tasks that were left `queued` or `waiting`.
-    pub(super) held_back: u64,
+    pub(super) left_over: u64,
 }
 
 #[allow(clippy::panic, reason = "a test fails by panicking")]
@@ -176,7 +181,7 @@ impl DrainReport {
         if others > 0 {
             panic!("{others} of {} did not succeed:\n{}", tasks(last.len()), list(&last));
         }
-        assert!(self.held_back == 0, "{}", self.why_held_back());
+        assert!(self.left_over == 0, "{}", self.why_left_over());
         self
     }
 
@@ -243,8 +248,8 @@ impl DrainReport {
         last
     }
 
-    fn why_held_back(&self) -> String {
-        let tasks = counts::count(self.held_back, "task");
+    fn why_left_over(&self) -> String {
+        let tasks = counts::count(self.left_over, "task");
         format!("{tasks} still queued or waiting; check for a rate limit, a pause, a held group or a waiting workflow")
     }
 
@@ -253,7 +258,7 @@ impl DrainReport {
             Some(due) => {
                 format!("the next task is due in {}: call t.advance({0:?}) before t.drain()", rounded_up(due))
             }
-            None if self.held_back > 0 => self.why_held_back(),
+            None if self.left_over > 0 => self.why_left_over(),
             None => "no task is in the store; was the call awaited?".into(),
         }
     }
@@ -279,5 +284,9 @@ fn list(ran: &[&AttemptReport]) -> String {
 
 /// Formats a duration in whole seconds, as an argument for `advance`.
 fn rounded_up(duration: Duration) -> String {
-    format_duration(Duration::from_secs(duration.as_secs().saturating_add(u64::from(duration.subsec_nanos() > 0))))
+    let mut seconds = duration.as_secs();
+    if duration.subsec_nanos() > 0 {
+        seconds = seconds.saturating_add(1);
+    }
+    format_duration(Duration::from_secs(seconds))
 }

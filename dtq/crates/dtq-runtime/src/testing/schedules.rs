@@ -12,8 +12,8 @@ use dtq_core::types::ScheduleSpec;
 use super::TestApp;
 use crate::worker::run_due_schedules;
 
-/// The shortest step of the clock: stores count in milliseconds.
-const MIN_STEP: Duration = Duration::from_millis(1);
+/// The shortest advance of the clock: stores count in milliseconds.
+const MIN_ADVANCE: Duration = Duration::from_millis(1);
 
 /// The schedules that follow the test's clock. There are none until the test starts them.
 #[derive(Debug, Clone, Default)]
@@ -33,9 +33,9 @@ impl Schedules {
             if left.is_zero() {
                 return;
             }
-            let step = next.unwrap_or(left).max(MIN_STEP).min(left);
-            clock.advance(step);
-            left -= step;
+            let advance = next.unwrap_or(left).max(MIN_ADVANCE).min(left);
+            clock.advance(advance);
+            left -= advance;
         }
     }
 }

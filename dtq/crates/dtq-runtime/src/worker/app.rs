@@ -216,8 +216,11 @@ impl App {
     /// See [`RegistryError`].
     #[doc(hidden)]
     pub fn registry(&self) -> Result<Registry, RegistryError> {
-        let linked = linked::tasks().filter(|_| !self.only_explicit);
-        let mut tasks: Vec<_> = linked.chain(self.explicit.iter().copied()).collect();
+        let mut tasks: Vec<Registration> = Vec::new();
+        if !self.only_explicit {
+            tasks.extend(linked::tasks());
+        }
+        tasks.extend_from_slice(&self.explicit);
         for fallback in &self.fallbacks {
             if tasks.iter().all(|task| task.def.name != fallback.def.name) {
                 tasks.push(*fallback);
@@ -225,6 +228,7 @@ impl App {
         }
 
         let registry = match Registry::of(tasks) {
+            // A worker without tasks is valid if it has other work.
             Err(RegistryError::Empty) if !self.subscribers().is_empty() || !self.outboxes.is_empty() => {
                 Registry::empty()
             }
@@ -248,6 +252,7 @@ impl App {
         self.subscribers.resolve(!self.only_explicit)
     }
 
+    /// Splits the app into its parts, after checking that it provides the shared state of every task.
     pub(crate) fn checked(self) -> Result<(Registry, Subscribers, States), RegistryError> {
         let registry = self.registry()?;
         let subscribers = self.subscribers();

@@ -59,7 +59,7 @@ impl IdleCheck {
     /// Returns the counts of the queues that are not paused, or `None` if there is work.
     async fn counts_if_idle(&self) -> Result<Option<Vec<QueueStats>>> {
         let worker = &*self.worker;
-        let is_claiming = self.claim_loops.iter().any(|is_waiting| !is_waiting.load(Ordering::Relaxed));
+        let is_claiming = self.claim_loops.iter().any(|is_idle| !is_idle.load(Ordering::Relaxed));
         if is_claiming || worker.leases.count() > 0 {
             return Ok(None);
         }

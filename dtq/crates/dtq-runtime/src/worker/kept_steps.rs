@@ -1,4 +1,5 @@
-//! Deletes the [kept steps](KeptStep) that no workflow needs any more.
+//! Deletes the [kept steps](KeptStep) that no workflow needs any more. These are finished steps whose records outlive
+//! their retention, because a requeue of their workflow may need them.
 //!
 //! A step and its workflow can be on different nodes of a cluster, so a worker compares them instead of the store. That needs no
 //! transaction: once a workflow has succeeded, has started over or is gone, it never needs its earlier steps again.
@@ -42,10 +43,12 @@ async fn check(store: &dyn Store, queue: &QueueName) -> Result<()> {
         let workflows: BTreeSet<_> = steps.iter().map(|step| step.workflow.clone()).collect();
         for id in workflows {
             let first_needed = match first_needed_step(store, &id).await {
+                Ok(first_needed) => first_needed,
                 Err(error) if error.is_transient() => return Err(error),
                 // A damaged workflow keeps all of its steps.
-                found => found.unwrap_or(Some(0)),
+                Err(_) => Some(0),
             };
+            // Only the steps to delete remain in the list.
             steps.retain(|step| step.workflow != id || first_needed.is_none_or(|first| step.number < first));
         }
         if !steps.is_empty() {

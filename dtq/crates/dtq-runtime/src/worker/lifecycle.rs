@@ -42,7 +42,7 @@ const MAX_LOGGED_NAMES: usize = 100;
 
 /// A worker that is configured but not yet running.
 ///
-/// A worker claims tasks from its queues, runs them, and stores their outcomes. It holds a lease on each running task,
+/// A worker claims tasks from its queues, runs them, and stores their outcomes. It owns a lease on each running task,
 /// so that other workers can reclaim its tasks if it dies. It keeps running through an outage of
 /// the store.
 ///
@@ -233,7 +233,8 @@ impl RunningWorker {
         // leases of tasks that no longer run.
         let ends_renewal = worker.leaving.clone().drop_guard();
 
-        // Created before a message can take a slot. One round of finished tasks is being settled, and the next waits for that.
+        // The capacity counts the free slots, so it is created before a message can take one. It allows two finished
+        // tasks for each slot: one whose settlement is in flight, and one that is queued behind it.
         let capacity = Capacity::new(worker.slots.free.clone(), worker.config.concurrency.saturating_mul(2));
         let running_subscriptions = subscriptions.launch(&worker, &monitor)?;
 
@@ -246,7 +247,8 @@ impl RunningWorker {
             relays: outboxes.iter().map(|(_, progress)| progress.clone()).collect(),
         };
         let claim = tokio::spawn(in_process(boxed(async move {
-            // The settler ends when the last executor is dropped, and a worker that only has subscribers has no claim loop.
+            // Keep an executor until the worker stops, because the settler ends when the last one is dropped. The claim
+            // loops have their own, but a worker that only has subscribers has no claim loop.
             let executor = executor;
             join_boxed(claim_loops.iter().map(|claim_loop| supervise("claim", || claim_loop.run()))).await;
             executor.worker.stopping.cancelled().await;
@@ -262,6 +264,7 @@ impl RunningWorker {
         let settling = worker.clone();
         let settle = tokio::spawn(in_process(boxed(async move {
             let _ends_renewal = ends_renewal;
+            // The mutex lets a restarted settler borrow the same receiver.
             let when_finished = Mutex::new(when_finished);
             supervise("settle", || async { settle::run(&settling, &mut *when_finished.lock().await).await }).await;
             // Messages are settled by their own tokio tasks, and need heartbeats until then.
@@ -347,7 +350,7 @@ impl RunningWorker {
     ///
     /// The worker stops claiming, and waits for its running tasks for up to the [drain
     /// timeout](WorkerConfig::drain_timeout), 30 s by default. It returns unfinished tasks to their queues without
-    /// using up an attempt, and then removes itself from the store. These last two steps take at most four seconds,
+    /// using up an attempt, and then removes itself from the store. These last two phases take at most four seconds,
     /// even if the store is unreachable.
     ///
     /// # Cancel safety

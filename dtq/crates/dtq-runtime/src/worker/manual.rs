@@ -28,7 +28,7 @@ use crate::environment::worker_config::WorkerConfig;
 use crate::registry::Registry;
 use crate::workflow::runtime::Host;
 
-/// A worker that the caller drives step by step.
+/// A worker that acts only when it is called.
 pub(crate) struct ManualWorker {
     executor: Executor,
     finished: mpsc::UnboundedReceiver<Finished>,
@@ -135,7 +135,12 @@ impl ManualWorker {
         let reply = worker.store().claim(claim).await?;
         all.more |= reply.more;
         all.next_due = all.next_due.into_iter().chain(reply.next_due).min();
-        all.tasks.extend(reply.deliveries.into_iter().zip(std::iter::from_fn(|| permits.split(false))));
+        // This worker reserves no threads. A plain function takes one when it starts.
+        let needs_thread = false;
+        for delivery in reply.deliveries {
+            let Some(of_task) = permits.split(needs_thread) else { break };
+            all.tasks.push((delivery, of_task));
+        }
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use dtq_core::types::QueueName;
 use tokio::sync::Notify;
 
 /// How many bytes of records a worker adds to a queue before it prunes it, unless the limit is small.
-const STEP: u64 = 256 << 10;
+const THRESHOLD: u64 = 256 * 1024;
 
 /// The minimum time between two rounds.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ const MIN_AGE: Duration = Duration::from_secs(5);
 pub(crate) struct Pruner {
     /// `None` for the default of the store.
     limit: Option<u64>,
-    step: u64,
+    threshold: u64,
     /// The bytes that this worker has added to each queue since it last pruned it.
     added: Mutex<HashMap<QueueName, u64>>,
     due: Notify,
@@ -37,24 +37,14 @@ pub(crate) struct Pruner {
 
 impl Pruner {
     pub(crate) fn new(limit: Option<u64>) -> Self {
-        let step = limit.map_or(STEP, |limit| STEP.min(limit / 4));
-        Self { limit, step, added: Mutex::default(), due: Notify::new() }
+        let threshold = limit.map_or(THRESHOLD, |limit| THRESHOLD.min(limit / 4));
+        Self { limit, threshold, added: Mutex::default(), due: Notify::new() }
     }
 
     /// Counts the records that settlements of one queue have added.
     pub(crate) fn count(&self, settlements: &[Settlement]) {
-        let size = |Settlement { delivery, transition }: &Settlement| {
-            let result = match transition {
-                _ if delivery.policy.retention.is_zero() => return 0,
-                Transition::Succeeded { result } => result.as_ref().map_or(0, Bytes::len),
-                Transition::Failed { .. } if !delivery.policy.dead_letter => 0,
-                Transition::Cancelled { .. } => 0,
-                _ => return 0,
-            };
-            (delivery.payload.len() + result) as u64 + RECORD_OVERHEAD
-        };
         if let Some(first) = settlements.first() {
-            self.add(first.delivery.lease.task_id.queue(), settlements.iter().map(size).sum());
+            self.add(first.delivery.lease.task_id.queue(), settlements.iter().map(record_size).sum());
         }
     }
 
@@ -62,7 +52,7 @@ impl Pruner {
         let mut added = lock(&self.added);
         let total = added.entry(queue.clone()).or_default();
         *total += bytes;
-        if *total > self.step {
+        if *total > self.threshold {
             self.due.notify_one();
         }
     }
@@ -71,7 +61,7 @@ impl Pruner {
     pub(crate) async fn run(&self, store: &dyn Store) {
         loop {
             self.due.notified().await;
-            let due: BTreeMap<_, _> = lock(&self.added).extract_if(|_, added| *added > self.step).collect();
+            let due: BTreeMap<_, _> = lock(&self.added).extract_if(|_, added| *added > self.threshold).collect();
             for (queue, added) in due {
                 if !self.prune(store, &queue).await {
                     self.add(&queue, added);
@@ -104,4 +94,19 @@ impl Pruner {
         }
         pruned.kept_bytes <= keep
     }
+}
+
+/// Estimates the size of the record that a settlement leaves behind. Unfinished tasks and dead letters do not count.
+fn record_size(settlement: &Settlement) -> u64 {
+    let Settlement { delivery, transition } = settlement;
+    if delivery.policy.retention.is_zero() {
+        return 0;
+    }
+    let result_size = match transition {
+        Transition::Succeeded { result } => result.as_ref().map_or(0, Bytes::len),
+        Transition::Failed { .. } if !delivery.policy.dead_letter => 0,
+        Transition::Cancelled { .. } => 0,
+        _ => return 0,
+    };
+    (delivery.payload.len() + result_size) as u64 + RECORD_OVERHEAD
 }

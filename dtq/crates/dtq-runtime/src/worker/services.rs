@@ -45,11 +45,14 @@ impl Service {
         let shutdown = Shutdown(Box::pin(worker.stopping.clone().cancelled_owned()));
         let abort = worker.abort.clone();
         worker.tracker.spawn(in_process(boxed(async move {
-            let error = match abort.run_until_cancelled(panics::catch(async { start(shutdown).await })).await {
-                Some(Ok(Ok(()))) => return,
-                Some(Ok(Err(error))) => error.to_string(),
-                Some(Err(panicked)) => panicked.failures().map(ToString::to_string).collect(),
-                None => return tracing::warn!(service = self.name, "service dropped at the end of the drain timeout"),
+            let Some(ended) = abort.run_until_cancelled(panics::catch(async { start(shutdown).await })).await else {
+                tracing::warn!(service = self.name, "service dropped at the end of the drain timeout");
+                return;
+            };
+            let error = match ended {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => error.to_string(),
+                Err(panicked) => panicked.failures().map(ToString::to_string).collect(),
             };
             tracing::error!(service = self.name, error, "service failed");
             failed.cancel();

@@ -17,7 +17,8 @@ pub(super) async fn resume(store: &dyn Store, queues: &[QueueName]) {
 
 async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
     let mut ids = store.with_unreadable_signals(queue, LIMIT).await?;
-    if let retrying @ 1.. = store.queue_status(queue).await?.stats.retrying {
+    let retrying = store.queue_status(queue).await?.stats.retrying;
+    if retrying > 0 {
         let limit = usize::try_from(retrying).unwrap_or(LIMIT).min(LIMIT);
         let mut tasks = store.list(TaskQuery::new(queue.clone(), Status::Retrying, limit)).await?.tasks;
         tasks.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked));

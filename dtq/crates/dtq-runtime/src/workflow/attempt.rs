@@ -1,4 +1,8 @@
 //! One attempt of a workflow: reads its history, runs an execution, and stores the progress.
+//!
+//! An `Execution` does no I/O. It runs on another thread, and collects new activations and tasks to enqueue. This
+//! file makes the store calls before and after that. A worker can crash between any two of them, so their order
+//! matters: see `Attempt::store_progress`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -13,7 +17,7 @@ use dtq_core::store::{
 use dtq_core::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp};
 
 use super::errors::Stop;
-use super::execution::{Execution, Next};
+use super::execution::{Execution, KeyedCall, Next};
 use super::function::{EntryPoint, Program};
 use super::journal::{Entry, Journal, Number, Progress, Requeue};
 use super::relay_progress::Watermark;
@@ -54,8 +58,14 @@ fn start(
         let (Some(store), Some(runtime)) = (ctx.store(), ctx.state::<Runtime>()) else {
             return retry(ErrorKind::Error, "a workflow needs a worker or a `TestApp`".to_owned(), None);
         };
-        let (id, metadata) = (ctx.task_id().clone(), ctx.metadata().clone());
-        let program = Program { id, task: ctx.task(), entry_point, payload, metadata, pulse: Arc::default() };
+        let program = Program {
+            id: ctx.task_id().clone(),
+            task: ctx.task(),
+            entry_point,
+            payload,
+            metadata: ctx.metadata().clone(),
+            activation_count: Arc::default(),
+        };
         Attempt { ctx: &ctx, store: &*store, runtime, program, check_arguments }.outcome().await
     })
 }
@@ -139,15 +149,16 @@ impl Attempt<'_> {
 
     /// Continues the cached execution. Returns `None` if there is none, or if only a full replay can continue the workflow.
     async fn resume_cached(&self, watermark: Option<Watermark>) -> Result<Option<(Box<Execution>, Next)>, Abort> {
-        let cached = self.runtime.take(&self.program.id);
-        let Some(mut execution) = cached.filter(|cached| cached.program().payload == self.program.payload) else {
+        let Some(mut execution) = self.runtime.take(&self.program.id) else { return Ok(None) };
+        if execution.program().payload != self.program.payload {
             return Ok(None);
-        };
+        }
         let history = self.store.history(&self.program.id, &execution.journal.cursor).await?;
         let is_current = execution.journal.catch_up(history);
         if !is_current || execution.journal.cancellation.as_ref().is_some_and(|request| request.force) {
             return Ok(None);
         }
+        // If the cached execution cannot continue, a full replay decides what happens.
         Ok(self.execute(execution, watermark).await.ok())
     }
 
@@ -160,6 +171,7 @@ impl Attempt<'_> {
         Ok(AttemptOutcome::Drop(reason))
     }
 
+    /// Runs the function on a workflow thread until it waits or ends, and verifies the replay if necessary.
     async fn execute(
         &self,
         mut execution: Box<Execution>,
@@ -179,6 +191,7 @@ impl Attempt<'_> {
         Ok((execution, next))
     }
 
+    /// Fails the workflow if its last [`MAX_CRASHES`] attempts have all lost their workers.
     async fn check_crashes(&self) -> Result<(), Abort> {
         if self.ctx.attempt() <= MAX_CRASHES {
             return Ok(());
@@ -200,12 +213,13 @@ impl Attempt<'_> {
             let (begin, kept) = journal.new_history(journal.next_number, 0);
             return self.write(&mut journal, &begin, Some(Replacement { kept, payload: None })).await;
         }
-        let (program, whole) = (self.program.clone(), journal.clone());
+        let program = self.program.clone();
+        let whole = journal.clone();
         let entry = self.runtime.run(&self.program, move || requeue::plan(&program, whole)).await?;
         self.write(&mut journal, &entry, None).await
     }
 
-    /// Stores the new turns of an execution, cancels and enqueues steps, and returns how the attempt ends.
+    /// Stores the new activations of an execution, cancels and enqueues steps, and returns how the attempt ends.
     async fn store_progress(&self, mut execution: Box<Execution>, mut next: Next) -> Result<AttemptOutcome, Abort> {
         match self.prepare_calls(&mut execution).await {
             Err(Abort::Stop(Stop::Failed(reason))) => {
@@ -215,7 +229,7 @@ impl Attempt<'_> {
             checked => checked?,
         }
 
-        // The turns are stored before a step is cancelled, so that a race stays decided. New steps start after that.
+        // The activations are stored before a step is cancelled, so that a race stays decided. New steps start after that.
         let mut progress = execution.take_progress();
         let to_cancel = execution.take_steps_to_cancel();
         let mut must_write = false;
@@ -224,19 +238,28 @@ impl Attempt<'_> {
                 self.write_progress(&mut execution, take(&mut progress), Vec::new()).await?;
             }
             self.cancel_open_steps(&execution.journal, to_cancel).await?;
-            // The suspension notices lost writes, so a write after the cancellation reveals a failover that has lost it.
+            // A failover can lose the cancellations. The store compares the number of writes when it suspends the
+            // workflow, so one more write after the cancellations makes that loss visible.
             must_write = matches!(next, Next::Wait(..));
         }
         if matches!(next, Next::End(AttemptOutcome::Drop(_))) && self.must_keep_key().await? {
             execution.milestone = Some(Milestone::Compensating);
         }
-        must_write |= execution.milestone.is_some();
+        if execution.milestone.is_some() {
+            must_write = true;
+        }
         self.write_batches(&mut execution, progress, must_write).await?;
-        execution.take_lines().into_iter().for_each(|line| self.ctx.log(line));
+        for line in execution.take_lines() {
+            self.ctx.log(line);
+        }
         if let Some((fraction, message)) = execution.take_report() {
             self.ctx.progress(fraction, message);
         }
+        self.finish(execution, next).await
+    }
 
+    /// Suspends, continues or ends a workflow whose progress is stored.
+    async fn finish(&self, mut execution: Box<Execution>, next: Next) -> Result<AttemptOutcome, Abort> {
         match next {
             Next::Wait(until, waits_for) => {
                 let Journal { wakes, writes, .. } = execution.journal;
@@ -258,7 +281,7 @@ impl Attempt<'_> {
     /// Completes and checks the tasks to enqueue, before anything is written.
     async fn prepare_calls(&self, execution: &mut Execution) -> Result<(), Abort> {
         execution.tasks_to_enqueue().try_for_each(complete_metadata)?;
-        let keyed = execution.keyed_workflow_calls().map(|(task, waits)| (task.clone(), waits)).collect();
+        let keyed = execution.keyed_workflow_calls();
         self.check_keys(keyed).await
     }
 
@@ -273,8 +296,12 @@ impl Attempt<'_> {
     /// Returns when unreadable signals are offered again, because another worker may have a suitable version. The pause is the age
     /// of the latest one, so it doubles.
     fn next_offer(&self, journal: &Journal) -> Option<Timestamp> {
-        let (_, latest) = journal.unreadable_signals().last().filter(|_| !self.runtime.is_check())?;
-        Some(journal.now.plus(journal.now.since(latest.at).clamp(Duration::from_secs(1), MAX_RETRY_DELAY)))
+        if self.runtime.is_check() {
+            return None;
+        }
+        let (_, latest) = journal.unreadable_signals().last()?;
+        let age = journal.now.since(latest.at);
+        Some(journal.now.plus(age.clamp(Duration::from_secs(1), MAX_RETRY_DELAY)))
     }
 
     /// Writes `progress` and enqueues the new steps, a batch at a time. `must_write`: writes once even if there is no progress.
@@ -287,13 +314,11 @@ impl Attempt<'_> {
         let mut seen = execution.journal.cursor.clone();
         loop {
             let tasks = execution.take_batch(&mut progress, self.ctx.protects_steps());
-            if !take(&mut must_write) && progress.is_empty() {
+            if !must_write && progress.is_empty() {
                 return Ok(());
             }
-            let keyed_detached =
-                tasks.iter().filter(|task| task.idempotency.is_some() && task.awaited_step().is_none());
-            let names: BTreeMap<_, _> =
-                keyed_detached.filter_map(|task| Some((task.step.as_ref()?.number, task.task.clone()))).collect();
+            must_write = false;
+            let names = keyed_detached_names(&tasks);
             self.write_progress(execution, take(&mut progress), tasks).await?;
             if !names.is_empty() {
                 self.report_refusals(&names, &mut seen).await?;
@@ -324,7 +349,7 @@ impl Attempt<'_> {
 
     async fn continue_as_new(&self, journal: &mut Journal, payload: Bytes) -> Result<AttemptOutcome, Abort> {
         self.cancel_steps(None, CancelMode::Normal).await?;
-        // The store keeps the entries after the cursor, so the cursor must be past the turns of this attempt.
+        // The store keeps the entries after the cursor, so the cursor must be past the activations of this attempt.
         let history = self.store.history(&self.program.id, &journal.cursor).await?;
         if !journal.catch_up(history) || journal.is_being_cancelled() {
             return Err(Abort::Refused);
@@ -361,7 +386,9 @@ impl Attempt<'_> {
             return self.end_by_force(reason).await;
         }
         let journal = Journal::new(history)?;
-        let Some(request) = journal.cancellation.as_ref().filter(|_| !journal.saga.has_passed_pivot) else {
+        // After the pivot, a cancellation is too late.
+        let cancellation = if journal.saga.has_passed_pivot { None } else { journal.cancellation.as_ref() };
+        let Some(request) = cancellation else {
             // Before its start, a workflow has nothing to undo. It waits and times out like any task that cannot be decoded.
             if journal.writes == 0
                 && let Some(outcome) = (self.check_arguments)(&self.program.payload)
@@ -378,13 +405,15 @@ impl Attempt<'_> {
         Err(Stop::Blocked(format!("{reason}; to cancel it without compensation, use `--force`")).into())
     }
 
-    /// Rejects the call of a workflow whose key this workflow holds. The call would never create a task. A call that this workflow
-    /// may wait for is also rejected if an ancestor holds the key, because each would wait for the other.
-    async fn check_keys(&self, mut calls: Vec<(NewTask, bool)>) -> Result<(), Abort> {
-        let mut holder = Some(self.program.id.clone());
-        while let Some(id) = holder.filter(|_| !calls.is_empty()) {
+    /// Rejects a call whose key this workflow owns, because the call would never create a task. An awaited call is also
+    /// rejected if an ancestor owns the key, because each workflow would wait for the other.
+    async fn check_keys(&self, mut calls: Vec<KeyedCall>) -> Result<(), Abort> {
+        let mut next_workflow = Some(self.program.id.clone());
+        while let Some(id) = next_workflow
+            && !calls.is_empty()
+        {
             let Some(record) = self.store.get(&id).await? else { break };
-            if let Some((call, _)) = calls.iter().find(|(call, _)| holds_key(&record, call)) {
+            if let Some(KeyedCall { call, .. }) = calls.iter().find(|keyed| owns_key(&record, &keyed.call)) {
                 return Err(Abort::Stop(Stop::Failed(if id == self.program.id {
                     format!(
                         "it calls `{0}` with its own key, so no task would be created: write \
@@ -399,8 +428,8 @@ impl Attempt<'_> {
                     )
                 })));
             }
-            calls.retain(|&(_, waits)| waits);
-            holder = record.parent;
+            calls.retain(|keyed| keyed.is_awaited);
+            next_workflow = record.parent;
         }
         Ok(())
     }
@@ -468,6 +497,21 @@ impl Attempt<'_> {
     }
 }
 
+/// Returns the names of the detached tasks that have an idempotency key, by the numbers of their commands.
+fn keyed_detached_names(tasks: &[NewTask]) -> BTreeMap<Number, String> {
+    let mut names = BTreeMap::new();
+    for task in tasks {
+        let is_detached = task.awaited_step().is_none();
+        if is_detached
+            && task.idempotency.is_some()
+            && let Some(step) = &task.step
+        {
+            names.insert(step.number, task.task.clone());
+        }
+    }
+    names
+}
+
 fn resume_at_once(&Journal { now, wakes, writes, .. }: &Journal) -> AttemptOutcome {
     AttemptOutcome::Suspend(Suspension { until: Some(now), wakes, writes, waits_for: String::new() })
 }
@@ -475,10 +519,12 @@ fn resume_at_once(&Journal { now, wakes, writes, .. }: &Journal) -> AttemptOutco
 /// Gives the tasks of a workflow the metadata that they inherit.
 fn complete_metadata(tasks: &mut [NewTask]) -> Result<(), Abort> {
     Client::current()?.complete_metadata(tasks);
-    let validation_error = |task: &NewTask| {
-        Some(format!("the metadata of `{}` is invalid: {}", task.task, task.metadata.validation_error()?))
-    };
-    tasks.iter().find_map(validation_error).map_or(Ok(()), |reason| Err(Stop::Failed(reason).into()))
+    for task in tasks {
+        if let Some(error) = task.metadata.validation_error() {
+            return Err(Stop::Failed(format!("the metadata of `{}` is invalid: {error}", task.task)).into());
+        }
+    }
+    Ok(())
 }
 
 /// Returns the time until the next attempt of a blocked workflow.
@@ -491,22 +537,30 @@ fn blocked_delay(attempt: u32) -> Duration {
 
 /// Returns the reason if a forced cancellation was requested since the latest requeue. This needs no readable worker entries.
 fn forced_cancellation(history: &History) -> Option<String> {
-    history.entries.iter().rev().find_map(|(_, entry)| match entry {
-        HistoryEntry::Cancel { reason, force } => Some(force.then(|| reason.clone())),
-        HistoryEntry::Requeue { .. } => Some(None),
-        _ => None,
-    })?
+    for (_, entry) in history.entries.iter().rev() {
+        match entry {
+            HistoryEntry::Cancel { reason, force: true } => return Some(reason.clone()),
+            HistoryEntry::Cancel { force: false, .. } | HistoryEntry::Requeue { .. } => return None,
+            _ => {}
+        }
+    }
+    None
 }
 
-/// Returns true if a running task holds a key of a call.
-fn holds_key(holder: &Record, call: &NewTask) -> bool {
-    let idempotency = call.idempotency.as_ref().map(|idempotency| &idempotency.key);
-    let unique = call.unique.as_ref().filter(|unique| !unique.mode.merges_calls()).map(|unique| &unique.key);
-    let is_same_task = holder.task == call.task || call.aliases.contains(&holder.task);
-    is_same_task
-        && *holder.id.queue() == call.queue
-        && (idempotency.is_some() && idempotency == holder.idempotency_key.as_ref()
-            || unique.is_some() && unique == holder.unique_key.as_ref())
+/// Returns true if a running task owns a key of a call.
+fn owns_key(owner: &Record, call: &NewTask) -> bool {
+    let is_same_task = owner.task == call.task || call.aliases.contains(&owner.task);
+    if !is_same_task || *owner.id.queue() != call.queue {
+        return false;
+    }
+    if let Some(idempotency) = &call.idempotency
+        && owner.idempotency_key.as_ref() == Some(&idempotency.key)
+    {
+        return true;
+    }
+    let Some(unique) = &call.unique else { return false };
+    // With a key that merges calls, the call becomes the successor of the running task.
+    !unique.mode.merges_calls() && owner.unique_key.as_ref() == Some(&unique.key)
 }
 
 fn retry(kind: ErrorKind, message: String, after: Option<Duration>) -> AttemptOutcome {

@@ -22,7 +22,7 @@ impl<T: Task> KeyLookup<T> {
         SignalCall::new(Recipient::Key(self.query().clone()), signal, value)
     }
 
-    /// Cancels the task with this key. For a unique key, it cancels both the waiting and the running task, and returns the outcome
+    /// Cancels the task with this key. For a unique key, it cancels both the unstarted and the running task, and returns the outcome
     /// of the latter. Returns [`ActionOutcome::NotFound`] if there is none.
     ///
     /// # Errors

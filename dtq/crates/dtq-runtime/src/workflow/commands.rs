@@ -1,4 +1,7 @@
 //! The commands of a workflow function, and how a replay matches them with the recorded ones.
+//!
+//! A deployment may change a running workflow's function, so the match need not be exact. For example, a step may get
+//! other options or an additional argument. The history stores a fingerprint of each argument instead of its value.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt;
@@ -165,7 +168,9 @@ impl Invocation {
             let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&task.payload).unwrap_or_default();
             for (name, value) in fields {
                 let value = value.get().as_bytes();
-                secret_names.extend(stored_secrets::any(value).then(|| name.clone()));
+                if stored_secrets::any(value) {
+                    secret_names.insert(name.clone());
+                }
                 // A secret that the function passes on without decoding it is the same text in every replay.
                 args.entry(name).or_default().add(&secret::reveal(value).unwrap_or(value.into()));
             }
@@ -195,12 +200,13 @@ impl Invocation {
     }
 
     fn is_reproduced_by(&self, issued: &Self) -> bool {
-        self.has_same_tasks(issued)
-            && self.role == issued.role
-            && match &issued.name {
-                Some(name) => self.name() == name,
-                None => self.changed_arguments(issued).next().is_none(),
-            }
+        if !self.has_same_tasks(issued) || self.role != issued.role {
+            return false;
+        }
+        match &issued.name {
+            Some(name) => self.name() == name,
+            None => self.changed_arguments(issued).next().is_none(),
+        }
     }
 
     /// Returns the arguments that both calls have, with different values.
@@ -228,7 +234,10 @@ impl fmt::Display for Invocation {
         if let Some(name) = &self.name {
             write!(f, " named {name:?}")?;
         }
-        self.parts.map_or(Ok(()), |parts| write!(f, " with {}", counts::count(parts.into(), "task")))
+        if let Some(parts) = self.parts {
+            write!(f, " with {}", counts::count(parts.into(), "task"))?;
+        }
+        Ok(())
     }
 }
 
@@ -265,7 +274,7 @@ impl Timer {
     }
 }
 
-/// Matches the commands of one turn. Equal commands match wherever they are, so a deployment may reorder them. All other ties are
+/// Matches the commands of one activation. Equal commands match wherever they are, so a deployment may reorder them. All other ties are
 /// broken by the order of the calls.
 pub(super) struct Matching<'a> {
     issued: Vec<&'a Command>,
@@ -282,25 +291,37 @@ impl<'a> Matching<'a> {
 
     /// Returns for each recorded command the position of the issued one that reproduces it.
     pub(super) fn find(&mut self, recorded: &[Command]) -> Vec<Option<usize>> {
+        // First pass: equal commands.
         let mut equal: HashMap<&Command, VecDeque<usize>> = HashMap::new();
         for (index, command) in self.unmatched() {
             equal.entry(command).or_default().push_back(index);
         }
         let mut found: Vec<_> = recorded.iter().map(|command| equal.get_mut(command)?.pop_front()).collect();
 
-        // Once a duration has changed, an equal one may be a coincidence.
+        // Once one timer has changed, an equal duration may be a coincidence. If timers of 1 s and 2 s become 2 s and
+        // 3 s, the old second timer must not match the new first one. So all timers are left to the later passes.
         let timers = || recorded.iter().enumerate().filter_map(|(at, command)| Some((at, command.timer()?)));
         if timers().any(|(at, _)| found[at].is_none()) {
-            timers().for_each(|(at, _)| found[at] = None);
+            for (at, _) in timers() {
+                found[at] = None;
+            }
         }
-        found.iter().flatten().for_each(|&index| self.is_matched[index] = true);
+        for &index in found.iter().flatten() {
+            self.is_matched[index] = true;
+        }
 
-        for (at, timer) in timers().filter(|(_, timer)| timer.name.is_some()) {
-            found[at] =
-                found[at].or_else(|| self.take(|issued| issued.timer().is_some_and(|new| new.name == timer.name)));
+        // Second pass: timers with the same name.
+        for (at, timer) in timers() {
+            if timer.name.is_some() && found[at].is_none() {
+                found[at] = self.take(|issued| issued.timer().is_some_and(|new| new.name == timer.name));
+            }
         }
-        for (command, slot) in recorded.iter().zip(&mut found).filter(|(_, slot)| slot.is_none()) {
-            *slot = self.take(|issued| command.is_reproduced_by(issued));
+
+        // Third pass: commands with differences that a deployment may cause, in the order of their calls.
+        for (command, slot) in recorded.iter().zip(&mut found) {
+            if slot.is_none() {
+                *slot = self.take(|issued| command.is_reproduced_by(issued));
+            }
         }
         found
     }

@@ -73,13 +73,13 @@ macro_rules! allow_nondeterminism {
 /// What an execution has seen of the order in which its function issues commands.
 #[derive(Default)]
 pub(super) struct Trace {
-    /// True if the function has issued a command in this turn, and then waited.
+    /// True if the function has issued a command in this activation, and then waited.
     has_waited: bool,
     /// True once it has issued another command after that, which must come from another branch.
     has_branches: bool,
     /// True if a replayed command was accepted although it differs from the recorded one.
     is_inexact: bool,
-    /// The commands from the first turn with branches on.
+    /// The commands from the first activation with branches on.
     hash: FnvHasher,
 }
 
@@ -89,10 +89,12 @@ impl Trace {
     }
 
     pub(super) fn command_issued(&mut self) {
-        self.has_branches |= self.has_waited;
+        if self.has_waited {
+            self.has_branches = true;
+        }
     }
 
-    pub(super) fn end_turn(&mut self, issued: &[Issued]) {
+    pub(super) fn end_activation(&mut self, issued: &[Issued]) {
         self.has_waited = false;
         if self.has_branches {
             issued.len().hash(&mut self.hash);
@@ -101,7 +103,10 @@ impl Trace {
     }
 
     pub(super) fn difference_accepted(&mut self) {
-        self.is_inexact |= self.has_branches;
+        // Without branches, the polling order cannot have caused the difference.
+        if self.has_branches {
+            self.is_inexact = true;
+        }
     }
 
     /// Returns true if the polling order can affect the order of the commands.
@@ -110,7 +115,7 @@ impl Trace {
     }
 
     /// Returns true, once, if the replay may have mistaken one branch for another.
-    pub(super) fn take_doubt(&mut self) -> bool {
+    pub(super) fn take_inexact(&mut self) -> bool {
         std::mem::take(&mut self.is_inexact)
     }
 

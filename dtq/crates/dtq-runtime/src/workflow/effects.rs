@@ -1,5 +1,11 @@
 //! Lists what an operator must confirm before a task is requeued. For a workflow or a step, this reads the histories of its
 //! children and its ancestors, and needs none of their functions.
+//!
+//! A requeue can contradict what has happened since the failure. For example, a charge fails, the workflow releases the
+//! stock, and a requeue then charges again. The release is an [`Effect`], which the operator must confirm. A *conflict*
+//! is a reason to refuse the requeue, because it would leave a saga half undone.
+//!
+//! `requeue.rs` decides which steps run again, and `saga.rs` explains cleanups and steps in doubt.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -7,6 +13,7 @@ use std::mem::take;
 use dtq_core::store::{HistoryCursor, RequeueMode, Store, StoreError};
 use dtq_core::types::{Effect, EffectKind, Record, Status, TaskId};
 
+use super::commands::Command;
 use super::journal::{Journal, Recorded, Tasks};
 use super::requeue::{Rewind, started_from};
 use super::saga::Ending;
@@ -23,8 +30,8 @@ pub(crate) struct Survey {
     pub(crate) effects: BTreeSet<Effect>,
     /// True if a child workflow that would be continued, or one of its steps, has not ended.
     pub(crate) has_unfinished_steps: bool,
-    /// A failed task outside of the tree whose failure a step would share again.
-    pub(crate) failed_holder: Option<Record>,
+    /// A failed task that owns the key of a step, and belongs to no requeued workflow. The step would fail with it again.
+    pub(crate) failed_key_owner: Option<Record>,
     /// A workflow that would have to go forward, but has compensated.
     pub(crate) compensated: Option<TaskId>,
     /// Why the requeue would abandon or contradict the undoing of a saga, and the remedy.
@@ -41,8 +48,11 @@ impl Survey {
         let mut reader = Reader { store, mode, survey: Self::default(), children: Vec::new(), keyed: BTreeSet::new() };
         let journal = reader.journal(task).await?;
         // Nothing that the function or an ancestor has done makes it wrong to finish the cleanups.
-        let only_cleans_up =
-            mode == RequeueMode::SkipFailed || mode != RequeueMode::Restart && journal.has_cleanups_left();
+        let only_cleans_up = match mode {
+            RequeueMode::SkipFailed => true,
+            RequeueMode::Restart => false,
+            RequeueMode::Continue | RequeueMode::Cancel => journal.has_cleanups_left(),
+        };
         if only_cleans_up {
             reader.add_cleanups(&journal);
         } else {
@@ -80,7 +90,50 @@ async fn saga_conflict(
     journal: &Journal,
     mode: RequeueMode,
 ) -> Result<Option<String>, StoreError> {
-    let is_abandoned = |journal: &Journal| match mode {
+    match mode {
+        RequeueMode::Continue => {
+            if journal.has_cleanups_left() {
+                return Ok(None);
+            }
+            if would_abandon_undoing(journal, mode) {
+                return Ok(Some(not_undone(id, journal)));
+            }
+            if would_only_forget_cancellation(journal) {
+                return Ok(Some(PIVOT_WAS_HANDLED.to_owned()));
+            }
+        }
+        RequeueMode::Restart => {
+            if would_abandon_undoing(journal, mode) {
+                return Ok(Some(not_undone(id, journal)));
+            }
+        }
+        RequeueMode::Cancel => {
+            if journal.is_stopped_by_doubt() {
+                return Ok(Some(not_undone(id, journal)));
+            }
+        }
+        RequeueMode::SkipFailed => {
+            if journal.failed_cleanups().next().is_some() {
+                return Ok(None);
+            }
+            if !journal.is_stopped_by_doubt() {
+                return Ok(Some(NOTHING_TO_SKIP.to_owned()));
+            }
+            if let Some(conflict) = requeued_step_in_doubt(store, journal).await? {
+                return Ok(Some(conflict));
+            }
+        }
+    }
+    let descendant =
+        find_descendant(store, journal, |child| child.is_some_and(|child| would_abandon_undoing(child, mode))).await?;
+    let Some(Descendant { id, journal: Some(journal) }) = descendant else { return Ok(None) };
+    Ok(Some(not_undone(&id, &journal)))
+}
+
+/// Returns true if a workflow has something left to undo that a requeue in this mode would pass over. For `Cancel` and
+/// `SkipFailed`, this applies only to the descendants of the requeued workflow.
+fn would_abandon_undoing(journal: &Journal, mode: RequeueMode) -> bool {
+    match mode {
         RequeueMode::Continue => {
             !journal.can_resume() && (journal.has_compensations_left() || journal.is_stopped_by_doubt())
         }
@@ -88,27 +141,7 @@ async fn saga_conflict(
         RequeueMode::Cancel | RequeueMode::SkipFailed => {
             journal.unfinished_cleanups().next().is_some() || journal.has_steps_in_doubt()
         }
-    };
-    match mode {
-        RequeueMode::Continue if journal.has_cleanups_left() => return Ok(None),
-        RequeueMode::Continue | RequeueMode::Restart if is_abandoned(journal) => {
-            return Ok(Some(not_undone(id, journal)));
-        }
-        RequeueMode::Continue if would_only_forget_cancellation(journal) => {
-            return Ok(Some(PIVOT_WAS_HANDLED.to_owned()));
-        }
-        RequeueMode::Cancel if journal.is_stopped_by_doubt() => return Ok(Some(not_undone(id, journal))),
-        RequeueMode::SkipFailed if journal.failed_cleanups().next().is_some() => return Ok(None),
-        RequeueMode::SkipFailed if !journal.is_stopped_by_doubt() => return Ok(Some(NOTHING_TO_SKIP.to_owned())),
-        RequeueMode::SkipFailed => {
-            if let Some(conflict) = requeued_step_in_doubt(store, journal).await? {
-                return Ok(Some(conflict));
-            }
-        }
-        _ => {}
     }
-    find_in_descendants(store, journal, |id, child| Some(not_undone(id, child.filter(|child| is_abandoned(child))?)))
-        .await
 }
 
 /// Returns true if a cancelled workflow would go forward without asking its pivot in doubt again.
@@ -122,9 +155,9 @@ fn would_only_forget_cancellation(journal: &Journal) -> bool {
 async fn latest_with_key(store: &dyn Store, id: &TaskId) -> Result<Option<Record>, StoreError> {
     let task = store.get(id).await?;
     if let Some(Record { task: name, idempotency_key: Some(key), .. }) = &task
-        && let Some(holder) = store.find_by_key(id.queue(), key).await?.idempotent.get(name)
+        && let Some(owner) = store.find_by_key(id.queue(), key).await?.idempotent.get(name)
     {
-        return store.get(holder).await;
+        return store.get(owner).await;
     }
     Ok(task)
 }
@@ -162,9 +195,12 @@ fn not_undone(workflow: &TaskId, journal: &Journal) -> String {
 /// so it counts too.
 pub(super) async fn has_compensated(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreError> {
     let Some(journal) = read_journal(store, workflow).await? else { return Ok(true) };
-    let selects = |journal: Option<&Journal>| journal.is_none_or(|journal| journal.saga.has_compensated());
-    Ok(selects(Some(&journal))
-        || find_in_descendants(store, &journal, |_, child| selects(child).then_some(())).await?.is_some())
+    if journal.saga.has_compensated() {
+        return Ok(true);
+    }
+    let descendant =
+        find_descendant(store, &journal, |child| child.is_none_or(|child| child.saga.has_compensated())).await?;
+    Ok(descendant.is_some())
 }
 
 /// Returns `None` if the history is damaged.
@@ -172,18 +208,24 @@ async fn read_journal(store: &dyn Store, workflow: &TaskId) -> Result<Option<Jou
     Ok(Journal::new(store.history(workflow, &HistoryCursor::default()).await?).ok())
 }
 
-/// Searches the descendants that have ended without success, by their [journals](read_journal).
-async fn find_in_descendants<T>(
+struct Descendant {
+    id: TaskId,
+    /// `None` if its history is damaged.
+    journal: Option<Journal>,
+}
+
+/// Returns a descendant that has ended without success, and whose journal meets a condition.
+async fn find_descendant(
     store: &dyn Store,
     root: &Journal,
-    find: impl Fn(&TaskId, Option<&Journal>) -> Option<T>,
-) -> Result<Option<T>, StoreError> {
+    condition: impl Fn(Option<&Journal>) -> bool,
+) -> Result<Option<Descendant>, StoreError> {
     let mut seen = BTreeSet::new();
     let mut unread = Vec::from_iter(unsuccessful_children(root));
     while let Some(id) = unread.pop() {
         let journal = read_journal(store, &id).await?;
-        if let Some(found) = find(&id, journal.as_ref()) {
-            return Ok(Some(found));
+        if condition(journal.as_ref()) {
+            return Ok(Some(Descendant { id, journal }));
         }
         unread.extend(journal.iter().flat_map(unsuccessful_children).filter(|child| seen.insert(child.clone())));
     }
@@ -204,6 +246,7 @@ struct Child {
     has_started: bool,
 }
 
+/// Walks the tree of workflows, and fills in a [`Survey`].
 struct Reader<'a> {
     store: &'a dyn Store,
     mode: RequeueMode,
@@ -222,14 +265,18 @@ impl Reader<'_> {
     /// Returns the journal of a task. It is empty if the task is not a workflow, or if its history is damaged.
     async fn journal(&mut self, task: &Record) -> Result<Journal, StoreError> {
         let history = self.store.history(&task.id, &HistoryCursor::default()).await?;
-        Ok(Journal::new(history).inspect_err(|_| self.add(EffectKind::Unknown, &task.task)).unwrap_or_default())
+        let Ok(journal) = Journal::new(history) else {
+            self.add(EffectKind::Unknown, &task.task);
+            return Ok(Journal::default());
+        };
+        Ok(journal)
     }
 
     /// Adds the `on_failure` tasks that may have done the work of the cleanups that are left, and the children among these.
     fn add_cleanups(&mut self, journal: &Journal) {
         journal.failure_tasks.iter().for_each(|task| self.add(EffectKind::Ran, &task.name));
         if self.mode == RequeueMode::SkipFailed {
-            // The operator may have meant the steps in doubt.
+            // This skips the failed cleanups, but the operator may have meant to skip the steps in doubt.
             if journal.has_steps_in_doubt() {
                 journal.failed_cleanups().for_each(|(cleanup, _)| self.add(EffectKind::Abandoned, &cleanup.task));
             }
@@ -256,14 +303,16 @@ impl Reader<'_> {
         self.add_started(journal, started.into_iter());
         // No history names the `on_failure` task of an ordinary task, or of a workflow that never started.
         let has_failed = matches!(workflow.status, Status::Failed | Status::DeadLettered | Status::Expired);
-        if let Some(handler) = workflow.on_failure.as_ref().filter(|_| has_failed) {
+        if has_failed && let Some(handler) = &workflow.on_failure {
             self.add(EffectKind::Ran, &handler.task);
         }
         for (step, tasks) in rewind.steps() {
             self.add_failure_task(step, tasks);
             self.add_children(step, tasks, |status| status != Status::Succeeded);
-            let failed = tasks.ends.values().filter(|end| step.has_key && end.status != Status::Succeeded);
-            self.keyed.extend(failed.filter_map(|end| end.task.clone()));
+            if step.has_key {
+                let failed = tasks.ends.values().filter(|end| end.status != Status::Succeeded);
+                self.keyed.extend(failed.filter_map(|end| end.task.clone()));
+            }
         }
         if self.mode == RequeueMode::Restart {
             self.add_restart(workflow, journal);
@@ -276,16 +325,16 @@ impl Reader<'_> {
             return Ok(());
         }
         for id in take(&mut self.keyed) {
-            let Some(task) = self.store.get(&id).await?.filter(|task| task.is_shared && task.status.is_unsuccessful())
-            else {
+            let Some(task) = self.store.get(&id).await? else { continue };
+            if !task.is_shared || !task.status.is_unsuccessful() {
                 continue;
-            };
+            }
             if task.parent.as_ref().is_some_and(|parent| tree.contains(parent)) {
                 self.add(EffectKind::Shared, &task.task);
             } else if let Some(key) = &task.idempotency_key
                 && self.store.find_by_key(id.queue(), key).await?.idempotent.get(&task.task) == Some(&id)
             {
-                self.survey.failed_holder = Some(task);
+                self.survey.failed_key_owner = Some(task);
             }
         }
         Ok(())
@@ -298,13 +347,13 @@ impl Reader<'_> {
             self.add(EffectKind::Unknown, &workflow.task);
         }
         for recorded in started_from(journal, 0).chain(journal.rewound.iter().map(|(_, recorded)| recorded)) {
-            let Some((call, tasks)) = recorded.command.invocation().zip(journal.tasks.get(&recorded.number)) else {
-                continue;
-            };
+            let Some(call) = recorded.command.invocation() else { continue };
+            let Some(tasks) = journal.tasks.get(&recorded.number) else { continue };
             self.add_failure_task(recorded, tasks);
             let has_result =
                 !recorded.command.is_step() || tasks.ends.values().any(|end| end.status == Status::Succeeded);
-            // An undoable step takes its key over.
+            // A task that still owns its key does not run again, unless its step has a compensation: such a step takes
+            // over the key.
             let keeps_key = recorded.keeps_key && recorded.cleanup.is_none();
             self.add(if keeps_key && has_result { EffectKind::Skipped } else { EffectKind::Ran }, &call.task);
             self.add_children(recorded, tasks, |status| !keeps_key || status != Status::Succeeded);
@@ -318,35 +367,50 @@ impl Reader<'_> {
 
     /// Adds the tasks of some commands, the workflow's cleanups and `on_failure` tasks, and what earlier requeues have left in effect.
     fn add_started<'j>(&mut self, journal: &'j Journal, commands: impl Iterator<Item = &'j Recorded>) {
-        let cleanups = journal.saga.runs().filter(|_| self.mode != RequeueMode::Cancel).collect::<Vec<_>>();
-        let commands = commands.chain(cleanups).chain(journal.rewound.iter().map(|(_, recorded)| recorded));
-        let names = commands.filter_map(|recorded| Some(&recorded.command.invocation()?.task));
-        names
-            .chain(journal.failure_tasks.iter().map(|task| &task.name))
-            .for_each(|name| self.add(EffectKind::Ran, name));
+        let mut started = Vec::from_iter(commands);
+        if self.mode != RequeueMode::Cancel {
+            started.extend(journal.saga.runs());
+        }
+        started.extend(journal.rewound.iter().map(|(_, recorded)| recorded));
+        for recorded in started {
+            if let Some(call) = recorded.command.invocation() {
+                self.add(EffectKind::Ran, &call.task);
+            }
+        }
+        for task in &journal.failure_tasks {
+            self.add(EffectKind::Ran, &task.name);
+        }
     }
 
     fn add_failure_task(&mut self, step: &Recorded, tasks: &Tasks) {
-        if let Some(name) = step.on_failure.as_ref().filter(|_| tasks.failed_at.is_some()) {
+        if tasks.failed_at.is_some()
+            && let Some(name) = &step.on_failure
+        {
             self.add(EffectKind::Ran, name);
         }
     }
 
-    /// Schedules the tasks of a step that have ended with a selected status, and those that an earlier requeue has not replaced.
+    /// Notes the child workflows of a step as left to read: those that have ended with a selected status, and those
+    /// from before an earlier requeue that no later task has replaced.
     fn add_children(&mut self, step: &Recorded, tasks: &Tasks, selects: impl Fn(Status) -> bool) {
-        let Some(call) = step.command.invocation().filter(|_| step.calls_workflow && step.command.is_step()) else {
+        if !step.calls_workflow {
             return;
-        };
+        }
+        let Command::Step(call) = &step.command else { return };
         for part in 0..tasks.count {
             let end = tasks.ends.get(&part);
             if end.is_some_and(|end| !selects(end.status)) {
                 continue;
             }
-            let has_started = end.is_some_and(|end| !matches!(end.status, Status::Cancelled | Status::Expired));
-            let latest = end.and_then(|end| end.task.as_ref()).map(|id| (id, has_started));
-            let previous = tasks.previous.get(&part).filter(|_| end.is_none_or(|end| end.shared || end.task.is_none()));
-            for (id, has_started) in latest.into_iter().chain(previous.map(|id| (id, false))) {
+            if let Some(end) = end
+                && let Some(id) = &end.task
+            {
+                let has_started = !matches!(end.status, Status::Cancelled | Status::Expired);
                 self.children.push(Child { id: id.clone(), name: call.task.clone(), has_started });
+            }
+            let is_replaced = end.is_some_and(|end| end.task.is_some() && !end.shared);
+            if !is_replaced && let Some(id) = tasks.previous.get(&part) {
+                self.children.push(Child { id: id.clone(), name: call.task.clone(), has_started: false });
             }
         }
     }
@@ -358,17 +422,23 @@ impl Reader<'_> {
             }
             return Ok(());
         };
-        match (self.mode, record.status) {
-            // It does not run again.
-            (RequeueMode::Continue | RequeueMode::Cancel, Status::Succeeded)
-            | (RequeueMode::Cancel, Status::Cancelled) => {}
-            (_, status) if !status.is_terminal() => self.add(EffectKind::Unknown, &child.name),
-            _ => {
-                self.survey.has_unfinished_steps |= !self.store.unfinished_steps(&child.id).await?.is_empty();
-                let journal = self.journal(&record).await?;
-                self.add_workflow(&record, &journal);
-            }
+        let stays_finished = match self.mode {
+            RequeueMode::Continue => record.status == Status::Succeeded,
+            RequeueMode::Cancel => matches!(record.status, Status::Succeeded | Status::Cancelled),
+            RequeueMode::Restart | RequeueMode::SkipFailed => false,
+        };
+        if stays_finished {
+            return Ok(());
         }
+        if !record.status.is_terminal() {
+            self.add(EffectKind::Unknown, &child.name);
+            return Ok(());
+        }
+        if !self.store.unfinished_steps(&child.id).await?.is_empty() {
+            self.survey.has_unfinished_steps = true;
+        }
+        let journal = self.journal(&record).await?;
+        self.add_workflow(&record, &journal);
         Ok(())
     }
 
@@ -378,19 +448,18 @@ impl Reader<'_> {
             self.add(EffectKind::Shared, &task.task);
         }
         let mut seen = BTreeSet::new();
-        let (mut child, mut parent) = (task.id.clone(), task.parent.clone());
-        while let Some(id) = parent.filter(|id| seen.insert(id.clone())) {
+        let mut child = task.id.clone();
+        let mut parent = task.parent.clone();
+        while let Some(id) = parent {
+            if !seen.insert(id.clone()) {
+                break;
+            }
             let Some(record) = self.store.get(&id).await? else {
                 self.add(EffectKind::Unknown, Effect::PARENT);
                 break;
             };
             let journal = self.journal(&record).await?;
-            let mut steps = journal
-                .commands()
-                .chain(journal.saga.runs())
-                .filter_map(|recorded| Some((recorded, journal.tasks.get(&recorded.number)?)));
-            let found = steps
-                .find(|(_, tasks)| tasks.ends.values().any(|end| !end.shared && end.task.as_ref() == Some(&child)));
+            let found = step_of(&journal, &child);
             if found.is_none() || !record.status.is_terminal() {
                 self.add(EffectKind::Unknown, &record.task);
             }
@@ -405,20 +474,42 @@ impl Reader<'_> {
                 self.add_failure_task(step, tasks);
                 self.add_started(&journal, started_from(&journal, given_up_at(&journal, step)));
             }
-            (child, parent) = (record.id, record.parent);
+            child = record.id;
+            parent = record.parent;
         }
         Ok(())
     }
 }
 
-/// Returns true if a workflow has compensated, or is about to.
-fn is_undone(workflow: &Record, journal: &Journal) -> bool {
-    let is_about_to =
-        journal.has_compensations_left() || journal.is_being_cancelled() && !journal.saga.cleanups.is_empty();
-    journal.saga.has_compensated() || is_about_to && !workflow.status.is_terminal()
+/// Returns the step or the cleanup that has created a finished task.
+fn step_of<'a>(journal: &'a Journal, task: &TaskId) -> Option<(&'a Recorded, &'a Tasks)> {
+    for recorded in journal.commands().chain(journal.saga.runs()) {
+        let Some(tasks) = journal.tasks.get(&recorded.number) else { continue };
+        if tasks.ends.values().any(|end| !end.shared && end.task.as_ref() == Some(task)) {
+            return Some((recorded, tasks));
+        }
+    }
+    None
 }
 
-/// Returns the position of the turn in which a step ended for the function.
+/// Returns true if a workflow has compensated, or is about to.
+fn is_undone(workflow: &Record, journal: &Journal) -> bool {
+    if journal.saga.has_compensated() {
+        return true;
+    }
+    if workflow.status.is_terminal() {
+        return false;
+    }
+    let is_cancelled_with_cleanups = journal.is_being_cancelled() && !journal.saga.cleanups.is_empty();
+    journal.has_compensations_left() || is_cancelled_with_cleanups
+}
+
+/// Returns the index of the activation in which the function received a step's result or dropped its future. Returns
+/// `usize::MAX`, which follows all activations, if it has done neither.
 fn given_up_at(journal: &Journal, step: &Recorded) -> usize {
-    journal.turns.iter().position(|turn| turn.closed().any(|number| number == step.number)).unwrap_or(usize::MAX)
+    journal
+        .activations
+        .iter()
+        .position(|activation| activation.closed().any(|number| number == step.number))
+        .unwrap_or(usize::MAX)
 }

@@ -63,8 +63,14 @@ impl HistoryExport {
     ) -> Result<Forecast, ReplayError> {
         let now = Timestamp::from_millis(self.entries.last().map_or(0, |&(at, _)| at));
         let payload = Bytes::copy_from_slice(self.arguments.get().as_bytes());
-        let program =
-            Program { id: self.id, task, entry_point, payload, metadata: self.metadata, pulse: Arc::default() };
+        let program = Program {
+            id: self.id,
+            task,
+            entry_point,
+            payload,
+            metadata: self.metadata,
+            activation_count: Arc::default(),
+        };
         let end = HistoryCursor { position: self.entries.len(), ..HistoryCursor::default() };
         let entries = self.entries.into_iter().map(|(at, entry)| (Timestamp::from_millis(at), entry)).collect();
 
@@ -84,12 +90,7 @@ pub struct Forecast {
 
 fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     let _muted = function::mute();
-    let signals = journal.unread_signals();
-    let results =
-        journal.commands().filter_map(|step| journal.tasks.get(&step.number)).flat_map(|tasks| tasks.ends.values());
-    let unreadable_secret = (signals.map(|(_, signal)| &signal.value).chain(results.map(|end| &end.value)))
-        .find_map(|value| secret::reveal(value.get().as_bytes()).err())
-        .map(|error| error.to_string());
+    let unreadable_secret = first_unreadable_secret(&journal);
     match journal.requeue {
         Some(Requeue::Restart) => return Ok(Forecast { fails: false, unreadable: unreadable_secret }),
         Some(Requeue::Reopen | Requeue::SkipFailed) => {
@@ -100,13 +101,14 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
 
     let mut execution = Execution::new(program.clone(), journal.clone());
     let fails = match execution.run() {
-        // That dead letter tells the operator what to decide.
+        // It would become a dead letter again, but a useful one, which tells the operator what to decide.
         Ok(_) if execution.journal.is_stopped_by_doubt() => false,
         Ok(next) => matches!(next, Next::End(outcome) if outcome.failure().is_some()) && !execution.has_pending_tasks(),
         Err(Stop::Failed(_)) => true,
         Err(blocked) => return Err(blocked),
     };
-    if execution.needs_verification(true) {
+    let is_check = true;
+    if execution.needs_verification(is_check) {
         Execution::verify(program, &journal, Execution::run)?;
     }
     let skipped = execution.mailbox.skipped.iter().find_map(|position| execution.journal.signals.get(position));
@@ -117,6 +119,19 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
         )
     });
     Ok(Forecast { fails, unreadable: unreadable_secret.or(skipped) })
+}
+
+/// Returns the error for the first secret in an unread signal or a step's result that this program cannot decrypt.
+fn first_unreadable_secret(journal: &Journal) -> Option<String> {
+    let signals = journal.unread_signals().map(|(_, signal)| &signal.value);
+    let steps = journal.commands().filter_map(|step| journal.tasks.get(&step.number));
+    let results = steps.flat_map(|tasks| tasks.ends.values()).map(|end| &end.value);
+    for value in signals.chain(results) {
+        if let Err(error) = secret::reveal(value.get().as_bytes()) {
+            return Some(error.to_string());
+        }
+    }
+    None
 }
 
 impl Client {
@@ -130,9 +145,14 @@ impl Client {
     ) -> Result<Option<HistoryExport>, StoreError> {
         let History { mut entries, now, writes, .. } =
             self.store().history(&task.id, &HistoryCursor::default()).await?;
+        if writes == 0 {
+            return Ok(None);
+        }
         entries.push((now, HistoryEntry::Requeue { restart: false, skip_failed: false }));
-        entries.extend(cancel.then(|| (now, HistoryEntry::Cancel { reason: String::new(), force: false })));
-        Ok(HistoryExport::new(task, arguments.unwrap_or(&task.payload), entries).ok().filter(|_| writes > 0))
+        if cancel {
+            entries.push((now, HistoryEntry::Cancel { reason: String::new(), force: false }));
+        }
+        Ok(HistoryExport::new(task, arguments.unwrap_or(&task.payload), entries).ok())
     }
 
     /// Exports the arguments and the complete history of a workflow, so that a test can replay it.
@@ -146,7 +166,8 @@ impl Client {
         loop {
             let history = self.store().history(workflow, &HistoryCursor::default()).await?;
             let Some(later) = self.get(workflow).await? else { return Ok(None) };
-            // Otherwise the workflow has continued as new meanwhile, and the history may belong to either arguments.
+            // If the arguments have changed between the two reads, the workflow has continued as new. The history may
+            // then belong to either round, so it is read again.
             if later.payload == record.payload {
                 let export = HistoryExport::new(&record, &record.payload, history.entries);
                 return export.map(Some).map_err(|error| self.unreadable_history(&error));

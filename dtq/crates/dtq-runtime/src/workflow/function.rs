@@ -33,8 +33,8 @@ pub(super) struct Program {
     pub(super) entry_point: EntryPoint,
     pub(super) payload: Bytes,
     pub(super) metadata: dtq_core::types::Metadata,
-    /// Counts the turns of all its executions, so that a long replay is not mistaken for a function that blocks its thread.
-    pub(super) pulse: Arc<AtomicU64>,
+    /// Counts the activations of all its executions, so that a long replay is not mistaken for a function that blocks its thread.
+    pub(super) activation_count: Arc<AtomicU64>,
 }
 
 /// A call of a workflow function.
@@ -57,10 +57,10 @@ impl Function {
 
     /// Polls the function until it returns or nothing wakes it.
     pub(super) fn run(&mut self) {
-        self.program.pulse.fetch_add(1, Relaxed);
+        self.program.activation_count.fetch_add(1, Relaxed);
         let _executing = Executing::begin(&self.flow);
         let is_live = matches!(self.flow.shared().phase, Phase::Live);
-        let _muted = (!is_live).then(mute);
+        let _muted = if is_live { None } else { Some(mute()) };
 
         let waker = Waker::from(self.woken.clone());
         let secrets = Observer::start();

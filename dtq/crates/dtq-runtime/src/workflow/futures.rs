@@ -29,7 +29,7 @@ use crate::task::definition::TaskDef;
 /// Identifies a future within one execution.
 pub(super) type FutureId = u64;
 
-/// A command of the current turn.
+/// A command of the current activation.
 pub(super) struct Issued {
     pub(super) id: FutureId,
     pub(super) command: Command,
@@ -65,10 +65,10 @@ impl Issued {
         if let Some(CleanupCalls::Fixed(_, tasks)) = &self.cleanup { tasks } else { &[] }
     }
 
-    /// Returns true for a command that is recorded even if its turn has an invalid call.
+    /// Returns true for a command that is recorded even if its activation has an invalid call.
     pub(super) fn outlasts_invalid_call(&self) -> bool {
-        matches!(self.command, Command::Patch(_))
-            || self.command.is_cleanup() && !self.cleanup_tasks().is_empty() && self.check().is_ok()
+        let is_valid_cleanup = self.command.is_cleanup() && !self.cleanup_tasks().is_empty() && self.check().is_ok();
+        is_valid_cleanup || matches!(self.command, Command::Patch(_))
     }
 
     /// Returns the tasks to enqueue, or the reason why the call is invalid.
@@ -76,8 +76,10 @@ impl Issued {
         let is_step = self.command.is_step();
         for task in &mut self.tasks {
             check_task(task, is_step)?;
-            // The workflow gets the error instead.
-            task.policy.dead_letter &= !is_step;
+            if is_step {
+                // The workflow gets the error instead.
+                task.policy.dead_letter = false;
+            }
         }
         Ok(self.tasks)
     }
@@ -112,7 +114,8 @@ pub(super) fn check_cleanup(task: &NewTask) -> Result<(), String> {
             task.task
         ));
     }
-    check_task(task, true)
+    let is_step = true;
+    check_task(task, is_step)
 }
 
 /// What the execution offers to a future.
@@ -127,8 +130,8 @@ pub(super) enum Value {
 pub(super) enum Phase {
     #[default]
     Replay,
-    /// The replay of the last recorded turn, which has these commands.
-    LastTurn(Vec<Command>),
+    /// The replay of the last recorded activation, which has these commands.
+    LastActivation(Vec<Command>),
     Live,
 }
 
@@ -142,8 +145,9 @@ pub(super) struct Shared {
     pub(super) offer: Option<(FutureId, Value)>,
     /// The error of that future if it could not decode or decrypt the value.
     pub(super) rejection: Option<String>,
+    /// The answer of [`Flow::patched`] for each name.
     pub(super) patches: HashMap<String, bool>,
-    /// The markers of the replayed turn that the function has not asked for.
+    /// The markers of the replayed activation that the function has not asked for.
     pub(super) unused_markers: Vec<String>,
 
     /// The futures that have neither completed nor been dropped, with their wakers while they are awaited.
@@ -173,16 +177,16 @@ impl Shared {
         self.next_id
     }
 
-    /// Returns the commands of the turn in the order of the calls. A future that was dropped in the turn that created it has no
+    /// Returns the commands of the activation in the order of the calls. A future that was dropped in the activation that created it has no
     /// effect, and is left out.
     pub(super) fn take_issued(&mut self) -> Vec<Issued> {
         let mut issued = take(&mut self.issued);
         issued.retain(|issued| self.has_effect(issued));
-        self.trace.end_turn(&issued);
+        self.trace.end_activation(&issued);
         issued
     }
 
-    /// Returns the command of a future that was created in this turn.
+    /// Returns the command of a future that was created in this activation.
     pub(super) fn issued_mut(&mut self, id: FutureId) -> Option<&mut Issued> {
         self.issued.iter_mut().rfind(|issued| issued.id == id)
     }
@@ -197,9 +201,11 @@ impl Shared {
         if let Some(&is_patched) = self.patches.get(name) {
             return is_patched;
         }
+        // The patch applies only if no recorded command follows this call. In the last activation, that is so once the
+        // function has issued all recorded commands.
         let is_beyond_history = match &self.phase {
             Phase::Replay => false,
-            Phase::LastTurn(recorded) => {
+            Phase::LastActivation(recorded) => {
                 let issued = self.issued.iter().filter(|issued| self.has_effect(issued));
                 Matching::new(issued.map(|issued| &issued.command)).find(recorded).iter().all(Option::is_some)
             }
@@ -218,7 +224,7 @@ impl Shared {
         }
     }
 
-    /// Stops the execution at the end of the turn. The first reason is kept.
+    /// Stops the execution at the end of the activation. The first reason is kept.
     pub(super) fn stop(&mut self, stop: Stop) {
         self.stopped.get_or_insert(stop);
     }
@@ -238,7 +244,9 @@ impl Shared {
             self.trace.branch_waits();
         }
         let previous = self.futures.get_mut(&id)?.replace(waker.clone());
-        self.awaited.extend(previous.is_none().then_some(id));
+        if previous.is_none() {
+            self.awaited.push(id);
+        }
         previous
     }
 }
@@ -305,7 +313,9 @@ impl<T> Drop for FlowFuture<T> {
     fn drop(&mut self) {
         let mut shared = self.flow.shared();
         let waker = shared.futures.remove(&self.id);
-        shared.dropped.extend(waker.is_some().then_some(self.id));
+        if waker.is_some() {
+            shared.dropped.push(self.id);
+        }
         drop(shared);
         drop(waker);
     }

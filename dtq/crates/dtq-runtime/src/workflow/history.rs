@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::commands::{Command, Invocation, Role};
 use super::errors::StepError;
 use super::journal::{Cancellation, Journal, Number, Received, Recorded, Tasks};
-use super::saga::{Cleanup, CleanupState};
+use super::saga::{Cleanup, CleanupRun, CleanupState};
 use crate::client::Client;
 
 /// What a workflow has done since it started, or since it last continued as new.
@@ -243,7 +243,12 @@ impl HistoryEvent {
         }
     }
 
-    /// Turns the event of a step into that of a cleanup.
+    fn of_cancellation(request: &Cancellation) -> Self {
+        let state = if request.force { HistoryEventState::Forced } else { HistoryEventState::Done };
+        Self { state, ..Self::instant(HistoryEventKind::Cancellation, &request.reason, request.at) }
+    }
+
+    /// Converts the event of a step into that of a cleanup.
     fn of_cleanup(self, cleanup: &Cleanup) -> Self {
         let kind = if cleanup.is_final() { HistoryEventKind::Finally } else { HistoryEventKind::Compensation };
         let state = if cleanup.is_skipped { HistoryEventState::Skipped } else { self.state };
@@ -271,17 +276,20 @@ impl<'a> Events<'a> {
     fn new(journal: &'a Journal, unfinished: Vec<(Number, TaskId)>) -> Self {
         let mut received = HashMap::new();
         let mut dropped = HashMap::new();
-        for turn in &journal.turns {
-            let at = Timestamp::from_millis(turn.at);
-            received.extend(turn.received.map(|result| (result.command, (result, at))));
-            dropped.extend(turn.dropped.iter().map(|&number| (number, at)));
+        for activation in &journal.activations {
+            let at = Timestamp::from_millis(activation.at);
+            if let Some(result) = activation.received {
+                received.insert(result.command, (result, at));
+            }
+            dropped.extend(activation.dropped.iter().map(|&number| (number, at)));
         }
         // A cancellation ends what is open, and so does the first cleanup.
         let request = journal.cancellation.as_ref().filter(|request| request.force || !journal.saga.has_passed_pivot);
-        let cleanups = journal.saga.cleanups.values().filter_map(|cleanup| Some(cleanup.run.as_ref()?.0));
+        let cleanups = journal.saga.cleanups.values().filter_map(|cleanup| Some(cleanup.run.as_ref()?.started_at));
         if let Some(at) = cleanups.chain(request.map(|request| request.at)).min() {
             for Recorded { number, command, .. } in journal.commands() {
-                if !(command.is_step() && journal.tasks.get(number).is_some_and(Tasks::is_running)) {
+                let is_running_step = command.is_step() && journal.tasks.get(number).is_some_and(Tasks::is_running);
+                if !is_running_step {
                     dropped.entry(*number).or_insert(at);
                 }
             }
@@ -291,60 +299,103 @@ impl<'a> Events<'a> {
     }
 
     fn all(&self) -> Vec<HistoryEvent> {
-        let journal = self.journal;
         let mut events = Vec::new();
-        events.extend(journal.requeued_at.iter().map(|&at| HistoryEvent::instant(HistoryEventKind::Requeue, "", at)));
-        let requested = |request: &Cancellation, is_too_late| HistoryEvent {
-            state: match (request.force, is_too_late) {
-                (true, _) => HistoryEventState::Forced,
-                (false, true) => HistoryEventState::Failed,
-                (false, false) => HistoryEventState::Done,
-            },
-            ..HistoryEvent::instant(HistoryEventKind::Cancellation, &request.reason, request.at)
-        };
-        events.extend(journal.earlier_cancellations.iter().map(|request| requested(request, false)));
-        events.extend(journal.cancellation.iter().map(|request| requested(request, journal.saga.has_passed_pivot)));
-        let current = journal
-            .turns
-            .iter()
-            .flat_map(|turn| turn.commands.iter().map(|recorded| (Timestamp::from_millis(turn.at), recorded)));
-        let called_at: BTreeMap<_, _> = current.clone().map(|(at, recorded)| (recorded.number, at)).collect();
-        for (at, recorded) in current.chain(journal.rewound.iter().map(|(at, recorded)| (*at, recorded))) {
+        self.add_requests(&mut events);
+        self.add_commands(&mut events);
+        self.add_started_cleanups(&mut events);
+        self.add_failure_tasks(&mut events);
+        self.add_unread_signals(&mut events);
+        events.sort_by_key(|event| event.started_at);
+        self.add_unstarted_cleanups(&mut events);
+        events
+    }
+
+    /// Adds the requeues and the cancellations.
+    fn add_requests(&self, events: &mut Vec<HistoryEvent>) {
+        for &at in &self.journal.requeued_at {
+            events.push(HistoryEvent::instant(HistoryEventKind::Requeue, "", at));
+        }
+        events.extend(self.journal.earlier_cancellations.iter().map(HistoryEvent::of_cancellation));
+        if let Some(request) = &self.journal.cancellation {
+            let mut event = HistoryEvent::of_cancellation(request);
+            let is_too_late = self.journal.saga.has_passed_pivot && !request.force;
+            if is_too_late {
+                event.state = HistoryEventState::Failed;
+            }
+            events.push(event);
+        }
+    }
+
+    /// Returns each command with the time of its activation.
+    fn timed_commands(&self) -> impl Iterator<Item = (Timestamp, &Recorded)> {
+        self.journal.activations.iter().flat_map(|activation| {
+            let at = Timestamp::from_millis(activation.at);
+            activation.commands.iter().map(move |recorded| (at, recorded))
+        })
+    }
+
+    /// Adds the commands, including those that a requeue has taken back, and the `on_failure` tasks of failed steps.
+    fn add_commands(&self, events: &mut Vec<HistoryEvent>) {
+        let rewound = self.journal.rewound.iter().map(|(at, recorded)| (*at, recorded));
+        for (at, recorded) in self.timed_commands().chain(rewound) {
             events.extend(self.command(recorded, at));
-            let tasks = journal.tasks.get(&recorded.number).filter(|_| recorded.command.is_step());
-            if let Some((name, failed_at)) = recorded.on_failure.as_ref().zip(tasks.and_then(|tasks| tasks.failed_at)) {
+            if recorded.command.is_step()
+                && let Some(name) = &recorded.on_failure
+                && let Some(tasks) = self.journal.tasks.get(&recorded.number)
+                && let Some(failed_at) = tasks.failed_at
+            {
                 events.push(HistoryEvent::instant(HistoryEventKind::OnFailure, name, failed_at));
             }
         }
-        let mut pending = Vec::new();
-        for (cleanup, state) in journal.cleanups() {
-            if let Some((at, step)) = &cleanup.run {
-                // It follows the last call of the function, even if the clock was set back in between.
-                let at = called_at.range(..step.number).next_back().map_or(*at, |(_, before)| *at.max(before));
-                events.extend(self.command(step, at).map(|event| event.of_cleanup(cleanup)));
-            } else if let CleanupState::Failed(error) = state {
-                let event = self.pending(cleanup).of_cleanup(cleanup);
-                pending.push(HistoryEvent { state: HistoryEventState::Failed, error: Some(error), ..event });
-            } else if state != CleanupState::NotNeeded {
-                pending.push(self.pending(cleanup).of_cleanup(cleanup));
+    }
+
+    fn add_started_cleanups(&self, events: &mut Vec<HistoryEvent>) {
+        let called_at: BTreeMap<_, _> = self.timed_commands().map(|(at, recorded)| (recorded.number, at)).collect();
+        for cleanup in self.journal.saga.cleanups.values().rev() {
+            let Some(CleanupRun { started_at, step }) = &cleanup.run else { continue };
+            // A cleanup follows the last call of the function, even if the clock was set back in between.
+            let mut at = *started_at;
+            if let Some((_, &last_call_at)) = called_at.range(..step.number).next_back() {
+                at = at.max(last_call_at);
+            }
+            if let Some(event) = self.command(step, at) {
+                events.push(event.of_cleanup(cleanup));
             }
         }
-        events.extend(journal.failure_tasks.iter().map(|task| HistoryEvent {
-            task: Some(task.id.clone()),
-            ..HistoryEvent::instant(HistoryEventKind::OnFailure, &task.name, task.at)
-        }));
-        events.extend(journal.unread_signals().map(|(position, signal)| HistoryEvent {
-            state: if journal.unreadable.contains(&position) {
-                HistoryEventState::Skipped
-            } else {
-                HistoryEventState::Unread
-            },
-            value: Some(redacted_text(signal.value.get())),
-            ..HistoryEvent::instant(HistoryEventKind::Signal, &signal.name, signal.at)
-        }));
-        events.sort_by_key(|event| event.started_at);
-        events.extend(pending);
-        events
+    }
+
+    fn add_unstarted_cleanups(&self, events: &mut Vec<HistoryEvent>) {
+        for (cleanup, state) in self.journal.cleanups() {
+            if cleanup.run.is_some() || state == CleanupState::NotNeeded {
+                continue;
+            }
+            let mut event = self.pending(cleanup).of_cleanup(cleanup);
+            // A cleanup with an invalid call fails without starting.
+            if let CleanupState::Failed(error) = state {
+                event.state = HistoryEventState::Failed;
+                event.error = Some(error);
+            }
+            events.push(event);
+        }
+    }
+
+    /// Adds the `on_failure` tasks of the workflow itself.
+    fn add_failure_tasks(&self, events: &mut Vec<HistoryEvent>) {
+        for task in &self.journal.failure_tasks {
+            let event = HistoryEvent::instant(HistoryEventKind::OnFailure, &task.name, task.at);
+            events.push(HistoryEvent { task: Some(task.id.clone()), ..event });
+        }
+    }
+
+    fn add_unread_signals(&self, events: &mut Vec<HistoryEvent>) {
+        for (position, signal) in self.journal.unread_signals() {
+            let is_unreadable = self.journal.unreadable.contains(&position);
+            events.push(HistoryEvent {
+                state: if is_unreadable { HistoryEventState::Skipped } else { HistoryEventState::Unread },
+                value: Some(redacted_text(signal.value.get())),
+                ..HistoryEvent::instant(HistoryEventKind::Signal, &signal.name, signal.at)
+            });
+        }
     }
 
     fn pending(&self, cleanup: &Cleanup) -> HistoryEvent {
@@ -369,6 +420,7 @@ impl<'a> Events<'a> {
             Command::Step(invocation) => {
                 let is_pivot = invocation.role == Some(Role::Pivot);
                 event = new(if is_pivot { HistoryEventKind::Pivot } else { HistoryEventKind::Step }, invocation.name());
+                // A closed step counts as cancelled, unless `add_tasks` finds that all its tasks have ended.
                 event.end(end.map(|(_, at)| (HistoryEventState::Cancelled, at)));
                 self.add_tasks(&mut event, invocation, self.journal.tasks.get(number)?);
                 if event.ended_at.is_some() && self.in_doubt.contains(number) {
@@ -409,11 +461,11 @@ impl<'a> Events<'a> {
         event.ended = count(tasks.ends.len());
         event.failed = count(tasks.ends.values().filter(|end| end.status != Status::Succeeded).count());
         event.error = results().find_map(Result::err);
-        event.value = results()
-            .next()
-            .and_then(Result::ok)
-            .filter(|_| invocation.parts.is_none())
-            .map(|json| redacted_text(json.get()));
+        if invocation.parts.is_none()
+            && let Some(Ok(json)) = results().next()
+        {
+            event.value = Some(redacted_text(json.get()));
+        }
         event.task = (event.error.as_ref().and_then(|error| error.id.clone()))
             .or_else(|| self.unfinished.get(&tasks.number).cloned())
             .or_else(|| tasks.ends.values().next()?.task.clone());
@@ -424,7 +476,7 @@ impl<'a> Events<'a> {
                 Some(Status::Cancelled) => HistoryEventState::Cancelled,
                 Some(_) => HistoryEventState::Failed,
             };
-            event.end(Some((state, tasks.last_end.1)));
+            event.end(Some((state, tasks.last_end_at)));
         }
     }
 }

@@ -1,4 +1,11 @@
 //! What workers write to a history, and the state that the entries of a history add up to.
+//!
+//! A history is a log with two kinds of entries. The store appends *messages*, such as the ends of steps, signals and
+//! cancellations. Workers append an [`Entry`], which is JSON that the store does not interpret. A [`Journal`] applies
+//! both in order. It is *whole* until an execution begins to consume its activations and results.
+//!
+//! A step has two numbers. That of its command never changes. The *store's number* is the same at first, but a requeue
+//! *reopens* the step under a new one, so that the end of an old task is not mistaken for that of a new one.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::mem::take;
@@ -13,7 +20,7 @@ use super::commands::Command;
 use super::errors::{StepError, Stop};
 use super::futures::Issued;
 use super::relay_progress::Horizon;
-use super::saga::{Ending, Saga};
+use super::saga::{CleanupRun, Ending, Saga};
 use crate::secret::{Secret, decoding};
 
 /// The number of a command. A workflow never uses one twice, not even after it has continued as new.
@@ -53,11 +60,12 @@ pub(crate) fn first_number(history: &History) -> Number {
     if let Some(Ok(Entry::Begin { next_number, .. })) = first { next_number } else { 0 }
 }
 
+/// What an execution has done since its previous write.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Progress {
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) turns: Vec<Turn>,
+    #[serde(rename = "turns", skip_serializing_if = "Vec::is_empty")]
+    pub(super) activations: Vec<Activation>,
     /// Commands whose tasks are now enqueued up to a count.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) enqueued: Vec<(Number, u32)>,
@@ -82,8 +90,8 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn is_empty(&self) -> bool {
-        let Self { turns, enqueued, unreadable, dropped_signals, concludes, ending, cleanup, defects } = self;
-        turns.is_empty()
+        let Self { activations, enqueued, unreadable, dropped_signals, concludes, ending, cleanup, defects } = self;
+        activations.is_empty()
             && enqueued.is_empty()
             && unreadable.is_empty()
             && dropped_signals.is_none()
@@ -97,10 +105,10 @@ impl Progress {
 /// One result that the function received, and what it did then.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Turn {
+pub(super) struct Activation {
     /// The time in milliseconds.
     pub(super) at: i64,
-    /// `None` for the start of the function. A later turn without a result extends the turn before it: a newer version of the
+    /// `None` for the start of the function. A later activation without a result extends the activation before it: a newer version of the
     /// function issued more commands there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) received: Option<Received>,
@@ -111,7 +119,7 @@ pub(super) struct Turn {
     pub(super) dropped: Vec<Number>,
 }
 
-impl Turn {
+impl Activation {
     /// Returns the commands whose futures completed or were dropped.
     pub(super) fn closed(&self) -> impl Iterator<Item = Number> {
         self.received.map(|received| received.command).into_iter().chain(self.dropped.iter().copied())
@@ -126,13 +134,14 @@ pub(super) struct Received {
     pub(super) signal: Option<Position>,
 }
 
+/// A command as the history stores it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Recorded {
     pub(super) number: Number,
     pub(super) command: Command,
     /// The file and the line.
     pub(super) source: String,
-    /// Zero, or the first number of the extension that added the command to its turn.
+    /// Zero, or the first number of the extension that added the command to its activation.
     #[serde(skip)]
     pub(super) extension: Number,
     /// The fingerprints of the arguments that have secrets, as a stored secret.
@@ -149,7 +158,7 @@ pub(super) struct Recorded {
     /// True if other workflows can share them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_key: bool,
-    /// True if they hold a key after they have succeeded.
+    /// True if they still own a key after they have succeeded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) keeps_key: bool,
     /// The name of their `on_failure` task.
@@ -210,9 +219,10 @@ fn unencodable(error: serde_json::Error) -> Stop {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Reopening {
-    /// The turns that are removed, by their positions among the turns.
-    pub(super) turns: BTreeSet<usize>,
-    /// The commands of other turns that are removed.
+    /// The activations that are removed, by their positions among the activations.
+    #[serde(rename = "turns")]
+    pub(super) activations: BTreeSet<usize>,
+    /// The commands of other activations that are removed.
     pub(super) commands: BTreeSet<Number>,
     /// The steps whose unsuccessful tasks run again, with their possibly corrected arguments.
     pub(super) steps: BTreeMap<Number, Recorded>,
@@ -220,7 +230,8 @@ pub(super) struct Reopening {
     pub(super) timers: BTreeSet<Number>,
 }
 
-/// What is stored about the tasks of a step or of a detached call.
+/// What is stored about the tasks of a step or of a detached call. Each task is identified by its *part*, an index
+/// below `count`.
 #[derive(Debug, Clone)]
 pub(super) struct Tasks {
     /// The number that the store knows. It differs from that of the command once the step is reopened.
@@ -228,18 +239,19 @@ pub(super) struct Tasks {
     /// False for a detached call and for a cleanup.
     pub(super) is_forward_step: bool,
     pub(super) count: u32,
-    /// The tasks before this position are enqueued.
+    /// The parts below this one are enqueued.
     pub(super) enqueued: u32,
     pub(super) ends: BTreeMap<u32, StepEnd>,
-    /// The position and the time of the latest end.
-    pub(super) last_end: (Position, Timestamp),
+    /// Where the history has the latest end.
+    pub(super) last_end_position: Position,
+    pub(super) last_end_at: Timestamp,
     /// The failed tasks from before a requeue.
     pub(super) previous: BTreeMap<u32, TaskId>,
-    /// The positions of those that had started.
+    /// The parts that may have started before a requeue.
     started_before: BTreeSet<u32>,
-    /// The ends of those that may have left an effect.
+    /// The ends from before a requeue that may have left an effect.
     doubted_before: BTreeMap<u32, StepEnd>,
-    /// When one of them first failed or expired. A requeue does not reset it.
+    /// When a task first failed or expired. A requeue does not reset it.
     pub(super) failed_at: Option<Timestamp>,
 }
 
@@ -249,14 +261,19 @@ impl Tasks {
         self.enqueued > 0 || !self.ends.is_empty() || !self.previous.is_empty()
     }
 
-    /// Returns false if no worker has ever claimed the task at a position, or will.
+    /// Returns false if no worker has ever claimed the task of a part, or will.
     pub(super) fn may_have_started(&self, part: u32) -> bool {
-        self.started_before.contains(&part)
-            || self.ends.get(&part).map_or(part < self.enqueued, |end| end.stage != Some(FailureStage::NeverStarted))
+        if self.started_before.contains(&part) {
+            return true;
+        }
+        match self.ends.get(&part) {
+            Some(end) => end.stage != Some(FailureStage::NeverStarted),
+            None => part < self.enqueued,
+        }
     }
 
-    /// Returns the tasks that have ended without success, but may have left an effect. Only an answer of a later task at the same
-    /// position settles that.
+    /// Returns the tasks that have ended without success, but may have left an effect. After a requeue, the doubt
+    /// remains until a new task for the same part has started and ended.
     pub(super) fn in_doubt(&self) -> impl Iterator<Item = (u32, &StepEnd)> {
         (0..self.count).filter_map(|part| {
             let latest = self.ends.get(&part).filter(|end| end.stage != Some(FailureStage::NeverStarted));
@@ -290,11 +307,15 @@ impl Tasks {
     fn reopen(&mut self, number: Number) {
         self.started_before = (0..self.count).filter(|&part| self.may_have_started(part)).collect();
         self.doubted_before = self.in_doubt().map(|(part, end)| (part, end.clone())).collect();
-        let (succeeded, failed) =
-            take(&mut self.ends).into_iter().partition(|(_, end)| end.status == Status::Succeeded);
-        self.ends = succeeded;
-        let own = |(part, end): (u32, StepEnd)| Some((part, end.task.filter(|_| !end.shared)?));
-        self.previous.extend(BTreeMap::into_iter(failed).filter_map(own));
+        for (part, end) in take(&mut self.ends) {
+            if end.status == Status::Succeeded {
+                self.ends.insert(part, end);
+            } else if !end.shared
+                && let Some(task) = end.task
+            {
+                self.previous.insert(part, task);
+            }
+        }
         self.number = number;
         self.enqueued = 0;
     }
@@ -350,7 +371,7 @@ pub(super) struct Journal {
     /// The size of all results and signals so far, in bytes.
     pub(super) value_bytes: usize,
 
-    pub(super) turns: VecDeque<Turn>,
+    pub(super) activations: VecDeque<Activation>,
     pub(super) tasks: HashMap<Number, Tasks>,
     pub(super) signals: BTreeMap<Position, ReceivedSignal>,
     /// The signals that a worker could not decode or decrypt. Another one may have received them since.
@@ -371,10 +392,11 @@ pub(super) struct Journal {
     pub(super) has_concluded: bool,
     pub(super) saga: Saga,
     pub(super) failure_tasks: Vec<FailureTask>,
-    /// The commands that requeues have removed from the turns although their tasks had started, each with its time.
+    /// The commands that requeues have removed from the activations although their tasks had started, each with its time.
     pub(super) rewound: Vec<(Timestamp, Recorded)>,
 
     pub(super) next_number: Number,
+    /// The value of `next_number` at the latest requeue.
     pub(super) first_after_requeue: Number,
     /// How often the workflow has continued as new.
     pub(super) round: u32,
@@ -400,13 +422,15 @@ impl Journal {
     /// store has lost entries. The journal must then be discarded.
     pub(super) fn catch_up(&mut self, history: History) -> bool {
         let only_appends = |entry: &Entry| match entry {
-            Entry::Progress(progress) => progress.turns.iter().all(|turn| turn.received.is_some()),
+            Entry::Progress(progress) => progress.activations.iter().all(|activation| activation.received.is_some()),
             Entry::Begin { .. } | Entry::Reopen(_) | Entry::ContinueEnding | Entry::SkipFailed => false,
         };
-        history.start() == self.cursor.position
-            && self.read(history, only_appends).unwrap_or(false)
-            && self.unconfirmed.is_empty()
-            && self.requeue.is_none()
+        if history.start() != self.cursor.position {
+            return false;
+        }
+        let has_read_all = self.read(history, only_appends).unwrap_or(false);
+        let has_lost_writes = !self.unconfirmed.is_empty();
+        has_read_all && !has_lost_writes && self.requeue.is_none()
     }
 
     /// Returns false at the first entry of another worker that is not accepted.
@@ -419,12 +443,17 @@ impl Journal {
                 continue;
             };
             match self.unconfirmed.pop_front() {
+                // This journal has written the entry, and must not apply it twice.
                 Some(own) if own.get() == json.get() => {}
+                // The store has another entry in place of the one that this journal has written.
                 Some(_) => return Ok(false),
-                None => match serde_json::from_str(json.get())? {
-                    entry if accepts(&entry) => self.apply(at, entry),
-                    _ => return Ok(false),
-                },
+                None => {
+                    let entry: Entry = serde_json::from_str(json.get())?;
+                    if !accepts(&entry) {
+                        return Ok(false);
+                    }
+                    self.apply(at, entry);
+                }
             }
         }
 
@@ -438,30 +467,19 @@ impl Journal {
 
     fn apply_message(&mut self, position: Position, at: Timestamp, entry: HistoryEntry) {
         match entry {
-            HistoryEntry::Step(end) => {
-                let command = self.reopened.get(&end.number).copied().unwrap_or(end.number);
-                let Some(tasks) = self.tasks.get_mut(&command).filter(|tasks| tasks.number == end.number) else {
-                    return;
-                };
-                self.saga.has_passed_pivot |= self.saga.pivots.contains_key(&command) && end.commits();
-                self.value_bytes += end.value.get().len();
-                if matches!(end.status, Status::Failed | Status::DeadLettered | Status::Expired) {
-                    tasks.failed_at.get_or_insert(at);
-                }
-                tasks.ends.entry(end.part.unwrap_or(0)).or_insert(end);
-                tasks.last_end = (position, at);
-                self.completed.extend(tasks.is_complete().then_some(command));
-            }
+            HistoryEntry::Step(end) => self.apply_step_end(position, at, end),
             HistoryEntry::Signal { name, value } => {
                 self.value_bytes += value.get().len();
                 self.signals.insert(position, ReceivedSignal { at, name, value });
             }
             HistoryEntry::Cancel { reason, force } => self.cancellation = Some(Cancellation { at, reason, force }),
             HistoryEntry::Requeue { restart, skip_failed } => {
-                // A request that waits for the next round outlasts the retry of a final step.
+                // A requeue withdraws the cancellation. But if it only retries a final step before the workflow
+                // continues as new, an ordinary cancellation stays, and ends the next round.
                 let is_for_next_round = !restart && matches!(self.saga.ending, Some(Ending::Continued(_)));
-                self.earlier_cancellations
-                    .extend(self.cancellation.take_if(|request| request.force || !is_for_next_round));
+                if let Some(request) = self.cancellation.take_if(|request| request.force || !is_for_next_round) {
+                    self.earlier_cancellations.push(request);
+                }
                 self.requeue = Some(if restart {
                     Requeue::Restart
                 } else if skip_failed {
@@ -477,6 +495,29 @@ impl Journal {
         }
     }
 
+    fn apply_step_end(&mut self, position: Position, at: Timestamp, end: StepEnd) {
+        let command = self.reopened.get(&end.number).copied().unwrap_or(end.number);
+        let Some(tasks) = self.tasks.get_mut(&command) else { return };
+        if tasks.number != end.number {
+            // The task is from before the step was reopened.
+            return;
+        }
+        if self.saga.pivots.contains_key(&command) && end.commits() {
+            self.saga.has_passed_pivot = true;
+        }
+        self.value_bytes += end.value.get().len();
+        if matches!(end.status, Status::Failed | Status::DeadLettered | Status::Expired) {
+            tasks.failed_at.get_or_insert(at);
+        }
+        tasks.ends.entry(end.part.unwrap_or(0)).or_insert(end);
+        tasks.last_end_position = position;
+        tasks.last_end_at = at;
+        if tasks.is_complete() {
+            self.completed.push(command);
+        }
+    }
+
+    /// Applies an entry that a worker has written.
     pub(super) fn apply(&mut self, at: Timestamp, entry: Entry) {
         match entry {
             Entry::Begin { next_number, first_after_requeue, round, unreadable } => {
@@ -485,51 +526,55 @@ impl Journal {
                 self.round = round;
                 self.unreadable.extend(unreadable);
             }
-            Entry::Progress(Progress {
-                turns,
-                enqueued,
-                unreadable,
-                dropped_signals,
-                concludes,
-                ending,
-                cleanup,
-                defects,
-            }) => {
-                self.has_concluded = concludes || self.has_concluded && turns.is_empty();
-                turns.into_iter().for_each(|turn| self.add_turn(turn));
-                if ending.is_some() {
-                    self.saga.ending = ending;
-                }
-                if let Some((declared_by, step)) = cleanup {
-                    self.begin_cleanup(declared_by, at, *step);
-                }
-                for (number, reason) in defects {
-                    self.saga.set_defect(number, reason);
-                }
-                for (number, count) in enqueued {
-                    let Some(tasks) = self.tasks.get_mut(&number) else { continue };
-                    tasks.enqueued = count;
-                }
-                self.unreadable.extend(unreadable);
-                if let Some(dropped) = dropped_signals {
-                    self.drop_request = None;
-                    self.signals.retain(|position, _| !dropped.contains(position));
-                }
-            }
+            Entry::Progress(progress) => self.apply_progress(at, progress),
             Entry::Reopen(reopening) => self.reopen(at, reopening),
             Entry::ContinueEnding => self.continue_ending(),
             Entry::SkipFailed => self.skip_failed(),
         }
     }
 
-    fn add_turn(&mut self, mut turn: Turn) {
-        turn.commands.iter().for_each(|recorded| self.add_command(recorded, Timestamp::from_millis(turn.at)));
-        match self.turns.back_mut() {
-            Some(last) if turn.received.is_none() => {
-                let extension = turn.commands.first().map_or(0, |first| first.number);
-                last.commands.extend(turn.commands.drain(..).map(|recorded| Recorded { extension, ..recorded }));
+    fn apply_progress(&mut self, at: Timestamp, progress: Progress) {
+        let Progress { activations, enqueued, unreadable, dropped_signals, concludes, ending, cleanup, defects } =
+            progress;
+        if concludes {
+            self.has_concluded = true;
+        } else if !activations.is_empty() {
+            self.has_concluded = false;
+        }
+        for activation in activations {
+            self.add_activation(activation);
+        }
+        if ending.is_some() {
+            self.saga.ending = ending;
+        }
+        if let Some((declared_by, step)) = cleanup {
+            self.begin_cleanup(declared_by, at, *step);
+        }
+        for (number, reason) in defects {
+            self.saga.set_defect(number, reason);
+        }
+        for (number, count) in enqueued {
+            let Some(tasks) = self.tasks.get_mut(&number) else { continue };
+            tasks.enqueued = count;
+        }
+        self.unreadable.extend(unreadable);
+        if let Some(dropped) = dropped_signals {
+            self.drop_request = None;
+            self.signals.retain(|position, _| !dropped.contains(position));
+        }
+    }
+
+    /// Appends an activation, or merges an extension into the last one. See [`Activation::received`].
+    fn add_activation(&mut self, mut activation: Activation) {
+        for recorded in &activation.commands {
+            self.add_command(recorded, Timestamp::from_millis(activation.at));
+        }
+        match self.activations.back_mut() {
+            Some(last) if activation.received.is_none() => {
+                let extension = activation.commands.first().map_or(0, |first| first.number);
+                last.commands.extend(activation.commands.drain(..).map(|recorded| Recorded { extension, ..recorded }));
             }
-            _ => self.turns.push_back(turn),
+            _ => self.activations.push_back(activation),
         }
     }
 
@@ -541,8 +586,11 @@ impl Journal {
 
     /// The same for the step of a cleanup.
     pub(super) fn begin_cleanup(&mut self, declared_by: Number, at: Timestamp, step: Recorded) {
-        self.add_tasks(&step, false);
-        self.saga.cleanups.entry(declared_by).and_modify(|cleanup| cleanup.run = Some((at, step)));
+        let is_forward_step = false;
+        self.add_tasks(&step, is_forward_step);
+        if let Some(cleanup) = self.saga.cleanups.get_mut(&declared_by) {
+            cleanup.run = Some(CleanupRun { started_at: at, step });
+        }
     }
 
     /// Frees what is stored about a step that has ended and whose future is gone.
@@ -561,7 +609,8 @@ impl Journal {
             count: invocation.count(),
             enqueued: 0,
             ends: BTreeMap::new(),
-            last_end: Default::default(),
+            last_end_position: 0,
+            last_end_at: Timestamp::default(),
             previous: BTreeMap::new(),
             started_before: BTreeSet::new(),
             doubted_before: BTreeMap::new(),
@@ -571,35 +620,48 @@ impl Journal {
     }
 
     /// Applies the changes of a requeue.
-    fn reopen(&mut self, at: Timestamp, Reopening { turns, commands, steps, timers }: Reopening) {
+    fn reopen(&mut self, at: Timestamp, Reopening { activations, commands, steps, timers }: Reopening) {
         self.requeue = None;
         self.has_concluded = false;
         self.first_after_requeue = self.next_number;
 
-        for (index, mut turn) in take(&mut self.turns).into_iter().enumerate() {
-            let is_removed = turns.contains(&index);
-            let removed = turn.commands.extract_if(.., |recorded| is_removed || commands.contains(&recorded.number));
+        for (index, mut activation) in take(&mut self.activations).into_iter().enumerate() {
+            let is_removed = activations.contains(&index);
+            let removed =
+                activation.commands.extract_if(.., |recorded| is_removed || commands.contains(&recorded.number));
             let started = removed.filter(|recorded| self.tasks.get(&recorded.number).is_some_and(Tasks::was_enqueued));
-            self.rewound.extend(started.map(|recorded| (Timestamp::from_millis(turn.at), recorded)));
+            self.rewound.extend(started.map(|recorded| (Timestamp::from_millis(activation.at), recorded)));
 
-            turn.dropped.retain(|number| !steps.contains_key(number) && !timers.contains(number));
-            for recorded in &mut turn.commands {
-                match (&mut recorded.command, steps.get(&recorded.number)) {
-                    (_, Some(step)) => *recorded = Recorded { extension: recorded.extension, ..step.clone() },
-                    (Command::Timer(timer), _) if timers.contains(&recorded.number) => timer.start(at),
-                    _ => {}
+            activation.dropped.retain(|number| !steps.contains_key(number) && !timers.contains(number));
+            for recorded in &mut activation.commands {
+                if let Some(step) = steps.get(&recorded.number) {
+                    *recorded = Recorded { extension: recorded.extension, ..step.clone() };
+                } else if timers.contains(&recorded.number)
+                    && let Command::Timer(timer) = &mut recorded.command
+                {
+                    timer.start(at);
                 }
             }
-            self.turns.extend((!is_removed).then_some(turn));
+            if !is_removed {
+                self.activations.push_back(activation);
+            }
         }
         steps.keys().for_each(|&command| self.reopen_step(command));
+        self.rebuild_saga();
+    }
 
-        // No compensation has begun, and the final steps run again at the next end.
+    /// Rebuilds the saga from the activations that a requeue has left. A workflow is reopened only if no compensation
+    /// has begun. Its final steps run again at the next end.
+    fn rebuild_saga(&mut self) {
         let old = take(&mut self.saga);
         self.saga.has_passed_pivot = old.has_passed_pivot;
-        self.rewound.extend(old.cleanups.into_values().filter_map(|cleanup| cleanup.run));
-        for turn in &self.turns {
-            turn.commands.iter().for_each(|recorded| self.saga.add(recorded, Timestamp::from_millis(turn.at)));
+        for run in old.cleanups.into_values().filter_map(|cleanup| cleanup.run) {
+            self.rewound.push((run.started_at, run.step));
+        }
+        for activation in &self.activations {
+            for recorded in &activation.commands {
+                self.saga.add(recorded, Timestamp::from_millis(activation.at));
+            }
         }
     }
 
@@ -619,7 +681,7 @@ impl Journal {
         self.saga.cleanups.values_mut().for_each(|cleanup| cleanup.defect = None);
         self.first_after_requeue = self.next_number;
         let needed = self.saga.cleanups.values().filter(|cleanup| !cleanup.is_skipped);
-        for step in Vec::from_iter(needed.filter_map(|cleanup| Some(cleanup.run.as_ref()?.1.number))) {
+        for step in Vec::from_iter(needed.filter_map(|cleanup| Some(cleanup.run.as_ref()?.step.number))) {
             if !self.tasks.get(&step).is_some_and(Tasks::has_succeeded) {
                 self.reopen_step(step);
             }
@@ -644,10 +706,10 @@ impl Journal {
     }
 
     fn received_signals(&self) -> BTreeSet<Position> {
-        self.turns.iter().filter_map(|turn| turn.received?.signal).collect()
+        self.activations.iter().filter_map(|activation| activation.received?.signal).collect()
     }
 
-    /// Returns the signals that no turn has received.
+    /// Returns the signals that no activation has received.
     pub(super) fn unread_signals(&self) -> impl Iterator<Item = (Position, &ReceivedSignal)> {
         let received = self.received_signals();
         self.signals
@@ -672,34 +734,45 @@ impl Journal {
         first_after_requeue: Number,
         round: u32,
     ) -> (Entry, Vec<(Timestamp, HistoryEntry)>) {
-        let mut kept = Vec::new();
+        let mut carried_over = Vec::new();
         let mut unreadable = Vec::new();
         for (position, signal) in self.unread_signals() {
             let ReceivedSignal { at, name, value } = signal.clone();
-            kept.push((at, HistoryEntry::Signal { name, value }));
-            unreadable.extend(self.unreadable.contains(&position).then_some(kept.len()));
+            carried_over.push((at, HistoryEntry::Signal { name, value }));
+            if self.unreadable.contains(&position) {
+                // This is its new position, because `Entry::Begin` has position 0.
+                unreadable.push(carried_over.len());
+            }
         }
-        kept.extend(self.drop_request.map(|_| (self.now, HistoryEntry::DropSignals)));
+        if self.drop_request.is_some() {
+            carried_over.push((self.now, HistoryEntry::DropSignals));
+        }
         if let Some(Cancellation { at, reason, force }) = self.cancellation.clone() {
-            kept.push((at, HistoryEntry::Cancel { reason, force }));
+            carried_over.push((at, HistoryEntry::Cancel { reason, force }));
         }
-        (Entry::Begin { next_number: self.next_number, first_after_requeue, round, unreadable }, kept)
+        (Entry::Begin { next_number: self.next_number, first_after_requeue, round, unreadable }, carried_over)
     }
 
-    /// Returns true if the workflow has a cleanup to run, or may still declare one, because a new round has not begun, or a step
-    /// may succeed or has succeeded without the function's knowledge.
+    /// Returns true if the workflow has a cleanup to run, or may still declare one.
     pub(super) fn may_need_cleanup(&self) -> bool {
-        let closed: BTreeSet<_> = self.turns.iter().flat_map(Turn::closed).collect();
+        if self.unfinished_cleanups().next().is_some() || self.has_steps_in_doubt() {
+            return true;
+        }
+        // A new round may begin by declaring a compensation for the earlier rounds.
+        if self.round > 0 && self.activations.is_empty() {
+            return true;
+        }
+        // The function may declare a cleanup when it learns that a step has succeeded.
+        if !self.running_steps().is_empty() {
+            return true;
+        }
+        let closed: BTreeSet<_> = self.activations.iter().flat_map(Activation::closed).collect();
         let mut open = self.commands().filter(|recorded| !closed.contains(&recorded.number));
-        self.unfinished_cleanups().next().is_some()
-            || self.has_steps_in_doubt()
-            || self.round > 0 && self.turns.is_empty()
-            || !self.running_steps().is_empty()
-            || open.any(|step| self.tasks.get(&step.number).is_some_and(Tasks::has_succeeded))
+        open.any(|step| self.tasks.get(&step.number).is_some_and(Tasks::has_succeeded))
     }
 
-    /// Returns the recorded commands of the turns that are not consumed.
+    /// Returns the recorded commands of the activations that are not consumed.
     pub(super) fn commands(&self) -> impl Iterator<Item = &Recorded> {
-        self.turns.iter().flat_map(|turn| &turn.commands)
+        self.activations.iter().flat_map(|activation| &activation.commands)
     }
 }

@@ -83,7 +83,7 @@ impl Mailbox {
         match &open.recorded.command {
             Command::Step(_) => {
                 if let Some(tasks) = journal.tasks.get(&number).filter(|tasks| tasks.is_complete()) {
-                    set(&mut self.complete_steps, (tasks.last_end.0, number), is_awaited);
+                    set(&mut self.complete_steps, (tasks.last_end_position, number), is_awaited);
                 }
             }
             Command::Timer(timer) => set(&mut self.timers, (timer.due(), number), is_awaited),
@@ -106,38 +106,67 @@ impl Mailbox {
 
     /// Returns the time of the next check if a timer is due, but an awaited signal from before then may still be in the outbox.
     pub(super) fn waits_for_relay(&self, journal: &Journal) -> Option<Timestamp> {
-        let (horizon, &(due, _)) = journal.horizon.zip(self.timers.first())?;
-        (!self.signal_waits.is_empty() && horizon.until < due && due <= journal.now).then_some(horizon.next_check)
+        let horizon = journal.horizon?;
+        let (due, _) = self.due_timer(journal)?;
+        let is_relay_behind = horizon.until < due;
+        if is_relay_behind && !self.signal_waits.is_empty() { Some(horizon.next_check) } else { None }
     }
 
     /// Returns the result that occurred first.
     pub(super) fn next(&self, journal: &Journal) -> Option<Received> {
-        let timer = self.timers.first().copied().filter(|&(due, _)| due <= journal.now);
+        let step = self.first_step(journal);
+        let signal = self.first_signal(journal);
+        if let Some((_, received)) = step.into_iter().chain(signal).min_by_key(|&(position, _)| position) {
+            return Some(received);
+        }
+        if self.waits_for_relay(journal).is_some() {
+            return None;
+        }
+        let (_, command) = self.due_timer(journal)?;
+        Some(Received { command, signal: None })
+    }
+
+    /// Returns the awaited step that completed first, unless a timer was due before that.
+    fn first_step(&self, journal: &Journal) -> Option<(Position, Received)> {
+        let &(position, command) = self.complete_steps.first()?;
+        let ended_at = journal.tasks.get(&command)?.last_end_at;
+        if !self.precedes_timer(ended_at, journal) {
+            return None;
+        }
+        Some((position, Received { command, signal: None }))
+    }
+
+    /// Returns the first awaited signal that arrived before a timer was due.
+    fn first_signal(&self, journal: &Journal) -> Option<(Position, Received)> {
+        for (&position, signal) in &journal.signals {
+            // A late signal does not end the search: one from an outbox can be older than the entries before it.
+            if self.skipped.contains(&position) || !self.precedes_timer(signal.at, journal) {
+                continue;
+            }
+            // The oldest wait for this name receives the signal.
+            if let Some((name, command)) = self.signal_waits.range((signal.name.clone(), 0)..).next()
+                && *name == signal.name
+            {
+                return Some((position, Received { command: *command, signal: Some(position) }));
+            }
+        }
+        None
+    }
+
+    /// Returns the first awaited timer, if it is due.
+    fn due_timer(&self, journal: &Journal) -> Option<(Timestamp, Number)> {
+        self.timers.first().copied().filter(|&(due, _)| due <= journal.now)
+    }
+
+    /// Returns true if a result from this time wins against all due timers.
+    fn precedes_timer(&self, at: Timestamp, journal: &Journal) -> bool {
+        let Some((due, command)) = self.due_timer(journal) else { return true };
+        if at != due {
+            return at < due;
+        }
         // A timer of zero length loses against what has already arrived, even within the same millisecond.
-        let is_instant = |command| {
-            let timer = self.get(command).and_then(|open| open.recorded.command.timer());
-            timer.is_some_and(|timer| timer.length() == Length::Millis(0))
-        };
-        let precedes_timer = |at| timer.is_none_or(|(due, command)| at < due || at == due && is_instant(command));
-
-        let step = self.complete_steps.first().and_then(|&(position, command)| {
-            precedes_timer(journal.tasks.get(&command)?.last_end.1)
-                .then_some((position, Received { command, signal: None }))
-        });
-        // A signal from an outbox can be older than the entries before it.
-        let mut signals = journal
-            .signals
-            .iter()
-            .filter(|(position, signal)| !self.skipped.contains(position) && precedes_timer(signal.at));
-        let signal = signals.find_map(|(&position, signal)| {
-            let waits = self.signal_waits.range((signal.name.clone(), 0)..);
-            let &(_, command) = waits.take(1).find(|(name, _)| *name == signal.name)?;
-            Some((position, Received { command, signal: Some(position) }))
-        });
-
-        let message = step.into_iter().chain(signal).min_by_key(|&(position, _)| position);
-        let timer = timer.filter(|_| self.waits_for_relay(journal).is_none());
-        message.map(|(_, received)| received).or(timer.map(|(_, command)| Received { command, signal: None }))
+        let timer = self.get(command).and_then(|open| open.recorded.command.timer());
+        timer.is_some_and(|timer| timer.length() == Length::Millis(0))
     }
 
     /// Returns the first awaited step that has succeeded.

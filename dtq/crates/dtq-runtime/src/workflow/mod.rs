@@ -1,15 +1,19 @@
 //! Workflows: tasks that call other tasks, and wait for them, for signals and for timers.
 //!
 //! A workflow function issues *commands* and receives their results, one at a time. One result and the commands that
-//! follow it are a *turn*. The history records every turn. A worker *replays* the recorded turns, and the function must
-//! reproduce their commands before it may take a new turn. This is the model of Temporal and Restate.
+//! follow it are an *activation*. The history records every activation. A worker *replays* the recorded activations,
+//! and the function must reproduce their commands before it receives a new result. This is the model of Temporal and
+//! Restate.
+//!
+//! An *execution* is one call of the function. A worker caches it, so it can span many attempts. A *round* lasts until
+//! the workflow continues as new. A *part* is one task of a step, identified by its index.
 //!
 //! | file | contains |
 //! |---|---|
 //! | `commands.rs` | commands, and how replayed ones are matched with recorded ones |
 //! | `journal.rs` | what workers write to a history, and the state that a history adds up to |
 //! | `futures.rs`, `function.rs` | the futures of a [`Flow`], and the polling of the function |
-//! | `execution/` | one execution of the function: replays recorded turns and takes new ones |
+//! | `execution/` | one execution of the function: replays recorded activations and adds new ones |
 //! | `step.rs`, `saga.rs` | how a function declares compensations and pivots, and which of them apply |
 //! | `mailbox.rs` | which result the function receives next |
 //! | `determinism.rs` | `select!`, and the check that a replay takes no branch by chance |
@@ -44,6 +48,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 use std::time::Duration;
 
+use bytes::Bytes;
 use commands::{Command, Invocation, Timer};
 use dtq_core::internal::lock;
 use dtq_core::types::{Delay, Metadata, NewTask, TaskId, Timestamp};
@@ -130,7 +135,7 @@ impl Flow {
     /// Runs a task as a step of the workflow, and returns a future for its result.
     ///
     /// The step starts at the function's next `.await`, so steps that are created together run in parallel. The options
-    /// of the call apply. If another task holds the call's idempotency key or unique key, the step waits for that task
+    /// of the call apply. If another task owns the call's idempotency key or unique key, the step waits for that task
     /// and shares its outcome. The methods of [`Step`] declare how to undo it.
     ///
     /// # Errors
@@ -164,7 +169,7 @@ impl Flow {
 
     /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
     ///
-    /// Like a step, the task does not start once the workflow is cancelled. If another task holds its idempotency key
+    /// Like a step, the task does not start once the workflow is cancelled. If another task owns its idempotency key
     /// with other arguments, it is refused, which the workflow's history shows.
     #[track_caller]
     pub fn enqueue<T: Task>(&self, call: Call<T>) {
@@ -270,7 +275,7 @@ impl Flow {
     ///
     /// The workflow keeps its id, options, keys, parent and unread signals. Its open steps are cancelled. `call` must
     /// be a call of the workflow's own task without options, or the workflow fails. A workflow
-    /// that loops forever needs this, because a history holds at most 50,000 results.
+    /// that loops forever needs this, because a history contains at most 50,000 results.
     ///
     /// The round ends like a success: its final steps run, and its compensations and its pivot are forgotten. A cancellation either
     /// undoes this round, or ends the next one before it starts anything.
@@ -289,21 +294,7 @@ impl Flow {
     /// ```
     #[must_use = "the workflow continues as new only if it awaits this future"]
     pub fn continue_as_new<T: Task, R>(&self, call: Call<T>) -> impl Future<Output = R> + Send + use<T, R> {
-        let mut request = self.tasks(&call).pop().map(|task| match task.delay {
-            _ if task.task != self.task => Err(format!(
-                "`continue_as_new` takes a call of `{}`, not of `{}`: use `flow.enqueue(..)` to start another task",
-                self.task, task.task
-            )),
-            Delay::None if call.has_overrides() => {
-                Err("`continue_as_new` keeps the options of the workflow: remove those of \
-                 this call, and set them where the workflow is enqueued"
-                    .to_owned())
-            }
-            Delay::None => {
-                ClientLimits::default().check(&task).map(|()| task.payload).map_err(|error| error.to_string())
-            }
-            _ => Err("`continue_as_new` cannot be delayed: call `flow.sleep(..)` before it".to_owned()),
-        });
+        let mut request = self.tasks(&call).pop().map(|task| self.continuation_payload(task, call.has_overrides()));
         let flow = self.clone();
         std::future::poll_fn(move |_| {
             match request.take() {
@@ -313,6 +304,28 @@ impl Flow {
             }
             Poll::Pending
         })
+    }
+
+    /// Returns the arguments of the next round, or the reason why the call to `continue_as_new` is invalid.
+    fn continuation_payload(&self, task: NewTask, has_overrides: bool) -> Result<Bytes, String> {
+        if task.task != self.task {
+            return Err(format!(
+                "`continue_as_new` takes a call of `{}`, not of `{}`: use `flow.enqueue(..)` to start another task",
+                self.task, task.task
+            ));
+        }
+        if task.delay != Delay::None {
+            return Err("`continue_as_new` cannot be delayed: call `flow.sleep(..)` before it".to_owned());
+        }
+        if has_overrides {
+            return Err(
+                "`continue_as_new` keeps the options of the workflow: remove those of this call, and set them \
+                 where the workflow is enqueued"
+                    .to_owned(),
+            );
+        }
+        ClientLimits::default().check(&task).map_err(|error| error.to_string())?;
+        Ok(task.payload)
     }
 
     /// Returns the store's time at which the function received its latest result, or at which it started.

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// That time while the relay works through a backlog.
+/// The most that the age of the relay's backlog adds to that pause.
 const BACKLOG_PAUSE: Duration = Duration::from_secs(1);
 
 /// The progress of one relay.
@@ -47,6 +47,7 @@ pub(super) struct Horizon {
 
 impl Default for RelayProgress {
     fn default() -> Self {
+        // Before its first read, the relay counts as arbitrarily far behind.
         let latest = Watermark { read_at: Instant::now(), age: Duration::from_secs(u32::MAX.into()) };
         Self { watermarks: Mutex::new(Watermarks { latest, behind: HashMap::new() }) }
     }
@@ -57,7 +58,8 @@ impl RelayProgress {
     pub(crate) fn advance(&self, read_at: Instant, age: Duration, behind: impl IntoIterator<Item = QueueName>) {
         let behind = behind.into_iter().map(|queue| (queue.clone(), self.of(&queue))).collect();
         let mut watermarks = lock(&self.watermarks);
-        // Old rows that are sent a second time do not move it back. Those of a queue that was behind do.
+        // Old rows that are sent a second time must not move the watermark back. It can move back only if a queue was
+        // behind, because the old rows of that queue have not been sent yet.
         let age = if watermarks.behind.is_empty() { age.min(watermarks.latest.lag()) } else { age };
         *watermarks = Watermarks { latest: Watermark { read_at, age }, behind };
     }
@@ -74,15 +76,15 @@ impl RelayProgress {
 }
 
 impl Watermark {
+    /// Returns the age that an unsent row can have by now.
     pub(super) fn lag(&self) -> Duration {
         self.read_at.elapsed() + self.age
     }
 
     /// `now` is the time of a history that was read after this watermark.
     pub(super) fn horizon(self, now: Timestamp) -> Horizon {
-        Horizon {
-            until: now.minus(self.lag()),
-            next_check: now.plus((self.read_at.elapsed() + self.age.min(BACKLOG_PAUSE)).clamp(MIN_PAUSE, MAX_PAUSE)),
-        }
+        let until = now.minus(self.lag());
+        let pause = self.read_at.elapsed() + self.age.min(BACKLOG_PAUSE);
+        Horizon { until, next_check: now.plus(pause.clamp(MIN_PAUSE, MAX_PAUSE)) }
     }
 }

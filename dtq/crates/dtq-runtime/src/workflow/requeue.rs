@@ -4,10 +4,10 @@
 //! with it.** A *failure* is the error of a step, or a deadline that has passed. It is *unhandled* if the function
 //! issued no command in response.
 //!
-//! The rule needs only the history, so any client can show its consequences (`effects.rs`). The worker then removes the turns that
+//! The rule needs only the history, so any client can show its consequences (`effects.rs`). The worker then removes the activations that
 //! received these failures, and everything that the function no longer reproduces without them. The open steps that have not
 //! succeeded run again, and the open timers start again. If a new version of the function can continue where the old one failed,
-//! the worker keeps the turns, so that it repeats nothing.
+//! the worker keeps the activations, so that it repeats nothing.
 //!
 //! Nothing is taken back if the workflow is cancelled, or [cannot resume](Journal::can_resume).
 
@@ -19,27 +19,28 @@ use super::commands::Command;
 use super::errors::Stop;
 use super::execution::Execution;
 use super::function::Program;
-use super::journal::{Entry, Journal, Number, Recorded, Reopening, Requeue, Tasks, Turn};
+use super::journal::{Activation, Entry, Journal, Number, Recorded, Reopening, Requeue, Tasks};
 
 /// The failures that a requeue takes back in a whole journal.
 pub(super) struct Rewind<'a> {
     journal: &'a Journal,
-    /// The positions of the turns that received them.
-    turns: BTreeSet<usize>,
-    /// The position of the first turn that received any failure.
+    /// The positions of the activations that received them.
+    activations: BTreeSet<usize>,
+    /// The position of the first activation that received any failure.
     first_failure: Option<usize>,
 }
 
 impl<'a> Rewind<'a> {
     pub(super) fn new(journal: &'a Journal) -> Self {
-        let (first_failure, last) = failures(journal);
+        let failures = failures(journal);
         // A workflow that was ended from outside simply continues.
-        Self { journal, turns: if journal.has_concluded { last } else { BTreeSet::new() }, first_failure }
+        let activations = if journal.has_concluded { taken_back(journal, &failures) } else { BTreeSet::new() };
+        Self { journal, activations, first_failure: failures.first().map(|failure| failure.activation) }
     }
 
     /// Returns the commands whose tasks have started since the failures that are taken back, apart from the failed steps themselves.
     pub(super) fn started_since(&self) -> Vec<&'a Recorded> {
-        self.started_from(self.turns.first().copied())
+        self.started_from(self.activations.first().copied())
     }
 
     /// The same since any failure, including those that the function has handled.
@@ -47,10 +48,13 @@ impl<'a> Rewind<'a> {
         self.started_from(self.first_failure)
     }
 
-    fn started_from(&self, turn: Option<usize>) -> Vec<&'a Recorded> {
-        let failed = self.turns.iter().filter_map(|&turn| Some(self.journal.turns[turn].received?.command));
+    fn started_from(&self, activation: Option<usize>) -> Vec<&'a Recorded> {
+        let failed = self
+            .activations
+            .iter()
+            .filter_map(|&activation| Some(self.journal.activations[activation].received?.command));
         let failed: BTreeSet<_> = failed.collect();
-        started_from(self.journal, turn.unwrap_or(usize::MAX))
+        started_from(self.journal, activation.unwrap_or(usize::MAX))
             .filter(|recorded| !failed.contains(&recorded.number))
             .collect()
     }
@@ -58,10 +62,16 @@ impl<'a> Rewind<'a> {
     /// Returns the steps that may run again: those that have not succeeded, and were still open at the first of the failures.
     pub(super) fn steps(&self) -> impl Iterator<Item = (&'a Recorded, &'a Tasks)> + use<'a> {
         let journal = self.journal;
-        // A function drops its open steps when it returns.
-        let end = journal.turns.len().saturating_sub(journal.has_concluded.into());
-        let earlier = journal.turns.iter().take(self.turns.first().copied().unwrap_or(end));
-        let closed: BTreeSet<_> = earlier.flat_map(Turn::closed).collect();
+        let end = if let Some(&first) = self.activations.first() {
+            first
+        } else if journal.has_concluded {
+            // A function drops its open steps when it returns, so the last activation does not count.
+            journal.activations.len().saturating_sub(1)
+        } else {
+            journal.activations.len()
+        };
+        let earlier = journal.activations.iter().take(end);
+        let closed: BTreeSet<_> = earlier.flat_map(Activation::closed).collect();
         let open =
             journal.commands().filter(move |recorded| recorded.command.is_step() && !closed.contains(&recorded.number));
         open.filter_map(|recorded| {
@@ -70,42 +80,67 @@ impl<'a> Rewind<'a> {
     }
 }
 
-/// Returns the commands from a turn on whose tasks have started.
-pub(super) fn started_from(journal: &Journal, turn: usize) -> impl Iterator<Item = &Recorded> {
-    let commands = journal.turns.iter().skip(turn).flat_map(|turn| &turn.commands);
+/// Returns the commands whose tasks have started, in the activation with this index and in all later ones.
+pub(super) fn started_from(journal: &Journal, activation: usize) -> impl Iterator<Item = &Recorded> {
+    let commands = journal.activations.iter().skip(activation).flat_map(|activation| &activation.commands);
     commands.filter(|recorded| journal.tasks.get(&recorded.number).is_some_and(Tasks::was_enqueued))
 }
 
-/// Returns the turn that received the first failure, and the turns that the rule selects.
-fn failures(journal: &Journal) -> (Option<usize>, BTreeSet<usize>) {
+/// A failure that the function has received.
+struct Failure {
+    /// The index of the activation that received it.
+    activation: usize,
+    /// Failures in the same section count as parallel. A new section begins whenever the function starts a task while no
+    /// step is open.
+    section: usize,
+}
+
+/// Returns all failures, in the order in which the function received them.
+fn failures(journal: &Journal) -> Vec<Failure> {
     let commands: HashMap<_, _> = journal.commands().map(|recorded| (recorded.number, &recorded.command)).collect();
-    let is_work = |number| matches!(commands.get(number), Some(Command::Step(_) | Command::Signal(_)));
-    let mut open_steps = BTreeSet::new();
-    // A new section begins whenever the function starts a task while no step is open.
+    let is_step_or_signal = |number| matches!(commands.get(number), Some(Command::Step(_) | Command::Signal(_)));
+    let mut open_steps: BTreeSet<Number> = BTreeSet::new();
     let mut section = 0;
     let mut failures = Vec::new();
 
-    for (index, turn) in journal.turns.iter().enumerate() {
-        match turn.received.and_then(|received| Some((received.command, commands.get(&received.command)?))) {
-            Some((number, Command::Step(_)))
-                if open_steps.contains(&number) && !journal.tasks.get(&number).is_some_and(Tasks::has_succeeded) =>
-            {
-                failures.push((index, section));
+    for (index, activation) in journal.activations.iter().enumerate() {
+        if let Some(received) = activation.received {
+            let number = received.command;
+            let is_failure = match commands.get(&number) {
+                Some(Command::Step(_)) => {
+                    open_steps.contains(&number) && !journal.tasks.get(&number).is_some_and(Tasks::has_succeeded)
+                }
+                // A timer was a deadline if it made the function stop waiting for something else.
+                Some(Command::Timer(_)) => activation.dropped.iter().any(is_step_or_signal),
+                _ => false,
+            };
+            if is_failure {
+                failures.push(Failure { activation: index, section });
             }
-            Some((_, Command::Timer(_))) if turn.dropped.iter().any(is_work) => failures.push((index, section)),
-            _ => {}
         }
-        turn.closed().for_each(|number| _ = open_steps.remove(&number));
-        if open_steps.is_empty() && turn.commands.iter().any(|recorded| recorded.command.invocation().is_some()) {
+        for number in activation.closed() {
+            open_steps.remove(&number);
+        }
+        if open_steps.is_empty() && activation.commands.iter().any(|recorded| recorded.command.invocation().is_some()) {
             section += 1;
         }
-        open_steps.extend(turn.commands.iter().filter(|recorded| recorded.command.is_step()).map(|step| step.number));
+        open_steps
+            .extend(activation.commands.iter().filter(|recorded| recorded.command.is_step()).map(|step| step.number));
     }
+    failures
+}
 
-    let first = failures.first().map(|&(turn, _)| turn);
-    let Some((last, last_section)) = failures.pop() else { return (None, BTreeSet::new()) };
-    let parallel = failures.into_iter().filter(|&(_, section)| section == last_section).map(|(turn, _)| turn);
-    (first, parallel.filter(|&turn| journal.turns[turn].commands.is_empty()).chain([last]).collect())
+/// Returns the activations of the last failure, and of the unhandled failures in parallel with it.
+fn taken_back(journal: &Journal, failures: &[Failure]) -> BTreeSet<usize> {
+    let Some((last, earlier)) = failures.split_last() else { return BTreeSet::new() };
+    let mut activations = BTreeSet::from([last.activation]);
+    for failure in earlier {
+        let is_unhandled = journal.activations[failure.activation].commands.is_empty();
+        if is_unhandled && failure.section == last.section {
+            activations.insert(failure.activation);
+        }
+    }
+    activations
 }
 
 /// Returns the entry that carries out a requeue in a whole journal. Blocks the workflow if the function does not reproduce the
@@ -121,30 +156,37 @@ pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Sto
     reopening(program, &journal).map(Entry::Reopen)
 }
 
+/// Replays the function twice: on the whole history, to check that it still matches, and then without the failures, to
+/// find out what depends on them.
 fn reopening(program: &Program, journal: &Journal) -> Result<Reopening, Stop> {
     let mut rewind = Rewind::new(journal);
     let steps: HashMap<_, _> = rewind.steps().map(|(recorded, tasks)| (recorded.number, tasks)).collect();
+    // A step that runs again may get other arguments, unless one of its tasks has succeeded with the old ones.
     let may_correct =
         |step| steps.get(&step).is_some_and(|tasks| tasks.ends.values().all(|end| end.status != Status::Succeeded));
 
     let mut unchanged = Execution::new(program.clone(), journal.clone());
     unchanged.replay_correcting(may_correct)?;
-    // Without some turns, a branch that was taken by chance would look like one that depended on them.
+    // Without some activations, a branch that was taken by chance would look like one that depended on them.
     if unchanged.has_branches() {
         Execution::verify(program, journal, |execution| execution.replay_correcting(may_correct))?;
     }
     // A new version of the function can continue, so there is no reason to repeat anything.
     if !unchanged.has_failed() && !rewind.started_since().is_empty() {
-        rewind.turns.clear();
+        rewind.activations.clear();
     }
 
     let mut execution = Execution::new(program.clone(), journal.clone());
-    let mut reopening = Reopening { turns: rewind.turns, ..Reopening::default() };
+    let mut reopening = Reopening { activations: rewind.activations, ..Reopening::default() };
     let corrected = replay_without(&mut execution, journal, &mut reopening, may_correct)?;
     for open in execution.mailbox.open() {
         let number = open.recorded.number;
-        reopening.steps.extend(steps.contains_key(&number).then(|| (number, open.recorded.clone())));
-        reopening.timers.extend(open.recorded.command.timer().map(|_| number));
+        if steps.contains_key(&number) {
+            reopening.steps.insert(number, open.recorded.clone());
+        }
+        if open.recorded.command.timer().is_some() {
+            reopening.timers.insert(number);
+        }
     }
 
     let is_unusable =
@@ -157,7 +199,7 @@ fn reopening(program: &Program, journal: &Journal) -> Result<Reopening, Stop> {
     }
 }
 
-/// Replays a history without the turns of `reopening`, and adds the turns and commands that depend on them. Returns the steps whose
+/// Replays a history without the activations of `reopening`, and adds the activations and commands that depend on them. Returns the steps whose
 /// arguments have changed.
 fn replay_without(
     execution: &mut Execution,
@@ -166,20 +208,23 @@ fn replay_without(
     may_correct: impl Fn(Number) -> bool,
 ) -> Result<BTreeSet<Number>, Stop> {
     let mut corrected = BTreeSet::new();
-    for (index, turn) in journal.turns.iter().enumerate() {
-        if reopening.turns.contains(&index) {
+    for (index, activation) in journal.activations.iter().enumerate() {
+        if reopening.activations.contains(&index) {
             continue;
         }
-        let differences = execution.replay_turn(turn, false, &may_correct)?;
+        let is_last = false;
+        let differences = execution.replay_activation(activation, is_last, &may_correct)?;
         execution.observe();
-        reopening.turns.extend(differences.is_refused.then_some(index));
+        if differences.is_refused {
+            reopening.activations.insert(index);
+        }
         reopening.commands.extend(differences.missing.iter().map(|recorded| recorded.number));
         corrected.extend(differences.corrected);
 
-        // The function takes another path from here, and only the last turn may gain commands.
+        // The function takes another path from here, and only the last activation may gain commands.
         if !differences.extra.is_empty() {
             reopening.commands.extend(differences.unused_markers);
-            reopening.turns.extend(index + 1..journal.turns.len());
+            reopening.activations.extend(index + 1..journal.activations.len());
         }
     }
     Ok(corrected)

@@ -24,7 +24,7 @@ use crate::task::outcome::AttemptOutcome;
 const MAX_THREADS: usize = 256;
 
 /// How long a function may run without reaching an `.await`.
-const TURN_TIMEOUT: Duration = Duration::from_secs(5);
+const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The estimated size of an execution without its arguments and results, in bytes.
 const EXECUTION_SIZE: usize = 8 << 10;
@@ -55,7 +55,7 @@ struct Cache {
 }
 
 impl Runtime {
-    /// Creates a runtime whose cache holds about `cache_size` bytes.
+    /// Creates a runtime whose cache contains about `cache_size` bytes.
     pub fn new(cache_size: usize, host: Host) -> io::Result<Self> {
         let cache = Cache { executions: LinkedHashMap::new(), size: 0, capacity: cache_size };
         Ok(Self {
@@ -96,7 +96,7 @@ impl Runtime {
         let id = execution.program().id.clone();
         let mut evicted = Vec::from_iter(self.take(&id));
         let mut cache = lock(&self.cache);
-        // A large execution is the most expensive to replay, so it must fit.
+        // A large execution is the most expensive to replay, so it counts as at most half of the cache.
         let size = (EXECUTION_SIZE + execution.data_size()).min(cache.capacity / 2).max(EXECUTION_SIZE);
         cache.executions.insert(id, (execution, size));
         cache.size += size;
@@ -133,14 +133,14 @@ impl Runtime {
             AttemptOutcome::Succeeded(None)
         }));
         let outcome = loop {
-            let pulse = program.pulse.load(Relaxed);
-            match tokio::time::timeout(TURN_TIMEOUT, &mut running).await {
-                Ok(outcome) => break outcome,
-                Err(_) if program.pulse.load(Relaxed) != pulse => {}
-                Err(_) => {
-                    lock(&self.hanging).insert(program.id.clone(), returned);
-                    return Err(blocks_thread());
-                }
+            let activation_count = program.activation_count.load(Relaxed);
+            if let Ok(outcome) = tokio::time::timeout(ACTIVATION_TIMEOUT, &mut running).await {
+                break outcome;
+            }
+            // A long replay keeps starting activations, but a function that blocks its thread does not.
+            if program.activation_count.load(Relaxed) == activation_count {
+                lock(&self.hanging).insert(program.id.clone(), returned);
+                return Err(blocks_thread());
             }
         };
         receiver.try_recv().unwrap_or_else(|_| Err(panicked(&outcome)))
@@ -158,7 +158,7 @@ fn blocks_thread() -> Stop {
     Stop::Blocked(format!(
         "its function has blocked its thread for {} s, or other workflow functions are blocking all threads: move \
          blocking work into a task, and call it with `flow.run(..)`",
-        TURN_TIMEOUT.as_secs()
+        ACTIVATION_TIMEOUT.as_secs()
     ))
 }
 

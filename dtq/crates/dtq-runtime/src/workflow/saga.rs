@@ -18,7 +18,7 @@ use super::commands::{Command, Role};
 use super::errors::StepError;
 use super::journal::{Journal, Number, Recorded, result_of};
 
-/// How a workflow ends after its cleanups. It is recorded before the first of them, and the function then takes no further turn.
+/// How a workflow ends after its cleanups. It is recorded before the first of them, and the function is then not activated again.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Ending {
@@ -55,12 +55,19 @@ pub(super) struct Cleanup {
     /// The step that it undoes, or its own command.
     pub(super) declared_by: Recorded,
     pub(super) declared_at: Timestamp,
-    /// When it began, and the step that performs it.
-    pub(super) run: Option<(Timestamp, Recorded)>,
+    /// Set once it has begun.
+    pub(super) run: Option<CleanupRun>,
     /// Why its call is invalid. A requeue clears this, because another version may build a valid one.
     pub(super) defect: Option<String>,
     /// True if it has failed, and an operator has said that it is no longer needed.
     pub(super) is_skipped: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct CleanupRun {
+    pub(super) started_at: Timestamp,
+    /// The step that performs the cleanup.
+    pub(super) step: Recorded,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -123,16 +130,13 @@ impl Saga {
 
     /// Returns the steps of the cleanups that have begun.
     pub(super) fn runs(&self) -> impl Iterator<Item = &Recorded> {
-        self.cleanups.values().filter_map(|cleanup| cleanup.run.as_ref()).map(|(_, step)| step)
+        self.cleanups.values().filter_map(|cleanup| cleanup.run.as_ref()).map(|run| &run.step)
     }
 
     /// Returns true once a compensation has begun, or an operator has done its work. The workflow then never goes forward again.
     pub(super) fn has_compensated(&self) -> bool {
-        self.has_skipped_doubts
-            || self
-                .cleanups
-                .values()
-                .any(|cleanup| (cleanup.run.is_some() || cleanup.is_skipped) && !cleanup.is_final())
+        let mut compensations = self.cleanups.values().filter(|cleanup| !cleanup.is_final());
+        self.has_skipped_doubts || compensations.any(|cleanup| cleanup.run.is_some() || cleanup.is_skipped)
     }
 }
 
@@ -168,7 +172,7 @@ impl Journal {
     }
 
     /// Returns the store's numbers of the steps that the end of the workflow cancels. A cancellation spares the other steps
-    /// until the pivots have ended, because it may turn out to be too late.
+    /// until the pivots have ended, because it may prove to be too late.
     pub(super) fn steps_to_cancel(&self) -> BTreeSet<Number> {
         if self.is_being_cancelled() {
             let pivots = self.running_pivots();
@@ -188,19 +192,18 @@ impl Journal {
     /// Returns the unfinished steps whose results the compensations need, by the store's numbers. A child workflow is not among
     /// them, because it undoes itself.
     pub(super) fn awaited_results(&self) -> BTreeMap<Number, &Cleanup> {
-        if self.keeps_steps() || !self.is_being_cancelled() && self.saga.ending.is_none() {
-            return BTreeMap::new();
+        let mut awaited = BTreeMap::new();
+        let is_ending = self.is_being_cancelled() || self.saga.ending.is_some();
+        if !is_ending || self.keeps_steps() {
+            return awaited;
         }
-        let cleanups = self
-            .saga
-            .cleanups
-            .iter()
-            .filter(|(_, cleanup)| cleanup.needs_result() && !cleanup.declared_by.calls_workflow);
-        cleanups
-            .filter_map(|(number, cleanup)| {
-                Some((self.tasks.get(number).filter(|tasks| tasks.is_running())?.number, cleanup))
-            })
-            .collect()
+        for (number, cleanup) in &self.saga.cleanups {
+            let Some(tasks) = self.tasks.get(number) else { continue };
+            if cleanup.needs_result() && !cleanup.declared_by.calls_workflow && tasks.is_running() {
+                awaited.insert(tasks.number, cleanup);
+            }
+        }
+        awaited
     }
 
     /// Groups the store's numbers of steps by how they are cancelled.
@@ -235,12 +238,15 @@ impl Journal {
         &'a self,
         steps: impl Iterator<Item = &'a Recorded>,
     ) -> impl Iterator<Item = (&'a Recorded, StepError)> {
-        let matters = !self.keeps_steps() && !self.saga.has_skipped_doubts;
-        let steps = steps.filter(move |_| matters).filter_map(|step| Some((step, self.tasks.get(&step.number)?)));
+        let doubts_matter = !self.keeps_steps() && !self.saga.has_skipped_doubts;
+        let steps = if doubts_matter { Some(steps) } else { None };
+        let steps = steps.into_iter().flatten().filter_map(|step| Some((step, self.tasks.get(&step.number)?)));
         steps.flat_map(|(step, tasks)| {
-            tasks
-                .in_doubt()
-                .filter_map(move |(_, end)| Some((step, result_of(step.command.invocation()?.name(), end).err()?)))
+            tasks.in_doubt().filter_map(move |(_, end)| {
+                let name = step.command.invocation()?.name();
+                let error = result_of(name, end).err()?;
+                Some((step, error))
+            })
         })
     }
 
@@ -275,18 +281,18 @@ impl Journal {
                 message,
             });
         }
-        if let Some((_, step)) = &cleanup.run {
+        if let Some(CleanupRun { step, .. }) = &cleanup.run {
             let Some(tasks) = self.tasks.get(&step.number).filter(|tasks| tasks.is_complete()) else {
                 return CleanupState::Running;
             };
             let error = tasks.results(&cleanup.task).find_map(Result::err);
             return error.map_or(CleanupState::Succeeded, CleanupState::Failed);
         }
-        if cleanup.is_final() || !self.keeps_steps() && !self.parts_to_undo(cleanup).is_empty() {
-            CleanupState::Pending
-        } else {
-            CleanupState::NotNeeded
+        if cleanup.is_final() {
+            return CleanupState::Pending;
         }
+        let has_work_to_undo = !self.keeps_steps() && !self.parts_to_undo(cleanup).is_empty();
+        if has_work_to_undo { CleanupState::Pending } else { CleanupState::NotNeeded }
     }
 
     /// Returns the cleanups in the order in which they run.
@@ -308,14 +314,16 @@ impl Journal {
         })
     }
 
-    /// Returns the cleanup that runs now. A pivot in doubt or a failed compensation holds back the remaining compensations,
+    /// Returns the cleanup that runs now. A pivot in doubt or a failed compensation stops the remaining compensations,
     /// but no final step.
     pub(super) fn current_cleanup(&self) -> Option<&Cleanup> {
-        let mut is_held_back = self.is_pivot_in_doubt();
+        let mut may_compensate = !self.is_pivot_in_doubt();
         for (cleanup, state) in self.unfinished_cleanups() {
             if let CleanupState::Failed(_) = state {
-                is_held_back |= !cleanup.is_final();
-            } else if cleanup.is_final() || !is_held_back {
+                if !cleanup.is_final() {
+                    may_compensate = false;
+                }
+            } else if cleanup.is_final() || may_compensate {
                 return Some(cleanup);
             }
         }
@@ -334,7 +342,8 @@ impl Journal {
         self.saga.ending.is_some() && self.has_steps_in_doubt() && !self.has_cleanups_left()
     }
 
-    /// Returns true if a requeue runs the failed steps again. A cancellation that is unfinished yields only to a pivot.
+    /// Returns true if a requeue runs the failed steps again. A cancelled workflow with steps in doubt must finish its
+    /// cancellation instead, unless one of these steps is a pivot.
     pub(super) fn can_resume(&self) -> bool {
         let is_cancelled = matches!(self.saga.ending, Some(Ending::Cancelled(_)));
         let must_finish_cancellation = is_cancelled && self.has_steps_in_doubt() && !self.is_pivot_in_doubt();
@@ -385,8 +394,8 @@ impl Journal {
 
 fn list(items: Vec<String>) -> String {
     const SHOWN: usize = 5;
-    match items.split_at_checked(SHOWN) {
-        Some((shown, others @ [_, ..])) => format!("{}, and {} more", shown.join(", "), others.len()),
-        _ => items.join(", "),
+    if items.len() <= SHOWN {
+        return items.join(", ");
     }
+    format!("{}, and {} more", items[..SHOWN].join(", "), items.len() - SHOWN)
 }

@@ -217,8 +217,12 @@ impl EncodedSignal {
     }
 
     async fn send_to(&self, client: &Client, id: &TaskId) -> Result<(), SignalError> {
-        let (name, value) = (self.name.clone(), self.value.clone());
-        let request = SignalRequest { workflow: id.clone(), id: unique_id().simple().to_string(), name, value };
+        let request = SignalRequest {
+            workflow: id.clone(),
+            id: unique_id().simple().to_string(),
+            name: self.name.clone(),
+            value: self.value.clone(),
+        };
         signal_result(client.store().signal(request).await?, id.clone())
     }
 }

@@ -48,7 +48,7 @@ use crate::task::definition::{StepTask, TaskDef};
 /// Only a [forced cancellation](crate::Client::force_cancel) stops a compensation. If one fails permanently, the workflow becomes a
 /// dead letter that lists what is left, and its requeue continues the undoing. A compensated workflow never resumes.
 ///
-/// A step with a compensation belongs to one workflow: it fails if another task holds its key, and so does any other step that
+/// A step with a compensation belongs to one workflow: it fails if another task owns its key, and so does any other step that
 /// finds it by that key. When it is cancelled, its running attempt may finish, up to its timeout.
 ///
 /// # Steps in doubt
@@ -128,7 +128,8 @@ impl<T> Steps<T> {
     pub fn compensate<C: StepTask>(self, calls: CallMany<C>) -> FlowFuture<Vec<Result<T, StepError>>> {
         let flow = &self.future.flow;
         if calls.len() != self.count {
-            let (tasks, calls) = (self.count, calls.len());
+            let tasks = self.count;
+            let calls = calls.len();
             flow.shared().stop(Stop::Failed(format!(
                 "`compensate` needs one call for each task of `run_many`: it got {calls}, but the step has {tasks}"
             )));

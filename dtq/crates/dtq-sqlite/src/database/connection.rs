@@ -9,7 +9,7 @@ use crate::errors::{JobError, JobResult};
 
 /// Free pages are kept for reuse up to a quarter of the file, and at least up to this number: 4 MB.
 const SPARE_PAGES: i64 = 1024;
-/// The number of pages by which the file shrinks in one step.
+/// The number of pages by which the file shrinks at a time.
 const SHRINK_PAGES: i64 = 256;
 
 /// An open connection.

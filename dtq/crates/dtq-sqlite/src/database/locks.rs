@@ -2,7 +2,7 @@
 //!
 //! SQLite calls [`handler`] on the thread that waits. A connection is used by one thread at a time, so the state belongs
 //! to the thread. Older versions of `rusqlite` accept only a plain function, and a program may need one of them: see the
-//! manifest.
+//! workspace's `Cargo.toml`.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -24,14 +24,17 @@ pub(crate) fn were_contended() -> bool {
 }
 
 /// Retries at short, random intervals. SQLite's own handler sleeps up to 100 ms and rarely gets the lock from a busy
-/// writer.
-pub(crate) fn handler(calls: i32) -> bool {
+/// writer. Returns false to give up.
+pub(crate) fn handler(earlier_calls: i32) -> bool {
     CONTENDED.set(true);
-    let since = SINCE.get().filter(|_| calls > 0).unwrap_or_else(Instant::now);
+    let since = match SINCE.get() {
+        Some(since) if earlier_calls > 0 => since,
+        _ => Instant::now(),
+    };
     SINCE.set(Some(since));
-    let is_patient = since.elapsed() < LIMIT.get();
-    if is_patient {
-        std::thread::sleep(Duration::from_micros(fastrand::u64(100..1_000)));
+    if since.elapsed() >= LIMIT.get() {
+        return false;
     }
-    is_patient
+    std::thread::sleep(Duration::from_micros(fastrand::u64(100..1_000)));
+    true
 }

@@ -2,6 +2,7 @@
 //!
 //! One thread of each process writes and commits in groups. Another thread reads over its own connection.
 
+pub(crate) mod columns;
 pub(crate) mod connection;
 pub(crate) mod job;
 mod locks;

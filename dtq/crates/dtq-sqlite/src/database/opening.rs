@@ -51,7 +51,10 @@ impl Opening {
     ) -> Option<(Connection, C)> {
         loop {
             let call = calls.recv().ok()?;
-            let opened = self.conn.take().map_or_else(|| (self.open)(self.busy_timeout), Ok);
+            let opened = match self.conn.take() {
+                Some(conn) => Ok(conn),
+                None => (self.open)(self.busy_timeout),
+            };
             // From here on, this thread uses the connection.
             locks::wait_up_to(self.busy_timeout);
             match opened {

@@ -24,15 +24,18 @@ pub(crate) struct ChangeDetector {
 impl ChangeDetector {
     /// Returns how long the writer may wait for work before the next check; `None` means no limit.
     pub(crate) fn check_interval(&self) -> Option<Duration> {
-        (self.is_file && self.shared.waiters.continue_checks()).then_some(POLL)
+        if self.is_file && self.shared.waiters.continue_checks() { Some(POLL) } else { None }
     }
 
     /// Wakes all waiting calls if another process has committed since the last check.
     pub(crate) fn check(&mut self, conn: &Connection) {
+        if !self.is_file {
+            return;
+        }
         // An error is ignored here, because the next transaction returns it.
-        let version = self.is_file.then(|| data_version(conn).ok()).flatten();
-        if version.is_some() && version != self.seen {
-            self.seen = version;
+        let Ok(version) = data_version(conn) else { return };
+        if self.seen != Some(version) {
+            self.seen = Some(version);
             self.shared.waiters.notify_all();
         }
     }

@@ -1,26 +1,35 @@
 //! Reads columns leniently. The conversions of `rusqlite` reject damaged text and negative counts.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
+use rusqlite::RowIndex;
 use rusqlite::types::ValueRef;
 
 use crate::errors::{JobError, JobResult};
+
+/// The position or the name of a column. A name costs a search, so frequent statements use `columns.rs` instead.
+pub(crate) trait Column: RowIndex + Display + Copy {}
+
+impl Column for usize {}
+impl Column for &str {}
 
 /// A row that a query has returned.
 pub(crate) struct Row<'a>(pub(crate) &'a rusqlite::Row<'a>);
 
 impl Row<'_> {
-    pub(crate) fn get<T: FromColumn>(&self, column: usize) -> JobResult<T> {
+    pub(crate) fn get<T: FromColumn>(&self, column: impl Column) -> JobResult<T> {
         T::from_column(self.0.get_ref(column)?).ok_or_else(|| unexpected(column))
     }
 
     /// Returns true if a column has text that is not UTF-8.
-    pub(crate) fn is_invalid_text(&self, column: usize) -> bool {
+    pub(crate) fn is_invalid_text(&self, column: impl Column) -> bool {
         matches!(self.0.get_ref(column), Ok(ValueRef::Text(bytes)) if str::from_utf8(bytes).is_err())
     }
 }
 
 #[cold]
-fn unexpected(column: usize) -> JobError {
+fn unexpected(column: impl Column) -> JobError {
     JobError::Data(format!("column {column} has an unexpected type, or its value is out of range"))
 }
 

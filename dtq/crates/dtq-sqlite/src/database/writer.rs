@@ -1,4 +1,4 @@
-//! The thread that owns the write connection. It runs all waiting jobs in one transaction (group commit) and replies
+//! The thread that owns the write connection. It runs all pending jobs in one transaction (group commit) and replies
 //! after the commit.
 
 use std::sync::Arc;
@@ -211,8 +211,12 @@ impl Writer {
     /// would take long to fill its log.
     fn truncate_file(&mut self) {
         if self.conn.has_shrunk.get() {
-            let is_complete =
-                |row: &Row<'_>| Ok(row.get::<_, i64>(0)? == 0 && row.get::<_, i64>(1)? == row.get::<_, i64>(2)?);
+            let is_complete = |row: &Row<'_>| {
+                let is_busy: bool = row.get(0)?;
+                let pages_in_log: i64 = row.get(1)?;
+                let pages_copied: i64 = row.get(2)?;
+                Ok(!is_busy && pages_copied == pages_in_log)
+            };
             // It waits for no reader. If it fails or is incomplete, it is repeated after the next transaction.
             let checkpoint = self.conn.raw.query_row("PRAGMA wal_checkpoint(PASSIVE)", (), is_complete);
             self.conn.has_shrunk.set(!checkpoint.unwrap_or(false));
@@ -230,15 +234,17 @@ impl Writer {
     }
 }
 
+/// Runs the one job in `group`. Then adds and runs jobs from `arrivals`, until none is pending or the group is full.
 fn run_group(txn: &mut Txn<'_>, group: &mut Vec<Job>, arrivals: Option<&Receiver<Message>>) -> JobResult<()> {
     let since = Instant::now();
     let mut next = 0;
     loop {
         group[next].run(txn)?;
         next += 1;
-        let Some(arrivals) = arrivals.filter(|_| next < GROUP_JOBS && since.elapsed() < GROUP_TIME) else {
+        let Some(arrivals) = arrivals else { return Ok(()) };
+        if next >= GROUP_JOBS || since.elapsed() >= GROUP_TIME {
             return Ok(());
-        };
+        }
         match arrivals.try_iter().find_map(Message::job) {
             Some(job) => group.push(job),
             None => return Ok(()),

@@ -19,7 +19,8 @@ impl QueueTxn<'_> {
             let others =
                 names.iter().filter(|(other, counted)| other != name && counted.is_some() && counted == counted_as);
             let aliases: Vec<_> = others.map(|(other, _)| other.as_str()).collect();
-            if self.set_limit(name, "aliases", &counted_as.as_ref().map(|_| aliases.join(" ")))? {
+            let stored = if counted_as.is_some() { Some(aliases.join(" ")) } else { None };
+            if self.set_limit(name, "aliases", &stored)? {
                 aliases.iter().try_for_each(|alias| self.inherit(name, alias))?;
                 self.begin_rescoring(name)?;
             }

@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use dtq_core::types::{GroupLimits, Priority, Rate, Timestamp};
 use rusqlite::{ToSql, params};
 
+use crate::database::columns::position_in;
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::JobResult;
@@ -31,22 +32,32 @@ pub(super) struct Rules {
     pub(super) priorities: i64,
 }
 
+/// Returns the position of a column in `Rules::COLUMNS`.
+macro_rules! col {
+    ($name:literal) => {
+        const { position_in(Rules::COLUMNS, $name) }
+    };
+}
+
 impl Rules {
-    pub(super) const COLUMNS: &str =
-        "name, coalesce(counted_as, name), declared, setting, coalesce(rate, declared_rate),
-        held_until, groups, batch_size, priorities, coalesce(aliases, '')";
+    pub(super) const COLUMNS: &str = "name, coalesce(counted_as, name) AS counted_name, declared, setting,
+        coalesce(rate, declared_rate) AS effective_rate, held_until, groups, batch_size, priorities,
+        coalesce(aliases, '') AS other_names";
+
+    /// The number of [`Self::COLUMNS`].
+    pub(super) const COLUMN_COUNT: usize = col!("other_names") + 1;
 
     pub(super) fn read(row: &Row<'_>) -> JobResult<Self> {
         Ok(Self {
-            name: row.get(0)?,
-            counted_as: row.get(1)?,
-            concurrency: effective_limit(row.get(2)?, row.get(3)?),
-            rate: rate_at(row, 4)?,
-            held_until: Timestamp::from_millis(row.get(5)?),
-            groups: row.get::<Option<String>>(6)?.as_deref().and_then(read_groups),
-            batch_size: row.get(7)?,
-            priorities: row.get(8)?,
-            aliases: row.get::<String>(9)?.split_whitespace().map(str::to_owned).collect(),
+            name: row.get(col!("name"))?,
+            counted_as: row.get(col!("counted_name"))?,
+            concurrency: effective_limit(row.get(col!("declared"))?, row.get(col!("setting"))?),
+            rate: rate_at(row, col!("effective_rate"))?,
+            held_until: Timestamp::from_millis(row.get(col!("held_until"))?),
+            groups: row.get::<Option<String>>(col!("groups"))?.as_deref().and_then(read_groups),
+            batch_size: row.get(col!("batch_size"))?,
+            priorities: row.get(col!("priorities"))?,
+            aliases: row.get::<String>(col!("other_names"))?.split_whitespace().map(str::to_owned).collect(),
         })
     }
 
@@ -121,6 +132,7 @@ impl QueueTxn<'_> {
     pub(crate) fn limits_changed(&mut self) -> JobResult<()> {
         self.queue.wakes.all();
         self.delete_unused_limits()?;
+        // An override of -1 lifts the declared limit.
         let sql = "SELECT EXISTS (SELECT 1 FROM limits WHERE queue = ?1
                                AND (coalesce(setting, declared, -1) >= 0 OR coalesce(rate, declared_rate, '-1') <> '-1'
                                     OR held_until > ?2 OR groups IS NOT NULL OR priorities <> 0))

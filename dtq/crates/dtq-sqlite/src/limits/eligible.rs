@@ -1,4 +1,8 @@
 //! Combines all limits to find the tasks that may start now.
+//!
+//! A task may start if its name and its group each have a free permit, are within their rate, and are not held. A claim
+//! loads [`TaskLimits`] once, reads candidates from the lanes, and reports each start to [`TaskLimits::count_start`], so
+//! that the next candidate is checked against the new counts. A *round* is one pass over the next groups in the round-robin.
 
 use std::collections::HashMap;
 
@@ -21,7 +25,22 @@ struct NameState {
     rules: Rules,
     /// Whether tasks without a group were parked when the limits were read.
     has_parked: bool,
+    /// While the start times of its groups are recomputed: the last group that is done.
     rescore_after: Option<String>,
+}
+
+/// A row that [`TaskLimits::load`] reads.
+struct NameRow {
+    state: NameState,
+    tat: i64,
+    queue_has_overrides: bool,
+}
+
+/// How many tasks a group may start in a round.
+struct Share<'a> {
+    rules: &'a Rules,
+    turn: Turn,
+    count: usize,
 }
 
 /// Returns true if the claiming worker cannot run the tasks with a name.
@@ -58,13 +77,17 @@ impl TaskLimits {
             Rules::COLUMNS
         );
         let read = |row: &Row<'_>| {
-            let state = NameState { rules: Rules::read(row)?, has_parked: row.get(10)?, rescore_after: row.get(11)? };
-            Ok((state, row.get::<i64>(12)?, row.get::<bool>(13)?))
+            let first = Rules::COLUMN_COUNT;
+            let state =
+                NameState { rules: Rules::read(row)?, has_parked: row.get(first)?, rescore_after: row.get(first + 1)? };
+            Ok(NameRow { state, tat: row.get(first + 2)?, queue_has_overrides: row.get(first + 3)? })
         };
+        // Counting permits reads all running tasks, so it is skipped unless a concurrency limit may apply.
         let mut has_permits = false;
-        for (state, tat, has_overrides) in conn.query_all(&sql, [queue.id], read)? {
+        for NameRow { state, tat, queue_has_overrides } in conn.query_all(&sql, [queue.id], read)? {
             let Rules { counted_as, concurrency, groups, .. } = &state.rules;
-            has_permits |= has_overrides || concurrency.or(groups.unwrap_or_default().concurrency).is_some();
+            has_permits |=
+                queue_has_overrides || concurrency.is_some() || groups.unwrap_or_default().concurrency.is_some();
             let latest = limits.tats.entry(counted_as.clone()).or_default();
             *latest = tat.max(*latest);
             limits.names.push(state);
@@ -108,7 +131,10 @@ impl TaskLimits {
     /// Returns from when the limits of a name permit a start; `None` if it needs a permit first.
     fn name_start_time(&self, rules: &Rules) -> Option<Timestamp> {
         let by_rate = rules.rate.map(|rate| rate.next_start(self.tat(rules), self.now)).unwrap_or_default();
-        self.permits.is_available(&rules.counted_as, rules.concurrency).then_some(by_rate.max(rules.held_until))
+        if !self.permits.is_available(&rules.counted_as, rules.concurrency) {
+            return None;
+        }
+        Some(by_rate.max(rules.held_until))
     }
 
     /// Returns how many of `wanted` tasks the limits of a name let start now.
@@ -124,14 +150,15 @@ impl TaskLimits {
     /// instead of a worker. An unused rate delays none.
     pub(crate) fn running_and_throttled(&self, name: &str, parked: u64) -> (u64, u64) {
         let Some(rules) = self.rules(name) else { return (0, 0) };
-        let is_slowed =
-            rules.held_until > self.now || rules.rate.is_some() && self.tat(rules) / 1000 > self.now.as_millis();
+        let has_used_rate = rules.rate.is_some() && self.tat(rules) / 1000 > self.now.as_millis();
+        let is_slowed = rules.held_until > self.now || has_used_rate;
         let may_start = if is_slowed {
             self.allowance(rules, usize::MAX) as u64
         } else {
             self.permits.free(&rules.counted_as, rules.concurrency).unwrap_or(parked)
         };
-        (rules.concurrency.map_or(0, |_| self.permits.in_use(&rules.counted_as)), parked.saturating_sub(may_start))
+        let running = if rules.concurrency.is_some() { self.permits.in_use(&rules.counted_as) } else { 0 };
+        (running, parked.saturating_sub(may_start))
     }
 
     /// Returns the state of a group after the starts of this claim.
@@ -154,10 +181,13 @@ impl TaskLimits {
             (None, Some(_)) => &Rules::none(&task.name),
             (None, None) => return Ok(Some(self.now)),
         };
-        let by_name = self.name_start_time(rules);
-        let Some((by_name, group)) = by_name.zip(task.group.as_deref()) else { return Ok(by_name) };
+        let Some(by_name) = self.name_start_time(rules) else { return Ok(None) };
+        let Some(group) = &task.group else { return Ok(Some(by_name)) };
         let state = self.group_state(conn, rules, group)?;
-        Ok(self.has_permit(rules, group, &state).then(|| by_name.max(state.start_time(self.now))))
+        if !self.has_permit(rules, group, &state) {
+            return Ok(None);
+        }
+        Ok(Some(by_name.max(state.start_time(self.now))))
     }
 
     /// Returns true if a candidate may start after those that have started since it was read.
@@ -177,6 +207,7 @@ impl TaskLimits {
         for NameState { rules, .. } in
             self.names.iter().filter(|state| state.has_parked && !is_skipped(&state.rules.name))
         {
+            // Once there are enough tasks, another lane matters only if it has earlier ones.
             let last = tasks.get(count - 1).map_or(last, |task: &Candidate| task.head.place());
             tasks.extend(parked::first(conn, self.queue, &rules.name, None, 0..=last, self.allowance(rules, count))?);
             tasks.sort_by_key(|task| task.head.place());
@@ -266,24 +297,26 @@ impl TaskLimits {
                 deferred += 1;
             } else if !has_batches {
                 let share = at_most(even_share, turn.state.limits.concurrency.map(u64::from));
-                shares.push((rotation.rules, turn, self.allowance(rotation.rules, share)));
+                shares.push(Share { rules: rotation.rules, turn, count: self.allowance(rotation.rules, share) });
             } else if slots_left > 0 {
                 let share = at_most(slots_left, Some(turn.size.unwrap_or(1).into()));
                 slots_left -= at_most(share, turn.parked.try_into().ok());
-                shares.push((rotation.rules, turn, share));
+                shares.push(Share { rules: rotation.rules, turn, count: share });
             }
         }
 
         let mut tasks = Vec::new();
-        for (rules, turn, share) in &shares {
+        for Share { rules, turn, count } in &shares {
             let places = place(priority, 0)..=place(priority, SEQUENCE_MASK);
-            let of_group = parked::first(txn.conn, self.queue, &rules.name, Some(&turn.group), places, *share)?;
+            let of_group = parked::first(txn.conn, self.queue, &rules.name, Some(&turn.group), places, *count)?;
             tasks.extend(of_group.into_iter().enumerate());
         }
         if !has_batches {
+            // The stable sort interleaves the groups: a1 a2 b1 b2 becomes a1 b1 a2 b2.
             tasks.sort_by_key(|(position, _)| *position);
         }
-        self.turns = shares.into_iter().map(|(rules, turn, _)| (lane(&rules.name, &turn.group), turn)).collect();
+        self.turns =
+            shares.into_iter().map(|Share { rules, turn, .. }| (lane(&rules.name, &turn.group), turn)).collect();
         Ok(Round { tasks: tasks.into_iter().take(slots).map(|(_, task)| task).collect(), deferred })
     }
 
@@ -316,7 +349,8 @@ impl TaskLimits {
 
     /// Moves the group of a task to the back, although it has started none.
     pub(crate) fn end_turn(&self, txn: &mut QueueTxn<'_>, Candidate { head, body }: &Candidate) -> JobResult<()> {
-        let Some((rules, group)) = self.rules(&body.name).zip(body.group.as_deref()) else { return Ok(()) };
+        let Some(rules) = self.rules(&body.name) else { return Ok(()) };
+        let Some(group) = &body.group else { return Ok(()) };
         let next_start = self.group_state(txn.conn, rules, group)?.start_time(self.now);
         txn.move_to_back(Rotation { queue: self.queue, rules, priority: head.priority }, group, next_start, None)
     }
@@ -352,7 +386,10 @@ impl TaskLimits {
         let mut open_turn = None;
         if let Some(Turn { size: Some(left), .. }) = self.turns.get_mut(&lane(&rules.name, group)) {
             *left = left.saturating_sub(1);
-            open_turn = (*left > 0 && next_start == self.now).then_some((worker, *left));
+            if *left > 0 && next_start == self.now {
+                // The batch is incomplete, so this worker may continue the turn.
+                open_turn = Some((worker, *left));
+            }
         }
         txn.move_to_back(Rotation { queue: self.queue, rules, priority }, group, next_start, open_turn)
     }
@@ -374,7 +411,7 @@ pub(crate) fn is_stopped(conn: &Connection, now: Timestamp, head: &Head) -> JobR
 
 impl QueueTxn<'_> {
     /// Returns true if a ready task waits for a limit, a hold or a pause instead of a worker.
-    pub(crate) fn is_blocked(&self, head: &Head) -> JobResult<bool> {
+    pub(crate) fn is_throttled(&self, head: &Head) -> JobResult<bool> {
         if self.queue.free_permits() == Some(0) || self.available_by_rate() == Some(0) {
             return Ok(true);
         }

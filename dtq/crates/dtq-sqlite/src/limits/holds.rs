@@ -80,7 +80,7 @@ impl QueueTxn<'_> {
         Ok(self.conn.count_changes(sql, params![self.queue.id, group, self.now.as_millis()])? > 0)
     }
 
-    /// Restarts the hold of a group if it began in the future.
+    /// Restarts the hold of a group if it began in the future, which means that the clock was set back.
     pub(super) fn restart_group_hold(&self, name: &str, group: &str) -> JobResult<()> {
         let sql = "UPDATE group_holds SET held_until = ?4 + held_ms
                    WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND held_until - ?4 > held_ms";

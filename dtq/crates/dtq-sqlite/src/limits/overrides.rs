@@ -87,7 +87,7 @@ impl QueueTxn<'_> {
                 apply(&mut own.task_rates, &changes.rates);
             }
         }
-        let own = (own != none).then_some(own);
+        let own = if own == none { None } else { Some(own) };
         if own == stored && !was_held {
             return Ok(false);
         }

@@ -100,7 +100,9 @@ impl QueueTxn<'_> {
 
     /// Returns the key of a task that becomes ready at a place. If the task has a group or a limit, this parks it.
     pub(crate) fn park_if_needed(&mut self, head: &Head, place: i64) -> JobResult<i64> {
-        if !head.flags.has_group() && !self.queue.state.by_name || place >= PARKED {
+        let may_have_lane = head.flags.has_group() || self.queue.state.by_name;
+        // Suspects and resumptions already have the bit, and are in no lane.
+        if !may_have_lane || place >= PARKED {
             return Ok(place);
         }
         // The claim that finds a damaged task ends it.
@@ -118,14 +120,16 @@ impl QueueTxn<'_> {
     pub(crate) fn enter_lane(&mut self, task: i64, place: i64, name: &str, group: Option<&str>) -> JobResult<()> {
         let sql = "INSERT INTO parked (queue, lane, place, task) VALUES (?1, ?2 || coalesce(' ' || ?3, ''), ?4, ?5)";
         self.conn.execute(sql, params![self.queue.id, name, group, place, task])?;
-        group.map_or(Ok(()), |group| self.join_group(name, group, priority_of(place)))
+        let Some(group) = group else { return Ok(()) };
+        self.join_group(name, group, priority_of(place))
     }
 
     /// Takes a parked task out of its lane.
     pub(crate) fn leave_lane(&self, head: &Head, name: &str, group: Option<&str>) -> JobResult<()> {
         let sql = "DELETE FROM parked WHERE queue = ?1 AND place = ?4 AND lane = ?2 || coalesce(' ' || ?3, '')";
         self.conn.execute(sql, params![self.queue.id, name, group, head.place()])?;
-        group.map_or(Ok(()), |group| self.leave_group(name, group, priority_of(head.place())))
+        let Some(group) = group else { return Ok(()) };
+        self.leave_group(name, group, priority_of(head.place()))
     }
 
     /// Adds a row for a name without a limit, so that claims find its parked tasks.

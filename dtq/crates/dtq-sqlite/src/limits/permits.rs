@@ -20,7 +20,7 @@ impl Permits {
     /// name is counted.
     pub(super) fn count(conn: &Connection, queue: &Queue, counted_as: &HashMap<&str, &str>) -> JobResult<Self> {
         let sql = "SELECT name, grp, count(*) FROM tasks WHERE queue = ?1 AND status = ?2 AND flags & ?3 = 0 GROUP BY name, grp";
-        let params = [queue.id, status_code(Status::Running), TaskFlags::RESUMING];
+        let params = [queue.id, status_code(Status::Running), TaskFlags::RESUMING.bits()];
         let lanes: Vec<(String, Option<String>, u64)> =
             conn.query_all(sql, params, |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
 

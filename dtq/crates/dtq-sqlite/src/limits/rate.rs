@@ -24,7 +24,9 @@ impl QueueTxn<'_> {
 
     /// Counts tasks that start towards the rate of the queue.
     pub(crate) fn count_queue_starts(&mut self, count: usize) {
-        if let Some(rate) = self.queue.rate.filter(|_| count > 0) {
+        if let Some(rate) = self.queue.rate
+            && count > 0
+        {
             self.queue.state.tat = rate.start(self.queue.state.tat, self.now, u64::try_from(count).unwrap_or(u64::MAX));
         }
     }

@@ -5,13 +5,14 @@
 //! time, or a later one if its rate or a hold requires that.
 //!
 //! That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. If times
-//! may be too late, claims compute them again in batches.
+//! may be too late, claims compute them again in batches, which is called *rescoring*.
 
 use dtq_core::store::{BATCH, override_text};
 use dtq_core::types::{GroupLimits, Priority, Timestamp, WorkerId};
 use rusqlite::params;
 
 use super::config::{Rules, priorities};
+use crate::database::columns::position_in;
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::JobResult;
@@ -24,14 +25,28 @@ macro_rules! group_state {
         concat!(
             "(SELECT json FROM group_overrides WHERE queue = ?1 AND grp = ",
             $group,
-            "),
+            ") AS overrides,
              (SELECT tat FROM group_rates WHERE queue = ?1 AND name = ?2 AND grp = ",
             $group,
-            "),
+            ") AS group_tat,
              (SELECT held_until FROM group_holds WHERE queue = ?1 AND name = ?2 AND grp = ",
             $group,
-            ")"
+            ") AS hold_end"
         )
+    };
+}
+
+/// The columns of a [`Turn`], which begin with those of its [`GroupState`].
+macro_rules! turn_columns {
+    () => {
+        concat!(group_state!("round_robin.grp"), ", grp, next_start, sequence, turn_left, parked")
+    };
+}
+
+/// Returns the position of a column in `turn_columns!`.
+macro_rules! col {
+    ($name:literal) => {
+        const { position_in(turn_columns!(), $name) }
     };
 }
 
@@ -40,9 +55,8 @@ macro_rules! turns {
     () => {
         concat!(
             "SELECT ",
-            group_state!("round_robin.grp"),
-            ", grp, next_start, sequence, turn_left, parked
-             FROM round_robin WHERE queue = ?1 AND name = ?2 AND priority = ?3 AND next_start < ?4"
+            turn_columns!(),
+            " FROM round_robin WHERE queue = ?1 AND name = ?2 AND priority = ?3 AND next_start < ?4"
         )
     };
 }
@@ -79,15 +93,15 @@ impl GroupState {
 
     fn read(row: &Row<'_>, rules: &Rules) -> JobResult<Self> {
         let declared = rules.groups.unwrap_or_default();
-        let own = row.get::<Option<String>>(0)?.map(|json| override_text::read(String::new(), &json));
+        let own = row.get::<Option<String>>(col!("overrides"))?.map(|json| override_text::read(String::new(), &json));
         Ok(Self {
             limits: own.map_or(declared, |own| {
                 let GroupLimits { concurrency, rate, .. } = own.limits_of_any(&rules.names(), declared);
                 // An operator's limit counts whole batches.
                 GroupLimits::new(concurrency.map(|max| max.saturating_mul(rules.batch_size.unwrap_or(1))), rate)
             }),
-            tat: row.get::<Option<i64>>(1)?.unwrap_or(0),
-            held_until: Timestamp::from_millis(row.get::<Option<i64>>(2)?.unwrap_or(0)),
+            tat: row.get::<Option<i64>>(col!("group_tat"))?.unwrap_or(0),
+            held_until: Timestamp::from_millis(row.get::<Option<i64>>(col!("hold_end"))?.unwrap_or(0)),
         })
     }
 
@@ -115,10 +129,10 @@ impl Turn {
     fn read(row: &Row<'_>, rules: &Rules) -> JobResult<Self> {
         Ok(Self {
             state: GroupState::read(row, rules)?,
-            group: row.get(3)?,
-            next_start: Timestamp::from_millis(row.get(4)?),
-            sequence: row.get(5)?,
-            parked: row.get(7)?,
+            group: row.get(col!("grp"))?,
+            next_start: Timestamp::from_millis(row.get(col!("next_start"))?),
+            sequence: row.get(col!("sequence"))?,
+            parked: row.get(col!("parked"))?,
             size: rules.batch_size,
         })
     }
@@ -154,7 +168,7 @@ impl Rotation<'_> {
         let sql = concat!(turns!(), " AND turn_worker = ?5 LIMIT 1");
         let params = params![queue, rules.name, priority.level(), now.as_millis() + 1, worker.as_str()];
         let turns = conn.query_all(sql, params, |row| {
-            Ok(Turn { size: Some(row.get::<u32>(6)?.max(1)), ..Turn::read(row, rules)? })
+            Ok(Turn { size: Some(row.get::<u32>(col!("turn_left"))?.max(1)), ..Turn::read(row, rules)? })
         })?;
         Ok(self.with_aliases(conn, turns)?.pop())
     }

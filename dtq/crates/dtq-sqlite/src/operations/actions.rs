@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq_core::store::{ActionOutcome, ActionRequest, HistoryEntry, RequeueFrom, RequeueMode, Target, TaskAction};
 use dtq_core::types::{AuditAction, ErrorKind, EventKind, Failure, Status, Timestamp};
-use rusqlite::params;
+use rusqlite::{named_params, params};
 
 use super::cancellations;
 use super::change::{change_task, refusal_of_change};
@@ -15,22 +15,26 @@ use crate::task_format::{DISCARDED, Head, OPEN, RESUMED, TaskFlags, place, statu
 use crate::transaction::{QueueTxn, Shared, Txn, View};
 
 /// The reply for one task, and whether the task changed.
-type Reply = (ActionOutcome, bool);
+pub(super) struct Reply {
+    outcome: ActionOutcome,
+    has_changed: bool,
+}
 
 /// Applies the action to the targets in order and writes one audit entry.
 pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]) -> JobResult<Vec<ActionOutcome>> {
     let Some(mut queue_txn) = txn.queue(&request.queue)? else {
         return Ok(vec![ActionOutcome::NotFound; targets.len()]);
     };
-    let replies = targets.iter().map(|target| one(&mut queue_txn, request, target)).collect::<JobResult<Vec<_>>>()?;
-    let changed_tasks = replies.iter().filter(|(_, changed)| *changed).count();
-    let discarded = replies.iter().filter(|(outcome, _)| discards(outcome)).count();
+    let replies =
+        targets.iter().map(|target| act_on_task(&mut queue_txn, request, target)).collect::<JobResult<Vec<_>>>()?;
+    let changed_tasks = replies.iter().filter(|reply| reply.has_changed).count();
+    let discarded = replies.iter().filter(|reply| discards(&reply.outcome)).count();
     for (action, count) in [(AuditAction::Discard, discarded), (request.action.audited_as(), changed_tasks)] {
         if count > 0 && !request.actor.name.is_empty() {
             queue_txn.audit(action, &request.description, count, &request.actor)?;
         }
     }
-    Ok(replies.into_iter().map(|(outcome, _)| outcome).collect())
+    Ok(replies.into_iter().map(|reply| reply.outcome).collect())
 }
 
 /// Returns the outcome that the action would have for each target alone.
@@ -50,22 +54,22 @@ fn discards(outcome: &ActionOutcome) -> bool {
     matches!(outcome, ActionOutcome::Superseded { discarded: true, .. })
 }
 
-fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobResult<Reply> {
+fn act_on_task(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobResult<Reply> {
     let Some(mut head) = txn.find_task(&target.id)? else {
-        return Ok((ActionOutcome::NotFound, false));
+        return Ok(Reply { outcome: ActionOutcome::NotFound, has_changed: false });
     };
     if let Some(refusal) = refusal(txn, &head, &request.action, target)? {
         if discards(&refusal) {
             discard(txn, &head)?;
         }
-        return Ok((refusal, false));
+        return Ok(Reply { outcome: refusal, has_changed: false });
     }
 
     // No later call revives a task that an operator has cancelled.
     if head.flags.is_dropped() && matches!(request.action, TaskAction::Cancel { .. } | TaskAction::PurgeBacklog { .. })
     {
         txn.clear_flags(head.seq, TaskFlags::DROPPED)?;
-        head.flags.0 &= !TaskFlags::DROPPED;
+        head.flags.remove(TaskFlags::DROPPED);
     }
 
     let reason = &request.actor.reason;
@@ -94,7 +98,7 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
         TaskAction::Purge => purge(txn, &head)?,
         TaskAction::Discard => discard(txn, &head)?,
     }
-    Ok((ActionOutcome::Done, true))
+    Ok(Reply { outcome: ActionOutcome::Done, has_changed: true })
 }
 
 /// Cancels an unfinished task, or requests the cancellation of a running task or a workflow. The record keeps the first reason.
@@ -103,7 +107,7 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
     let reason = Failure::new(ErrorKind::Cancelled, reason);
     if head.status != Status::Running && !head.flags.is_started_workflow() {
         txn.finish(&head, &TaskEnd::by_store(&head, Status::Cancelled, Some(reason)))?;
-        return Ok((ActionOutcome::Done, true));
+        return Ok(Reply { outcome: ActionOutcome::Done, has_changed: true });
     }
 
     let is_first = head.cancel_reason.is_none();
@@ -111,12 +115,12 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
     txn.conn.execute("UPDATE tasks SET cancel_reason = ?2 WHERE seq = ?1", params![head.seq, reason])?;
     if !head.flags.is_started_workflow() {
         cancellations::add(txn, &head)?;
-        return Ok((ActionOutcome::Requested, is_first));
+        return Ok(Reply { outcome: ActionOutcome::Requested, has_changed: is_first });
     }
 
     if force {
         txn.set_flags(head.seq, TaskFlags::FORCED)?;
-        head.flags.0 |= TaskFlags::FORCED;
+        head.flags.insert(TaskFlags::FORCED);
     }
     if force && head.status != Status::Running && !txn.has_steps(head.seq)? {
         // This needs no worker, so it also ends a workflow whose function no longer exists.
@@ -127,7 +131,7 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
             &head,
             &TaskEnd::by_store(&head, Status::Cancelled, Some(Failure::new(ErrorKind::Cancelled, reason))),
         )?;
-        return Ok((ActionOutcome::Done, true));
+        return Ok(Reply { outcome: ActionOutcome::Done, has_changed: true });
     }
 
     // A workflow learns of the request from its history. It cancels its steps, and may compensate.
@@ -142,34 +146,50 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
         txn.append(head.seq, &HistoryEntry::Cancel { reason, force })?;
         txn.wake(head.seq)?;
     }
-    Ok((ActionOutcome::Requested, is_first || force))
+    Ok(Reply { outcome: ActionOutcome::Requested, has_changed: is_first || force })
 }
 
 /// Returns why the action does not apply to this task, or `None` if it applies.
 fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target) -> JobResult<Option<ActionOutcome>> {
-    let applies = match action {
+    let invalid_status = Some(ActionOutcome::InvalidStatus(head.status));
+    Ok(match action {
         TaskAction::Cancel { statuses, .. } | TaskAction::PurgeBacklog { statuses } => {
-            let is_selected = !head.status.is_terminal() && (statuses.is_empty() || statuses.contains(&head.status));
-            if is_selected && !matches!(action, TaskAction::Cancel { force: true, .. }) {
-                return Ok(head.protection());
+            let is_selected = statuses.is_empty() || statuses.contains(&head.status);
+            if head.status.is_terminal() || !is_selected {
+                invalid_status
+            } else if matches!(action, TaskAction::Cancel { force: true, .. }) {
+                None
+            } else {
+                head.protection()
             }
-            is_selected
         }
-        TaskAction::Change(changes) => return Ok(refusal_of_change(head, changes, txn.now)),
-        TaskAction::DropSignals if head.status.is_terminal() => false,
+        TaskAction::Change(changes) => refusal_of_change(head, changes, txn.now),
         TaskAction::DropSignals => {
-            return Ok((!txn.has_unreadable_signals(head)?).then_some(ActionOutcome::NoUnreadableSignals));
+            if head.status.is_terminal() {
+                invalid_status
+            } else if txn.has_unreadable_signals(head)? {
+                None
+            } else {
+                Some(ActionOutcome::NoUnreadableSignals)
+            }
         }
-        TaskAction::RunNow if head.status == Status::Waiting => txn.has_unreadable_signals(head)?,
-        TaskAction::RunNow if !matches!(head.status, Status::Delayed | Status::Retrying) => false,
-        // The next claim records the expiry.
-        TaskAction::RunNow => {
-            return Ok(head.expired(txn.now).then_some(ActionOutcome::InvalidStatus(Status::Expired)));
+        TaskAction::RunNow => match head.status {
+            Status::Waiting if txn.has_unreadable_signals(head)? => None,
+            // The next claim records the expiry.
+            Status::Delayed | Status::Retrying if head.expired(txn.now) => {
+                Some(ActionOutcome::InvalidStatus(Status::Expired))
+            }
+            Status::Delayed | Status::Retrying => None,
+            _ => invalid_status,
+        },
+        TaskAction::Requeue { .. } | TaskAction::Purge | TaskAction::Discard => {
+            if head.status.is_terminal() {
+                refusal_of_finished(txn, head, action, target)?
+            } else {
+                invalid_status
+            }
         }
-        _ if head.status.is_terminal() => return refusal_of_finished(txn, head, action, target),
-        _ => false,
-    };
-    Ok((!applies).then_some(ActionOutcome::InvalidStatus(head.status)))
+    })
 }
 
 fn refusal_of_finished(
@@ -205,8 +225,8 @@ fn refusal_of_finished(
     if head.flags.is_started_workflow() && txn.has_steps(head.seq)? {
         return Ok(Some(ActionOutcome::HasSteps));
     }
-    let holder = txn.key_conflict(head)?;
-    Ok(holder.map(|id| ActionOutcome::KeyConflict(id.in_queue(target.id.queue()))))
+    let owner = txn.key_conflict(head)?;
+    Ok(owner.map(|id| ActionOutcome::KeyConflict(id.in_queue(target.id.queue()))))
 }
 
 pub(super) fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Timestamp> {
@@ -222,23 +242,31 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     let sequence = txn.queue.next_sequence();
     let key = if head.flags.is_started_workflow() { RESUMED | sequence } else { place(head.priority, sequence) };
     let key = if must_wait { key } else { txn.park_if_needed(head, key)? };
-    let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, attempt = 1, requeues = requeues + 1,
-                   earlier = earlier + attempt, requeued_at = ?5, started_at = ?5, discarded_at = NULL,
+    let sql = "UPDATE tasks SET status = :queued, key = :key, settled = :open, attempt = 1, requeues = requeues + 1,
+                   earlier = earlier + attempt, requeued_at = :now, started_at = :now, discarded_at = NULL,
                    cancel_reason = NULL, result = NULL, crashes = 0,
-                   flags = flags & ~?6, wait_ms = NULL, ttl_from = NULL
-               WHERE seq = ?1";
+                   flags = flags & ~:cleared, wait_ms = NULL, ttl_from = NULL
+               WHERE seq = :seq";
     let now = txn.now.as_millis();
     let restart = mode == RequeueMode::Restart || head.status == Status::Succeeded;
-    let committed = if restart { TaskFlags::COMMITTED } else { 0 };
+    let committed = if restart { TaskFlags::COMMITTED } else { TaskFlags::empty() };
     let cleared = TaskFlags::OF_ATTEMPT
         | TaskFlags::ONLY_FOR_STEPS
         | TaskFlags::DROPPED
         | TaskFlags::FORCED
         | TaskFlags::INHERITS_PROTECTION
         | committed;
-    txn.conn.execute(sql, [head.seq, status_code(Status::Queued), key, OPEN, now, cleared])?;
+    let params = named_params! {
+        ":seq": head.seq,
+        ":queued": status_code(Status::Queued),
+        ":key": key,
+        ":open": OPEN,
+        ":now": now,
+        ":cleared": cleared.bits(),
+    };
+    txn.conn.execute(sql, params)?;
     if let Some(payload) = payload {
-        txn.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![head.seq, payload])?;
+        txn.set_payload(head.seq, payload)?;
     }
     if restart || payload.is_some() {
         txn.drop_checkpoint(head)?;
@@ -262,7 +290,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
             key,
             attempt: 1,
             cancel_reason: None,
-            flags: TaskFlags(head.flags.0 & !cleared),
+            flags: head.flags.difference(cleared),
             requeued_at: txn.now,
             ttl_from: None,
             ..head.clone()
@@ -281,10 +309,10 @@ fn unlist(txn: &mut QueueTxn<'_>, head: &Head) {
 
 pub(super) fn purge(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     unlist(txn, head);
-    if head.status == Status::DeadLettered && head.flags.holds_group() {
+    if head.status == Status::DeadLettered && head.flags.blocks_group() {
         txn.leave_order(head.seq)?;
     }
-    txn.delete(head.seq, true, head.keyed, head.flags)
+    txn.delete(head)
 }
 
 fn discard(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {

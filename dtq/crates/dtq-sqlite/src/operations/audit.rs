@@ -2,7 +2,7 @@
 
 use dtq_core::store::AuditQuery;
 use dtq_core::types::{Actor, AuditAction, AuditEntry, NonExhaustive, Timestamp};
-use rusqlite::params;
+use rusqlite::{named_params, params};
 
 use crate::database::row::Row;
 use crate::errors::{JobError, JobResult};
@@ -15,10 +15,18 @@ impl QueueTxn<'_> {
     /// Writes an audit entry with the number of tasks that the action changed.
     pub(super) fn audit(&mut self, action: AuditAction, target: &str, tasks: usize, actor: &Actor) -> JobResult<()> {
         let sql = "INSERT INTO audit (queue, at, action, target, tasks, actor, reason)
-                   VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7) RETURNING seq";
+                   VALUES (:queue, :at, :action, :target, :tasks, :actor, :reason) RETURNING seq";
         let tasks = i64::try_from(tasks).unwrap_or(i64::MAX);
         let at = self.now.as_millis();
-        let values = params![self.queue.id, at, action.as_str(), target, tasks, actor.name, actor.reason];
+        let values = named_params! {
+            ":queue": self.queue.id,
+            ":at": at,
+            ":action": action.as_str(),
+            ":target": target,
+            ":tasks": tasks,
+            ":actor": actor.name,
+            ":reason": actor.reason,
+        };
         let seq: i64 = self.conn.query_one(sql, values, |row| row.get(0))?;
         if seq % TRIM_EVERY == 0 {
             self.trim_audit()?;
@@ -44,13 +52,13 @@ pub(super) fn list(view: &View<'_>, query: &AuditQuery) -> JobResult<Vec<AuditEn
     };
     let read = |row: &Row<'_>| {
         Ok(AuditEntry {
-            position: row.get::<i64>(0)?.to_string(),
-            at: Timestamp::from_millis(row.get(1)?),
+            position: row.get::<i64>("seq")?.to_string(),
+            at: Timestamp::from_millis(row.get("at")?),
             queue: query.queue.clone(),
-            action: AuditAction::from_name(&row.get::<String>(2)?),
-            target: row.get(3)?,
-            tasks: row.get(4)?,
-            actor: Actor::new(row.get::<String>(5)?, row.get::<String>(6)?),
+            action: AuditAction::from_name(&row.get::<String>("action")?),
+            target: row.get("target")?,
+            tasks: row.get("tasks")?,
+            actor: Actor::new(row.get::<String>("actor")?, row.get::<String>("reason")?),
             _non_exhaustive: NonExhaustive,
         })
     };

@@ -1,4 +1,4 @@
-//! `TaskAction::Change`, which states the rules.
+//! Changes the priority, the attempt limit or the due time of a task in the backlog. `TaskAction::Change` states the rules.
 
 use dtq_core::store::{ActionOutcome, ChangeRefusal, CheckedChanges};
 use dtq_core::types::{Policy, Status, Timestamp};
@@ -32,7 +32,9 @@ pub(super) fn refusal_of_change(head: &Head, changes: &CheckedChanges, now: Time
         ChangeRefusal::Ordered
     } else if changes.due.instant().is_some() && head.flags.merges_calls() {
         ChangeRefusal::MergesCalls
-    } else if due.zip(head.expires_at()).is_some_and(|(due, expiry)| due >= expiry) {
+    } else if let Some(due) = due
+        && head.expires_at().is_some_and(|expiry| due >= expiry)
+    {
         ChangeRefusal::WouldExpire
     } else {
         return None;
@@ -43,9 +45,10 @@ pub(super) fn refusal_of_change(head: &Head, changes: &CheckedChanges, now: Time
 pub(super) fn change_task(txn: &mut QueueTxn<'_>, mut head: Head, changes: &CheckedChanges) -> JobResult<()> {
     let priority = changes.priority.unwrap_or(head.priority);
     let max_attempts = changes.max_attempts.map_or(head.policy.max_attempts, Policy::attempt_limit);
-    let has_new_options = (priority, max_attempts) != (head.priority, head.policy.max_attempts);
+    let has_new_options = priority != head.priority || max_attempts != head.policy.max_attempts;
     if has_new_options {
-        (head.priority, head.policy.max_attempts) = (priority, max_attempts);
+        head.priority = priority;
+        head.policy.max_attempts = max_attempts;
         let sql = "UPDATE tasks SET new_priority = ?2, max_attempts = ?3 WHERE seq = ?1";
         txn.conn.execute(sql, params![head.seq, priority.level(), max_attempts])?;
     }

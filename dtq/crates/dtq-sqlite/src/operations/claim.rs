@@ -8,7 +8,7 @@ use dtq_core::types::{EventKind, Status, Timestamp};
 use super::deliveries::Deliveries;
 use super::transitions::TaskEnd;
 use super::{
-    clock_steps, declared_limits, reclaim, redelivery, resumptions, schedule_runs, selection, steps, suspects,
+    clock_changes, declared_limits, reclaim, redelivery, resumptions, schedule_runs, selection, steps, suspects,
 };
 use crate::errors::JobResult;
 use crate::task_format::{Head, PARKED, SEQUENCE_MASK, TaskFlags, status_code};
@@ -24,7 +24,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
         return Ok(ClaimReply::default());
     };
 
-    clock_steps::recover(&mut queue_txn)?;
+    clock_changes::recover(&mut queue_txn)?;
     if claim.kind == ClaimKind::Resumptions {
         return resumptions::claim(&mut queue_txn, claim);
     }
@@ -49,7 +49,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
         expire_ready(&mut queue_txn)?;
         queue_txn = wake_workflows(txn, claim)?;
     }
-    queue_txn.release_expired_holds()?;
+    queue_txn.unblock_expired_groups()?;
     if needs_upkeep {
         promote(&mut queue_txn)?;
     }
@@ -64,8 +64,9 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
 
     let next_due = next_due(&queue_txn, claimed.next_start)?;
     // A check costs little, so the store does not compute when a lease expires.
-    let waits = claimed.deliveries.is_empty() || claimed.free_slots() > 0;
-    let next_upkeep = next_sweep.or((waits && queue_txn.queue.running() > 0).then_some(RECLAIM_INTERVAL));
+    let will_wait = claimed.deliveries.is_empty() || claimed.free_slots() > 0;
+    let next_reclaim = if will_wait && queue_txn.queue.running() > 0 { Some(RECLAIM_INTERVAL) } else { None };
+    let next_upkeep = next_sweep.or(next_reclaim);
     let Deliveries { deliveries, more, over_quota, lost, .. } = claimed;
     Ok(ClaimReply {
         deliveries,
@@ -100,16 +101,16 @@ fn needs_upkeep(txn: &QueueTxn<'_>) -> JobResult<bool> {
           UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?6 AND key <= ?2
           UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?7 AND key BETWEEN ?8 AND ?9 AND flags & ?10 <> 0");
     let params = [
-        txn.queue.id,
-        txn.now.as_millis(),
-        status_code(Status::Delayed),
-        status_code(Status::Retrying),
-        status_code(Status::Waiting),
-        status_code(Status::Running),
-        status_code(Status::Queued),
-        PARKED,
-        PARKED | SEQUENCE_MASK,
-        TaskFlags::SUSPECT,
+        txn.queue.id,                  // ?1
+        txn.now.as_millis(),           // ?2
+        status_code(Status::Delayed),  // ?3
+        status_code(Status::Retrying), // ?4
+        status_code(Status::Waiting),  // ?5
+        status_code(Status::Running),  // ?6
+        status_code(Status::Queued),   // ?7
+        PARKED,                        // ?8
+        PARKED | SEQUENCE_MASK,        // ?9
+        TaskFlags::SUSPECT.bits(),     // ?10
     ];
     txn.conn.exists(sql, params)
 }

@@ -60,7 +60,7 @@ impl QueueTxn<'_> {
         let has_backlog = has_more_rows || self.conn.shrink()?;
         let pause = if has_backlog { BACKLOG_INTERVAL } else { INTERVAL };
         lock(&self.shared.cleanup_pauses).insert(self.queue.id, self.now..self.now.plus(pause));
-        Ok(has_backlog.then_some(pause))
+        Ok(if has_backlog { Some(pause) } else { None })
     }
 
     fn expired_records(&self) -> JobResult<Vec<Head>> {

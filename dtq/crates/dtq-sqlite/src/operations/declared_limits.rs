@@ -6,6 +6,7 @@ use dtq_core::store::{Claim, DECLARATION_TTL, DeclaredLimits, QueueManifest, Str
 use dtq_core::types::{DeclaredQueueLimits, GroupLimits, QueueName, Rate};
 use rusqlite::params;
 
+use crate::database::columns::insert_row;
 use crate::database::row::Row;
 use crate::errors::JobResult;
 use crate::limit_format::{rate_at, read_declared, read_groups, write_declared};
@@ -20,7 +21,8 @@ pub(super) fn are_stored(txn: &QueueTxn<'_>, claim: &Claim) -> JobResult<bool> {
 
 /// Stores the limits of a manifest, or withdraws them if `own` is `None`, and applies the result.
 pub(super) fn set(txn: &mut Txn<'_>, queue: &QueueName, hash: &str, own: Option<&QueueManifest>) -> JobResult<()> {
-    let (name, now) = (queue.as_str(), txn.now.as_millis());
+    let name = queue.as_str();
+    let now = txn.now.as_millis();
     // The clock may have been set back.
     txn.conn.execute(
         "UPDATE declared_limits SET declared_at = ?2 WHERE queue = ?1 AND declared_at > ?2",
@@ -35,8 +37,13 @@ pub(super) fn set(txn: &mut Txn<'_>, queue: &QueueName, hash: &str, own: Option<
         txn.conn.execute(sql, params![name, hash, write_declared(own), now])?;
     }
 
+    apply_strictest(txn, queue)
+}
+
+/// Merges the limits of all stored manifests, and applies the result.
+fn apply_strictest(txn: &mut Txn<'_>, queue: &QueueName) -> JobResult<()> {
     let sql = "SELECT json FROM declared_limits WHERE queue = ?1 ORDER BY manifest";
-    let current = txn.conn.query_all(sql, [name], |row| Ok(read_declared(queue, &row.get::<String>(0)?)))?;
+    let current = txn.conn.query_all(sql, [queue.as_str()], |row| Ok(read_declared(queue, &row.get::<String>(0)?)))?;
     let mut of_queue = None;
     let mut tasks: BTreeMap<String, DeclaredLimits> = BTreeMap::new();
     for manifest in current.into_iter().flatten() {
@@ -46,6 +53,7 @@ pub(super) fn set(txn: &mut Txn<'_>, queue: &QueueName, hash: &str, own: Option<
             *merged = std::mem::take(merged).strictest(limits);
         }
     }
+    // All names of one task get the same limits.
     let with_aliases: Vec<_> = tasks.values().filter(|limits| limits.counted_as.is_some()).cloned().collect();
     for own in tasks.values_mut() {
         let shared = with_aliases.iter().filter(|other| other.counted_as == own.counted_as);
@@ -66,7 +74,10 @@ fn apply(
     of_queue: Option<DeclaredQueueLimits>,
     tasks: &[(String, DeclaredLimits)],
 ) -> JobResult<()> {
-    let mut changed = of_queue.map_or(Ok(false), |limits| txn.declare_queue_limits(&limits))?;
+    let mut changed = match of_queue {
+        Some(limits) => txn.declare_queue_limits(&limits)?,
+        None => false,
+    };
     let sql =
         "SELECT declared, declared_rate, groups, batch_size, counted_as FROM limits WHERE queue = ?1 AND name = ?2";
     let mut stored = Vec::new();
@@ -81,13 +92,16 @@ fn apply(
         if new == old {
             continue;
         }
-        let sql = "INSERT INTO limits (queue, name, declared, declared_rate, groups, batch_size, counted_as)
-                   VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)
-                   ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared, declared_rate = excluded.declared_rate,
-                       groups = excluded.groups, batch_size = excluded.batch_size, counted_as = excluded.counted_as";
-        let (rate, groups) = (new.rate.map(Rate::write), new.groups.map(GroupLimits::write));
-        txn.conn
-            .execute(sql, params![txn.queue.id, name, new.concurrency, rate, groups, new.batch_size, new.counted_as])?;
+        insert_row!(txn.conn, "INSERT INTO limits", {
+            queue: txn.queue.id,
+            name: name,
+            declared: new.concurrency,
+            declared_rate: new.rate.map(Rate::write),
+            groups: new.groups.map(GroupLimits::write),
+            batch_size: new.batch_size,
+            counted_as: new.counted_as,
+        }, "ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared, declared_rate = excluded.declared_rate,
+                groups = excluded.groups, batch_size = excluded.batch_size, counted_as = excluded.counted_as")?;
         if new.groups.unwrap_or_default().rate != old.groups.unwrap_or_default().rate {
             txn.begin_rescoring(name)?;
         }
@@ -104,15 +118,15 @@ fn apply(
 /// back, unless the other name is now a task of its own. `all` has the stored limits of the declared names.
 fn former_link(own: &DeclaredLimits, all: &[Option<DeclaredLimits>]) -> Option<String> {
     let linked = all.iter().flatten().filter(|other| other.counted_as == own.counted_as);
-    own.counted_as.clone().filter(|_| linked.count() == 1)
+    if linked.count() == 1 { own.counted_as.clone() } else { None }
 }
 
 fn read(row: &Row<'_>) -> JobResult<DeclaredLimits> {
     Ok(DeclaredLimits {
-        concurrency: row.get(0)?,
-        rate: rate_at(row, 1)?,
-        groups: row.get::<Option<String>>(2)?.as_deref().and_then(read_groups),
-        batch_size: row.get(3)?,
-        counted_as: row.get(4)?,
+        concurrency: row.get("declared")?,
+        rate: rate_at(row, "declared_rate")?,
+        groups: row.get::<Option<String>>("groups")?.as_deref().and_then(read_groups),
+        batch_size: row.get("batch_size")?,
+        counted_as: row.get("counted_as")?,
     })
 }

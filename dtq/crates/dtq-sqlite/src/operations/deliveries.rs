@@ -3,12 +3,13 @@
 use std::ops::RangeInclusive;
 
 use dtq_core::store::{BATCH, Claim, LostAttempt};
-use dtq_core::types::{Delivery, EventKind, Status, Timestamp};
+use dtq_core::types::{Delivery, Status, Timestamp};
 
+use super::transitions::RunningState;
 use super::workers;
 use crate::errors::JobResult;
 use crate::limits::parked::Candidate;
-use crate::task_format::{Body, Grant, Head, OPEN, delivery, head_and_body, millis, sql_int, status_code};
+use crate::task_format::{Body, Grant, Head, delivery, head_and_body, millis, sql_int, status_code};
 use crate::transaction::QueueTxn;
 
 /// A claim is full once its payloads have this size, so that it does not hold the lock for long.
@@ -80,10 +81,11 @@ impl<'a> Deliveries<'a> {
 
     /// Reduces the number of free slots to what the concurrency limit and the rate of the queue permit. Returns true if that reduced it.
     pub(super) fn limit_to(&mut self, left: Option<u64>) -> bool {
-        let Some(left) = left.and_then(|left| usize::try_from(left).ok()).filter(|&left| left < self.free_slots())
-        else {
+        let Some(left) = left else { return false };
+        let left = usize::try_from(left).unwrap_or(usize::MAX);
+        if left >= self.free_slots() {
             return false;
-        };
+        }
         self.max = self.deliveries.len() + left;
         true
     }
@@ -96,23 +98,13 @@ impl<'a> Deliveries<'a> {
             None => *self.worker.insert(workers::record_activity(txn.conn, txn.now, &self.claim.worker)?),
         };
 
-        let sql = "UPDATE tasks SET status = ?2, key = ?3, token = ?4, settled = ?5, started_at = ?6, worker = ?7
-                   WHERE seq = ?1";
-        let running = status_code(Status::Running);
-        let at = txn.now;
-        txn.conn.execute(sql, [head.seq, running, self.lease_until, number, OPEN, at.as_millis(), worker])?;
-
-        // A redelivered task keeps its attempt.
-        if head.status != Status::Running {
-            txn.queue.count_transition(Some(head.status), Status::Running);
-            txn.queue.event(EventKind::Started, head.attempt, head.id());
-        }
+        txn.make_running(head, &RunningState { worker, grant: number, lease_until: self.lease_until })?;
         if self.has_quota(&body.name) {
             self.quota_left = self.quota_left.saturating_sub(1);
         }
 
         let id = head.id().in_queue(&self.claim.queue);
-        let grant = Grant { worker: &self.claim.worker, number, at };
+        let grant = Grant { worker: &self.claim.worker, number, at: txn.now };
         let payload = body.payload(txn.conn, head)?;
         self.bytes += payload.len();
         self.deliveries.push(delivery(id, head, body, payload, &grant));

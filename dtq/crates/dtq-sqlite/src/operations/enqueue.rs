@@ -57,10 +57,10 @@ pub(super) fn within_depth(
 /// Returns the reply for a task if another task has its idempotency key.
 pub(super) fn duplicate(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
     if let Some(idempotency) = &task.idempotency
-        && let Some((holder, Some(head))) = txn.holder_for(task, Kind::Idempotency, &idempotency.key)?
+        && let Some((owner, Some(head))) = txn.owner_for(task, Kind::Idempotency, &idempotency.key)?
     {
-        let id = holder.task.in_queue(&task.queue);
-        let other_arguments = txn.differs(holder.task, &task.payload)?;
+        let id = owner.task.in_queue(&task.queue);
+        let other_arguments = txn.differs(owner.task, &task.payload)?;
         return Ok(Some(if head.status.is_terminal() {
             EnqueueOutcome::Existing { id, other_arguments }
         } else {
@@ -76,23 +76,26 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
     if let Some(reply) = duplicate(txn, task)? {
         return Ok(Some(reply));
     }
-    let Some(unique) = task.unique.as_ref().filter(|_| !task.expires_on_arrival()) else { return Ok(None) };
+    let Some(unique) = &task.unique else { return Ok(None) };
+    if task.expires_on_arrival() {
+        return Ok(None);
+    }
     if unique.mode.merges_calls() {
         return txn.merge(task);
     }
-    let Some((holder, head)) = txn.holder_for(task, Kind::Unique, &unique.key)? else {
+    let Some((owner, head)) = txn.owner_for(task, Kind::Unique, &unique.key)? else {
         return Ok(None);
     };
     let head = head.filter(|head| !head.status.is_terminal());
-    if head.is_none() && !holder.has_period() {
+    if head.is_none() && !owner.has_period() {
         return Ok(None);
     }
 
     if let Some(head) = &head {
         txn.join(head, task)?;
     }
-    let id = holder.task.in_queue(&task.queue);
-    Ok(Some(EnqueueOutcome::Existing { id, other_arguments: txn.differs(holder.task, &task.payload)? }))
+    let id = owner.task.in_queue(&task.queue);
+    Ok(Some(EnqueueOutcome::Existing { id, other_arguments: txn.differs(owner.task, &task.payload)? }))
 }
 
 /// Returns true if a task is in another group than a call.
@@ -118,19 +121,22 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     let sequence = txn.queue.next_sequence();
     // A task that expires before it is due is checked at its expiry.
     let ttl_from = txn.now.minus(task.age);
-    let limit = task.policy.ttl.map(|ttl| ttl_from.plus(ttl));
-    let due = due(task.delay(), txn.now).map(|due| limit.map_or(due, |limit| limit.min(due)));
+    let expires_at = task.policy.ttl.map(|ttl| ttl_from.plus(ttl));
+    let until_expiry = |time: Timestamp| expires_at.map_or(time, |expires_at| expires_at.min(time));
+    let due = due(task.delay(), txn.now).map(until_expiry);
     let merges = task.merge_key().is_some();
     let may_wait = task.ordered.is_some() || merges && due.is_none();
     let (status, key) = if may_wait && txn.has_predecessor(task)? {
-        (Status::Waiting, limit.map_or(Timestamp::NEVER, |limit| limit.min(Timestamp::NEVER)).as_millis())
+        (Status::Waiting, until_expiry(Timestamp::NEVER).as_millis())
     } else if let Some(due) = due {
         (Status::Delayed, due.as_millis())
+    } else if prepare_lane(txn, task)? {
+        (Status::Queued, place(task.priority, sequence) | PARKED)
     } else {
-        (Status::Queued, place(task.priority, sequence) | if prepare_lane(txn, task)? { PARKED } else { 0 })
+        (Status::Queued, place(task.priority, sequence))
     };
 
-    let wait = due.and(delay(task.delay()));
+    let wait = if due.is_some() { delay(task.delay()) } else { None };
     let seq = NewRow { task, queue: txn.queue.id, status, key, sequence, now: txn.now, wait }.insert(txn.conn)?;
 
     let id = LocalId { seq, priority: task.priority, enqueued_at: txn.now };
@@ -154,15 +160,24 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     Ok(id.in_queue(&task.queue))
 }
 
-/// Returns the stored failure handler of a task, with the payload and the metadata that it gets.
-pub(super) fn failure_handler_of(txn: &QueueTxn<'_>, head: &Head) -> JobResult<(Option<String>, Bytes, Metadata)> {
+/// The stored failure handler of a task, with the payload and the metadata that it gets.
+pub(super) struct StoredHandler {
+    /// A [`FailureHandler`] as JSON.
+    pub(super) handler: Option<String>,
+    pub(super) payload: Bytes,
+    pub(super) metadata: Metadata,
+}
+
+pub(super) fn failure_handler_of(txn: &QueueTxn<'_>, head: &Head) -> JobResult<StoredHandler> {
     let sql = "SELECT on_failure, payload, meta FROM tasks WHERE seq = ?1";
-    txn.conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, row.get(1)?, metadata_at(row, 2)?)))
+    txn.conn.query_one(sql, [head.seq], |row| {
+        Ok(StoredHandler { handler: row.get(0)?, payload: row.get(1)?, metadata: metadata_at(row, 2)? })
+    })
 }
 
 /// Enqueues the task that handles the permanent failure or the expiry of another one.
 pub(super) fn insert_failure_handler(txn: &mut QueueTxn<'_>, failed: &Head, failure: &Failure) -> JobResult<()> {
-    let (handler, payload, metadata) = failure_handler_of(txn, failed)?;
+    let StoredHandler { handler, payload, metadata } = failure_handler_of(txn, failed)?;
     let id = failed.id().in_queue(&txn.queue.name);
     let Some(handler) = handler.and_then(|text| serde_json::from_str::<FailureHandler>(&text).ok()) else {
         tracing::error!(task_id = %id, "on_failure task not enqueued: its stored form is damaged");
@@ -193,5 +208,5 @@ pub(super) fn due(delay: Delay, now: Timestamp) -> Option<Timestamp> {
         Delay::After(delay) => Timestamp::from_millis(now.as_millis().saturating_add(millis(delay))),
         Delay::At(at) => at,
     };
-    (due > now).then_some(due)
+    if due > now { Some(due) } else { None }
 }

@@ -12,9 +12,7 @@ use super::reports::Reports;
 use super::{failing, reports, steps, task_keys, workers, workflows};
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::task_format::{
-    Body, HEAD_AND_BODY, Head, LocalId, SEQUENCE_MASK, count_at, head_and_body, queue_name, status_code,
-};
+use crate::task_format::{Body, Head, LocalId, SEQUENCE_MASK, count_at, head_and_body, queue_name, status_code};
 use crate::transaction::View;
 use crate::transaction::queue_row::Queue;
 
@@ -39,36 +37,36 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     );
     let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?, RecordColumns::read(row)?));
     let local = LocalId::of(id);
-    let found = view.conn.query_optional(sql, params![local.seq, id.queue().as_str()], read);
-    match found? {
-        Some((head, body, tail)) if head.id() == local && !head.is_past_retention(view.now) => {
-            let attempts = attempts(view, head.seq)?;
-            let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
-            let aliases = task_keys::aliases(view, &head)?;
-            let reports = reports::of_task(view, &head)?;
-            let waits_for = workflows::waits_for(view, &head)?;
-            let parent = steps::parent(view.conn, &head)?.map(|(workflow, _)| workflow);
-            let has_attempt = matches!(head.status, Status::Running | Status::Succeeded);
-            let started_at = has_attempt.then_some(head.started_at);
-            let worker = if has_attempt { workers::id_of(view.conn, head.worker)? } else { None };
-            let record = record(id.clone(), head, body, tail, attempts, reports);
-            Ok(Some(Record { idempotency_key, unique_key, aliases, waits_for, parent, started_at, worker, ..record }))
-        }
-        _ => Ok(None),
+    let found = view.conn.query_optional(sql, params![local.seq, id.queue().as_str()], read)?;
+    let Some((head, body, tail)) = found else { return Ok(None) };
+    if head.id() != local || head.is_past_retention(view.now) {
+        return Ok(None);
     }
+
+    let attempts = attempts(view, head.seq)?;
+    let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
+    let aliases = task_keys::aliases(view, &head)?;
+    let reports = reports::of_task(view, &head)?;
+    let waits_for = workflows::waits_for(view, &head)?;
+    let parent = steps::parent(view.conn, &head)?.map(|(workflow, _)| workflow);
+    let has_attempt = matches!(head.status, Status::Running | Status::Succeeded);
+    let started_at = if has_attempt { Some(head.started_at) } else { None };
+    let worker = if has_attempt { workers::id_of(view.conn, head.worker)? } else { None };
+    let record = record(id.clone(), head, body, tail, attempts, reports);
+    Ok(Some(Record { idempotency_key, unique_key, aliases, waits_for, parent, started_at, worker, ..record }))
 }
 
 impl RecordColumns {
     fn read(row: &Row<'_>) -> JobResult<Self> {
-        let result = row.get(HEAD_AND_BODY + 1)?;
+        let result = row.get("result")?;
         Ok(Self {
-            finished_at: Timestamp::from_millis(row.get(HEAD_AND_BODY)?),
+            finished_at: Timestamp::from_millis(row.get("finished_at")?),
             result,
-            payload: row.get(HEAD_AND_BODY + 6)?,
-            requeues: count_at(row, HEAD_AND_BODY + 2)?,
-            earlier: count_at(row, HEAD_AND_BODY + 3)?,
-            discarded_at: row.get::<Option<i64>>(HEAD_AND_BODY + 4)?.map(Timestamp::from_millis),
-            on_failure: row.get::<Option<String>>(HEAD_AND_BODY + 5)?.and_then(|text| serde_json::from_str(&text).ok()),
+            payload: row.get("payload")?,
+            requeues: count_at(row, "requeues")?,
+            earlier: count_at(row, "earlier")?,
+            discarded_at: row.get::<Option<i64>>("discarded_at")?.map(Timestamp::from_millis),
+            on_failure: row.get::<Option<String>>("on_failure")?.and_then(|text| serde_json::from_str(&text).ok()),
         })
     }
 }
@@ -76,13 +74,13 @@ impl RecordColumns {
 fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec<Attempt>, reports: Reports) -> Record {
     let due_at = head.due_at();
     let RecordColumns { requeues, earlier, discarded_at, .. } = tail;
+    let requeued = if head.was_requeued() {
+        Some(RequeueInfo { times: requeues, attempts: earlier, at: head.requeued_at, _non_exhaustive: NonExhaustive })
+    } else {
+        None
+    };
     Record {
-        requeued: head.was_requeued().then_some(RequeueInfo {
-            times: requeues,
-            attempts: earlier,
-            at: head.requeued_at,
-            _non_exhaustive: NonExhaustive,
-        }),
+        requeued,
         discarded_at,
         id,
         task: body.name,
@@ -102,7 +100,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         on_failure: tail.on_failure,
         started_at: None,
         worker: None,
-        finished_at: head.status.is_terminal().then_some(tail.finished_at),
+        finished_at: if head.status.is_terminal() { Some(tail.finished_at) } else { None },
         attempts,
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
         idempotency_key: None,
@@ -153,7 +151,7 @@ pub(super) fn queue_status(view: &View<'_>, name: &QueueName) -> JobResult<Queue
     })
 }
 
-/// Returns since when the oldest ready task is ready. Reads the first task and the first skipped task of each priority.
+/// Returns since when the oldest ready task is ready. Reads the first task and the first parked task of each priority.
 fn oldest_ready(view: &View<'_>, queue: &Queue) -> JobResult<Option<Timestamp>> {
     let sql = "SELECT key, started_at FROM tasks WHERE queue = ?1 AND status = ?2 AND key > ?3 ORDER BY key LIMIT 1";
     let read = |row: &Row<'_>| Ok((row.get::<i64>(0)?, Timestamp::from_millis(row.get(1)?)));

@@ -1,4 +1,5 @@
-//! The [kept steps](KeptStep) of a queue. Their rows in `parents` have the time of their next check.
+//! A [kept step](KeptStep) is a finished task whose record outlives its retention, because a requeue of its workflow may
+//! need it. Workers check these steps periodically. Their rows in `parents` have the time of their next check.
 
 use dtq_core::store::{BATCH, KeptStep};
 use dtq_core::types::{QueueName, Status, Timestamp};
@@ -24,12 +25,9 @@ pub(super) fn due(txn: &mut Txn<'_>, queue: &QueueName) -> JobResult<Vec<KeptSte
         let pause = txn.now.since(finished_at).clamp(KeptStep::MIN_PAUSE, KeptStep::MAX_PAUSE);
         txn.check_step_at(id.seq, Some(txn.now.plus(pause)))?;
         // If its parent is damaged, the step is kept for the full 30 days.
-        steps.extend(workflow.parse().map(|workflow| KeptStep {
-            id: id.in_queue(queue),
-            finished_at,
-            workflow,
-            number,
-        }));
+        if let Ok(workflow) = workflow.parse() {
+            steps.push(KeptStep { id: id.in_queue(queue), finished_at, workflow, number });
+        }
     }
     Ok(steps)
 }
@@ -43,7 +41,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, queue: &QueueName, steps: &[KeptStep]) -
         let is_kept = txn.conn.exists(sql, [LocalId::of(&step.id).seq, step.finished_at.as_millis()])?;
         if is_kept && let Some(head) = txn.find_task(&step.id)? {
             txn.uncount_record(&head);
-            txn.delete(head.seq, true, head.keyed, head.flags)?;
+            txn.delete(&head)?;
         }
     }
     Ok(())
@@ -51,8 +49,10 @@ pub(super) fn delete(txn: &mut Txn<'_>, queue: &QueueName, steps: &[KeptStep]) -
 
 /// Returns true if a task that ends with this status becomes a kept step. A dead letter is kept anyway.
 pub(super) fn is_kept(head: &Head, status: Status) -> bool {
-    head.flags.is_step()
-        && if status == Status::Succeeded { head.was_requeued() } else { head.flags.is_started_workflow() }
+    if !head.flags.is_step() {
+        return false;
+    }
+    if status == Status::Succeeded { head.was_requeued() } else { head.flags.is_started_workflow() }
 }
 
 impl QueueTxn<'_> {

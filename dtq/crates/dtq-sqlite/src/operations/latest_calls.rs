@@ -7,6 +7,7 @@ use dtq_core::types::{CallOrigin, CallStamp, NewTask, TaskId, Timestamp, stored_
 use rusqlite::params;
 
 use super::order;
+use crate::database::columns::insert_row;
 use crate::database::row::Row;
 use crate::errors::JobResult;
 use crate::task_format::{Head, LocalId};
@@ -23,21 +24,27 @@ pub(super) struct LatestCall {
 
 impl LatestCall {
     fn read(row: &Row<'_>) -> JobResult<Option<Self>> {
-        let Ok(task) = row.get::<String>(0)?.parse() else { return Ok(None) };
-        let stamp = Option::zip(row.get(3)?, row.get(4)?).map(|(sender, number)| CallStamp { sender, number });
+        let Ok(task) = row.get::<String>("task")?.parse() else { return Ok(None) };
+        let stamp = match (row.get("sender")?, row.get("number")?) {
+            (Some(sender), Some(number)) => Some(CallStamp { sender, number }),
+            _ => None,
+        };
         Ok(Some(Self {
             task,
-            called_at: Timestamp::from_millis(row.get(1)?),
-            row_seq: row.get(2)?,
+            called_at: Timestamp::from_millis(row.get("called_at")?),
+            row_seq: row.get("row_seq")?,
             stamp,
-            arguments: row.get(5)?,
+            arguments: row.get("arguments")?,
         }))
     }
 
-    /// Returns true if this call was made after that of a row.
+    /// Returns true if this call was made after that of an outbox row.
     fn is_newer(&self, origin: &CallOrigin, now: Timestamp) -> bool {
         let Some(row) = origin.row else { return false };
-        if let Some((own, other)) = self.stamp.zip(origin.stamp).filter(|(own, other)| own.sender == other.sender) {
+        if let Some(own) = self.stamp
+            && let Some(other) = origin.stamp
+            && own.sender == other.sender
+        {
             return own.number > other.number;
         }
         // A time in the future proves nothing, because the clock was set back.
@@ -55,7 +62,10 @@ fn merge_keys(groups: &[(String, String)]) -> impl Iterator<Item = &(String, Str
 }
 
 fn hash_of(call: &NewTask) -> Option<i64> {
-    (!stored_secrets::any(&call.payload)).then(|| canonical::payload_hash(&call.payload).cast_signed())
+    if stored_secrets::any(&call.payload) {
+        return None;
+    }
+    Some(canonical::payload_hash(&call.payload).cast_signed())
 }
 
 impl QueueTxn<'_> {
@@ -78,30 +88,24 @@ impl QueueTxn<'_> {
 
     /// Stores the latest call under the key of `call`.
     pub(super) fn write_latest_call(&self, call: &NewTask, latest: &LatestCall) -> JobResult<()> {
-        let sql = "INSERT INTO latest_calls (queue, name, grp, task, expires_at, called_at, row_seq, sender, number, arguments)
-                   VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)
-                   ON CONFLICT (queue, name, grp) DO UPDATE SET task = excluded.task, called_at = excluded.called_at,
-                       row_seq = excluded.row_seq, sender = excluded.sender, number = excluded.number,
-                       arguments = excluded.arguments, is_open = 1,
-                       expires_at = max(latest_calls.expires_at, excluded.expires_at)";
         let retention = if self.uses_outbox(call)? { CallOrigin::RETENTION_WITH_OUTBOX } else { CallOrigin::RETENTION };
         let (sender, number) = latest.stamp.map(|stamp| (stamp.sender, stamp.number)).unzip();
         for (name, key) in order::groups(call) {
-            self.conn.execute(
-                sql,
-                params![
-                    self.queue.id,
-                    name,
-                    key,
-                    latest.task.to_string(),
-                    self.now.plus(retention).as_millis(),
-                    latest.called_at.as_millis(),
-                    latest.row_seq,
-                    sender,
-                    number,
-                    latest.arguments
-                ],
-            )?;
+            insert_row!(self.conn, "INSERT INTO latest_calls", {
+                queue: self.queue.id,
+                name: name,
+                grp: key,
+                task: latest.task.to_string(),
+                expires_at: self.now.plus(retention).as_millis(),
+                called_at: latest.called_at.as_millis(),
+                row_seq: latest.row_seq,
+                sender: sender,
+                number: number,
+                arguments: latest.arguments,
+            }, "ON CONFLICT (queue, name, grp) DO UPDATE SET task = excluded.task, called_at = excluded.called_at,
+                    row_seq = excluded.row_seq, sender = excluded.sender, number = excluded.number,
+                    arguments = excluded.arguments, is_open = 1,
+                    expires_at = max(latest_calls.expires_at, excluded.expires_at)")?;
         }
         if call.aliases.is_empty() {
             return Ok(());

@@ -7,14 +7,29 @@ use rusqlite::params;
 
 use super::inspect::read_failure;
 use super::{task_keys, workflows};
+use crate::database::columns::position_in;
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::{JobError, JobResult};
-use crate::task_format::{HEAD, Head, PARKED, count_at, head, metadata_at, sql_int, status_code};
+use crate::task_format::{Head, PARKED, count_at, head, metadata_at, sql_int, status_code};
 use crate::transaction::View;
 
 /// A payload of this size counts as another examined task, because SQLite reads all of it.
 const BYTES_PER_TASK: u64 = 64 << 10;
+
+/// The columns of a [`TaskSummary`]. `?2` is the length of the payload preview.
+macro_rules! summary_columns {
+    () => {
+        concat!(head!(), ", name, finished_at, requeues, substr(payload, 1, ?2) AS preview, meta, grp")
+    };
+}
+
+/// Returns the position of a column in `summary_columns!`.
+macro_rules! col {
+    ($name:literal) => {
+        const { position_in(summary_columns!(), $name) }
+    };
+}
 
 /// A position among the tasks of one status.
 #[derive(Clone, Copy)]
@@ -92,11 +107,7 @@ fn small_group<'a>(view: &View<'_>, query: &'a TaskQuery) -> JobResult<Option<&'
 }
 
 fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSummary, Head)> {
-    let sql = concat!(
-        "SELECT ",
-        head!(),
-        ", name, finished_at, requeues, substr(payload, 1, ?2), meta, grp FROM tasks WHERE seq = ?1"
-    );
+    let sql = concat!("SELECT ", summary_columns!(), " FROM tasks WHERE seq = ?1");
     view.conn.query_one(sql, params![seq, sql_int(TaskSummary::PAYLOAD_PREVIEW)], |row| {
         let head = Head::read(row)?;
         Ok((summary(view, query, row, &head)?, head))
@@ -108,8 +119,10 @@ fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSum
 /// The key of a running task changes with each renewal. Running tasks are therefore sorted by the order in which they
 /// were enqueued; there are no more of them than the workers have slots.
 ///
-/// Ready tasks that were skipped are in another part of the index. The query reads each part only as far as the page
-/// needs.
+/// Parked tasks are in another part of the index than other ready tasks. The query reads each part only as far as the
+/// page needs.
+///
+/// Parameters: `?1` the queue, `?2` the status, `?3` and `?4` the [`Cursor`], `?5` the limit, `?6` the group.
 fn statement(status: Status, newest: bool, has_group: bool) -> String {
     let source = if has_group {
         "INDEXED BY tasks_of_group WHERE grp || '' = ?6 AND grp IS NOT NULL"
@@ -146,11 +159,12 @@ fn statement(status: Status, newest: bool, has_group: bool) -> String {
 }
 
 fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: &Head) -> JobResult<TaskSummary> {
-    let finished_at = head.status.is_terminal().then_some(row.get(HEAD + 1).map(Timestamp::from_millis)?);
+    let finished_at = Timestamp::from_millis(row.get(col!("finished_at"))?);
+    let finished_at = if head.status.is_terminal() { Some(finished_at) } else { None };
     let (idempotency_key, unique_key) = task_keys::of_task(view, head)?;
     Ok(TaskSummary {
         id: head.id().in_queue(&query.queue),
-        task: row.get(HEAD)?,
+        task: row.get(col!("name"))?,
         status: head.status,
         attempt: head.attempt,
         max_attempts: head.policy.max_attempts,
@@ -161,17 +175,17 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: &Head) -> Jo
             Status::Running => None,
             _ => finished_at.or(Some(head.started_at)),
         },
-        payload_preview: TaskSummary::start_of(&row.get::<Option<Bytes>>(HEAD + 3)?.unwrap_or_default()),
-        metadata: metadata_at(row, HEAD + 4)?,
+        payload_preview: TaskSummary::start_of(&row.get::<Option<Bytes>>(col!("preview"))?.unwrap_or_default()),
+        metadata: metadata_at(row, col!("meta"))?,
         idempotency_key,
         unique_key,
-        group: row.get(HEAD + 5)?,
+        group: row.get(col!("grp"))?,
         due_at: head.due_at(),
         waits_for: workflows::waits_for(view, head)?,
         finished_at,
         last_failure: last_failure(view.conn, head.seq)?,
-        requeues: count_at(row, HEAD + 2)?,
-        requeued_at: head.was_requeued().then_some(head.requeued_at),
+        requeues: count_at(row, col!("requeues"))?,
+        requeued_at: if head.was_requeued() { Some(head.requeued_at) } else { None },
         is_step: head.flags.is_step(),
         has_on_failure: head.flags.has_failure_handler(),
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),

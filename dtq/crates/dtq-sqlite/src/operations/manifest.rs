@@ -79,8 +79,8 @@ fn values(part: &ManifestPart) -> Vec<(String, String)> {
     }
 }
 
-/// Records that a worker declares values, by their subjects. Returns false for each of which a worker that started later declares
-/// another one.
+/// Records the values that a worker declares, by subject. Returns for each whether it applies. It does not if a worker
+/// that started later has declared a different value.
 fn try_declare(txn: &Txn<'_>, values: &[(String, String)], stamp: Option<Timestamp>) -> JobResult<Vec<bool>> {
     let stamp = stamp.map(Timestamp::as_millis);
     let newer = "SELECT 1 FROM declarations WHERE subject = ?1 AND value <> ?2 AND stamp >= ?3";

@@ -26,7 +26,7 @@ fn may_start(view: &View<'_>, lease: &Lease) -> JobResult<bool> {
     let task = params![token.row, lease.task_id.queue().as_str()];
     let Some(head) = view.conn.query_optional(TASK, task, Head::read)? else { return Ok(false) };
 
-    let is_current = head.id() == LocalId::of(&lease.task_id) && head.held_by(lease, &token);
+    let is_current = head.id() == LocalId::of(&lease.task_id) && head.has_lease(lease, &token);
     if !is_current || head.cancel_reason.is_some() || head.expired(view.now) {
         return Ok(false);
     }

@@ -57,10 +57,10 @@ impl QueueTxn<'_> {
     /// Merges a call into one task. Returns true if that continues from its checkpoint, so that the call needs a successor.
     fn merge_into(&mut self, mut head: Head, call: &NewTask) -> JobResult<bool> {
         let continues = self.continues(&head, &call.payload)?;
-        let due = self.merged_due_time(&head, call).filter(|_| !continues);
+        let due = if continues { None } else { self.merged_due_time(&head, call) };
         let changes_group = has_other_group(self, &head, call)?;
         let changes_lane = changes_group || call.priority > head.priority;
-        let kept_due = self.update_backoff(&head, call)?;
+        let own_due = self.update_backoff(&head, call)?;
         self.adopt_options(&mut head, call)?;
         if changes_group {
             self.change_group(&mut head, call.group.as_deref())?;
@@ -73,10 +73,10 @@ impl QueueTxn<'_> {
             (None, Status::Queued) => {}
             (None, Status::Waiting) => {
                 self.set_due(&head, Timestamp::NEVER)?;
-                // It may have missed its turn, because its time to live had ended.
+                // If its time to live had ended when it became the first, it was not made ready then.
                 self.start_if_first(head.seq)?;
             }
-            (None, _) => self.set_due(&head, kept_due)?,
+            (None, _) => self.set_due(&head, own_due)?,
         }
 
         let sql = "UPDATE tasks SET payload = ?2, meta = ?3 WHERE seq = ?1";
@@ -100,7 +100,7 @@ impl QueueTxn<'_> {
         let payload = self.arguments_of(successor)?;
         let continues = self.continues(head, &payload)?;
         if continues {
-            self.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![head.seq, &payload[..]])?;
+            self.set_payload(head.seq, &payload)?;
         }
         Ok(continues)
     }
@@ -113,17 +113,17 @@ impl QueueTxn<'_> {
     fn max_backoff(&self, failed: &Head, payload: &[u8]) -> JobResult<Option<Duration>> {
         let may_differ = stored_secrets::any(payload) || self.differs(failed.id(), payload)?;
         let backoff = Duration::from_secs(2_u64.saturating_pow(failed.attempt.saturating_sub(1)));
-        Ok(may_differ.then_some(backoff.min(MAX_CHANGED_BACKOFF)))
+        Ok(if may_differ { Some(backoff.min(MAX_CHANGED_BACKOFF)) } else { None })
     }
 
     /// Gives a task another group. If it is ready, it leaves its lane, and the caller gives it a new place.
     fn change_group(&mut self, head: &mut Head, group: Option<&str>) -> JobResult<()> {
         self.unpark(head)?;
-        let grouped = if group.is_some() { TaskFlags::GROUPED } else { 0 };
+        let grouped = if group.is_some() { TaskFlags::GROUPED.bits() } else { 0 };
         head.key = head.place();
-        head.flags.0 = head.flags.0 & !TaskFlags::GROUPED | grouped;
+        head.flags.set(TaskFlags::GROUPED, group.is_some());
         let sql = "UPDATE tasks SET grp = ?2, flags = flags & ~?3 | ?4 WHERE seq = ?1";
-        self.conn.execute(sql, params![head.seq, group, TaskFlags::GROUPED, grouped])
+        self.conn.execute(sql, params![head.seq, group, TaskFlags::GROUPED.bits(), grouped])
     }
 
     /// Returns the task that supersedes a running one if its attempt does not succeed. If the time to live of that task has
@@ -132,15 +132,21 @@ impl QueueTxn<'_> {
         if !head.flags.merges_calls() || head.flags.is_workflow() || head.cancel_reason.is_some() {
             return Ok(None);
         }
-        let mut successor =
-            self.last_in_order_of(head)?.filter(|last| is_changeable(last) && last.status.has_due_time());
-        if let Some(expired) = successor.take_if(|successor| successor.expired(self.now)) {
-            self.finish(&expired, &TaskEnd::by_store(&expired, Status::Expired, None))?;
+        let Some(last) = self.last_in_order_of(head)? else { return Ok(None) };
+        if !is_changeable(&last) || !last.status.has_due_time() {
+            return Ok(None);
         }
-        Ok(successor)
+        if last.expired(self.now) {
+            self.finish(&last, &TaskEnd::by_store(&last, Status::Expired, None))?;
+            return Ok(None);
+        }
+        Ok(Some(last))
     }
 
     /// Ends a running task, and lets its successor take over. `transition` is how the attempt has ended.
+    ///
+    /// The successor inherits the failure, the crash count, a higher priority and a later expiry. If the task would have
+    /// been retried, the successor also continues its attempt numbers and its backoff.
     pub(super) fn supersede(
         &mut self,
         head: &Head,
@@ -150,13 +156,16 @@ impl QueueTxn<'_> {
     ) -> JobResult<Status> {
         let own_due = self.own_due_time(&successor);
         self.raise_priority(&mut successor, head.priority)?;
-        let ttl = head.policy.ttl.zip(head.expires_at()).map(|(ttl, end)| (ttl, end.minus(ttl)));
+        let ttl = match (head.policy.ttl, head.expires_at()) {
+            (Some(ttl), Some(end)) => Some((ttl, end.minus(ttl))),
+            _ => None,
+        };
         let is_extended = self.extend_ttl(&mut successor, ttl)?;
         let mut head = head.clone();
         if let Some(failure) = transition.failure() {
             self.add_attempt(&head, failure)?;
             self.add_attempt(&Head { seq: successor.seq, ..head.clone() }, failure)?;
-            head.flags.0 |= TaskFlags::HAS_FAILURES;
+            head.flags.insert(TaskFlags::HAS_FAILURES);
             self.set_flags(successor.seq, TaskFlags::HAS_FAILURES)?;
         }
         if transition.failure().is_some() || transition.is_release() && head.flags.is_failing() {
@@ -238,7 +247,8 @@ impl QueueTxn<'_> {
             _ => own,
         };
         let due = due(call.delay(), self.now).unwrap_or(self.now).min(latest).max(self.now);
-        (head.status != Status::Retrying && !head.flags.is_suspect() && due != own).then_some(due)
+        let keeps_own = head.status == Status::Retrying || head.flags.is_suspect() || due == own;
+        if keeps_own { None } else { Some(due) }
     }
 
     pub(super) fn reschedule(
@@ -282,8 +292,8 @@ impl QueueTxn<'_> {
                 call.policy.max_crashes,
                 call.policy.dead_letter,
                 call.on_failure.as_deref().map(json),
-                TaskFlags::ON_FAILURE,
-                TaskFlags::of(call).0 & TaskFlags::ON_FAILURE,
+                TaskFlags::ON_FAILURE.bits(),
+                (TaskFlags::of(call) & TaskFlags::ON_FAILURE).bits(),
             ],
         )?;
 
@@ -294,8 +304,11 @@ impl QueueTxn<'_> {
 
     /// Raises the limit of attempts, so that `count` are left after those that are used.
     pub(super) fn allow_attempts(&self, head: &Head, used: u32, count: Option<u32>) -> JobResult<()> {
-        let limits = head.policy.max_attempts.zip(count);
-        let limit = limits.and_then(|(own, count)| Policy::attempt_limit(own.max(used.saturating_add(count))));
+        let limit = match (head.policy.max_attempts, count) {
+            (Some(own), Some(count)) => Policy::attempt_limit(own.max(used.saturating_add(count))),
+            // One of the two is unlimited.
+            _ => None,
+        };
         if limit != head.policy.max_attempts {
             self.conn.execute("UPDATE tasks SET max_attempts = ?2 WHERE seq = ?1", params![head.seq, limit])?;
         }

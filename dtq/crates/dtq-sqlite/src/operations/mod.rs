@@ -6,7 +6,7 @@ mod cancellations;
 mod change;
 mod claim;
 mod cleanup;
-mod clock_steps;
+mod clock_changes;
 mod declared_limits;
 mod deliveries;
 pub(super) mod enqueue;
@@ -163,7 +163,8 @@ impl TaskStore for SqliteStore {
     }
 
     async fn once_results(&self, queue: &QueueName, after: Option<String>) -> Result<OncePage> {
-        let (queue, after) = (queue.clone(), after.unwrap_or_default());
+        let queue = queue.clone();
+        let after = after.unwrap_or_default();
         self.read("once_results", move |view| once::results(view, &queue, &after)).await
     }
 
@@ -176,12 +177,14 @@ impl TaskStore for SqliteStore {
 #[async_trait]
 impl SearchStore for SqliteStore {
     async fn search(&self, queue: &QueueName, search: &TaskSearch, range: SearchRange) -> Result<Vec<Record>> {
-        let (queue, search) = (queue.clone(), search.clone());
+        let queue = queue.clone();
+        let search = search.clone();
         self.read("search", move |view| search::search(view, &queue, &search, &range)).await
     }
 
     async fn count(&self, queue: &QueueName, search: &TaskSearch) -> Result<u64> {
-        let (queue, search) = (queue.clone(), search.clone());
+        let queue = queue.clone();
+        let search = search.clone();
         self.read("count", move |view| search::count(view, &queue, &search)).await
     }
 }

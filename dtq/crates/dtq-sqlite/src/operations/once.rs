@@ -15,19 +15,19 @@ use crate::transaction::{QueueTxn, Txn, View};
 
 /// The stored record of a key.
 struct OnceRecord {
-    holder: Holder,
+    owner: Owner,
     result: Option<Bytes>,
 }
 
 /// The attempt that began the work: the row of its task, the number of its grant, and the number of the run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Holder {
+struct Owner {
     row: i64,
     grant: i64,
     run: u64,
 }
 
-impl Holder {
+impl Owner {
     fn of(token: &Token, run: u64) -> Self {
         Self { row: token.row, grant: token.grant, run }
     }
@@ -58,7 +58,7 @@ pub(super) fn begin(txn: &mut Txn<'_>, request: &BeginOnceRequest) -> JobResult<
     let Some((queue_txn, attempt)) = requester(txn, request)? else { return Ok(OnceState::Lost) };
     match read_record(&queue_txn, &request.key)? {
         Some(OnceRecord { result: Some(result), .. }) => return Ok(OnceState::Done(result)),
-        Some(OnceRecord { holder, .. }) if !holder.is_same_attempt(attempt) && holder.is_current(&queue_txn)? => {
+        Some(OnceRecord { owner, .. }) if !owner.is_same_attempt(attempt) && owner.is_current(&queue_txn)? => {
             return Ok(OnceState::Busy);
         }
         _ => {}
@@ -70,14 +70,16 @@ pub(super) fn begin(txn: &mut Txn<'_>, request: &BeginOnceRequest) -> JobResult<
 /// Ends the work.
 pub(super) fn end(txn: &mut Txn<'_>, end: &EndOnceRequest) -> JobResult<bool> {
     let Ok(token) = end.lease.token.parse::<Token>() else { return Ok(false) };
-    let attempt = Holder::of(&token, end.run);
+    let attempt = Owner::of(&token, end.run);
     let Some(queue_txn) = txn.queue(end.lease.task_id.queue())? else { return Ok(false) };
-    let Some(known) = read_record(&queue_txn, &end.key)?.filter(|known| known.holder == attempt) else {
+    let Some(known) = read_record(&queue_txn, &end.key)?.filter(|known| known.owner == attempt) else {
         return Ok(false);
     };
-    match &end.done {
+    if known.result.is_some() {
         // A repeated call: the reply to the first one was lost.
-        done if known.result.is_some() => Ok(done.is_some()),
+        return Ok(end.done.is_some());
+    }
+    match &end.done {
         None => {
             let sql = "DELETE FROM once WHERE queue = ?1 AND key = ?2";
             queue_txn.conn.execute(sql, params![queue_txn.queue.id, end.key])?;
@@ -92,11 +94,11 @@ pub(super) fn end(txn: &mut Txn<'_>, end: &EndOnceRequest) -> JobResult<bool> {
 }
 
 /// Returns the attempt of the request if its lease is current.
-fn requester<'t>(txn: &'t mut Txn<'_>, request: &BeginOnceRequest) -> JobResult<Option<(QueueTxn<'t>, Holder)>> {
+fn requester<'t>(txn: &'t mut Txn<'_>, request: &BeginOnceRequest) -> JobResult<Option<(QueueTxn<'t>, Owner)>> {
     let lease = &request.lease;
     let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(None) };
-    let held = queue_txn.find_lease(lease)?.filter(|(head, token)| head.held_by(lease, token));
-    Ok(held.map(|(_, token)| (queue_txn, Holder::of(&token, request.run))))
+    let Some((_, token)) = queue_txn.find_current_lease(lease)? else { return Ok(None) };
+    Ok(Some((queue_txn, Owner::of(&token, request.run))))
 }
 
 fn read_record(txn: &QueueTxn<'_>, key: &str) -> JobResult<Option<OnceRecord>> {
@@ -107,15 +109,15 @@ fn read_record(txn: &QueueTxn<'_>, key: &str) -> JobResult<Option<OnceRecord>> {
         Ok((row.get::<String>(0)?, result))
     };
     let found = txn.conn.query_optional(sql, params, read)?;
-    Ok(found.and_then(|(holder, result)| Some(OnceRecord { holder: Holder::read(&holder)?, result })))
+    Ok(found.and_then(|(owner, result)| Some(OnceRecord { owner: Owner::read(&owner)?, result })))
 }
 
-fn write(txn: &QueueTxn<'_>, key: &str, holder: Holder, result: Option<&Bytes>, ttl: Duration) -> JobResult<()> {
+fn write(txn: &QueueTxn<'_>, key: &str, owner: Owner, result: Option<&Bytes>, ttl: Duration) -> JobResult<()> {
     let sql = "INSERT INTO once (queue, key, holder, result, expires_at) VALUES (?1, ?2, ?3, ?4, ?5)
                ON CONFLICT (queue, key) DO UPDATE SET holder = ?3, result = ?4, expires_at = ?5";
     let expires_at = txn.now.as_millis().saturating_add(millis(ttl));
     let result = result.map(AsRef::<[u8]>::as_ref);
-    txn.conn.execute(sql, params![txn.queue.id, key, holder.write(), result, expires_at])
+    txn.conn.execute(sql, params![txn.queue.id, key, owner.write(), result, expires_at])
 }
 
 pub(super) fn results(view: &View<'_>, queue: &QueueName, after: &str) -> JobResult<OncePage> {

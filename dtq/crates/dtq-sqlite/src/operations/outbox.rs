@@ -34,9 +34,14 @@ pub(super) fn relay(txn: &mut Txn<'_>, queue: &QueueName, rows: &[OutboxRow]) ->
     let mut refused = HashSet::new();
     let mut outcomes = Vec::with_capacity(rows.len());
     for OutboxRow { token, action, order_key } in rows {
+        // A row must not overtake a refused one with the same order key. `Unknown` only checks its receipt.
         let must_wait = order_key.as_ref().is_some_and(|key| refused.contains(key));
         let outcome = relay_row(txn, queue, token, if must_wait { &RowAction::Unknown } else { action })?;
-        refused.extend(order_key.as_ref().filter(|_| outcome.is_refusal()));
+        if let Some(key) = order_key
+            && outcome.is_refusal()
+        {
+            refused.insert(key);
+        }
         outcomes.push(outcome);
     }
     Ok(outcomes)
@@ -61,6 +66,8 @@ fn relay_row(txn: &mut Txn<'_>, queue: &QueueName, token: &str, action: &RowActi
     Ok(outcome)
 }
 
+/// Enqueues the task of a row. The row is *outdated* if a newer call with its unique key has reached the store first. It
+/// then repeats that call or is skipped, so that old arguments never replace newer ones.
 fn relay_task(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> {
     let Some(mut newer) = txn.newer_call(task)? else { return add_task(txn, task) };
     if let Some(outcome) = enqueue::duplicate(txn, task)? {
@@ -83,14 +90,14 @@ fn relay_task(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcom
 
 /// Returns the call that an outdated row makes instead of its own, or `None` if it is skipped.
 fn with_newer_arguments(txn: &QueueTxn<'_>, row: &NewTask, newer: &LatestCall) -> JobResult<Option<NewTask>> {
-    let own = newer.has_arguments_of(row).then(|| row.clone());
+    let own = if newer.has_arguments_of(row) { Some(row.clone()) } else { None };
     let Some(head) = txn.find_task(&newer.task)? else { return Ok(own) };
     let is_cancelled = head.status == Status::Cancelled || head.cancel_reason.is_some();
     // A workflow replaces its arguments when it continues as new.
     if is_cancelled || txn.is_pruned(head.seq)? || head.flags.has_continued() {
         return Ok(own);
     }
-    let (handler, payload, metadata) = enqueue::failure_handler_of(txn, &head)?;
+    let enqueue::StoredHandler { handler, payload, metadata } = enqueue::failure_handler_of(txn, &head)?;
     let Policy { timeout, max_crashes, dead_letter, .. } = head.policy;
     Ok(Some(NewTask {
         payload,
@@ -160,8 +167,8 @@ fn find(txn: &mut Txn<'_>, queue: &QueueName, workflow: &WorkflowRef) -> JobResu
     };
     let Some(txn) = txn.queue(queue)? else { return Ok(None) };
     for kind in [Kind::Idempotency, Kind::Unique] {
-        if let Some((holder, _)) = txn.holder_among(names, kind, key)? {
-            return Ok(Some(holder.task.in_queue(queue)));
+        if let Some((owner, _)) = txn.owner_among(names, kind, key)? {
+            return Ok(Some(owner.task.in_queue(queue)));
         }
     }
     // A successor must not take the signal that the running workflow waits for.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq_core::internal::canonical::payload_hash;
 use dtq_core::store::{PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
 use dtq_core::types::{AuditAction, NonExhaustive, QueueName, Status};
-use rusqlite::params;
+use rusqlite::{named_params, params};
 
 use crate::errors::JobResult;
 use crate::task_format::{Head, TaskFlags, head, sql_int, status_code};
@@ -31,17 +31,17 @@ const STATUSES: [i64; 4] = [
 /// Returns the flags of a task with this status whose record a workflow may need: a child workflow that did not succeed.
 fn needed_flags(status: i64) -> i64 {
     // No task has all bits.
-    if status == status_code(Status::Succeeded) { -1 } else { TaskFlags::STEP | TaskFlags::STARTED }
+    if status == status_code(Status::Succeeded) { -1 } else { (TaskFlags::STEP | TaskFlags::STARTED).bits() }
 }
 
 /// Returns the bytes that pruning a record frees, or `None` if it may not be pruned. [`next_records`] has the same conditions.
 fn freed_bytes(head: &Head) -> Option<u64> {
     let status = status_code(head.status);
-    let is_needed = head.flags.0 & needed_flags(status) == needed_flags(status);
+    let is_needed = head.flags.bits() & needed_flags(status) == needed_flags(status);
     if !STATUSES.contains(&status) || head.was_requeued() || is_needed {
         None
     } else if head.keyed {
-        Some(head.payload_len).filter(|&len| len > SMALL_PAYLOAD.into())
+        if head.payload_len > u64::from(SMALL_PAYLOAD) { Some(head.payload_len) } else { None }
     } else {
         Some(head.payload_len + head.result_len + RECORD_OVERHEAD)
     }
@@ -52,9 +52,9 @@ fn prune(txn: &mut QueueTxn<'_>, records: Vec<Head>) -> JobResult<()> {
     for head in records {
         if head.keyed {
             let payload = pruned_payload(&txn.arguments_of(&head)?);
-            txn.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![head.seq, payload])?;
+            txn.set_payload(head.seq, &payload)?;
         } else {
-            txn.delete(head.seq, true, head.keyed, head.flags)?;
+            txn.delete(&head)?;
         }
     }
     Ok(())
@@ -99,7 +99,9 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest, keep: u64) -> JobRe
         None => queue_txn.queue.state.retained = 0,
     }
 
-    if let Some(actor) = request.actor.as_ref().filter(|_| tasks > 0) {
+    if let Some(actor) = &request.actor
+        && tasks > 0
+    {
         queue_txn.audit(AuditAction::Prune, &PruneRequest::description(keep), tasks, actor)?;
     }
     let kept = queue_txn.queue.state.retained;
@@ -116,18 +118,24 @@ fn next_records(txn: &QueueTxn<'_>, min_age: Duration, count: usize) -> JobResul
     let sql = concat!(
         "SELECT ",
         head!(),
-        " FROM tasks WHERE status = ?1 AND requeues = 0 AND (keyed = 0 OR length(payload) > ?2) AND flags & ?3 <> ?3
-          AND queue = ?4 AND key >= ?5 AND NOT (finished_at > ?6 AND finished_at <= ?7) ORDER BY key, seq LIMIT ?8"
+        " FROM tasks WHERE queue = :queue AND status = :status AND key >= :from AND requeues = 0
+          AND (keyed = 0 OR length(payload) > :small_payload) AND flags & :needed <> :needed
+          AND NOT (finished_at > :new_after AND finished_at <= :now) ORDER BY key, seq LIMIT :count"
     );
-    let queue = txn.queue.id;
-    let from = txn.queue.state.prune_from;
-    let new_after = txn.now.minus(min_age).as_millis();
-    let now = txn.now.as_millis();
 
     // The index has the records of each status in order.
     let mut records = Vec::new();
     for status in STATUSES {
-        let params = params![status, SMALL_PAYLOAD, needed_flags(status), queue, from, new_after, now, sql_int(count)];
+        let params = named_params! {
+            ":queue": txn.queue.id,
+            ":status": status,
+            ":from": txn.queue.state.prune_from,
+            ":small_payload": SMALL_PAYLOAD,
+            ":needed": needed_flags(status),
+            ":new_after": txn.now.minus(min_age).as_millis(),
+            ":now": txn.now.as_millis(),
+            ":count": sql_int(count),
+        };
         records.extend(txn.conn.query_all(sql, params, Head::read)?);
     }
     records.sort_by_key(|record| record.key);

@@ -41,7 +41,9 @@ impl QueueTxn<'_> {
             ("rate", limits.rate.map(Rate::write)),
         ] {
             let old = origin(self.conn, self.queue.id, column)?;
-            changed |= !old.is_overridden && self.set_column(column, declared.as_deref())?;
+            if !old.is_overridden {
+                changed |= self.set_column(column, declared.as_deref())?;
+            }
             changed |= self.set_origin(column, &old, &Origin { declared, ..old })?;
         }
         Ok(changed)
@@ -54,6 +56,7 @@ impl QueueTxn<'_> {
             | self.override_limit("rate", changes.rate, Rate::write)?)
     }
 
+    /// `change` is a field of [`LimitChanges`]: `None` changes nothing, and `Some(None)` restores the declared limit.
     fn override_limit<T: Copy>(
         &mut self,
         column: &str,
@@ -62,7 +65,10 @@ impl QueueTxn<'_> {
     ) -> JobResult<bool> {
         let Some(limit) = change else { return Ok(false) };
         let old = origin(self.conn, self.queue.id, column)?;
-        let value = limit.map_or_else(|| old.declared.clone(), |limit| limit.bound().map(write));
+        let value = match limit {
+            Some(limit) => limit.bound().map(write),
+            None => old.declared.clone(),
+        };
         // Removing a limit must not override one that is declared later.
         let is_overridden = limit.is_some() && (value.is_some() || old.declared.is_some());
         let new = Origin { declared: old.declared.clone(), is_overridden };
@@ -72,8 +78,10 @@ impl QueueTxn<'_> {
     fn set_origin(&self, column: &str, old: &Origin, new: &Origin) -> JobResult<bool> {
         let sql = "INSERT INTO queue_limits (queue, name, declared, overridden) VALUES (?1, ?2, ?3, ?4)
                    ON CONFLICT (queue, name) DO UPDATE SET declared = ?3, overridden = ?4";
-        Ok(new != old
-            && self.conn.count_changes(sql, params![self.queue.id, column, new.declared, new.is_overridden])? > 0)
+        if new == old {
+            return Ok(false);
+        }
+        Ok(self.conn.count_changes(sql, params![self.queue.id, column, new.declared, new.is_overridden])? > 0)
     }
 
     /// Sets the effective limit. Returns true if it has changed.

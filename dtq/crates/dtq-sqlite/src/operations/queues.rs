@@ -37,12 +37,16 @@ pub(super) fn change(txn: &mut Txn<'_>, request: &QueueRequest) -> JobResult<boo
 }
 
 fn set_paused(txn: &mut QueueTxn<'_>, actor: &Actor, pause: bool) -> JobResult<bool> {
-    let was_held = !pause && (txn.release_held_names()? | (txn.release_held_groups()? > 0));
+    let mut was_held = false;
+    if !pause {
+        was_held |= txn.release_held_names()?;
+        was_held |= txn.release_held_groups()? > 0;
+    }
     if txn.queue.paused == pause && !was_held {
         return Ok(false);
     }
 
-    let since = pause.then_some(txn.now.as_millis());
+    let since = if pause { Some(txn.now.as_millis()) } else { None };
     let (name, reason) = if pause { (actor.name.as_str(), actor.reason.as_str()) } else { ("", "") };
     let sql = "UPDATE queues SET paused_at = ?2, paused_by = ?3, paused_reason = ?4 WHERE id = ?1";
     txn.conn.execute(sql, params![txn.queue.id, since, name, reason])?;
@@ -75,14 +79,14 @@ pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimit
     let sql =
         "SELECT id, paused_at, paused_by, paused_reason, max_depth, concurrency, rate FROM queues WHERE name = ?1";
     let read = |row: &Row<'_>| {
-        let actor = Actor::new(row.get::<String>(2)?, row.get::<String>(3)?);
-        let since = row.get::<Option<i64>>(1)?.map(Timestamp::from_millis);
+        let actor = Actor::new(row.get::<String>("paused_by")?, row.get::<String>("paused_reason")?);
+        let since = row.get::<Option<i64>>("paused_at")?.map(Timestamp::from_millis);
         let paused = since.map(|since| PauseInfo { since, actor, _non_exhaustive: NonExhaustive });
-        let max_depth = row.get(4)?;
-        let concurrency = row.get(5)?;
-        let rate = rate_at(row, 6)?;
+        let max_depth = row.get("max_depth")?;
+        let concurrency = row.get("concurrency")?;
+        let rate = rate_at(row, "rate")?;
         let limits = QueueLimits { paused, max_depth, concurrency, rate, ..QueueLimits::default() };
-        Ok((row.get(0)?, limits))
+        Ok((row.get("id")?, limits))
     };
     let found = view.conn.query_optional(sql, [queue.as_str()], read)?;
     let Some((id, mut limits)) = found else { return Ok(QueueLimits::default()) };
@@ -93,30 +97,32 @@ pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimit
     limits.declared = queue_limits::declared(view.conn, id)?;
     limits.tasks = tasks(view, id, &TaskLimits::load(view.conn, view.now, &row)?)?;
     overrides::summarize(view.conn, id, &mut limits)?;
-    (limits.held_group_count, limits.held_groups) = order::held_groups(view.conn, id, queue)?;
+    (limits.held_group_count, limits.held_groups) = order::blocked_groups(view.conn, id, queue)?;
     Ok(limits)
 }
 
 fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<TaskLimit>> {
     let sql = "SELECT name, declared, setting, declared_rate, rate,
-                      (SELECT count(*) FROM parked WHERE queue = limits.queue AND lane = limits.name), held_until,
-                      groups, priorities <> 0
+                      (SELECT count(*) FROM parked WHERE queue = limits.queue AND lane = limits.name) AS parked_count,
+                      held_until, groups, priorities <> 0 AS has_parked_groups
                FROM limits WHERE queue = ?1 ORDER BY name";
     let read = |row: &Row<'_>| {
-        let task: String = row.get(0)?;
-        let declared = row.get(1)?;
-        let setting = row.get(2)?;
+        let task: String = row.get("name")?;
+        let declared = row.get("declared")?;
+        let setting = row.get("setting")?;
 
         let limited = effective_limit(declared, setting).is_some();
-        let parked = row.get(5)?;
+        let parked = row.get("parked_count")?;
         let (running, throttled) = in_use.running_and_throttled(&task, parked);
-        let rate = |column| row.get::<Option<String>>(column);
-        let set_rate = rate(4)?.map(|text| read_rate(&text).map_or(Limit::Unlimited, Limit::AtMost));
-        let declared_rate = rate(3)?.as_deref().and_then(read_rate);
+        let set_rate =
+            row.get::<Option<String>>("rate")?.map(|text| read_rate(&text).map_or(Limit::Unlimited, Limit::AtMost));
+        let declared_rate = rate_at(row, "declared_rate")?;
         let set = manual_limit(setting);
-        let held_until = Some(Timestamp::from_millis(row.get(6)?)).filter(|time| *time > view.now);
-        let groups = row.get::<Option<String>>(7)?.as_deref().and_then(read_groups);
-        let groups = groups.or(row.get::<bool>(8)?.then(GroupLimits::default));
+        let held_until = Some(Timestamp::from_millis(row.get("held_until")?)).filter(|time| *time > view.now);
+        let mut groups = row.get::<Option<String>>("groups")?.as_deref().and_then(read_groups);
+        if groups.is_none() && row.get::<bool>("has_parked_groups")? {
+            groups = Some(GroupLimits::default());
+        }
         let (queued_groups, busiest_groups) =
             if groups.is_some() { queued_groups(view, queue, &task)? } else { Default::default() };
         // A name keeps its row for a while after a worker has skipped it.

@@ -39,7 +39,9 @@ fn lost_tasks(txn: &QueueTxn<'_>, claim: &Claim) -> JobResult<Vec<Candidate>> {
 
 /// Ends a lost attempt, and returns the new status of its task.
 fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResult<Status> {
-    if let Some(reason) = head.cancel_reason.as_ref().filter(|_| !head.flags.is_started_workflow()) {
+    if let Some(reason) = &head.cancel_reason
+        && !head.flags.is_started_workflow()
+    {
         let failure = Failure::new(ErrorKind::Cancelled, reason);
         return txn.finish(head, &TaskEnd::by_store(head, Status::Cancelled, Some(failure)));
     }
@@ -50,7 +52,8 @@ fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResu
         if head.policy.workflow { u32::MAX } else { head.policy.max_crashes.saturating_sub(head.crashes) };
     let left =
         head.policy.max_attempts.map_or(crashes_left, |limit| crashes_left.min(limit.saturating_sub(head.attempt)));
-    if let Some(successor) = successor.filter(|_| crashes_left > 0)
+    if let Some(successor) = successor
+        && crashes_left > 0
         && (left == 0 || !txn.continue_before(head, &successor)?)
     {
         return txn.supersede(head, successor, &Transition::Failed { failure }, OPEN);
@@ -62,6 +65,7 @@ fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResu
     txn.add_attempt(head, &failure)?;
     txn.queue.event(EventKind::Reclaimed, head.attempt, head.id());
     let attempt = head.attempt.saturating_add(1);
+    // A task becomes a suspect if it has lost two workers in a row, or has only one attempt left.
     if head.flags.was_reclaimed() || left == 1 {
         suspects::add(txn, head, attempt, OPEN, txn.now)?;
         return Ok(Status::Queued);
@@ -69,8 +73,9 @@ fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResu
     if head.flags.is_started_workflow() {
         txn.make_ready(head, attempt, OPEN, txn.now)?;
     } else {
-        // It has had its turn, so it does not return to the lane of its group.
-        txn.make_ready_first(head, attempt, OPEN, false)?;
+        // Its group has already used a turn for it, so it does not return to the lane.
+        let may_park = false;
+        txn.make_ready_first(head, attempt, OPEN, may_park)?;
     }
     txn.set_flags(head.seq, TaskFlags::RECLAIMED)?;
     Ok(Status::Queued)

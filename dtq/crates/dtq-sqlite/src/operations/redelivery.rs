@@ -15,8 +15,8 @@ use crate::transaction::QueueTxn;
 
 /// Redelivers tasks that the worker owns in the store and does not list in its claim, up to its free slots.
 pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> {
-    let Some(holding) = &claimed.claim.holding else { return Ok(()) };
-    let tokens = holding.iter().filter_map(|lease| lease.token.parse::<Token>().ok());
+    let Some(owned_leases) = &claimed.claim.owned_leases else { return Ok(()) };
+    let tokens = owned_leases.iter().filter_map(|lease| lease.token.parse::<Token>().ok());
     let known: HashSet<_> = tokens.map(|token| (token.row, token.grant)).collect();
     for Candidate { head, body } in of_worker(txn, claimed)? {
         let is_other_kind = head.flags.is_resuming() != (claimed.claim.kind == ClaimKind::Resumptions);

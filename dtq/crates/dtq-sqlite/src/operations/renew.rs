@@ -24,11 +24,10 @@ fn renew(txn: &mut Txn<'_>, worker: &WorkerId, lease: &Lease, duration: Duration
     let Some(queue_txn) = txn.queue(lease.task_id.queue())? else {
         return Ok(RenewOutcome::Lost);
     };
-    let held =
-        queue_txn.find_lease(lease)?.filter(|(head, token)| head.held_by(lease, token) && token.belongs_to(worker));
-    let Some((head, _)) = held else {
+    let Some((head, token)) = queue_txn.find_current_lease(lease)? else { return Ok(RenewOutcome::Lost) };
+    if !token.belongs_to(worker) {
         return Ok(RenewOutcome::Lost);
-    };
+    }
     let until = queue_txn.now.as_millis().saturating_add(millis(duration));
     queue_txn.conn.execute(
         "UPDATE tasks SET key = ?2, wait_ms = ?3 WHERE seq = ?1",

@@ -38,20 +38,21 @@ impl LogState {
 
 /// Stores the reports of attempts in any number of queues.
 pub(super) fn run(txn: &mut Txn<'_>, reports: &[Report]) -> JobResult<Vec<bool>> {
-    reports.iter().map(|report| keep(txn, report)).collect()
+    reports.iter().map(|report| store(txn, report)).collect()
 }
 
-fn keep(txn: &mut Txn<'_>, report: &Report) -> JobResult<bool> {
+/// Returns false if the lease is not current.
+fn store(txn: &mut Txn<'_>, report: &Report) -> JobResult<bool> {
     let lease = &report.lease;
     let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(false) };
-    let Some((head, token)) = queue_txn.find_lease(lease)?.filter(|(head, token)| head.held_by(lease, token)) else {
+    let Some((head, token)) = queue_txn.find_current_lease(lease)? else {
         return Ok(false);
     };
 
     let flags = head.flags.with(report);
     if flags != head.flags {
         let sql = "UPDATE tasks SET flags = ?2 WHERE seq = ?1";
-        queue_txn.conn.execute(sql, [head.seq, flags.0])?;
+        queue_txn.conn.execute(sql, [head.seq, flags.bits()])?;
         queue_txn.conn.execute("INSERT INTO reports (task) VALUES (?1) ON CONFLICT DO NOTHING", [head.seq])?;
     }
     if let Some((done, message)) = &report.progress {
@@ -94,7 +95,7 @@ fn write_lines(txn: &QueueTxn<'_>, head: &Head, grant: i64, report: &Report) -> 
 }
 
 impl QueueTxn<'_> {
-    /// Deletes the reported data of a task.
+    /// Deletes the reported data of a task, and the rows that it has as a workflow or a step.
     pub(super) fn delete_reports(&self, seq: i64, flags: TaskFlags) -> JobResult<()> {
         if flags.has_reports() {
             self.conn.execute("DELETE FROM reports WHERE task = ?1", [seq])?;

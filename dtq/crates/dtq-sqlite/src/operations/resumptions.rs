@@ -85,6 +85,7 @@ fn start(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> 
         if let Some(end) = TaskEnd::of_damaged(&head, &body) {
             txn.finish(&head, &end)?;
         } else if claimed.claim.unknown.contains(&body.name) {
+            // This worker cannot run it. An ordinary place keeps it from blocking the other resumptions.
             let key = place(head.priority, txn.queue.next_sequence());
             txn.make_ready_at(&head, key, head.attempt, head.settled, head.started_at)?;
         } else {
@@ -99,9 +100,11 @@ fn start(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> 
 impl QueueTxn<'_> {
     /// Stores the due time of a started workflow, or that it has none. Wakes the calls that wait for resumptions.
     pub(super) fn set_timer(&mut self, head: &Head, due: Option<i64>) -> JobResult<()> {
-        let is_cancelled = |due| head.cancel_reason.is_some() && due <= self.now.as_millis();
-        let due = due.filter(|&due| due < Timestamp::NEVER.as_millis());
-        let timer = due.map(|due| if is_cancelled(due) { TIMER_OF_CANCELLED } else { due });
+        let timer = match due {
+            Some(due) if due >= Timestamp::NEVER.as_millis() => None,
+            Some(due) if head.cancel_reason.is_some() && due <= self.now.as_millis() => Some(TIMER_OF_CANCELLED),
+            other => other,
+        };
         self.conn.execute("UPDATE workflows SET timer = ?2 WHERE task = ?1", params![head.seq, timer])?;
         self.notify_resumptions();
         Ok(())

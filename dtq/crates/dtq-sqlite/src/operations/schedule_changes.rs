@@ -25,15 +25,15 @@ pub(super) fn declare(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec) -> JobResult<
     }
 
     let text = schedule_text::write(spec);
-    let other = stored.spec != text;
+    let has_changed = stored.spec != text;
     // The text has only a hash of the payload, so this also repairs a damaged one.
     stored.payload = spec.payload.clone();
-    if other {
+    if has_changed {
         stored.spec = text;
         stored.restart(now);
     } else if stored.undeclared_at.is_some() {
         // Runs since then were missed, as if no worker had been running.
-        stored.check_at = (!stored.paused).then(|| stored.next_at.unwrap_or(now.as_millis()));
+        stored.check_at = if stored.paused { None } else { Some(stored.next_at.unwrap_or(now.as_millis())) };
     }
 
     stored.undeclared_at = None;
@@ -72,7 +72,9 @@ pub(super) fn change(txn: &mut Txn<'_>, request: &ScheduleRequest) -> JobResult<
             stored.paused = true;
             stored.revision += 1;
             // A suspended schedule keeps the time at which it is deleted.
-            stored.check_at = stored.check_at.filter(|_| stored.undeclared_at.is_some());
+            if stored.undeclared_at.is_none() {
+                stored.check_at = None;
+            }
         }
         ScheduleAction::Resume if stored.paused => {
             stored.paused = false;

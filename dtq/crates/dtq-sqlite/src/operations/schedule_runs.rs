@@ -51,13 +51,18 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
         return Ok(RunOutcome::Stale);
     }
 
-    let mut previous = stored.last_task.as_ref().map_or(Ok(None), |id| unfinished(&queue_txn, id))?;
+    let mut previous = match &stored.last_task {
+        Some(id) => unfinished(&queue_txn, id)?,
+        None => None,
+    };
     let supersedes = run.tasks.first().is_some_and(|task| task.schedule.is_some());
+    // The new run replaces a retrying one, which therefore does not count as an overlap.
     let retrying =
         previous.take_if(|head| supersedes && head.status == Status::Retrying && head.yields_to_later_runs());
+    // While a limit keeps the previous run from starting, further runs would only queue up behind it.
     let would_pile_up = match &previous {
         Some(head) if supersedes && head.status == Status::Queued && head.yields_to_later_runs() => {
-            head.enqueued_at.as_millis() >= stored.since && queue_txn.is_blocked(head)?
+            head.enqueued_at.as_millis() >= stored.since && queue_txn.is_throttled(head)?
         }
         _ => false,
     };
@@ -124,7 +129,7 @@ pub(super) fn supersede_run(txn: &mut QueueTxn<'_>, head: &Head, later: &TaskId,
     if let Some(later) = unfinished(txn, later)? {
         txn.mark_failing(head, &later)?;
     }
-    let head = Head { flags: TaskFlags(head.flags.0 | TaskFlags::HAS_FAILURES), ..head.clone() };
+    let head = Head { flags: head.flags | TaskFlags::HAS_FAILURES, ..head.clone() };
     let end = TaskEnd::by_store(&head, Status::Cancelled, Some(Failure::superseded(later)));
     txn.finish(&head, &TaskEnd { settled, ..end })
 }

@@ -5,6 +5,7 @@ use dtq_core::store::{Schedules, schedule_text};
 use dtq_core::types::{NonExhaustive, QueueName, Schedule, ScheduleId, ScheduleOrigin, TaskId, Timestamp};
 use rusqlite::params;
 
+use crate::database::columns::insert_row;
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::JobResult;
@@ -58,23 +59,23 @@ impl StoredSchedule {
     }
 
     fn read(row: &Row<'_>) -> JobResult<Self> {
-        let last_task: Option<String> = row.get(12)?;
+        let last_task: Option<String> = row.get("last_task")?;
         Ok(Self {
-            name: row.get(0)?,
-            spec: row.get(1)?,
-            payload: row.get(2)?,
-            in_code: row.get(3)?,
-            revision: row.get(4)?,
-            paused: row.get(5)?,
-            undeclared_at: row.get(6)?,
-            declared_until: row.get(7)?,
-            since: row.get(8)?,
-            next_at: row.get(9)?,
-            check_at: row.get(10)?,
-            last_at: row.get(11)?,
+            name: row.get("name")?,
+            spec: row.get("spec")?,
+            payload: row.get("payload")?,
+            in_code: row.get("in_code")?,
+            revision: row.get("revision")?,
+            paused: row.get("paused")?,
+            undeclared_at: row.get("undeclared_at")?,
+            declared_until: row.get("declared_until")?,
+            since: row.get("since")?,
+            next_at: row.get("next_at")?,
+            check_at: row.get("check_at")?,
+            last_at: row.get("last_at")?,
             last_task: last_task.and_then(|id| id.parse().ok()),
-            enqueued: row.get(13)?,
-            skipped: row.get(14)?,
+            enqueued: row.get("enqueued")?,
+            skipped: row.get("skipped")?,
         })
     }
 
@@ -88,7 +89,7 @@ impl StoredSchedule {
         self.revision += 1;
         self.since = now.as_millis();
         self.next_at = None;
-        self.check_at = (!self.paused).then_some(self.since);
+        self.check_at = if self.paused { None } else { Some(self.since) };
     }
 
     /// Returns the schedule. Logs it and returns `None` if its stored form cannot be read.
@@ -139,30 +140,24 @@ impl QueueTxn<'_> {
 
     /// Inserts or updates a schedule.
     pub(super) fn save_schedule(&mut self, stored: &StoredSchedule) -> JobResult<()> {
-        let sql = "REPLACE INTO schedules (queue, name, spec, payload, in_code, revision, paused, undeclared_at,
-                       declared_until, since, next_at, check_at, last_at, last_task, enqueued, skipped)
-                   VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16)";
-        self.conn.execute(
-            sql,
-            params![
-                self.queue.id,
-                stored.name,
-                stored.spec,
-                &stored.payload[..],
-                stored.in_code,
-                stored.revision,
-                stored.paused,
-                stored.undeclared_at,
-                stored.declared_until,
-                stored.since,
-                stored.next_at,
-                stored.check_at,
-                stored.last_at,
-                stored.last_task.as_ref().map(ToString::to_string),
-                stored.enqueued,
-                stored.skipped,
-            ],
-        )?;
+        insert_row!(self.conn, "REPLACE INTO schedules", {
+            queue: self.queue.id,
+            name: stored.name,
+            spec: stored.spec,
+            payload: &stored.payload[..],
+            in_code: stored.in_code,
+            revision: stored.revision,
+            paused: stored.paused,
+            undeclared_at: stored.undeclared_at,
+            declared_until: stored.declared_until,
+            since: stored.since,
+            next_at: stored.next_at,
+            check_at: stored.check_at,
+            last_at: stored.last_at,
+            last_task: stored.last_task.as_ref().map(ToString::to_string),
+            enqueued: stored.enqueued,
+            skipped: stored.skipped,
+        })?;
         self.follow_ups.changed_schedules.insert(self.queue.name.clone());
         Ok(())
     }

@@ -50,24 +50,31 @@ fn select<T>(
            AND seq {comparison} ?8 ORDER BY seq {direction} LIMIT ?9",
         index_condition(search)
     );
-    let [unfinished, finished] = [false, true].map(|is_terminal| {
-        let statuses =
-            Status::ALL.into_iter().filter(|&status| search.includes(status) && status.is_terminal() == is_terminal);
-        json(&Vec::from_iter(statuses.map(status_code)))
-    });
+    let statuses = Status::ALL.into_iter().filter(|&status| search.includes(status));
+    let unfinished: Vec<_> = statuses.clone().filter(|status| !status.is_terminal()).map(status_code).collect();
+    let finished: Vec<_> = statuses.filter(|status| status.is_terminal()).map(status_code).collect();
     let after = range.after.as_ref().map_or(start, |id| LocalId::of(id).seq);
-    let (now, limit) = (view.now.as_millis(), sql_int(range.limit));
 
     let names = if search.names.is_empty() { vec![None] } else { search.names.iter().map(Some).collect() };
     let mut rows = Vec::new();
     for name in names {
-        let params = params![queue.as_str(), name, search.group, search.key, unfinished, finished, now, after, limit];
+        let params = params![
+            queue.as_str(),       // ?1
+            name,                 // ?2
+            search.group,         // ?3
+            search.key,           // ?4
+            json(&unfinished),    // ?5
+            json(&finished),      // ?6
+            view.now.as_millis(), // ?7
+            after,                // ?8
+            sql_int(range.limit), // ?9
+        ];
         rows.extend(view.conn.query_all(&sql, params, &read)?);
     }
     Ok(rows)
 }
 
-/// The expressions are those of the indexes.
+/// Returns the condition that selects an index. Its expressions, such as `grp || ''`, must match those in `schema.sql`.
 fn index_condition(search: &TaskSearch) -> String {
     if search.key.is_some() {
         return format!(

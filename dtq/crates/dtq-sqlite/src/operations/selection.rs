@@ -1,4 +1,10 @@
 //! Chooses the tasks of a claim, in the order that `TaskStore::claim` states. It reads a window of candidates at a time.
+//!
+//! Each priority has two *sides*, which share the slots. Tasks with a group come from the round-robin. Tasks without one
+//! come from the lanes of their names and from the unparked tasks, merged in the order of their places.
+//!
+//! A *skip* is a candidate that the claim parks or ends instead of starting it. Skips are bounded, so that a claim never
+//! holds the write lock for long.
 
 use dtq_core::store::BATCH;
 use dtq_core::types::Priority;
@@ -23,7 +29,7 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
         if selection.skips_left == 0 || selection.claimed.free_slots() == 0 {
             break;
         }
-        selection.take_turns(txn, priority)?;
+        selection.share_slots(txn, priority)?;
     }
     let is_drained = selection.start_ungrouped(txn, PARKED - 1)?;
     selection.claimed.more |= !is_drained;
@@ -71,16 +77,16 @@ struct Selection<'a, 'b> {
 }
 
 impl Selection<'_, '_> {
-    /// Starts the tasks of a priority with and without a group. Those whose turn it is get half of the slots, and then what the
-    /// others have left.
-    fn take_turns(&mut self, txn: &mut QueueTxn<'_>, priority: Priority) -> JobResult<()> {
+    /// Starts the tasks of a priority with and without a group. One side gets half of the slots, then the other side
+    /// takes what it can, and the first gets the rest. The sides alternate in going first, so that neither starves.
+    fn share_slots(&mut self, txn: &mut QueueTxn<'_>, priority: Priority) -> JobResult<()> {
         let bit = 1 << priority.level();
         let groups_first = txn.queue.state.groups_first & bit != 0;
         let slots = self.claimed.free_slots();
         let has_ungrouped = self.limits.has_parked_without_group() || !self.unparked.first(txn, slots + 1)?.is_empty();
         let reserved = if has_ungrouped { slots / 2 } else { 0 };
         self.claimed.max -= reserved;
-        self.take_turn(txn, priority, groups_first)?;
+        self.start_side(txn, priority, groups_first)?;
         self.claimed.max += reserved;
         if self.claimed.free_slots() < slots {
             txn.queue.state.groups_first ^= bit;
@@ -88,12 +94,12 @@ impl Selection<'_, '_> {
 
         // Many tasks to park or to end on one side must not delay the other.
         let skips_left = std::mem::replace(&mut self.skips_left, BATCH);
-        self.take_turn(txn, priority, !groups_first)?;
+        self.start_side(txn, priority, !groups_first)?;
         self.skips_left = self.skips_left.min(skips_left);
-        self.take_turn(txn, priority, groups_first)
+        self.start_side(txn, priority, groups_first)
     }
 
-    fn take_turn(&mut self, txn: &mut QueueTxn<'_>, priority: Priority, is_grouped: bool) -> JobResult<()> {
+    fn start_side(&mut self, txn: &mut QueueTxn<'_>, priority: Priority, is_grouped: bool) -> JobResult<()> {
         if !is_grouped {
             return self.start_ungrouped(txn, place(priority, SEQUENCE_MASK)).map(drop);
         }
@@ -102,7 +108,8 @@ impl Selection<'_, '_> {
             let is_skipped = |name: &str| claimed.skips(name);
             let Round { tasks, deferred } =
                 self.limits.next_round(txn, priority, claimed.free_slots(), &claimed.claim.worker, &is_skipped)?;
-            if tasks.is_empty() && deferred == 0 || !self.start_each(txn, tasks)? {
+            let has_no_groups = tasks.is_empty() && deferred == 0;
+            if has_no_groups || !self.start_each(txn, tasks)? {
                 break;
             }
             self.skips_left = self.skips_left.saturating_sub(deferred);
@@ -114,13 +121,15 @@ impl Selection<'_, '_> {
     fn start_ungrouped(&mut self, txn: &mut QueueTxn<'_>, last: i64) -> JobResult<bool> {
         loop {
             // One more than fits, to find out whether more tasks are ready. After skipping some, more are likely to follow.
-            let wanted = self.claimed.free_slots() + 1 + self.skips_left.min(BATCH - self.skips_left);
+            let expected_skips = self.skips_left.min(BATCH - self.skips_left);
+            let wanted = self.claimed.free_slots() + 1 + expected_skips;
             let mut window = self.limits.first_parked(txn.conn, last, wanted, &|name| self.claimed.skips(name))?;
             window.extend(self.unparked.first(txn, wanted)?.extract_if(.., |task| task.head.key <= last));
             window.sort_by_key(|task| task.head.place());
             self.unparked.restore(window.drain(wanted.min(window.len())..));
 
-            let (is_last, skips_before) = (window.len() < wanted, self.skips_left);
+            let is_last = window.len() < wanted;
+            let skips_before = self.skips_left;
             if !self.start_each(txn, window)? {
                 return Ok(false);
             }
@@ -141,7 +150,8 @@ impl Selection<'_, '_> {
             let is_skipped = self.claimed.skips(&body.name);
             let may_start = !is_skipped && self.limits.may_start(txn.conn, &task)?;
             let stays_parked = !may_start && head.is_parked();
-            if self.skips_left == 0 || end.is_none() && !stays_parked && self.claimed.free_slots() == 0 {
+            let lacks_slot = end.is_none() && !stays_parked && self.claimed.free_slots() == 0;
+            if self.skips_left == 0 || lacks_slot {
                 unused = Some(task);
                 break;
             }
@@ -189,7 +199,9 @@ impl Selection<'_, '_> {
     /// Tells the worker when the tasks that are still parked may start.
     fn report_parked(self, txn: &mut QueueTxn<'_>) -> JobResult<()> {
         let Self { claimed, limits, skips_left, .. } = self;
+        // Skips have changed the lanes since the limits were read.
         let limits = if skips_left < BATCH { limits_of(txn)? } else { limits };
+        // Each closure names the tasks that `next_start` ignores.
         claimed.over_quota = limits.next_start(txn.conn, &|name| !claimed.exceeds_quota(name))?.is_some();
         if limits.next_start(txn.conn, &|name| !claimed.skips(name))?.is_some() {
             // This worker may have received the notification for a task that only others can run.

@@ -20,7 +20,7 @@ pub(super) fn add(txn: &mut Txn<'_>, queue: &QueueName, measurement: &Measuremen
 }
 
 fn merge(txn: &Txn<'_>, queue: &QueueName, Addition { task, span, numbers }: &Addition) -> JobResult<()> {
-    let start = span.step_start(txn.now, 0);
+    let start = span.interval_start(txn.now, 0);
     let at = start.as_millis();
     let expires_at = start.plus(span.length()).as_millis();
     let sql = "SELECT numbers FROM series WHERE queue = ?1 AND span = ?2 AND task = ?3 AND at = ?4";
@@ -51,13 +51,14 @@ pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> JobResult<StoredPoin
     let points =
         view.conn.query_all(&sql, params![query.queue.as_str(), query.span.as_str(), task, start, now], |row| {
             let point = point_text::read(Timestamp::from_millis(row.get(1)?), &row.get::<String>(2)?);
-            Ok(Some(row.get(0)?).zip(point))
+            let task = row.get(0)?;
+            Ok(point.map(|point| (task, point)))
         })?;
     Ok(StoredPoints { points: points.into_iter().flatten().collect(), now: view.now })
 }
 
 pub(super) fn try_lock_sampling(txn: &mut Txn<'_>) -> JobResult<Option<Timestamp>> {
-    let minute = SeriesSpan::Hour.step_start(txn.now, 0).as_millis();
+    let minute = SeriesSpan::Hour.interval_start(txn.now, 0).as_millis();
     let changed = txn.conn.count_changes("UPDATE sampled SET at = ?1 WHERE at <> ?1", [minute])?;
-    Ok((changed > 0).then_some(txn.now))
+    Ok(if changed > 0 { Some(txn.now) } else { None })
 }

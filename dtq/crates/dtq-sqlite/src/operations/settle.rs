@@ -25,7 +25,7 @@ fn settle(txn: &mut Txn<'_>, settlement: &Settlement) -> JobResult<SettleOutcome
     let Some((head, token)) = queue_txn.find_lease(lease)? else {
         return absorb_duplicate(&mut queue_txn, lease);
     };
-    if head.held_by(lease, &token) {
+    if head.has_lease(lease, &token) {
         return apply(&mut queue_txn, &head, settlement).map(SettleOutcome::Applied);
     }
     if head.token == token.grant && head.settled == transition_code(&settlement.transition) {
@@ -45,7 +45,7 @@ fn absorb_duplicate(txn: &mut QueueTxn<'_>, lease: &Lease) -> JobResult<SettleOu
 }
 
 fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobResult<Status> {
-    let Settlement { delivery, transition } = settlement;
+    let transition = &settlement.transition;
     let settled = transition_code(transition);
     if settlement.is_workflow_failure() && !head.policy.workflow {
         txn.set_flags(head.seq, TaskFlags::KNOWN_AS_WORKFLOW)?;
@@ -77,6 +77,13 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
     } else if !transition.is_release() {
         txn.unmark_failing(head)?;
     }
+    return_to_backlog(txn, head, settlement)
+}
+
+/// Applies a transition after which the task runs again.
+fn return_to_backlog(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobResult<Status> {
+    let Settlement { delivery, transition } = settlement;
+    let settled = transition_code(transition);
     match transition {
         Transition::Retry { delay, .. } => {
             let delay = if head.flags.is_interrupted() { Duration::ZERO } else { *delay };
@@ -90,11 +97,13 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
         Transition::RateLimited { delay, .. } => {
             txn.set_flags(head.seq, TaskFlags::HAS_FAILURES)?;
             txn.hold(head, *delay)?;
-            txn.make_ready_first(head, head.attempt, settled, true)?;
+            let may_park = true;
+            txn.make_ready_first(head, head.attempt, settled, may_park)?;
             txn.queue.event(EventKind::Released, head.attempt, head.id());
             Ok(Status::Queued)
         }
         Transition::Suspend(suspension) => txn.suspend(head, suspension, settled),
+        // `Release` or `Rename`: the other transitions end the task.
         _ => {
             if delivery.suspect {
                 suspects::release(txn, head, settled)?;
@@ -126,15 +135,18 @@ fn task_end<'a>(head: &Head, transition: &'a Transition, settled: i64) -> Option
         let failure = Some(Failure::new(ErrorKind::Cancelled, reason));
         TaskEnd { status: Status::Cancelled, failure, result: None, settled }
     };
-    match transition {
-        // A cancellation was requested and the attempt did not succeed. Another attempt would ignore the request, unless it
-        // is one of a workflow, which decides itself when it ends.
-        _ if !matches!(transition, Transition::Succeeded { .. })
-            && head.cancel_reason.is_some()
-            && (!head.flags.is_started_workflow() || matches!(transition, Transition::Cancelled { .. })) =>
-        {
-            head.cancel_reason.as_deref().map(cancelled)
+    if let Some(reason) = &head.cancel_reason {
+        let ends_as_cancelled = match transition {
+            Transition::Succeeded { .. } => false,
+            Transition::Cancelled { .. } => true,
+            // Another attempt would ignore the request. Only a workflow decides itself when it ends.
+            _ => !head.flags.is_started_workflow(),
+        };
+        if ends_as_cancelled {
+            return Some(cancelled(reason));
         }
+    }
+    match transition {
         Transition::Succeeded { result } => {
             Some(TaskEnd { status: Status::Succeeded, failure: None, result: result.as_deref(), settled })
         }

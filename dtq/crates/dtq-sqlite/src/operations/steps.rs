@@ -1,8 +1,14 @@
 //! Enqueues, cancels and ends the tasks of a workflow's steps.
+//!
+//! A [`Link`] connects a step to an unfinished task. When the task ends, each link becomes an entry in its workflow's
+//! history. A step usually creates its task, but *shares* an existing one that has the same key.
+//!
+//! A cancelled step *leaves* a task that another caller needs, and the task continues. Otherwise the step *drops* the
+//! task, which cancels it. If a new caller joins before that cancellation is complete, the task is *revived*.
 
 use bytes::Bytes;
 use dtq_core::store::{
-    CancelMode, EnqueueOutcome, FailureStage, HistoryEntry, MAX_WAITING_STEPS, Refusal, RequeueMode, StepEnd,
+    CancelMode, EnqueueOutcome, FailureStage, HistoryEntry, MAX_STEPS_PER_TASK, Refusal, RequeueMode, StepEnd,
 };
 use dtq_core::types::{ErrorKind, EventKind, Lease, NewTask, QueueName, Status, StepKind, TaskId, WorkflowStep};
 use rusqlite::params;
@@ -12,16 +18,30 @@ use super::listing::last_failure;
 use super::task_keys::{self, Kind};
 use super::transitions::TaskEnd;
 use super::{actions, enqueue};
+use crate::database::columns::{insert_row, position_in};
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::{JobError, JobResult};
 use crate::task_format::{Head, LocalId, TaskFlags, queue_name, status_of};
-use crate::transaction::{QueueTxn, Txn, View};
+use crate::transaction::{EndedStep, QueueTxn, Txn, View};
 
-/// Why a step gets no task, each after the id of the task that holds its key.
+/// Why a step gets no task, each after the id of the task that owns its key.
 const OTHER_ARGUMENTS: &str = "has the same key but other arguments: use another key, or pass the same arguments";
 const NOT_SHAREABLE: &str =
     "has the same key, and a step with a compensation cannot be shared: give each call its own key";
+
+macro_rules! link_columns {
+    () => {
+        "workflow, number, part, shared, origin, seq, dropped, pivot"
+    };
+}
+
+/// Returns the position of a column in `link_columns!`.
+macro_rules! col {
+    ($name:literal) => {
+        const { position_in(link_columns!(), $name) }
+    };
+}
 
 /// A row of the table `steps`, without its task.
 #[derive(Clone)]
@@ -57,17 +77,16 @@ impl Link {
         StepEnd { number, part, task: Some(task), shared, stage: None, status, value }
     }
 
-    /// Reads the columns workflow, number, part, shared, origin, seq, dropped and pivot.
     fn read(row: &Row<'_>) -> JobResult<Self> {
         Ok(Self {
-            workflow: row.get(0)?,
-            number: row.get(1)?,
-            part: row.get(2)?,
-            shared: row.get(3)?,
-            origin: queue_name(&row.get::<String>(4)?)?,
-            row: row.get(5)?,
-            has_dropped: row.get(6)?,
-            is_pivot: row.get(7)?,
+            workflow: row.get(col!("workflow"))?,
+            number: row.get(col!("number"))?,
+            part: row.get(col!("part"))?,
+            shared: row.get(col!("shared"))?,
+            origin: queue_name(&row.get::<String>(col!("origin"))?)?,
+            row: row.get(col!("seq"))?,
+            has_dropped: row.get(col!("dropped"))?,
+            is_pivot: row.get(col!("pivot"))?,
         })
     }
 }
@@ -96,11 +115,13 @@ pub(super) fn wake_workflows(txn: &mut Txn<'_>) -> JobResult<()> {
         conn.exists("SELECT 1 FROM steps WHERE workflow = ?1 AND number = ?2", params![workflow, number])
     };
 
-    for of_workflow in steps.chunk_by(|one, other| one.1 == other.1) {
-        let (queue, workflow, _) = &of_workflow[0];
+    for of_workflow in steps.chunk_by(|one, other| one.workflow == other.workflow) {
+        let EndedStep { queue, workflow, .. } = &of_workflow[0];
         let mut ended = 0;
-        for &(_, _, number) in of_workflow {
-            ended += u32::from(!has_tasks(*workflow, number)?);
+        for step in of_workflow {
+            if !has_tasks(*workflow, step.number)? {
+                ended += 1;
+            }
         }
         if ended > 0 {
             txn.queue_or_create(queue)?.wake_for(*workflow, ended)?;
@@ -155,7 +176,7 @@ pub(super) fn cancel(
     mode: CancelMode,
 ) -> JobResult<()> {
     let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(()) };
-    if !queue_txn.find_lease(lease)?.is_some_and(|(head, token)| head.held_by(lease, &token)) {
+    if queue_txn.find_current_lease(lease)?.is_none() {
         return Ok(());
     }
 
@@ -170,9 +191,10 @@ pub(super) fn cancel(
     }
 
     let force = mode == CancelMode::Force;
-    dropped
-        .iter()
-        .try_for_each(|task| txn.queue_or_create(task.queue())?.cancel_dropped(LocalId::of(task).seq, reason, force))
+    for task in dropped {
+        txn.queue_or_create(task.queue())?.cancel_dropped(LocalId::of(task).seq, reason, force)?;
+    }
+    Ok(())
 }
 
 /// Returns the workflow and the number of the step that created a task.
@@ -215,7 +237,7 @@ fn failure_stage(head: &Head, status: Status, error: Option<ErrorKind>) -> Optio
             head.status == Status::Running && status == Status::Cancelled && head.cancel_reason.is_none();
         !cancels_itself && error != Some(ErrorKind::Permanent)
     };
-    is_in_doubt.then_some(FailureStage::InDoubt)
+    if is_in_doubt { Some(FailureStage::InDoubt) } else { None }
 }
 
 impl QueueTxn<'_> {
@@ -230,11 +252,12 @@ impl QueueTxn<'_> {
     ) -> JobResult<bool> {
         let force = mode == CancelMode::Force;
         let links = self.links_of(task)?;
-        let Some((head, link)) = self.by_row(task)?.zip(links.iter().find(|link| is_step(link))) else {
-            return Ok(false);
-        };
-        if !link.has_dropped && (links.len() > 1 || head.flags.is_dropped() || !head.flags.is_only_for_steps()) {
-            if force || !link.is_pivot && !head.flags.is_undoable() {
+        let Some(head) = self.by_row(task)? else { return Ok(false) };
+        let Some(link) = links.iter().find(|link| is_step(link)) else { return Ok(false) };
+        let has_other_callers = links.len() > 1 || !head.flags.is_only_for_steps();
+        if !link.has_dropped && (has_other_callers || head.flags.is_dropped()) {
+            let must_await_task = link.is_pivot || head.flags.is_undoable();
+            if force || !must_await_task {
                 self.leave(link, &head, reason)?;
             }
             return Ok(false);
@@ -252,8 +275,12 @@ impl QueueTxn<'_> {
     }
 
     fn cancel_dropped(&mut self, task: i64, reason: &str, force: bool) -> JobResult<()> {
-        let head = self.by_row(task)?.filter(|head| !head.status.is_terminal());
-        head.map_or(Ok(()), |head| actions::cancel(self, head, reason, force).map(drop))
+        if let Some(head) = self.by_row(task)?
+            && !head.status.is_terminal()
+        {
+            actions::cancel(self, head, reason, force)?;
+        }
+        Ok(())
     }
 
     /// Ends a step as cancelled, while its task continues.
@@ -263,11 +290,11 @@ impl QueueTxn<'_> {
         self.end_step(link, StepEnd { shared: true, ..end })
     }
 
-    /// Records that a call outside of a step relies on the unfinished holder of its key.
-    pub(super) fn join(&self, holder: &Head, call: &NewTask) -> JobResult<()> {
-        if call.awaited_step().is_none() && holder.flags.is_step() && !holder.flags.is_undoable() {
+    /// Records that a call outside of a step relies on the unfinished owner of its key.
+    pub(super) fn join(&self, owner: &Head, call: &NewTask) -> JobResult<()> {
+        if call.awaited_step().is_none() && owner.flags.is_step() && !owner.flags.is_undoable() {
             let sql = "UPDATE tasks SET flags = flags & ~?2, dead_letter = max(dead_letter, ?3) WHERE seq = ?1";
-            self.conn.execute(sql, params![holder.seq, TaskFlags::ONLY_FOR_STEPS, call.policy.dead_letter])?;
+            self.conn.execute(sql, params![owner.seq, TaskFlags::ONLY_FOR_STEPS.bits(), call.policy.dead_letter])?;
         }
         Ok(())
     }
@@ -283,7 +310,7 @@ impl QueueTxn<'_> {
             self.leave(link, head, head.cancel_reason.as_deref().unwrap_or_default())?;
         }
         let sql = "UPDATE tasks SET cancel_reason = NULL, flags = flags & ~?2 WHERE seq = ?1";
-        self.conn.execute(sql, [head.seq, TaskFlags::DROPPED | TaskFlags::COMMITTED | TaskFlags::FORCED])?;
+        self.conn.execute(sql, [head.seq, (TaskFlags::DROPPED | TaskFlags::COMMITTED | TaskFlags::FORCED).bits()])?;
         if head.flags.is_started_workflow() {
             self.append(head.seq, &HistoryEntry::Requeue { restart: true, skip_failed: false })?;
         }
@@ -293,7 +320,8 @@ impl QueueTxn<'_> {
 
     /// Continues a reopened step with its [previous](WorkflowStep::previous) task. Returns false if it needs a new task.
     fn continue_previous(&mut self, call: &NewTask, step: &WorkflowStep, head: &Head) -> JobResult<bool> {
-        let payload = (!head.flags.has_continued()).then_some(&call.payload[..]);
+        // A workflow that has continued as new keeps its own arguments.
+        let payload = if head.flags.has_continued() { None } else { Some(&call.payload[..]) };
         if !head.status.is_unsuccessful() {
             self.share(step, head)?;
         } else if !head.flags.is_started_workflow()
@@ -304,8 +332,8 @@ impl QueueTxn<'_> {
             return Ok(false);
         } else if self.has_steps(head.seq)? {
             self.refuse(step, head.id(), "has steps that have not ended")?;
-        } else if let Some(holder) = self.key_conflict(head)? {
-            self.refuse(step, holder, "holds one of its keys")?;
+        } else if let Some(owner) = self.key_conflict(head)? {
+            self.refuse(step, owner, "holds one of its keys")?;
         } else {
             actions::requeue(self, head, payload, RequeueMode::Continue)?;
             self.own(step, head.seq)?;
@@ -315,12 +343,11 @@ impl QueueTxn<'_> {
 
     /// Returns true if a cancelled task has released the idempotency key of a call, and another task has taken it.
     fn has_lost_key(&self, head: &Head, call: &NewTask) -> JobResult<bool> {
-        let Some(idempotency) = call.idempotency.as_ref().filter(|_| head.status == Status::Cancelled) else {
+        let Some(idempotency) = &call.idempotency else { return Ok(false) };
+        if head.status != Status::Cancelled {
             return Ok(false);
-        };
-        Ok(self
-            .holder_for(call, Kind::Idempotency, &idempotency.key)?
-            .is_some_and(|(holder, _)| holder.task != head.id()))
+        }
+        Ok(self.owner_for(call, Kind::Idempotency, &idempotency.key)?.is_some_and(|(owner, _)| owner.task != head.id()))
     }
 
     /// Returns true if a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
@@ -347,7 +374,7 @@ impl QueueTxn<'_> {
     }
 
     fn create_step(&mut self, call: &NewTask, step: &WorkflowStep) -> JobResult<()> {
-        let (holder, other_arguments) = match enqueue::task_of_key(self, call)? {
+        let (owner, other_arguments) = match enqueue::task_of_key(self, call)? {
             Some(
                 EnqueueOutcome::Existing { id, other_arguments }
                 | EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }),
@@ -358,8 +385,8 @@ impl QueueTxn<'_> {
             }
         };
 
-        let Some(head) = self.find_task(&holder)? else {
-            return self.refuse(step, LocalId::of(&holder), "holds its unique key, and its record is deleted");
+        let Some(head) = self.find_task(&owner)? else {
+            return self.refuse(step, LocalId::of(&owner), "holds its unique key, and its record is deleted");
         };
         if self.gives_up_keys(&head, step)? && self.release_idempotency(&head)? {
             return self.create_step(call, step);
@@ -373,6 +400,7 @@ impl QueueTxn<'_> {
         }
     }
 
+    /// Returns true if a step must run again, instead of sharing the outcome of the finished task that owns its key.
     /// See [`WorkflowStep::first_after_requeue`] and [`WorkflowStep::declared_at`].
     fn gives_up_keys(&self, head: &Head, step: &WorkflowStep) -> JobResult<bool> {
         if let Some(declared_at) = step.declared_at
@@ -387,7 +415,7 @@ impl QueueTxn<'_> {
         Ok(is_repeated && parent(self.conn, head)?.is_some_and(is_earlier))
     }
 
-    /// Releases the idempotency key of a finished task. Returns false if the task did not hold one.
+    /// Releases the idempotency key of a finished task. Returns false if the task did not own one.
     pub(super) fn release_idempotency(&self, head: &Head) -> JobResult<bool> {
         let sql = "UPDATE keys SET held = 0 WHERE task = ?1 AND kind = ?2 AND held = 1";
         Ok(head.keyed && self.conn.count_changes(sql, [head.seq, Kind::Idempotency as i64])? > 0)
@@ -401,13 +429,17 @@ impl QueueTxn<'_> {
         self.link(&Link::new(step, false), task, TaskFlags::of_step(step))
     }
 
-    fn link(&self, link: &Link, task: i64, flags: i64) -> JobResult<()> {
+    fn link(&self, link: &Link, task: i64, flags: TaskFlags) -> JobResult<()> {
         self.set_flags(task, flags)?;
-        let insert = "INSERT INTO steps (task, workflow, number, part, shared, origin, pivot) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
-        self.conn.execute(
-            insert,
-            params![task, link.workflow, link.number, link.part, link.shared, link.origin.as_str(), link.is_pivot],
-        )
+        insert_row!(self.conn, "INSERT INTO steps", {
+            task: task,
+            workflow: link.workflow,
+            number: link.number,
+            part: link.part,
+            shared: link.shared,
+            origin: link.origin.as_str(),
+            pivot: link.is_pivot,
+        })
     }
 
     /// Lets a step end as another task does.
@@ -426,9 +458,9 @@ impl QueueTxn<'_> {
         }
 
         let count = "SELECT count(*) FROM steps WHERE task = ?1";
-        let waiting = self.conn.query_one(count, [head.seq], |row| row.get::<u64>(0))?;
-        if waiting >= MAX_WAITING_STEPS {
-            let reason = format!("holds its key, and {MAX_WAITING_STEPS} steps already wait for that task");
+        let links = self.conn.query_one(count, [head.seq], |row| row.get::<u64>(0))?;
+        if links >= MAX_STEPS_PER_TASK {
+            let reason = format!("holds its key, and {MAX_STEPS_PER_TASK} steps already wait for that task");
             return self.refuse(step, head.id(), &reason);
         }
         self.link(&link, head.seq, TaskFlags::SHARED)
@@ -436,7 +468,8 @@ impl QueueTxn<'_> {
 
     /// Fails a step that gets no task because of another one.
     fn refuse(&mut self, step: &WorkflowStep, other: LocalId, reason: &str) -> JobResult<()> {
-        let (link, other) = (Link::new(step, true), other.in_queue(&self.queue.name));
+        let link = Link::new(step, true);
+        let other = other.in_queue(&self.queue.name);
         let message = message_value(&format!("not enqueued, because task {other} {reason}"))?;
         self.end_step(
             &link,
@@ -463,13 +496,17 @@ impl QueueTxn<'_> {
             self.set_flags(link.workflow, TaskFlags::COMMITTED)?;
         }
         self.append(link.workflow, &HistoryEntry::Step(end))?;
-        self.follow_ups.ended_steps.insert((link.origin.clone(), link.workflow, link.number));
+        self.follow_ups.ended_steps.insert(EndedStep {
+            queue: link.origin.clone(),
+            workflow: link.workflow,
+            number: link.number,
+        });
         Ok(())
     }
 
     /// Returns the steps that wait for a task.
     fn links_of(&self, task: i64) -> JobResult<Vec<Link>> {
-        let sql = "SELECT workflow, number, part, shared, origin, seq, dropped, pivot FROM steps WHERE task = ?1 ORDER BY seq";
+        let sql = concat!("SELECT ", link_columns!(), " FROM steps WHERE task = ?1 ORDER BY seq");
         self.conn.query_all(sql, [task], Link::read)
     }
 

@@ -1,6 +1,6 @@
 //! Reclaimed tasks that may have crashed their worker, see [`Delivery::suspect`](dtq_core::types::Delivery::suspect).
 //!
-//! A waiting suspect is queued, and has the key of a parked task. It is in no lane, so only this file starts it.
+//! A queued suspect has the key of a parked task. It is in no lane, so only this file starts it.
 
 use std::time::Duration;
 
@@ -20,15 +20,15 @@ use crate::transaction::queue_row::{FIRST_SEQUENCE, Queue};
 /// How long a reclaimed task that is no suspect keeps the suspects waiting for its start.
 const PRECEDENCE: Duration = Duration::from_secs(60);
 
-/// The waiting suspects. [`parameters`] returns the parameters.
-macro_rules! waiting {
+/// The queued suspects. [`parameters`] returns the parameters.
+macro_rules! queued {
     () => {
         " FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4 AND flags & ?5 <> 0 ORDER BY key"
     };
 }
 
 fn parameters(queue: i64) -> [i64; 5] {
-    [queue, status_code(Status::Queued), PARKED, PARKED | SEQUENCE_MASK, TaskFlags::SUSPECT]
+    [queue, status_code(Status::Queued), PARKED, PARKED | SEQUENCE_MASK, TaskFlags::SUSPECT.bits()]
 }
 
 /// Makes a task a suspect that waits for this attempt. `since` is when it became ready.
@@ -48,7 +48,7 @@ pub(super) fn release(txn: &mut QueueTxn<'_>, head: &Head, settled: i64) -> JobR
 
 /// Delivers a suspect if the claim accepts one. Returns true if suspects are waiting afterwards.
 pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<bool> {
-    if !any_waiting(txn.conn, txn.queue)? {
+    if !any_queued(txn.conn, txn.queue)? {
         return Ok(false);
     }
     if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 || others_start_first(txn)? {
@@ -64,7 +64,7 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
         claimed.grant(txn, &head, body)?;
     }
 
-    let has_more = any_waiting(txn.conn, txn.queue)?;
+    let has_more = any_queued(txn.conn, txn.queue)?;
     if has_more {
         // Another worker can run the next one.
         txn.queue.wakes.one();
@@ -72,9 +72,9 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     Ok(has_more)
 }
 
-/// Returns true if a queue has a waiting suspect.
-pub(super) fn any_waiting(conn: &Connection, queue: &Queue) -> JobResult<bool> {
-    Ok(queue.state.counts.queued > 0 && conn.exists(concat!("SELECT 1", waiting!()), parameters(queue.id))?)
+/// Returns true if a queue has a queued suspect.
+pub(super) fn any_queued(conn: &Connection, queue: &Queue) -> JobResult<bool> {
+    Ok(queue.state.counts.queued > 0 && conn.exists(concat!("SELECT 1", queued!()), parameters(queue.id))?)
 }
 
 /// Returns true if other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
@@ -83,8 +83,8 @@ fn others_start_first(txn: &QueueTxn<'_>) -> JobResult<bool> {
     let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4
                AND flags & ?5 = ?6 AND started_at BETWEEN ?7 AND ?8";
     let queued = status_code(Status::Queued);
-    let bits = TaskFlags::OF_ATTEMPT;
-    let reclaimed = TaskFlags::RECLAIMED;
+    let bits = TaskFlags::OF_ATTEMPT.bits();
+    let reclaimed = TaskFlags::RECLAIMED.bits();
     let from = txn.now.minus(PRECEDENCE).as_millis();
     let now = txn.now.as_millis();
     let mut ranges = vec![(0, SEQUENCE_MASK), (PARKED, PARKED | SEQUENCE_MASK)];
@@ -109,6 +109,12 @@ fn awaits_overdue_lease(txn: &QueueTxn<'_>, suspect: &Head, own_lease: Duration)
     txn.conn.exists(sql, [txn.queue.id, status_code(Status::Running), reclaimed_at.as_millis(), millis(own_lease)])
 }
 
+struct Suspect {
+    key: i64,
+    seq: i64,
+    name: String,
+}
+
 /// Returns the first suspect that the worker can run and the limits permit. Examines up to [`BATCH`] suspects. If none of them may
 /// start, the next claim continues after them.
 fn first_permitted(
@@ -119,13 +125,12 @@ fn first_permitted(
     let [queue, status, first, last, flag] = parameters(txn.queue.id);
     let from = first.max(std::mem::take(&mut txn.queue.state.suspects_from));
     // Payloads are read one at a time, because they may be large.
-    let sql = concat!("SELECT key, seq, name", waiting!(), " LIMIT ?6");
-    let waiting: Vec<(i64, i64, String)> =
-        txn.conn.query_all(sql, [queue, status, from, last, flag, sql_int(BATCH + 1)], |row| {
-            Ok((row.get(0)?, row.get(1)?, row.get(2)?))
-        })?;
-    let next = waiting.get(BATCH).map_or(0, |(key, ..)| *key);
-    for (_, seq, name) in waiting.into_iter().take(BATCH) {
+    let sql = concat!("SELECT key, seq, name", queued!(), " LIMIT ?6");
+    let suspects = txn.conn.query_all(sql, [queue, status, from, last, flag, sql_int(BATCH + 1)], |row| {
+        Ok(Suspect { key: row.get(0)?, seq: row.get(1)?, name: row.get(2)? })
+    })?;
+    let next = suspects.get(BATCH).map_or(0, |suspect| suspect.key);
+    for Suspect { seq, name, .. } in suspects.into_iter().take(BATCH) {
         if claimed.skips(&name) {
             continue;
         }

@@ -8,6 +8,7 @@ use dtq_core::types::{Idempotency, NewTask, QueueName, Status, TaskId, Timestamp
 use rusqlite::params;
 
 use super::order;
+use crate::database::columns::insert_row;
 use crate::database::row::Row;
 use crate::errors::JobResult;
 use crate::task_format::{Head, LocalId, millis};
@@ -36,6 +37,18 @@ pub(crate) const UNTIL_PERIOD_ENDS: i64 = 4;
 /// The code in `until` for the idempotency key of a call that was merged into the task. Its expiry never changes.
 pub(crate) const MERGED: i64 = 5;
 
+/// The code in `until` for a task's own idempotency key. Its retention begins when the task ends.
+const UNTIL_RETENTION_ENDS: i64 = 0;
+
+/// How long a task owns a key.
+struct Lifetime {
+    /// One of the codes above.
+    until: i64,
+    /// The retention or the period of the key.
+    time_ms: i64,
+    expires_at: i64,
+}
+
 /// Returns the stored form of a key. Task names contain no slash.
 fn scoped(name: &str, key: &str) -> String {
     format!("{name}/{key}")
@@ -46,46 +59,46 @@ fn scoped_keys<'a>(task: &'a NewTask, key: &'a str) -> impl Iterator<Item = Stri
     std::iter::once(&task.task).chain(&task.aliases).map(move |name| scoped(name, key))
 }
 
-/// A key and the task that holds it.
-pub(super) struct KeyHolder {
+/// A key and the task that owns it.
+pub(super) struct KeyOwner {
     /// The task; it may be deleted.
     pub(super) task: LocalId,
     until: i64,
 }
 
-impl KeyHolder {
+impl KeyOwner {
     fn read(row: &Row<'_>) -> JobResult<Self> {
         Ok(Self { task: LocalId::read(row, 0)?, until: row.get(3)? })
     }
 
-    /// Returns true if the key is held for a period, even if its task is deleted.
+    /// Returns true if the key is owned for a period, even if its task is deleted.
     pub(super) fn has_period(&self) -> bool {
         self.until == UNTIL_PERIOD_ENDS
     }
 }
 
 impl QueueTxn<'_> {
-    /// Returns the holder of a new task's key under any of its names, and the holding task if that still exists. Returns
+    /// Returns the owner of a new task's key under any of its names, and the owning task if that still exists. Returns
     /// `None` if the key is free.
-    pub(super) fn holder_for(
+    pub(super) fn owner_for(
         &self,
         task: &NewTask,
         kind: Kind,
         key: &str,
-    ) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
-        self.holder_among(std::iter::once(&task.task).chain(&task.aliases), kind, key)
+    ) -> JobResult<Option<(KeyOwner, Option<Head>)>> {
+        self.owner_among(std::iter::once(&task.task).chain(&task.aliases), kind, key)
     }
 
-    /// Like [`Self::holder_for`], for the first of these task names that has the key.
-    pub(super) fn holder_among<'n>(
+    /// Like [`Self::owner_for`], for the first of these task names that has the key.
+    pub(super) fn owner_among<'n>(
         &self,
         names: impl IntoIterator<Item = &'n String>,
         kind: Kind,
         key: &str,
-    ) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
+    ) -> JobResult<Option<(KeyOwner, Option<Head>)>> {
         for name in names {
             let found =
-                self.holder(kind, &scoped(name, key))?.filter(|(holder, head)| head.is_some() || holder.has_period());
+                self.owner(kind, &scoped(name, key))?.filter(|(owner, head)| head.is_some() || owner.has_period());
             if found.is_some() {
                 return Ok(found);
             }
@@ -93,27 +106,31 @@ impl QueueTxn<'_> {
         Ok(None)
     }
 
-    fn holder(&self, kind: Kind, key: &str) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
+    fn owner(&self, kind: Kind, key: &str) -> JobResult<Option<(KeyOwner, Option<Head>)>> {
         let sql = "SELECT task, priority, enqueued_at, until FROM keys
                    WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND held = 1 AND expires_at > ?4";
         let params = params![self.queue.id, kind as i64, key, self.now.as_millis()];
-        let Some(holder) = self.conn.query_optional(sql, params, KeyHolder::read)? else { return Ok(None) };
-        let head = self.by_row(holder.task.seq)?.filter(|head| !head.is_past_retention(self.now));
-        Ok(Some((holder, head)))
+        let Some(owner) = self.conn.query_optional(sql, params, KeyOwner::read)? else { return Ok(None) };
+        let head = self.by_row(owner.task.seq)?.filter(|head| !head.is_past_retention(self.now));
+        Ok(Some((owner, head)))
     }
 
-    /// Assigns the keys of a new task. A previous holder loses them.
+    /// Assigns the keys of a new task. A previous owner loses them.
     pub(super) fn assign_keys(&self, id: LocalId, task: &NewTask) -> JobResult<()> {
         if let Some(Idempotency { key, keep, _non_exhaustive: _ }) = &task.idempotency {
-            self.take(id, task, Kind::Idempotency, key, (0, millis(*keep), NEVER))?;
+            let lifetime = Lifetime { until: UNTIL_RETENTION_ENDS, time_ms: millis(*keep), expires_at: NEVER };
+            self.take(id, task, Kind::Idempotency, key, lifetime)?;
         }
         if let Some(Unique { key, mode, .. }) = &task.unique
             && !mode.merges_calls()
         {
-            let period = if let UniqueMode::Period(period) = mode { Some(millis(*period)) } else { None };
-            let expires_at = period.map_or(NEVER, |period| self.now.as_millis().saturating_add(period));
-            let times = (period.map_or(UNTIL_FINISHED, |_| UNTIL_PERIOD_ENDS), period.unwrap_or(0), expires_at);
-            self.take(id, task, Kind::Unique, key, times)?;
+            let lifetime = if let UniqueMode::Period(period) = mode {
+                let time_ms = millis(*period);
+                Lifetime { until: UNTIL_PERIOD_ENDS, time_ms, expires_at: self.now.as_millis().saturating_add(time_ms) }
+            } else {
+                Lifetime { until: UNTIL_FINISHED, time_ms: 0, expires_at: NEVER }
+            };
+            self.take(id, task, Kind::Unique, key, lifetime)?;
         }
         Ok(())
     }
@@ -122,26 +139,30 @@ impl QueueTxn<'_> {
     pub(super) fn assign_merged_key(&self, id: LocalId, call: &NewTask) -> JobResult<()> {
         let Some(Idempotency { key, keep, _non_exhaustive: _ }) = &call.idempotency else { return Ok(()) };
         let expires_at = self.now.as_millis().saturating_add(millis(*keep));
-        self.take(id, call, Kind::Idempotency, key, (MERGED, millis(*keep), expires_at))
+        self.take(id, call, Kind::Idempotency, key, Lifetime { until: MERGED, time_ms: millis(*keep), expires_at })
     }
 
-    fn take(&self, id: LocalId, task: &NewTask, kind: Kind, key: &str, times: (i64, i64, i64)) -> JobResult<()> {
-        let sql = "INSERT INTO keys (queue, kind, key, held, task, priority, enqueued_at, until, time_ms, expires_at)
-                   VALUES (?1, ?2, ?3, ?10, ?4, ?5, ?6, ?7, ?8, ?9)";
-        let (until, time, expires_at) = times;
+    fn take(&self, id: LocalId, task: &NewTask, kind: Kind, key: &str, lifetime: Lifetime) -> JobResult<()> {
         // SQL adds the current time to it, and must not overflow.
-        let time = time.min(Timestamp::NEVER.as_millis());
-        let priority = id.priority.level();
-        let enqueued_at = id.enqueued_at.as_millis();
+        let time_ms = lifetime.time_ms.min(Timestamp::NEVER.as_millis());
         // A task that expires on arrival only remembers its unique key, for a requeue.
-        let held = matches!(kind, Kind::Idempotency) || !task.expires_on_arrival();
+        let is_owner = matches!(kind, Kind::Idempotency) || !task.expires_on_arrival();
         for key in scoped_keys(task, key) {
-            if held {
+            if is_owner {
                 self.free_key(kind, &key)?;
             }
-            let row =
-                params![self.queue.id, kind as i64, key, id.seq, priority, enqueued_at, until, time, expires_at, held];
-            self.conn.execute(sql, row)?;
+            insert_row!(self.conn, "INSERT INTO keys", {
+                queue: self.queue.id,
+                kind: kind as i64,
+                key: key,
+                held: is_owner,
+                task: id.seq,
+                priority: id.priority.level(),
+                enqueued_at: id.enqueued_at.as_millis(),
+                until: lifetime.until,
+                time_ms: time_ms,
+                expires_at: lifetime.expires_at,
+            })?;
         }
         Ok(())
     }
@@ -165,7 +186,7 @@ impl QueueTxn<'_> {
         self.conn.execute(sql, params![head.seq, Kind::Unique as i64, last])
     }
 
-    /// Returns another task that holds this task's idempotency key or, failing that, its unique key.
+    /// Returns another task that owns this task's idempotency key or, failing that, its unique key.
     pub(super) fn key_conflict(&self, head: &Head) -> JobResult<Option<LocalId>> {
         if !head.keyed {
             return Ok(None);
@@ -173,18 +194,17 @@ impl QueueTxn<'_> {
         let sql = "SELECT kind, key FROM keys WHERE task = ?1 AND until <> ?2 ORDER BY kind, key";
         let read = |row: &Row<'_>| Ok((Kind::read(row.get(0)?), row.get::<String>(1)?));
         for (kind, key) in self.conn.query_all(sql, [head.seq, MERGED], read)? {
-            if let Some(other) = self.other_holder(head, kind, &key)? {
+            if let Some(other) = self.other_owner(head, kind, &key)? {
                 return Ok(Some(other));
             }
         }
         if head.flags.merges_calls() { Ok(self.last_in_order_of(head)?.map(|last| last.id())) } else { Ok(None) }
     }
 
-    fn other_holder(&self, head: &Head, kind: Kind, key: &str) -> JobResult<Option<LocalId>> {
-        let others = |(holder, other): &(KeyHolder, Option<Head>)| {
-            holder.task != head.id() && (other.is_some() || holder.has_period())
-        };
-        Ok(self.holder(kind, key)?.filter(others).map(|(holder, _)| holder.task))
+    fn other_owner(&self, head: &Head, kind: Kind, key: &str) -> JobResult<Option<LocalId>> {
+        let Some((owner, other)) = self.owner(kind, key)? else { return Ok(None) };
+        let is_taken = other.is_some() || owner.has_period();
+        Ok(if is_taken && owner.task != head.id() { Some(owner.task) } else { None })
     }
 
     /// Assigns the keys of a requeued task again. The caller has checked [`Self::key_conflict`].
@@ -215,14 +235,14 @@ impl QueueTxn<'_> {
 
 pub(super) fn find(view: &View<'_>, queue: &QueueName, key: &str) -> JobResult<KeyMatches> {
     let mut unique = order::with_merge_key(view, queue, key)?;
-    for (name, id) in holders(view, queue, Kind::Unique, key)? {
+    for (name, id) in owners(view, queue, Kind::Unique, key)? {
         unique.entry(name).or_default().push(id);
     }
-    Ok(KeyMatches { idempotent: holders(view, queue, Kind::Idempotency, key)?, unique })
+    Ok(KeyMatches { idempotent: owners(view, queue, Kind::Idempotency, key)?, unique })
 }
 
-/// Returns the tasks that hold a key, by task name.
-fn holders(view: &View<'_>, queue: &QueueName, kind: Kind, key: &str) -> JobResult<BTreeMap<String, TaskId>> {
+/// Returns the tasks that own a key, by task name.
+fn owners(view: &View<'_>, queue: &QueueName, kind: Kind, key: &str) -> JobResult<BTreeMap<String, TaskId>> {
     let mut found = BTreeMap::new();
     let mut from = String::new();
     while let Some(name) = first_name(view, queue, kind, &from)? {
@@ -251,8 +271,8 @@ fn find_scoped(view: &View<'_>, queue: &QueueName, kind: Kind, key: &str) -> Job
     let params = params![queue.as_str(), kind as i64, key, view.now.as_millis()];
     let read = |row: &Row<'_>| {
         let status = crate::task_format::status_of(row.get(3)?)?;
-        let next_cleanup = status.is_terminal() && row.get::<i64>(4)? <= view.now.as_millis();
-        Ok((!next_cleanup).then_some(LocalId::read(row, 0)?))
+        let is_past_retention = status.is_terminal() && row.get::<i64>(4)? <= view.now.as_millis();
+        Ok(if is_past_retention { None } else { Some(LocalId::read(row, 0)?) })
     };
     let id = view.conn.query_optional(sql, params, read)?.flatten();
     Ok(id.map(|id| id.in_queue(queue)))
@@ -260,9 +280,10 @@ fn find_scoped(view: &View<'_>, queue: &QueueName, kind: Kind, key: &str) -> Job
 
 /// Returns the idempotency key and the unique key of a task, for its record.
 pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<(Option<String>, Option<String>)> {
-    let mut keys = (None, order::merge_key(view.conn, head)?);
+    let mut idempotency_key = None;
+    let mut unique_key = order::merge_key(view.conn, head)?;
     if !head.keyed {
-        return Ok(keys);
+        return Ok((None, unique_key));
     }
     let sql = "SELECT kind, key FROM keys WHERE task = ?1 AND until <> ?2";
     for (kind, key) in
@@ -270,12 +291,12 @@ pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<(Option<String>
     {
         let key = key.split_once('/').map(|(_, key)| key.to_owned());
         if kind == Kind::Idempotency {
-            keys.0 = key;
+            idempotency_key = key;
         } else {
-            keys.1 = key;
+            unique_key = key;
         }
     }
-    Ok(keys)
+    Ok((idempotency_key, unique_key))
 }
 
 /// Returns `Record::aliases`.

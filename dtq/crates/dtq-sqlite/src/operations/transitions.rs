@@ -10,6 +10,7 @@ use rusqlite::params;
 use super::listing::last_failure;
 use super::pruning::pruned_payload;
 use super::{enqueue, kept_steps, workers};
+use crate::database::columns::update_row;
 use crate::errors::JobResult;
 use crate::lease_token::Token;
 use crate::task_format::{Body, Head, LocalId, OPEN, TaskFlags, head, millis, sql_int, status_code};
@@ -36,8 +37,8 @@ impl TaskEnd<'_> {
     pub(super) fn failed(head: &Head, failure: Failure, settled: i64) -> Self {
         // The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
         let is_abandoned = head.flags.is_step() && head.flags.is_started_workflow() && head.cancel_reason.is_some();
-        let is_kept = head.policy.dead_letter || is_abandoned || head.may_owe_cleanups(failure.kind);
-        let status = if is_kept { Status::DeadLettered } else { Status::Failed };
+        let is_dead_letter = head.policy.dead_letter || is_abandoned || head.may_owe_cleanups(failure.kind);
+        let status = if is_dead_letter { Status::DeadLettered } else { Status::Failed };
         Self { status, failure: Some(failure), result: None, settled }
     }
 
@@ -71,10 +72,18 @@ pub(super) struct BacklogState {
     pub(super) settled: i64,
     /// When it got the status.
     pub(super) since: Timestamp,
-    /// The length of its delay; `None` if it is ready or waits for an instant. See `clock_steps.rs`.
+    /// The length of its delay; `None` if it is ready or waits for an instant. See `clock_changes.rs`.
     pub(super) delay: Option<Duration>,
-    /// True if it is ready and waits for the turn of its group, if it has one.
-    pub(super) takes_turn: bool,
+    /// True if it is ready, and is to be parked if it has a group or a limit.
+    pub(super) may_park: bool,
+}
+
+/// The new columns of a task that a worker claims.
+pub(super) struct RunningState {
+    /// The row of the worker in `workers`.
+    pub(super) worker: i64,
+    pub(super) grant: i64,
+    pub(super) lease_until: i64,
 }
 
 /// Returns the key of a task that is due later: its due time or its expiry, whichever is earlier.
@@ -113,24 +122,47 @@ impl QueueTxn<'_> {
         Ok(self.find_task(&lease.task_id)?.filter(|head| head.seq == token.row).map(|head| (head, token)))
     }
 
+    /// Like [`Self::find_lease`], but only if the task is still running under this lease.
+    pub(super) fn find_current_lease(&self, lease: &Lease) -> JobResult<Option<(Head, Token)>> {
+        Ok(self.find_lease(lease)?.filter(|(head, token)| head.has_lease(lease, token)))
+    }
+
+    /// Gives a task a new lease. Also updates the counts and writes the event.
+    pub(super) fn make_running(&mut self, head: &Head, state: &RunningState) -> JobResult<()> {
+        update_row!(self.conn, "tasks", seq == head.seq, {
+            status: status_code(Status::Running),
+            key: state.lease_until,
+            token: state.grant,
+            settled: OPEN,
+            started_at: self.now.as_millis(),
+            worker: state.worker,
+        })?;
+        // A redelivered task is already running, and keeps its attempt.
+        if head.status != Status::Running {
+            self.queue.count_transition(Some(head.status), Status::Running);
+            self.queue.event(EventKind::Started, head.attempt, head.id());
+        }
+        Ok(())
+    }
+
     /// Moves a task to the end of its priority level. `since` is when it became ready.
     pub(super) fn make_ready(&mut self, head: &Head, attempt: u32, settled: i64, since: Timestamp) -> JobResult<()> {
         let key = head.ready_key(self.queue.next_sequence());
         self.make_ready_at(head, key, attempt, settled, since)
     }
 
-    /// Makes a task ready before all others. `takes_turn`: see [`BacklogState::takes_turn`].
+    /// Makes a task ready before all others. `may_park`: see [`BacklogState::may_park`].
     pub(super) fn make_ready_first(
         &mut self,
         head: &Head,
         attempt: u32,
         settled: i64,
-        takes_turn: bool,
+        may_park: bool,
     ) -> JobResult<()> {
         let key = self.queue.next_sequence();
         self.move_to_backlog(
             head,
-            &BacklogState { status: Status::Queued, key, attempt, settled, since: self.now, delay: None, takes_turn },
+            &BacklogState { status: Status::Queued, key, attempt, settled, since: self.now, delay: None, may_park },
         )
     }
 
@@ -138,14 +170,18 @@ impl QueueTxn<'_> {
         self.conn.execute("UPDATE tasks SET crashes = ?2 WHERE seq = ?1", params![seq, crashes])
     }
 
-    /// Sets bits of [`TaskFlags`].
-    pub(super) fn set_flags(&self, seq: i64, bit: i64) -> JobResult<()> {
-        self.conn.execute("UPDATE tasks SET flags = flags | ?2 WHERE seq = ?1", [seq, bit])
+    pub(super) fn set_payload(&self, seq: i64, payload: &[u8]) -> JobResult<()> {
+        self.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![seq, payload])
     }
 
-    /// Clears bits of [`TaskFlags`].
-    pub(super) fn clear_flags(&self, seq: i64, bit: i64) -> JobResult<()> {
-        self.conn.execute("UPDATE tasks SET flags = flags & ~?2 WHERE seq = ?1", [seq, bit])
+    /// Adds flags to a task's row. A [`Head`] that was read earlier does not change.
+    pub(super) fn set_flags(&self, seq: i64, flags: TaskFlags) -> JobResult<()> {
+        self.conn.execute("UPDATE tasks SET flags = flags | ?2 WHERE seq = ?1", [seq, flags.bits()])
+    }
+
+    /// Removes flags from a task's row.
+    pub(super) fn clear_flags(&self, seq: i64, flags: TaskFlags) -> JobResult<()> {
+        self.conn.execute("UPDATE tasks SET flags = flags & ~?2 WHERE seq = ?1", [seq, flags.bits()])
     }
 
     /// Makes a task ready, with a key that determines its position.
@@ -159,7 +195,7 @@ impl QueueTxn<'_> {
     ) -> JobResult<()> {
         self.move_to_backlog(
             head,
-            &BacklogState { status: Status::Queued, key, attempt, settled, since, delay: None, takes_turn: true },
+            &BacklogState { status: Status::Queued, key, attempt, settled, since, delay: None, may_park: true },
         )
     }
 
@@ -175,13 +211,15 @@ impl QueueTxn<'_> {
         let key = due_or_expiry(head, due);
         self.move_to_backlog(
             head,
-            &BacklogState { status, key, attempt: head.attempt, settled, since: self.now, delay, takes_turn: false },
+            &BacklogState { status, key, attempt: head.attempt, settled, since: self.now, delay, may_park: false },
         )
     }
 
+    /// Writes the new state of a task. Also updates its lane, the counts, a workflow's timer and the notifications. The
+    /// caller writes the event.
     pub(super) fn move_to_backlog(&mut self, head: &Head, state: &BacklogState) -> JobResult<()> {
         self.unpark(head)?;
-        let key = if state.takes_turn { self.park_if_needed(head, state.key)? } else { state.key };
+        let key = if state.may_park { self.park_if_needed(head, state.key)? } else { state.key };
         let sql = "UPDATE tasks SET status = ?2, key = ?3, attempt = ?4, settled = ?5, started_at = ?6, wait_ms = ?7,
                        flags = flags & ~?8 WHERE seq = ?1";
         self.conn.execute(
@@ -194,13 +232,14 @@ impl QueueTxn<'_> {
                 state.settled,
                 state.since.as_millis(),
                 state.delay.map(millis),
-                TaskFlags::OF_ATTEMPT | TaskFlags::SUSPENDED,
+                (TaskFlags::OF_ATTEMPT | TaskFlags::SUSPENDED).bits(),
             ],
         )?;
 
         self.count_transition(head, state.status);
         if head.flags.is_started_workflow() {
-            self.set_timer(head, (state.status != Status::Queued).then_some(state.key))?;
+            let due = if state.status == Status::Queued { None } else { Some(state.key) };
+            self.set_timer(head, due)?;
         }
         if state.status != Status::Queued {
             self.queue.wakes.due_at(state.key);
@@ -301,7 +340,7 @@ impl QueueTxn<'_> {
             self.check_step_at(head.seq, Some(Timestamp::from_millis(own)))?;
             return Ok(Some(own.max(longest.as_millis())));
         }
-        Ok((!head.policy.retention.is_zero()).then_some(own))
+        Ok(if head.policy.retention.is_zero() { None } else { Some(own) })
     }
 
     fn keep_finished(&mut self, head: &Head, end: &TaskEnd<'_>, delete_at: i64) -> JobResult<()> {
@@ -335,18 +374,24 @@ impl QueueTxn<'_> {
             || head.was_requeued()
             || head.flags.has_failures()
             || head.flags.is_started_workflow();
-        self.delete(head.seq, may_have_attempts, head.keyed, head.flags)
+        self.delete_rows(head, may_have_attempts)
     }
 
     /// Deletes a task with its attempts, keys and reports.
-    pub(super) fn delete(&mut self, seq: i64, attempts: bool, keyed: bool, flags: TaskFlags) -> JobResult<()> {
+    pub(super) fn delete(&mut self, head: &Head) -> JobResult<()> {
+        let may_have_attempts = true;
+        self.delete_rows(head, may_have_attempts)
+    }
+
+    fn delete_rows(&mut self, head: &Head, may_have_attempts: bool) -> JobResult<()> {
+        let &Head { seq, keyed, flags, .. } = head;
         if keyed {
             self.delete_keys(seq)?;
         }
         if flags.is_ordered() {
             self.conn.execute("DELETE FROM group_order WHERE task = ?1", [seq])?;
         }
-        if attempts {
+        if may_have_attempts {
             self.conn.execute("DELETE FROM attempts WHERE task = ?1", [seq])?;
         }
         self.delete_reports(seq, flags)?;
@@ -359,7 +404,7 @@ impl QueueTxn<'_> {
         let is_running = head.status == Status::Running;
         let started_at = if is_running { head.started_at } else { self.now };
 
-        // Repeated postponements must not displace the other failures.
+        // Repeated postponements must not displace the other failures, so only the first and the latest of a series stay.
         if failure.kind.postpones() {
             let sql = "DELETE FROM attempts AS last WHERE task = ?1 AND kind = ?2
                        AND n = (SELECT max(n) FROM attempts WHERE task = ?1)
@@ -379,7 +424,7 @@ impl QueueTxn<'_> {
                 self.now.as_millis(),
                 failure.kind.as_str(),
                 failure.message,
-                is_running.then_some(head.worker),
+                if is_running { Some(head.worker) } else { None },
             ],
         )?;
         let trim = "DELETE FROM attempts WHERE task = ?1 AND n <= (SELECT max(n) FROM attempts WHERE task = ?1) - ?2";

@@ -4,7 +4,6 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dtq_core::internal::simulation;
 use dtq_core::store::{ClaimKind, Result, WaitRequest, WorkQuery};
 use dtq_core::types::{QueueName, Status, Timestamp};
 use tokio::time::Instant;
@@ -33,7 +32,7 @@ impl SqliteStore {
                 ClaimKind::Tasks => self.shared.waiters.listen(&wait.queues),
                 ClaimKind::Resumptions => self.shared.waiters.listen_for_resumptions(&wait.queues),
             };
-            let clock_step = self.shared.clock.next_step();
+            let clock_change = self.shared.clock.next_change();
             self.database.watch_other_processes();
             let request = wait.clone();
             let times = self.read("wait", move |view| times_until_work(view, &request)).await?;
@@ -47,16 +46,12 @@ impl SqliteStore {
                 tokio::select! {
                     biased;
                     reason = listener.notified() => reason,
-                    () = clock_step => WakeReason::Change,
+                    () = clock_change => WakeReason::Change,
                 }
             };
             if let Some(WakeReason::Task(position)) = deadline.wait_for(woken, times.into_iter().flatten().min()).await
             {
-                if simulation::is_active() {
-                    // The notification must cross the simulated network, like any other reply.
-                    self.read("wait", |_| Ok(())).await?;
-                }
-                return Ok(vec![wait.queues[position].clone()]);
+                return self.deliver_notification(vec![wait.queues[position].clone()]).await;
             }
         }
     }
@@ -69,7 +64,7 @@ pub(super) fn next_work(view: &View<'_>, query: &WorkQuery) -> JobResult<Vec<Opt
         let Some(queue) = Queue::load(view.conn, name)? else { return Ok(None) };
         let needs_checks = query.kind == ClaimKind::Tasks
             && !queue.paused
-            && (queue.running() > 0 || suspects::any_waiting(view.conn, &queue)?);
+            && (queue.running() > 0 || suspects::any_queued(view.conn, &queue)?);
         let until_work = time_until_work(view, &queue, query.kind, &query.unknown)?;
         if !needs_checks {
             return Ok(until_work);
@@ -98,7 +93,7 @@ fn time_until_work(view: &View<'_>, queue: &Queue, kind: ClaimKind, unknown: &[S
     Ok(first.map(|first| Timestamp::from_millis(first).since(view.now)))
 }
 
-/// Returns when a task may start, a task or schedule is due, or the hold of a group ends.
+/// Returns when a task may start, a task or schedule is due, or an ordered group is unblocked.
 fn next_task_work(view: &View<'_>, queue: &Queue, unknown: &[String]) -> JobResult<Option<i64>> {
     if queue.paused {
         return Ok(None);
@@ -107,10 +102,10 @@ fn next_task_work(view: &View<'_>, queue: &Queue, unknown: &[String]) -> JobResu
         // The clock was set back, so a claim must restart the waits.
         return Ok(Some(0));
     }
-    let hold_end = if queue.waiting() > 0 { order::first_hold_end(view.conn, queue.id)? } else { None };
+    let unblocking = if queue.waiting() > 0 { order::next_unblocking(view.conn, queue.id)? } else { None };
     let start = next_start(view, queue, unknown)?;
     let due = queue.first_due(view.conn)?;
-    Ok([queue.state.schedules_at, start, due, hold_end].into_iter().flatten().min())
+    Ok([queue.state.schedules_at, start, due, unblocking].into_iter().flatten().min())
 }
 
 /// Returns when a ready task may start on a worker that does not know the names `unknown`.

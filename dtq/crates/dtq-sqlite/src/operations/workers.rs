@@ -10,6 +10,7 @@ use dtq_core::types::{
 use rusqlite::params;
 
 use super::manifest;
+use crate::database::columns::update_row;
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::{JobError, JobResult};
@@ -30,7 +31,10 @@ pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> JobResult<H
             Member::Relay(relay) => register_relay(txn, relay, *ttl)?,
         }
     }
-    let needs_manifest = heartbeat.manifest.as_ref().map_or(Ok(false), |hash| manifest::is_needed(txn, hash))?;
+    let needs_manifest = match &heartbeat.manifest {
+        Some(hash) => manifest::is_needed(txn, hash)?,
+        None => false,
+    };
     Ok(HeartbeatReply { now: txn.now, needs_manifest })
 }
 
@@ -47,37 +51,33 @@ fn register_worker(txn: &mut Txn<'_>, worker: &WorkerInfo, ttl: Duration) -> Job
     let now = txn.now.as_millis();
     let sql = "SELECT seq, started_at FROM workers WHERE id = ?1 AND expires_at > ?2 AND started_at IS NOT NULL";
     let known = txn.conn.query_optional(sql, params![worker.id.as_str(), now], |row| Ok((row.get(0)?, row.get(1)?)))?;
-    let (seq, since) = match known {
+    let (row, since) = match known {
         Some(known) => known,
         None => (start_worker(txn, worker)?, now),
     };
 
     let queues = worker.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(",");
     let expires_at = now.saturating_add(millis(ttl));
-    let sql = "UPDATE workers SET queues = ?2, concurrency = ?3, running = ?4, started_at = ?5, seen_at = ?6,
-               expires_at = ?7, tasks = ?8, hanging = ?9, version = ?10, longest = ?11, stalled = ?12, active_at = ?6,
-               threads = ?13, busy_threads = ?14, manifest = ?15 WHERE seq = ?1";
     let tasks = worker.tasks.join(",");
     let WorkerInfo { concurrency, running, hanging, version, stalled, threads, busy_threads, .. } = worker;
     let longest = json(&worker.longest_running);
-    let params = params![
-        seq,
-        queues,
-        concurrency,
-        running,
-        since,
-        now,
-        expires_at,
-        tasks,
-        hanging,
-        version,
-        longest,
-        stalled,
-        threads,
-        busy_threads,
-        worker.manifest
-    ];
-    txn.conn.execute(sql, params)
+    update_row!(txn.conn, "workers", seq == row, {
+        queues: queues,
+        concurrency: concurrency,
+        running: running,
+        started_at: since,
+        seen_at: now,
+        expires_at: expires_at,
+        tasks: tasks,
+        hanging: hanging,
+        version: version,
+        longest: longest,
+        stalled: stalled,
+        threads: threads,
+        busy_threads: busy_threads,
+        manifest: worker.manifest,
+        active_at: now,
+    })
 }
 
 /// Records the start of a worker, and returns the number of its row.
@@ -183,24 +183,24 @@ fn workers(view: &View<'_>) -> JobResult<Vec<WorkerInfo>> {
 }
 
 fn info(row: &Row<'_>) -> JobResult<WorkerInfo> {
-    let queues: String = row.get(1)?;
-    let tasks: String = row.get(6)?;
+    let queues: String = row.get("queues")?;
+    let tasks: String = row.get("tasks")?;
     Ok(WorkerInfo {
-        id: WorkerId::named(row.get::<String>(0)?),
+        id: WorkerId::named(row.get::<String>("id")?),
         queues: queues.split(',').filter(|name| !name.is_empty()).map(queue_name).collect::<JobResult<_>>()?,
         tasks: tasks.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect(),
-        concurrency: row.get(2)?,
-        running: row.get(3)?,
-        threads: row.get(11)?,
-        busy_threads: row.get(12)?,
-        hanging: row.get(7)?,
-        stalled: row.get(10)?,
-        version: row.get(8)?,
-        manifest: row.get(13)?,
-        longest_running: serde_json::from_str(&row.get::<String>(9)?)
+        concurrency: row.get("concurrency")?,
+        running: row.get("running")?,
+        threads: row.get("threads")?,
+        busy_threads: row.get("busy_threads")?,
+        hanging: row.get("hanging")?,
+        stalled: row.get("stalled")?,
+        version: row.get("version")?,
+        manifest: row.get("manifest")?,
+        longest_running: serde_json::from_str(&row.get::<String>("longest")?)
             .map_err(|error| JobError::Data(format!("a heartbeat cannot be read: {error}")))?,
-        started_at: Timestamp::from_millis(row.get(4)?),
-        last_heartbeat_at: Timestamp::from_millis(row.get(5)?),
+        started_at: Timestamp::from_millis(row.get("started_at")?),
+        last_heartbeat_at: Timestamp::from_millis(row.get("seen_at")?),
         _non_exhaustive: NonExhaustive,
     })
 }

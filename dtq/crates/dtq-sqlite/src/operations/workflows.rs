@@ -1,4 +1,12 @@
 //! The history and the signals of workflows, and how they are suspended and resumed.
+//!
+//! An attempt reads the [`history`], appends its new commands with [`advance`], and ends with [`QueueTxn::suspend`]. These
+//! are separate transactions, so the worker sends back what it has read, and the store checks three things:
+//!
+//! - [`Counters::writes`] reveals a repeated `advance`, which must not enqueue its steps twice.
+//! - [`Counters::wakes`] reveals a result or signal that arrived after the read. The workflow must not sleep through it.
+//! - The [`HistoryCursor`] reveals that the history was replaced, for example by a continue-as-new. It contains the random
+//!   *nonce* of the last entry that the worker has read.
 
 use std::time::Duration;
 
@@ -21,9 +29,13 @@ use crate::transaction::{QueueTxn, Txn, View};
 /// The counters in the row of a workflow. All are zero before the row exists.
 #[derive(Default)]
 struct Counters {
+    /// How many calls of [`advance`] were applied.
     writes: u64,
+    /// How many reasons to resume have arrived, such as ended steps, signals and cancellations.
     wakes: u64,
+    /// How many signals were stored.
     signals: u64,
+    /// How many of these signals the workflow has handled.
     handled: u64,
 }
 
@@ -46,12 +58,14 @@ fn cursor_at(conn: &Connection, workflow: i64, position: usize) -> JobResult<His
     Ok(conn.query_optional(sql, params![workflow, sql_int(position)], read)?.unwrap_or_default())
 }
 
-/// Returns the entries of a history that follow a cursor.
+/// Returns the entries of a history that follow a cursor, or all entries if the cursor belongs to a replaced history.
 pub(super) fn history(view: &View<'_>, workflow: &TaskId, after: &HistoryCursor) -> JobResult<History> {
-    let (conn, seq) = (view.conn, LocalId::of(workflow).seq);
-    let known = cursor_at(conn, seq, after.position)?;
+    let conn = view.conn;
+    let seq = LocalId::of(workflow).seq;
+    let is_cursor_valid = cursor_at(conn, seq, after.position)? == *after;
+    let start = if is_cursor_valid { after.position } else { 0 };
     let end = cursor_at(conn, seq, usize::MAX)?;
-    let entries = entries_from(conn, seq, if known == *after { after.position } else { 0 })?;
+    let entries = entries_from(conn, seq, start)?;
     let Counters { writes, wakes, signals, .. } = Counters::read(conn, seq)?;
     Ok(History { entries, end, now: view.now, writes, wakes, signals })
 }
@@ -65,7 +79,7 @@ fn entries_from(conn: &Connection, workflow: i64, start: usize) -> JobResult<Vec
     )
 }
 
-/// Returns what a suspended workflow waits for.
+/// Returns what a suspended workflow, or a task in an ordered group, waits for.
 pub(super) fn waits_for(view: &View<'_>, head: &Head) -> JobResult<Option<String>> {
     if head.waits_for_group() {
         let earlier = if head.flags.merges_calls() { Record::WAITS_FOR_KEY } else { Record::WAITS_FOR_GROUP };
@@ -78,23 +92,26 @@ pub(super) fn waits_for(view: &View<'_>, head: &Head) -> JobResult<Option<String
     Ok(view.conn.query_optional(sql, [head.seq], |row| row.get(0))?.flatten())
 }
 
-/// Adds a worker's entry to a history, and enqueues tasks.
+/// Adds a worker's entry to a history, and enqueues its steps. Returns false, and changes nothing, if the worker has
+/// lost its lease, has read another history, or has missed a cancellation.
 pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<bool> {
     let lease = &advance.lease;
     let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(false) };
-    let Some((head, _)) = queue_txn.find_lease(lease)?.filter(|(head, token)| head.held_by(lease, token)) else {
+    let Some((head, _)) = queue_txn.find_current_lease(lease)? else {
         return Ok(false);
     };
 
     let conn = queue_txn.conn;
     let counters = Counters::read(conn, head.seq)?;
     if counters.writes > advance.writes {
+        // A repeated call: the reply to the first one was lost.
         return Ok(true);
     }
     if counters.writes < advance.writes || cursor_at(conn, head.seq, advance.read.position)? != advance.read {
         return Ok(false);
     }
     let has_started = head.flags.is_started_workflow();
+    // Before its start, a workflow is cancelled like any other task, so the request is not in its history.
     if head.cancel_reason.is_some() && (advance.unless_cancelled || !has_started) {
         return Ok(false);
     }
@@ -103,6 +120,7 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<
     }
     match advance.milestone {
         Some(Milestone::Committed) => queue_txn.set_flags(head.seq, TaskFlags::COMMITTED)?,
+        // Without this flag, a later caller does not revive the workflow: see `steps.rs`.
         Some(Milestone::Compensating) => queue_txn.clear_flags(head.seq, TaskFlags::DROPPED)?,
         None => {}
     }
@@ -131,7 +149,7 @@ pub(super) fn with_unreadable_signals(view: &View<'_>, queue: &QueueName, limit:
     view.conn.query_all(&sql, params![queue.as_str(), sql_int(limit)], read)
 }
 
-/// Sends a signal that counts from `age` ago.
+/// Appends a signal to a history, and wakes the workflow. The entry is backdated by `age`, its time in an outbox.
 pub(super) fn signal(
     txn: &mut Txn<'_>,
     workflow: &TaskId,
@@ -141,7 +159,9 @@ pub(super) fn signal(
 ) -> JobResult<SignalOutcome> {
     let Some(mut queue_txn) = txn.queue(workflow.queue())? else { return Ok(SignalOutcome::NotFound) };
     let Some(head) = queue_txn.find_task(workflow)? else { return Ok(SignalOutcome::NotFound) };
-    if head.status.is_terminal() && (head.status != Status::DeadLettered || head.discarded) {
+    // A dead letter accepts signals, because it may be requeued.
+    let is_dead_letter = head.status == Status::DeadLettered && !head.discarded;
+    if head.status.is_terminal() && !is_dead_letter {
         return Ok(SignalOutcome::Finished(head.status));
     }
     let counters = Counters::read(queue_txn.conn, head.seq)?;
@@ -149,7 +169,8 @@ pub(super) fn signal(
         return Ok(SignalOutcome::TooMany);
     }
 
-    queue_txn.create_workflow(&head, 0)?;
+    // A signal can arrive before the workflow has started.
+    queue_txn.create_workflow(&head, TaskFlags::empty())?;
     queue_txn.conn.execute("UPDATE workflows SET signals = signals + 1 WHERE task = ?1", [head.seq])?;
     let entry = HistoryEntry::Signal { name: name.to_owned(), value: value.to_owned() };
     queue_txn.append_at(head.seq, queue_txn.now.minus(age), &entry)?;
@@ -159,7 +180,7 @@ pub(super) fn signal(
 
 impl QueueTxn<'_> {
     /// Creates the row of a workflow unless it exists, and sets further bits of [`TaskFlags`].
-    fn create_workflow(&self, head: &Head, flags: i64) -> JobResult<()> {
+    fn create_workflow(&self, head: &Head, flags: TaskFlags) -> JobResult<()> {
         let insert = "INSERT INTO workflows (task, queue) VALUES (?1, ?2) ON CONFLICT DO NOTHING";
         self.conn.execute(insert, [head.seq, self.queue.id])?;
         self.set_flags(head.seq, TaskFlags::WORKFLOW | flags)
@@ -181,7 +202,8 @@ impl QueueTxn<'_> {
         self.conn.execute(sql, params![workflow, at.as_millis(), entry])
     }
 
-    /// Replaces the first `count` entries of a history.
+    /// Replaces the first `count` entries of a history, which the worker has read, with `first` and the entries of `new`.
+    /// Entries that have arrived since then follow. All get new nonces, which invalidates earlier cursors.
     fn replace_history(&self, workflow: i64, count: usize, first: &HistoryEntry, new: &Replacement) -> JobResult<()> {
         let later = entries_from(self.conn, workflow, count)?;
         self.conn.execute("DELETE FROM history WHERE task = ?1", [workflow])?;
@@ -192,7 +214,7 @@ impl QueueTxn<'_> {
 
         self.clear_flags(workflow, TaskFlags::COMMITTED)?;
         if let Some(payload) = &new.payload {
-            self.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![workflow, &payload[..]])?;
+            self.set_payload(workflow, payload)?;
             self.set_flags(workflow, TaskFlags::CONTINUED)?;
         }
         Ok(())
@@ -206,25 +228,31 @@ impl QueueTxn<'_> {
     /// Like [`Self::wake`], for several reasons.
     pub(super) fn wake_for(&mut self, workflow: i64, reasons: u32) -> JobResult<()> {
         self.conn.execute("UPDATE workflows SET wakes = wakes + ?2 WHERE task = ?1", params![workflow, reasons])?;
-        self.by_row(workflow)?.filter(|head| head.flags.is_suspended()).map_or(Ok(()), |head| self.resume(&head))
+        if let Some(head) = self.by_row(workflow)?
+            && head.flags.is_suspended()
+        {
+            self.resume(&head)?;
+        }
+        Ok(())
     }
 
-    /// Makes a workflow due that waits for an entry, a retry or a time.
+    /// Makes a suspended, retrying or delayed workflow due now. It keeps its status until a claim promotes it.
     pub(super) fn resume(&mut self, head: &Head) -> JobResult<()> {
         let now = self.now.as_millis();
         let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, flags = flags & ~?3 WHERE seq = ?1";
-        self.conn.execute(sql, [head.seq, now, TaskFlags::SUSPENDED])?;
+        self.conn.execute(sql, [head.seq, now, TaskFlags::SUSPENDED.bits()])?;
         self.set_timer(head, Some(now))
     }
 
     /// Suspends a workflow. It is due at once if it has not read all reasons to resume.
     pub(super) fn suspend(&mut self, head: &Head, suspension: &Suspension, settled: i64) -> JobResult<Status> {
         let counters = Counters::read(self.conn, head.seq)?;
-        let waits = counters.wakes == suspension.wakes && counters.writes == suspension.writes;
-        let due = if waits { suspension.until.unwrap_or(Timestamp::NEVER).min(Timestamp::NEVER) } else { self.now };
-        let delay = (!waits).then_some(Duration::ZERO);
+        let is_up_to_date = counters.wakes == suspension.wakes && counters.writes == suspension.writes;
+        let timer = suspension.until.unwrap_or(Timestamp::NEVER).min(Timestamp::NEVER);
+        let due = if is_up_to_date { timer } else { self.now };
+        let delay = if is_up_to_date { None } else { Some(Duration::ZERO) };
 
-        // It has made progress, so the next failure is the first.
+        // The workflow has made progress, so its attempts count from 1 again.
         let state = BacklogState {
             status: Status::Waiting,
             key: due.as_millis(),
@@ -232,10 +260,10 @@ impl QueueTxn<'_> {
             settled,
             since: self.now,
             delay,
-            takes_turn: false,
+            may_park: false,
         };
         self.move_to_backlog(head, &state)?;
-        if waits {
+        if is_up_to_date {
             self.set_flags(head.seq, TaskFlags::SUSPENDED)?;
             let sql = "UPDATE workflows SET waits = ?2 WHERE task = ?1";
             self.conn.execute(sql, params![head.seq, suspension.waits_for])?;

@@ -3,13 +3,13 @@
 //! The index `tasks_by_expiry` applies only to statements that repeat its text exactly.
 
 use dtq_core::store::BATCH;
-use dtq_core::types::Timestamp;
+use dtq_core::types::{Status, Timestamp};
 use rusqlite::params;
 
 use super::queue_row::Queue;
 use crate::database::connection::Connection;
 use crate::errors::JobResult;
-use crate::task_format::{Head, head, sql_int};
+use crate::task_format::{Head, TaskFlags, head, sql_int, status_code};
 
 /// [`Head::expires_at`] in SQL.
 macro_rules! expires_at {
@@ -18,7 +18,7 @@ macro_rules! expires_at {
     };
 }
 
-/// The queued tasks of the queue `?1` with a time to live, except reclaimed tasks (128) and started workflows (512). The bound
+/// The queued tasks of the queue `?1` with a time to live, except reclaimed tasks and started workflows. The bound on `ttl_ms`
 /// prevents an overflow.
 macro_rules! from_expiring {
     () => {
@@ -26,6 +26,10 @@ macro_rules! from_expiring {
           WHERE queue = ?1 AND ttl_ms < 99999999999999 AND status = 3 AND flags & 640 = 0"
     };
 }
+
+// SQLite would not match parameters to the partial index, so the statement has these two as literals.
+const _: () = assert!(status_code(Status::Queued) == 3);
+const _: () = assert!(TaskFlags::RECLAIMED.union(TaskFlags::STARTED).bits() == 640);
 
 pub(crate) use {expires_at, from_expiring};
 

@@ -54,11 +54,20 @@ impl View<'_> {
     }
 }
 
+/// A step of which a task has ended. The order of the fields sorts the steps of a workflow together.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct EndedStep {
+    /// The queue of the workflow.
+    pub(crate) queue: QueueName,
+    /// The row of the workflow in `tasks`.
+    pub(crate) workflow: i64,
+    pub(crate) number: u32,
+}
+
 /// Work that is left to the end of a job, where it is done once for all its tasks.
 #[derive(Default)]
 pub(crate) struct FollowUps {
-    /// The steps of which a task has ended: the queue and the row of the workflow, and the number of the step.
-    pub(crate) ended_steps: BTreeSet<(QueueName, i64, u32)>,
+    pub(crate) ended_steps: BTreeSet<EndedStep>,
     /// The ordered groups that a task has left: the queue, the name and the group.
     pub(crate) left_groups: Vec<(QueueName, (String, String))>,
     /// The queues whose schedules have changed.

@@ -6,6 +6,7 @@ use crate::waiters::Wake;
 /// The notifications collected during a transaction.
 #[derive(Default)]
 pub(crate) struct Notifications {
+    /// How often [`Self::one`] was called.
     ones: u64,
     /// The earliest due time that the transaction gave to a task.
     due: Option<i64>,
@@ -39,7 +40,7 @@ impl Notifications {
             return Ok(Some(Wake::All));
         }
         let ones = self.ones.min(ready);
-        Ok((ones > 0).then_some(Wake::Some(ones)))
+        Ok(if ones > 0 { Some(Wake::Some(ones)) } else { None })
     }
 }
 

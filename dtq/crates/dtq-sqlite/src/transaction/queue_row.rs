@@ -7,6 +7,7 @@ use dtq_core::types::{EventKind, NonExhaustive, QueueName, QueueStats, Rate, Sta
 use rusqlite::params;
 
 use super::notifications::Notifications;
+use crate::database::columns::{position_in, update_row};
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::{JobError, JobResult};
@@ -19,7 +20,7 @@ use crate::waiters::Wake;
 /// their width.
 pub(crate) const FIRST_SEQUENCE: i64 = 1 << 31;
 
-/// How often the time is recorded while there are writes. A shorter step of the clock may go unnoticed.
+/// How often the time is recorded while there are writes. A smaller change of the clock may go unnoticed.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The row in `queue_states`. `schema.sql` describes its columns.
@@ -41,90 +42,85 @@ pub(crate) struct QueueState {
     pub(crate) restart_after: Option<i64>,
 }
 
-/// The columns of a [`QueueState`], in order.
-macro_rules! state_columns {
+/// The columns of a [`Queue`] and its [`QueueState`].
+macro_rules! queue_columns {
     () => {
         "sequence, last_dead, events, resuming, tat, by_name, groups_first, schedules_at, retained, prune_from, written_at,
          delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired, retries, dead_letters,
-         suspects_from, restart_after"
+         suspects_from, restart_after, id, paused_at IS NOT NULL AS paused, max_depth, concurrency, rate"
+    };
+}
+
+/// Returns the position of a column in `queue_columns!`.
+macro_rules! col {
+    ($name:literal) => {
+        const { position_in(queue_columns!(), $name) }
     };
 }
 
 impl QueueState {
-    const COLUMNS: usize = 25;
-
     fn read(row: &Row<'_>) -> JobResult<Self> {
         Ok(Self {
-            sequence: row.get(0)?,
-            last_dead: row.get(1)?,
-            events: row.get(2)?,
-            resuming: row.get(3)?,
-            tat: row.get(4)?,
-            by_name: row.get(5)?,
-            groups_first: row.get(6)?,
-            schedules_at: row.get(7)?,
-            retained: row.get(8)?,
-            prune_from: row.get(9)?,
-            written_at: Timestamp::from_millis(row.get(10)?),
-            suspects_from: row.get(23)?,
-            restart_after: row.get(24)?,
+            sequence: row.get(col!("sequence"))?,
+            last_dead: row.get(col!("last_dead"))?,
+            events: row.get(col!("events"))?,
+            resuming: row.get(col!("resuming"))?,
+            tat: row.get(col!("tat"))?,
+            by_name: row.get(col!("by_name"))?,
+            groups_first: row.get(col!("groups_first"))?,
+            schedules_at: row.get(col!("schedules_at"))?,
+            retained: row.get(col!("retained"))?,
+            prune_from: row.get(col!("prune_from"))?,
+            written_at: Timestamp::from_millis(row.get(col!("written_at"))?),
+            suspects_from: row.get(col!("suspects_from"))?,
+            restart_after: row.get(col!("restart_after"))?,
             counts: QueueStats {
-                delayed: row.get(11)?,
-                queued: row.get(12)?,
-                running: row.get(13)?,
-                retrying: row.get(14)?,
-                waiting: row.get(15)?,
-                succeeded: row.get(16)?,
-                failed: row.get(17)?,
-                dead_lettered: row.get(18)?,
-                cancelled: row.get(19)?,
-                expired: row.get(20)?,
-                retries: row.get(21)?,
-                dead_letters: row.get(22)?,
+                delayed: row.get(col!("delayed"))?,
+                queued: row.get(col!("queued"))?,
+                running: row.get(col!("running"))?,
+                retrying: row.get(col!("retrying"))?,
+                waiting: row.get(col!("waiting"))?,
+                succeeded: row.get(col!("succeeded"))?,
+                failed: row.get(col!("failed"))?,
+                dead_lettered: row.get(col!("dead_lettered"))?,
+                cancelled: row.get(col!("cancelled"))?,
+                expired: row.get(col!("expired"))?,
+                retries: row.get(col!("retries"))?,
+                dead_letters: row.get(col!("dead_letters"))?,
                 _non_exhaustive: NonExhaustive,
             },
         })
     }
 
-    fn write(&self, conn: &Connection, queue: i64) -> JobResult<()> {
-        let sql = concat!(
-            "UPDATE queue_states SET (",
-            state_columns!(),
-            ") = (?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14,
-                  ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22, ?23, ?24, ?25, ?26) WHERE queue = ?1"
-        );
+    fn write(&self, conn: &Connection, id: i64) -> JobResult<()> {
         let counts = &self.counts;
-        conn.execute(
-            sql,
-            params![
-                queue,
-                self.sequence,
-                self.last_dead,
-                self.events,
-                sql_int(self.resuming),
-                self.tat,
-                self.by_name,
-                self.groups_first,
-                self.schedules_at,
-                sql_int(self.retained),
-                self.prune_from,
-                self.written_at.as_millis(),
-                sql_int(counts.delayed),
-                sql_int(counts.queued),
-                sql_int(counts.running),
-                sql_int(counts.retrying),
-                sql_int(counts.waiting),
-                sql_int(counts.succeeded),
-                sql_int(counts.failed),
-                sql_int(counts.dead_lettered),
-                sql_int(counts.cancelled),
-                sql_int(counts.expired),
-                sql_int(counts.retries),
-                sql_int(counts.dead_letters),
-                self.suspects_from,
-                self.restart_after
-            ],
-        )
+        update_row!(conn, "queue_states", queue == id, {
+            sequence: self.sequence,
+            last_dead: self.last_dead,
+            events: self.events,
+            resuming: sql_int(self.resuming),
+            tat: self.tat,
+            by_name: self.by_name,
+            groups_first: self.groups_first,
+            schedules_at: self.schedules_at,
+            retained: sql_int(self.retained),
+            prune_from: self.prune_from,
+            written_at: self.written_at.as_millis(),
+            delayed: sql_int(counts.delayed),
+            queued: sql_int(counts.queued),
+            running: sql_int(counts.running),
+            retrying: sql_int(counts.retrying),
+            waiting: sql_int(counts.waiting),
+            succeeded: sql_int(counts.succeeded),
+            failed: sql_int(counts.failed),
+            dead_lettered: sql_int(counts.dead_lettered),
+            cancelled: sql_int(counts.cancelled),
+            expired: sql_int(counts.expired),
+            retries: sql_int(counts.retries),
+            dead_letters: sql_int(counts.dead_letters),
+            suspects_from: self.suspects_from,
+            restart_after: self.restart_after,
+        })
     }
 }
 
@@ -147,21 +143,16 @@ pub(crate) struct Queue {
 impl Queue {
     /// Reads the queue with this name.
     pub(crate) fn load(conn: &Connection, name: &QueueName) -> JobResult<Option<Self>> {
-        let sql = concat!(
-            "SELECT ",
-            state_columns!(),
-            ", id, paused_at IS NOT NULL, max_depth, concurrency, rate
-             FROM queues JOIN queue_states ON queue = id WHERE name = ?1"
-        );
+        let sql = concat!("SELECT ", queue_columns!(), " FROM queues JOIN queue_states ON queue = id WHERE name = ?1");
         let read = |row: &Row<'_>| {
             let state = QueueState::read(row)?;
             Ok(Self {
-                id: row.get(QueueState::COLUMNS)?,
+                id: row.get(col!("id"))?,
                 name: name.clone(),
-                paused: row.get(QueueState::COLUMNS + 1)?,
-                max_depth: row.get(QueueState::COLUMNS + 2)?,
-                concurrency: row.get(QueueState::COLUMNS + 3)?,
-                rate: rate_at(row, QueueState::COLUMNS + 4)?,
+                paused: row.get(col!("paused"))?,
+                max_depth: row.get(col!("max_depth"))?,
+                concurrency: row.get(col!("concurrency"))?,
+                rate: rate_at(row, col!("rate"))?,
                 saved: state.clone(),
                 state,
                 batch: Vec::new(),
@@ -197,7 +188,7 @@ impl Queue {
 
     /// Writes the state if it has changed.
     pub(crate) fn save(&mut self, conn: &Connection, now: Timestamp) -> JobResult<()> {
-        // Any write may have started a wait, see `operations/clock_steps.rs`.
+        // Any write may have started a wait, see `operations/clock_changes.rs`.
         if conn.has_changes() && now >= self.state.written_at.plus(CLOCK_INTERVAL) {
             self.state.written_at = now;
         }
@@ -322,6 +313,9 @@ impl Queue {
 
     /// Returns the events since the last [`Self::save`], and the range of their numbers.
     pub(crate) fn take_events(&mut self) -> Option<(Vec<u8>, Range<i64>)> {
-        (!self.batch.is_empty()).then(|| (std::mem::take(&mut self.batch), self.saved.events..self.state.events))
+        if self.batch.is_empty() {
+            return None;
+        }
+        Some((std::mem::take(&mut self.batch), self.saved.events..self.state.events))
     }
 }

@@ -1,4 +1,14 @@
 //! The SQL of the outbox and the inbox, for each supported database.
+//!
+//! The application inserts rows into the outbox, and a relay sends them to the store. A row is in one of three states:
+//!
+//! | state | `due_at` | `error` |
+//! |---|---|---|
+//! | new | `-infinity` on Postgres, 0 on SQLite | null |
+//! | accepted by the store | when a relay sends it again | null |
+//! | failing | its next retry | the reason |
+//!
+//! `postgres.sql` and `sqlite.sql` define the tables.
 
 /// The kind of the application's database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +40,7 @@ impl Dialect {
 }
 
 /// Each statement has one parameter, a JSON text, and returns at most one text column. So a driver needs to know no
-/// other types. Durations are in seconds.
+/// other types. A statement that needs no input still mentions the parameter. Durations are in seconds.
 pub struct Statements {
     /// Takes a list of `[queue, task, payload, options]`, and inserts these rows in order.
     pub insert: &'static str,
@@ -42,7 +52,7 @@ pub struct Statements {
     /// would reject the whole batch for it.
     pub read_due: &'static str,
     /// Takes `{after, row_size}`. Returns the next rows by `seq` that the store has not accepted, like [`Statements::read_due`].
-    pub read_waiting: &'static str,
+    pub read_pending: &'static str,
     /// Takes `{keys: [order key], tokens: [token]}`. Returns `[order key, seq, token]` for the first failing row of each key,
     /// ignoring these tokens.
     pub first_failing: &'static str,
@@ -55,7 +65,7 @@ pub struct Statements {
     pub postpone: &'static str,
     /// Takes a list of tokens. Deletes these rows, and returns their tokens.
     pub delete: &'static str,
-    /// Takes any value. Returns `[waiting, age of the oldest waiting row, failing, error of the newest failing row]`, in
+    /// Takes any value. Returns `[new rows, age of the oldest one, failing rows, error of the newest failing row]`, in
     /// hexadecimal like [`Statements::read_due`].
     pub count: &'static str,
     /// Takes any value. Returns rows if statements are waiting for a lock on the outbox or the inbox. Needs no lock
@@ -77,6 +87,8 @@ pub struct Statements {
 const POSTGRES: Statements = Statements {
     insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
         SELECT r->>0, r->>1, r->>2, r->>3 FROM json_array_elements($1::text::json) WITH ORDINALITY AS a (r, n) ORDER BY n",
+    // `due` selects the candidates, and `sized` marks those within `row_size`. The running total `bytes_before` then
+    // ends the batch. An oversized row adds nothing to that total (`size * fits`), because its content is not returned.
     read_due: "WITH due AS (
             SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age,
                 octet_length(task)::bigint + octet_length(payload) + octet_length(options) AS size
@@ -96,7 +108,8 @@ const POSTGRES: Statements = Statements {
         FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - (size * fits::int)::numeric AS bytes_before FROM sized) AS batch
         WHERE bytes_before < (SELECT ($1::text::jsonb ->> text 'batch_size')::numeric)
         ORDER BY due_at, seq",
-    read_waiting: "SELECT encode(pg_catalog.convert_to(pg_catalog.json_build_array(token, seq, 0, 0, 0, left(error, 10000), left(queue, 100), task, payload, options)::text,
+    // The zeros stand for the fields of `read_due` that the caller does not need.
+    read_pending: "SELECT encode(pg_catalog.convert_to(pg_catalog.json_build_array(token, seq, 0, 0, 0, left(error, 10000), left(queue, 100), task, payload, options)::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT * FROM dtq_outbox WHERE seq > ($1::text::jsonb ->> text 'after')::bigint AND (due_at = '-infinity' OR error IS NOT NULL)
                 AND (octet_length(task)::bigint + octet_length(payload) + octet_length(options))::numeric
@@ -110,6 +123,7 @@ const POSTGRES: Statements = Statements {
     read_owner: "SELECT pg_catalog.json_build_array(store, location)::text FROM dtq_outbox_owner WHERE $1::text IS NOT NULL",
     insert_owner: "INSERT INTO dtq_outbox_owner VALUES (1, $1::text::json ->> 0, $1::text::json ->> 1)
         ON CONFLICT DO NOTHING RETURNING store",
+    // `$1 -> token` is the row's `[delay, error, order key]`.
     postpone: "UPDATE dtq_outbox
         SET order_key = (SELECT $1::text::jsonb) -> token::text ->> 2, (due_at, error) = (
             SELECT CASE WHEN reason IS NULL THEN now() + delay * interval '1 second'
@@ -124,10 +138,10 @@ const POSTGRES: Statements = Statements {
             WHERE token = ANY (ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)::uuid)) FOR UPDATE SKIP LOCKED))
         RETURNING token::text",
     count: "SELECT encode(pg_catalog.convert_to(
-            pg_catalog.json_build_array(waiting, least(greatest(extract(epoch FROM now()) - extract(epoch FROM oldest), 0), 1e10),
+            pg_catalog.json_build_array(pending, least(greatest(extract(epoch FROM now()) - extract(epoch FROM oldest), 0), 1e10),
                 failing, CASE WHEN failing > 0 THEN (SELECT left(error, 10000) FROM dtq_outbox WHERE seq = newest LIMIT 1) END)::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
-        FROM (SELECT count(*) FILTER (WHERE due_at = '-infinity') AS waiting,
+        FROM (SELECT count(*) FILTER (WHERE due_at = '-infinity') AS pending,
                 min(created_at) FILTER (WHERE due_at = '-infinity') AS oldest,
                 pg_catalog.count(error) AS failing, max(seq) FILTER (WHERE error IS NOT NULL) AS newest
             FROM dtq_outbox) AS counts
@@ -156,6 +170,7 @@ macro_rules! with_now {
 const SQLITE: Statements = Statements {
     insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
         SELECT value ->> 0, value ->> 1, value ->> 2, value ->> 3 FROM json_each(?1) ORDER BY key",
+    // See the Postgres statement.
     read_due: with_now!(
         "WITH due AS (
             SELECT seq, due_at, length(CAST(task || payload || options AS BLOB)) AS size
@@ -173,7 +188,7 @@ const SQLITE: Statements = Statements {
         WHERE bytes_before < ?1 ->> 'batch_size'
         ORDER BY due_at, seq"
     ),
-    read_waiting: "SELECT hex(json_array(token, seq, 0, 0, 0, error, substr(queue, 1, 100), task, payload, options)) FROM dtq_outbox
+    read_pending: "SELECT hex(json_array(token, seq, 0, 0, 0, error, substr(queue, 1, 100), task, payload, options)) FROM dtq_outbox
         WHERE seq > ?1 ->> 'after' AND (due_at = 0 OR error IS NOT NULL)
             AND length(CAST(task || payload || options AS BLOB)) <= ?1 ->> 'row_size'
         ORDER BY seq LIMIT 128",
@@ -190,15 +205,16 @@ const SQLITE: Statements = Statements {
     ),
     delete: "DELETE FROM dtq_outbox WHERE token IN (SELECT value FROM json_each(?1)) RETURNING token",
     count: with_now!(
-        "SELECT hex(json_array(waiting, min(max(coalesce(" NOW "- oldest, 0), 0), 1e10),
+        "SELECT hex(json_array(pending, min(max(coalesce(" NOW "- oldest, 0), 0), 1e10),
             failing, (SELECT error FROM dtq_outbox WHERE seq = newest)))
-        FROM (SELECT count(*) FILTER (WHERE due_at = 0) AS waiting, min(created_at) FILTER (WHERE due_at = 0) AS oldest,
+        FROM (SELECT count(*) FILTER (WHERE due_at = 0) AS pending, min(created_at) FILTER (WHERE due_at = 0) AS oldest,
                 count(error) AS failing, max(seq) FILTER (WHERE error IS NOT NULL) AS newest
             FROM dtq_outbox)
         WHERE ?1 IS NOT NULL"
     ),
     find_lock_waits: "SELECT ?1 WHERE false",
     find_row_security: "SELECT ?1 WHERE false",
+    // Without `WHERE true`, SQLite would parse `ON CONFLICT` as the start of a join condition.
     insert_key: with_now!(
         "INSERT INTO dtq_inbox (key, expires_at) SELECT value," NOW "+ (?1 ->> 1) FROM json_each(?1, '$[0]') WHERE true
         ON CONFLICT DO NOTHING RETURNING key"

@@ -75,7 +75,7 @@ async fn check_outboxes(
         note("skipped the rows in the outbox; add `--set-up` to check them, in a program that calls `app.outbox`");
     }
     for outbox in outboxes {
-        let visit = outbox.visit_waiting_rows(checker.client, checker.registry, |row| {
+        let visit = outbox.visit_pending_rows(checker.client, checker.registry, |row| {
             let problem = row.action.map_or_else(Some, |action| checker.row_problem(&action));
             if let Some(reason) = problem.filter(|_| queues.contains(&row.queue)) {
                 report.problems.add(row.queue, row.name, format!("in an outbox row: {reason}"), row.token);

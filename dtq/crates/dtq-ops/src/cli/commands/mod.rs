@@ -9,6 +9,7 @@ mod dlq;
 mod doctor;
 mod enqueue;
 mod events;
+mod failures;
 mod get;
 mod list;
 pub(super) mod outbox;
@@ -68,6 +69,8 @@ pub(super) enum StoreCommand {
     Audit(audit::Audit),
     /// Show queues, workers and their tasks on one screen
     Status(status::Status),
+    /// Show what is failing now, grouped by error
+    Failures(failures::Failures),
     /// Check the store, workers and queues for problems
     Doctor(doctor::Doctor),
 }
@@ -108,6 +111,7 @@ impl StoreCommand {
             Self::Events(command) => boxed_local(command.run(session)).await,
             Self::Audit(command) => boxed_local(command.run(session)).await,
             Self::Status(command) => boxed_local(command.run(session)).await,
+            Self::Failures(command) => boxed_local(command.run(session)).await,
             Self::Doctor(command) => boxed_local(command.run(session)).await,
         }
     }

@@ -12,7 +12,7 @@ use utoipa::IntoParams;
 use super::lists::{Page, limit, selected_queues};
 use crate::common::queues::list_audit_entries;
 use crate::diagnostics::doctor;
-use crate::views::{AuditEntryView, CheckView, OverviewView, WorkerView};
+use crate::views::{AuditEntryView, CheckView, OngoingErrorView, OverviewView, WorkerView};
 use crate::web::Access;
 use crate::web::extract::{HandlerResult, QueryParams, SiteState};
 use crate::web::visibility::values;
@@ -26,6 +26,15 @@ pub(super) async fn status(State(site): SiteState) -> HandlerResult {
     }
 
     Ok(Json(OverviewView::new(&overview)).into_response())
+}
+
+/// Lists the errors of unfinished tasks, the most urgent first.
+#[utoipa::path(get, path = "/failures", operation_id = "listFailures", responses((status = 200, body = Page<OngoingErrorView>)))]
+pub(super) async fn failures(State(site): SiteState) -> HandlerResult {
+    let overview = site.overview().await?;
+    let failures = site.failures(&overview).await?;
+    let page = Page::new(failures.errors.iter().map(OngoingErrorView::new));
+    Ok(page.without(&failures.unavailable(&overview)).into_response())
 }
 
 /// Lists live workers.

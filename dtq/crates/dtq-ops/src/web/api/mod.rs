@@ -45,6 +45,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .merge(for_all(routes!(tasks::one), AllowLists { read: visible::RECORD, submit: visible::OWN_RECORD }))
         .merge(for_all(routes!(document), AllowLists { read: Visible::Everything, submit: Visible::Everything }))
         .merge(for_readers(routes!(fleet::status), visible::STATUS))
+        .merge(for_readers(routes!(fleet::failures), visible::FAILURES))
         .merge(for_readers(routes!(fleet::definitions), visible::DEFINITIONS))
         .merge(for_readers(routes!(fleet::workers), visible::WORKERS))
         .merge(for_readers(routes!(fleet::audit), visible::AUDIT))

@@ -30,6 +30,12 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "pause" => _ = queue()?.pause(reason).await?,
         "resume" => _ = queue()?.resume(reason).await?,
         "limits" => queue()?.set_limits(changed_limits(fields)?, reason).await?,
+        "pause-task" => {
+            queue()?.set_limits(LimitChanges::new().task_concurrency(fields.text("task"), 0), reason).await?;
+        }
+        "resume-task" => {
+            queue()?.set_limits(LimitChanges::new().task_concurrency_as_declared(fields.text("task")), reason).await?;
+        }
         "pause-group" => _ = queue()?.group(group).pause(reason).await?,
         "resume-group" => _ = queue()?.group(group).resume(reason).await?,
         "limit-group" => {

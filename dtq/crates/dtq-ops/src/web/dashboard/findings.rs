@@ -4,7 +4,7 @@ use dtq_core::types::QueueName;
 use maud::{Markup, html};
 
 use super::fields::{queue_link, task_link, tasks_link};
-use super::forms::{Form, pause_or_resume, requeue_all, requeue_workflows};
+use super::forms::{Form, pause_and_retry, pause_or_resume, requeue_all, requeue_workflows, resume_task};
 use super::groups::GroupButtons;
 use super::parts::{Severity, excerpt, fact, next, sentence};
 use super::visit::Visit;
@@ -28,6 +28,7 @@ pub(super) fn severity(finding: &Finding) -> Severity {
         | Kind::MissingKey
         | Kind::Undecodable
         | Kind::Full
+        | Kind::FailingVersion
         | Kind::Failing => Severity::Bad,
         _ => Severity::Warning,
     }
@@ -39,12 +40,20 @@ pub(super) fn headline(visit: &Visit, finding: &Finding, buttons: Markup) -> Mar
         @if let Some(cause) = &finding.cause { (fact("Cause", html! { code { (cause.error) } " " span { "in " (cause.tasks) } })) }
         @if let Some(incident) = &finding.incident { (fact("Started", start(visit, incident))) }
         // The buttons of these kinds are their remedy.
-        @if !matches!(finding.kind, Kind::Paused | Kind::PausedGroup | Kind::Failed) {
-            (fact("Remedy", finding.remedy(visit.site.program)))
+        @if !matches!(finding.kind, Kind::Paused | Kind::PausedGroup | Kind::Failed | Kind::AwaitingRetry) {
+            (fact("Remedy", remedy(visit, finding)))
         }
         (next(buttons))
     };
     sentence(severity(finding), &finding.headline, detail(visit, finding), facts)
+}
+
+fn remedy(visit: &Visit, finding: &Finding) -> String {
+    match &finding.error {
+        // The buttons replace the commands.
+        Some(error) => format!("{}, then retry the tasks; a pause saves their attempts until then", error.repair()),
+        None => finding.remedy(visit.site.program),
+    }
 }
 
 /// Returns a further problem, on one line.
@@ -86,6 +95,7 @@ pub(super) fn next_steps(visit: &Visit, finding: &Finding) -> Markup {
     let is_covered = |queue: &QueueName| finding.kind == Kind::Failed && finding.queue.as_ref() == Some(queue);
     html! {
         (buttons_of_kind(visit, finding))
+        @if let Some(error) = &finding.error { (pause_and_retry(visit, error)) }
         @if let Some(workflows) = finding.workflows.as_ref().filter(|workflows| !is_covered(&workflows.queue)) {
             (requeue_workflows(visit, workflows, finding.kind != Kind::Failed))
         }
@@ -115,7 +125,11 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
         (Kind::MissingKey, Some(queue), _) => {
             open(&tasks_link(&format!("queue:{} status:delayed error_kind:missing_key", queue.name)), "Open tasks")
         }
-        (Kind::Failing | Kind::FailingTask | Kind::FailingForLong, _, Some(id)) => {
+        (Kind::Stopped, Some(queue), _) => html! {
+            @if let Some(task) = &finding.task { (resume_task(visit, &queue.name, task)) }
+        },
+        (Kind::FailingForLong, ..) => open("failures", "Open failures"),
+        (Kind::Failing | Kind::FailingVersion | Kind::FailingTask | Kind::FailingGroup, _, Some(id)) => {
             html! { a.button.primary href=(task_link(id)) { "Open latest failure" } }
         }
         (Kind::Failed, Some(queue), Some(id)) => html! {
@@ -125,7 +139,7 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
                 (requeue_all(visit, &queue.name, incident))
             }
         },
-        (Kind::UnknownTask | Kind::FailingTask | Kind::FailingForLong | Kind::StuckWorkflow, Some(queue), _) => {
+        (Kind::UnknownTask | Kind::FailingTask | Kind::StuckWorkflow, Some(queue), _) => {
             let task = finding.task.as_ref().map(|name| format!(" task:{name}")).unwrap_or_default();
             let status = if finding.kind == Kind::UnknownTask { "" } else { " status:retrying,dead_lettered" };
             open(&tasks_link(&format!("queue:{}{task}{status}", queue.name)), "Open tasks")
@@ -150,7 +164,15 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
 /// Returns the button for the queue of a problem, on pages that are not about this queue.
 pub(super) fn queue_step(visit: &Visit, finding: &Finding) -> Markup {
     let Some(queue) = finding.queue.as_ref().and_then(|name| visit.queue(name)) else { return html! {} };
+    // The buttons of an error include its pause.
+    if finding.error.is_some() {
+        return html! {};
+    }
+    let group = finding.group.as_deref().unwrap_or_default();
     match finding.kind {
+        Kind::FailingGroup if !queue.groups.is_paused(group) => {
+            GroupButtons::new(visit, &queue.name, group).pause("Pause this group")
+        }
         Kind::Failing if queue.limits.paused.is_none() => pause_or_resume(visit, queue),
         Kind::Paused => pause_or_resume(visit, queue),
         Kind::Full | Kind::Expiring | Kind::Behind | Kind::Stopped | Kind::HeldGroup => {
@@ -166,6 +188,9 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
     let (shape, label, since) = match finding.kind {
         Kind::Failing => ("failing", "failing", finding.incident.as_ref().map(|incident| incident.start)),
         Kind::Paused => ("paused", "paused", pause.map(|pause| pause.since)),
+        Kind::FailingVersion => ("failing", "failing version", None),
+        Kind::FailingGroup => ("retrying", "failing group", None),
+        Kind::AwaitingRetry => ("retrying", "awaiting retries", None),
         Kind::NoWorker => ("failing", "no worker", None),
         Kind::Stalled => ("failing", "stalled", None),
         Kind::Full => ("failing", "full", None),

@@ -4,8 +4,10 @@ use dtq_core::types::{QueueName, Status};
 use dtq_runtime::admin::TaskFilter;
 use maud::{Markup, html};
 
+use super::groups::GroupButtons;
 use super::visit::Visit;
 use crate::common::overview::QueueState;
+use crate::diagnostics::failures::{ErrorState, OngoingError, PauseScope};
 use crate::diagnostics::incident::Incident;
 use crate::diagnostics::workflows::FailedWorkflows;
 use crate::text::phrases::{count, minute, number, time_of_day};
@@ -119,6 +121,71 @@ pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
     let label = format!("Pause {}", queue.name);
     let effect = format!("{running} will continue. {ready} will wait until you resume the queue.");
     form.ask(&label, &effect, &[("pause", &label)])
+}
+
+/// Returns the buttons for the tasks with an error: one that pauses or resumes them, and one that ends their backoff.
+pub(super) fn pause_and_retry(visit: &Visit, error: &OngoingError) -> Markup {
+    let Some(queue) = visit.queue(&error.queue) else { return html! {} };
+    html! {
+        @match error.state {
+            ErrorState::Failing => (pause_tasks_with(visit, queue, error)),
+            ErrorState::Paused => (resume_tasks_with(visit, queue, error)),
+            ErrorState::Recovering | ErrorState::Minor => {},
+        }
+        @if error.retrying > 0 { (retry_now(visit, queue, error)) }
+    }
+}
+
+fn pause_tasks_with(visit: &Visit, queue: &QueueState, error: &OngoingError) -> Markup {
+    match error.pause_scope(queue) {
+        PauseScope::Group(group) => GroupButtons::new(visit, &queue.name, group).pause("Pause this group"),
+        PauseScope::Task(task) => {
+            let label = format!("Pause {task}");
+            let effect =
+                format!("Sets the concurrency limit of {task} to 0. The other tasks in {} will continue.", queue.name);
+            Form::new(visit).hidden("queue", &queue.name).hidden("task", task).ask(
+                &label,
+                &effect,
+                &[("pause-task", &label)],
+            )
+        }
+        PauseScope::Queue => pause_or_resume(visit, queue),
+    }
+}
+
+fn resume_tasks_with(visit: &Visit, queue: &QueueState, error: &OngoingError) -> Markup {
+    if queue.limits.paused.is_some() {
+        pause_or_resume(visit, queue)
+    } else if let Some(group) = &error.group
+        && queue.groups.is_paused(group)
+    {
+        GroupButtons::new(visit, &queue.name, group).resume()
+    } else {
+        html! { @for task in &error.names { (resume_task(visit, &queue.name, task)) } }
+    }
+}
+
+/// Returns the button for a task name whose concurrency limit is 0.
+pub(super) fn resume_task(visit: &Visit, queue: &QueueName, task: &str) -> Markup {
+    let label = format!("Resume {task}");
+    let effect = format!("Restores the concurrency limit that the workers declare for {task}.");
+    Form::new(visit).hidden("queue", queue).hidden("task", task).ask(&label, &effect, &[("resume-task", &label)])
+}
+
+fn retry_now(visit: &Visit, queue: &QueueState, error: &OngoingError) -> Markup {
+    let (label, most) = if error.is_partial {
+        ("Retry all now".to_owned(), queue.stats.retrying)
+    } else {
+        (format!("Retry {} now", number(error.retrying)), error.retrying)
+    };
+    let tasks = if error.pattern.is_some() { "with this error" } else { "with this name" };
+    let consequence = match error.state {
+        ErrorState::Paused => "They will start when you resume them.",
+        _ => "If the cause remains, each of them uses up an attempt.",
+    };
+    let effect = format!("Ends the backoff of all tasks {tasks} in {}. {consequence}", queue.name);
+    let filter = error.filter(&[Status::Retrying]).to_string();
+    Form::bulk(visit, &filter, most, queue.name.as_str()).ask(&label, &effect, &[("run-now", &label)])
 }
 
 /// Returns the button that requeues or discards the dead letters since the start of an incident.

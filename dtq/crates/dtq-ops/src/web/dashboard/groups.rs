@@ -29,7 +29,7 @@ pub(super) fn busiest(visit: &Visit, queue: &QueueState) -> Markup {
                         @if queue.groups.is_paused(&group.group) {
                             span.status.paused { "paused" }
                         } @else {
-                            (GroupButtons::in_table(visit, &queue.name, &group.group).pause())
+                            (GroupButtons::in_table(visit, &queue.name, &group.group).pause("Pause"))
                         }
                     }
                 } } }
@@ -124,9 +124,9 @@ impl<'a> GroupButtons<'a> {
         Self { visit, queue, group, class: "plain" }
     }
 
-    fn pause(&self) -> Markup {
+    pub(super) fn pause(&self, label: &str) -> Markup {
         let effect = format!("The queued tasks of the group “{}” will wait until you resume it.", self.group);
-        self.form().ask("Pause", &effect, &[("pause-group", "Pause group")])
+        self.form().ask(label, &effect, &[("pause-group", "Pause group")])
     }
 
     pub(super) fn resume(&self) -> Markup {

@@ -8,6 +8,7 @@ use maud::{DOCTYPE, Markup, html};
 
 use super::parts::{Severity, sentence};
 use crate::common::overview::{Overview, QueueState};
+use crate::diagnostics::failures::ErrorState;
 use crate::text::phrases::{number, percent, time_of_day};
 use crate::web::errors::HttpError;
 use crate::web::snapshot::Snapshot;
@@ -73,7 +74,7 @@ impl Page {
                     script src="dtq.js" defer {}
                 }
                 body {
-                    (header(label, self.section, state.map(|(snapshot, _)| &*snapshot.overview)))
+                    (header(label, self.section, state.map(|(snapshot, _)| snapshot)))
                     main data-live[self.is_live] {
                         // The overview has these queues among its problems.
                         @if let Some((snapshot, _)) = state.filter(|_| self.section != "Overview") { (missing_queues(&snapshot.overview)) }
@@ -101,8 +102,9 @@ fn missing_queues(overview: &Overview) -> Markup {
     }
 }
 
-fn header(label: &str, current: &str, overview: Option<&Overview>) -> Markup {
-    let failures: u64 = overview.iter().flat_map(|overview| &overview.queues).map(new_dead_letters).sum();
+fn header(label: &str, current: &str, snapshot: Option<&Snapshot>) -> Markup {
+    let overview = snapshot.map(|snapshot| &snapshot.overview);
+    let failures = snapshot.map_or(0, failures_to_look_at);
     html! {
         header {
             a.home href="overview" { b { "dtq" } span { (label) } }
@@ -121,6 +123,12 @@ fn header(label: &str, current: &str, overview: Option<&Overview>) -> Markup {
             @if let Some(overview) = overview { time datetime=(overview.now()) { (time_of_day(overview.now())) " UTC" } }
         }
     }
+}
+
+/// Returns the number beside the link to the Failures page.
+fn failures_to_look_at(snapshot: &Snapshot) -> u64 {
+    let errors = snapshot.failures.errors.iter().filter(|error| error.state != ErrorState::Minor);
+    errors.map(|error| error.count).chain(snapshot.overview.queues.iter().map(new_dead_letters)).sum()
 }
 
 /// Estimates the number of dead letters from the last hour, without reading them.

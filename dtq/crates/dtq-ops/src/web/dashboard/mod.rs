@@ -106,6 +106,7 @@ fn form<F: Future<Output = Result<Response, HttpError>> + Send + 'static>(
     let submit = move |visit: Visit| async move {
         let response = apply(visit.clone()).await;
         visit.site.overviews.clear();
+        visit.site.failures.clear();
         visit.site.snapshots.clear();
         visit.site.dashboard.pages.clear();
         or_error_page(&visit, response)

@@ -46,7 +46,7 @@ impl Timeline {
     pub(super) fn of_span(visit: &Visit, span: SeriesSpan) -> Self {
         let step = span.step().as_millis() as i64;
         let width = span.points();
-        let start = span.step_start(visit.now(), width - 1);
+        let start = span.interval_start(visit.now(), width - 1);
         let versions = visit.overview().versions.iter().filter(|version| version.since >= start);
         let events = versions.map(|version| (version.since, format!("version {}", version.name))).collect();
         let choice = html! {

@@ -62,7 +62,9 @@ impl FromRequest<Arc<Site>> for Visit {
             here = fields.back();
         }
         // An action must not wait for the search for problems.
-        let without_findings = |overview| Arc::new(Snapshot { overview, findings: Vec::new(), recoveries: Vec::new() });
+        let without_findings = |overview| {
+            Arc::new(Snapshot { overview, failures: Arc::default(), findings: Vec::new(), recoveries: Vec::new() })
+        };
         let snapshot = if is_form { site.overview().await.map(without_findings) } else { site.snapshot().await };
         let snapshot = snapshot
             .map_err(|error| Page::from_store_error(&error, access.role()).render(site, None).into_response())?;
@@ -91,7 +93,7 @@ impl Visit {
     }
 
     pub(super) fn queue(&self, name: &QueueName) -> Option<&QueueState> {
-        self.overview().queues.iter().find(|queue| queue.name == *name)
+        self.overview().queue(name)
     }
 
     /// Returns the problems of a queue, the most urgent first.

@@ -9,10 +9,12 @@ use dtq_core::internal::labels::Labels;
 use dtq_core::internal::lock;
 use dtq_core::store::StoreError;
 use dtq_core::types::Status;
+use tokio::time::Instant;
 
 use super::text::Metrics;
 use crate::common::autoscaling::desired_slots;
 use crate::common::overview::{Overview, QueueState};
+use crate::diagnostics::failures::{ErrorState, Failures};
 use crate::web::Site;
 use crate::web::extract::SiteState;
 
@@ -30,7 +32,10 @@ pub(in crate::web) async fn get(State(site): SiteState) -> Response {
 }
 
 async fn read(site: &Site) -> Result<Metrics, StoreError> {
+    let deadline = Instant::now() + TIMEOUT / 2;
     let overview = &site.overview().await?;
+    // Listing tasks takes longer than counting them, and must not cost the scrape its other metrics.
+    let failures = tokio::time::timeout_at(deadline, site.failures(overview)).await;
     let slots: u64 = overview.workers.iter().map(|worker| u64::from(worker.concurrency)).sum();
     let mut metrics = Metrics::default();
     let labels = &mut lock(&site.labels);
@@ -52,6 +57,16 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
         groups.entry(labels.queues.value(queue.name.as_str())).or_default().queues.push(queue);
     }
     queues(&mut metrics, &groups);
+    if overview.fleet_error.is_none() {
+        metrics.gauge("dtq_queue_workers", "Live workers that serve the queue.");
+        for (queue, group) in &groups {
+            metrics.value(&[("queue", queue)], group.sum(|state| overview.workers_of(&state.name).count() as u64));
+        }
+    }
+    match failures {
+        Ok(failures) => failing_tasks(&mut metrics, &*failures?, labels),
+        Err(_) => tracing::warn!("the failing tasks could not be read in time"),
+    }
     schedules(&mut metrics, overview, labels);
     Ok(metrics)
 }
@@ -134,6 +149,25 @@ fn queues(metrics: &mut Metrics, groups: &BTreeMap<&str, Group<'_>>) {
     });
     let help = "The longest time for which an unfinished task has been failing.";
     longest(metrics.gauge("dtq_queue_oldest_failing_seconds", help), |state| state.failing_for);
+}
+
+/// Adds the errors that need attention. Only the first few have a group or a version, which keeps the number of series small.
+fn failing_tasks(metrics: &mut Metrics, failures: &Failures, labels: &mut Labels) {
+    const MAX_NAMED: usize = 20;
+
+    let mut counts = BTreeMap::<_, u64>::new();
+    for (rank, error) in failures.errors.iter().filter(|error| error.state == ErrorState::Failing).enumerate() {
+        let mut series = vec![("queue", labels.queues.value(error.queue.as_str()))];
+        if rank < MAX_NAMED {
+            series.extend(error.group.as_deref().map(|group| ("group", group)));
+            series.extend(error.suspected_version.as_deref().map(|version| ("suspected_version", version)));
+        }
+        *counts.entry(series).or_default() += error.count;
+    }
+    metrics.gauge("dtq_failing_tasks", "Unfinished tasks whose error needs attention, by its likely cause.");
+    for (series, count) in counts {
+        metrics.value(&series, count);
+    }
 }
 
 fn schedules(metrics: &mut Metrics, overview: &Overview, labels: &mut Labels) {

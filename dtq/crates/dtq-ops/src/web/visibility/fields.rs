@@ -64,6 +64,12 @@ pub(in crate::web) const TASKS: Visible = Fields(&[PAGE, "incomplete"], &[("item
 const ERROR_GROUP: Visible = scalars(&["queue task error_kind error_pattern count first_at last_at example"]);
 pub(in crate::web) const ERROR_GROUPS: Visible = Fields(&[PAGE, "others"], &[("items", ERROR_GROUP)]);
 
+const ONGOING_ERROR: Visible = scalars(&[
+    "queue error_kind error_pattern state tasks count retrying incomplete group versions suspected_version",
+    "steps tasks_behind last_failure_at last_due_at example",
+]);
+pub(in crate::web) const FAILURES: Visible = Fields(&[PAGE], &[("items", ONGOING_ERROR)]);
+
 const COUNTS: &str = "queue delayed queued running retrying waiting succeeded failed dead_lettered cancelled expired \
                       dead_letters retries";
 const TASK_LIMITS: Visible = Fields(

@@ -151,6 +151,9 @@ pub(in crate::web) fn shows_details(kind: Kind, role: Role) -> bool {
                 | Kind::Stalled
                 | Kind::Failing
                 | Kind::FailingTask
+                | Kind::FailingVersion
+                | Kind::FailingGroup
+                | Kind::AwaitingRetry
                 | Kind::BlockedWorkflow
                 | Kind::UnreadableSignal
                 | Kind::UnfinishedSaga

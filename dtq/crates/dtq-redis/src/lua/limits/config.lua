@@ -70,9 +70,12 @@ function config.set_has_parked(q, has_parked)
   config.write(q)
 end
 
+-- Returns the limit that applies to a task name, or nil. An operator's limit takes precedence, and -1 means no limit.
 local function effective(set, declared, name)
-  local limit = set and set[name] or declared and declared[name]
-  return limit ~= -1 and limit or nil
+  local limit = set and set[name]
+  if not limit and declared then limit = declared[name] end
+  if limit == -1 then return nil end
+  return limit
 end
 
 -- Returns the concurrency limit of a task name; nil if there is none.
@@ -84,7 +87,8 @@ end
 -- Returns a task name, followed by the other names of that task. Holds, starts and overrides are written under all of them, and
 -- count under any, so that they outlast the addition and the removal of an alias.
 function config.names_of(q, name)
-  local names, counted_as = { name }, config.read(q).counted_as
+  local names = { name }
+  local counted_as = config.read(q).counted_as
   if not (counted_as and counted_as[name]) then return names end
   for other, counted in pairs(counted_as) do
     if counted == counted_as[name] and other ~= name then names[#names + 1] = other end
@@ -124,7 +128,7 @@ function config.has_priority(q, name, priority)
   return #priority == 1 and string.find(config.rules(q, name).priorities, priority, 1, true) ~= nil
 end
 
--- Sets the digits of these priorities.
+-- Stores the priorities at which a task name may have groups with parked tasks, as a text of digits such as `59`.
 function config.set_priorities(q, name, priorities)
   local all = config.read(q)
   all.priorities = all.priorities or {}
@@ -145,7 +149,8 @@ end
 
 -- Returns the lanes of a task, or of one of its groups, under all of its names.
 function config.lanes(q, name, group)
-  local names, lanes = config.rules(q, name).names, {}
+  local names = config.rules(q, name).names
+  local lanes = {}
   if not group then return names end
   for i = 1, #names do lanes[i] = config.lane(names[i], group) end
   return lanes

@@ -48,20 +48,28 @@ end
 function eligible.throttled(q, name)
   local is_slowed = holds.name_until(q, name) > q.now
     or rate.is_in_use(q, config.lanes(q, name), config.rules(q, name).rate)
-  return math.max(0, parked.count(q, name) - (is_slowed and eligible.allowance(q, name) or free_permits(q, name)))
+  local count = parked.count(q, name)
+  local may_start = is_slowed and eligible.allowance(q, name) or free_permits(q, name)
+  return math.max(0, count - may_start)
 end
 
 -- Returns from when a parked task of a name may start; nil if there is none, or it needs a permit first.
 local function next_start(q, name)
   if free_permits(q, name) == 0 then return nil end
-  local time = parked.count(q, name) > 0 and 0 or round_robin.next_start(q, name)
-  return time and math.max(time, eligible.name_start_time(q, name))
+  local time = 0
+  if parked.count(q, name) == 0 then time = round_robin.next_start(q, name) end
+  if not time then return nil end
+  return math.max(time, eligible.name_start_time(q, name))
 end
 
 local function write_name(q, name)
   local time = next_start(q, name)
-  local is_eligible = time and time <= q.now or nil
-  if time and not is_eligible then due.set(q, due.limit(name), time) end
+  local is_eligible -- true or nil, like the values of the set `q.eligible`
+  if time and time <= q.now then
+    is_eligible = true
+  elseif time then
+    due.set(q, due.limit(name), time)
+  end
   if q.eligible and q.eligible[name] == is_eligible then return end
   redis.call(is_eligible and 'SADD' or 'SREM', key(q), name)
   if q.eligible then q.eligible[name] = is_eligible end
@@ -86,7 +94,8 @@ end
 -- Makes sure that a flush follows, at the end of the call at the latest.
 function eligible.schedule_flush(q)
   if q.stale_names then return end
-  q.stale_names, q.write_lanes = {}, eligible.flush
+  q.stale_names = {}
+  q.write_lanes = eligible.flush
 end
 
 -- Marks a name as stale. `group`: one of its groups that has released a permit, or nil.
@@ -104,7 +113,7 @@ function eligible.invalidate_all(q)
 end
 
 local function stored(q)
-  q.eligible = q.eligible or config.is_by_name(q) and queue.set_of(redis.call('SMEMBERS', key(q)))
+  if not q.eligible then q.eligible = config.is_by_name(q) and queue.set_of(redis.call('SMEMBERS', key(q))) end
   return q.eligible or {}
 end
 
@@ -114,7 +123,7 @@ function eligible.names(q)
   return stored(q)
 end
 
--- Returns whether there is such a name. `skipped`: a set of names that do not count, or nil.
+-- Returns whether any name is eligible. `skipped`: a set of names that do not count, or nil.
 function eligible.any(q, skipped)
   for name in pairs(eligible.names(q)) do
     if not (skipped and skipped[name]) then return true end
@@ -122,7 +131,8 @@ function eligible.any(q, skipped)
   return false
 end
 
--- Returns a set that includes these names, or nil if there are none. They are stale afterwards, because the caller starts tasks.
+-- Returns the set of names that are eligible or stale, or nil if there are none. Marks them all as stale, because the caller
+-- starts their tasks.
 function eligible.candidates(q)
   for name in pairs(stored(q)) do eligible.invalidate(q, name) end
   if q.stale_names then eligible.flush_lanes(q) end

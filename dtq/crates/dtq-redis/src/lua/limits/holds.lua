@@ -53,7 +53,8 @@ end
 
 local function restart_stored(q, name, group)
   local stored = stored_until(q, name, group)
-  local time = stored > q.now and restarted(q, config.lane(name, group), stored) or stored
+  if stored <= q.now then return stored end
+  local time = restarted(q, config.lane(name, group), stored)
   if time < stored then redis.call('ZADD', groups_key(q, name), time, group) end
   return time
 end

@@ -16,7 +16,8 @@ local function key(q) return q.root .. 'overrides' end
 
 -- A damaged override pauses its group, as in override_text.rs.
 local function decode(text)
-  return text and (parse.override(text) or { paused = { since = 0, actor = 'dtq', reason = 'its stored override is damaged' } })
+  if not text then return false end
+  return parse.override(text) or { paused = { since = 0, actor = 'dtq', reason = 'its stored override is damaged' } }
 end
 
 -- Returns the override of a group, or false.
@@ -27,6 +28,8 @@ function overrides.get(q, group)
   return q.overrides[group]
 end
 
+-- Returns the first limit that exists: the override for one of a task's names, the override for every task, the declared limit.
+-- Returns false if that means no limit.
 local function effective(by_task, names, declared)
   if not by_task then return declared end
   local limit
@@ -41,9 +44,12 @@ function overrides.limits_of(q, name, group)
   local rules = config.rules(q, name)
   local own = q.config.has_overrides and overrides.get(q, group)
   if not own then return rules.group_concurrency, rules.group_rate end
-  local concurrency = own.paused and 0 or effective(own.concurrency, rules.names, rules.group_concurrency)
-  local batch_size = q.config.batch_size and q.config.batch_size[name] or 1
-  return concurrency and concurrency * batch_size, effective(own.rate, rules.names, rules.group_rate)
+
+  local concurrency = 0
+  if not own.paused then concurrency = effective(own.concurrency, rules.names, rules.group_concurrency) end
+  local batch_size = q.config.batch_size and q.config.batch_size[name]
+  if concurrency and batch_size then concurrency = concurrency * batch_size end
+  return concurrency, effective(own.rate, rules.names, rules.group_rate)
 end
 
 -- Stores the override of a group, or deletes it if it is empty.

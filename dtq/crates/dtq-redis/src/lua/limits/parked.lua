@@ -11,13 +11,15 @@
 local queue = require('queue')
 local ready = require('ready')
 
--- The rank of each priority's streams. Reclaimed and rate-limited tasks have FIRST_RANK.
+-- A member begins with the *rank* of its stream, so that urgent tasks sort first: 11 for priority 9, up to 20 for priority 0.
+-- Reclaimed and rate-limited tasks have FIRST_RANK.
 local FIRST_RANK = '10'
 local RANKS = {}
 for i = 1, #ready.STREAMS do RANKS[ready.STREAMS[i]] = FIRST_RANK end
 for priority = 0, 9 do
   local rank = '' .. 20 - priority
-  RANKS['' .. priority], RANKS[ready.PARKED['' .. priority]] = rank, rank
+  RANKS['' .. priority] = rank
+  RANKS[ready.PARKED['' .. priority]] = rank
 end
 
 local parked = {}
@@ -47,14 +49,15 @@ function parked.pop(q, lane, count)
   return redis.call('ZPOPMIN', key(q, lane), queue.integer(count))
 end
 
--- Returns a member that was removed from the front.
+-- Puts back a member that `parked.pop` has removed.
 function parked.restore(q, lane, member)
   redis.call('ZADD', key(q, lane), '0', member)
 end
 
 -- Adds an entry to the lane of a task name, or of a group in one of its rotations. Returns the number of unwritten additions.
 function parked.add(q, entry, name, rotation, group)
-  local lane, member = group and rotation .. ' ' .. group or name, ready.sortable(entry, RANKS)
+  local lane = group and rotation .. ' ' .. group or name
+  local member = ready.sortable(entry, RANKS)
   local all = q.parked or { count = 0, by_lane = {} }
   all.count = all.count + 1
   local added = all.by_lane[lane]
@@ -63,7 +66,9 @@ function parked.add(q, entry, name, rotation, group)
     added[#added + 1] = member
   else
     added = { '0', member, name = name, rotation = rotation, group = group, lane = lane, growth = 0 }
-    q.parked, all.by_lane[lane], all[#all + 1] = all, added, added
+    q.parked = all
+    all.by_lane[lane] = added
+    all[#all + 1] = added
   end
   return all.count
 end

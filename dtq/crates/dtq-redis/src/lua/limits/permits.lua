@@ -32,7 +32,8 @@ end
 -- Returns the number of free permits of a lane. `limit`: its concurrency limit, or nil.
 function permits.available(q, lane, limit)
   if not limit then return math.huge end
-  return config.read(q).backfill_blocks and 0 or math.max(0, limit - permits.count(q, lane))
+  if config.read(q).backfill_blocks then return 0 end
+  return math.max(0, limit - permits.count(q, lane))
 end
 
 -- Returns whether a task has a permit of its name.
@@ -42,8 +43,10 @@ end
 
 -- Gives a running task its permits.
 function permits.acquire(q, task)
-  local rules, group = config.rules(q, task.name), task.options.group
-  local name, lane = config.counted_lane(q, task.name), config.counted_lane(q, task.name, group)
+  local rules = config.rules(q, task.name)
+  local group = task.options.group
+  local name = config.counted_lane(q, task.name)
+  local lane = config.counted_lane(q, task.name, group)
   local is_group_limited = group and overrides.limits_of(q, task.name, group)
   if rules.concurrency then redis.call('SADD', key(q, name), task.entry) end
   if is_group_limited then redis.call('SADD', key(q, lane), task.entry) end
@@ -69,7 +72,8 @@ end
 -- Starts a backfill at the first stream. The caller writes the configuration.
 function permits.begin_backfill(q, blocks)
   local all = config.read(q)
-  all.backfill, all.backfill_blocks = FIRST_STREAM .. ' -', blocks or all.backfill_blocks
+  all.backfill = FIRST_STREAM .. ' -'
+  all.backfill_blocks = blocks or all.backfill_blocks
 end
 
 -- Gives permits to BATCH running tasks from a position. Returns the next position, or nil after the last task.

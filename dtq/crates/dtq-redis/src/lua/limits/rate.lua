@@ -23,12 +23,13 @@ local function tolerance(limit)
   return (limit[3] - 1) * interval(limit)
 end
 
--- Returns the TAT. If no starts at this rate can lead to the stored one, the rate was lower before or the clock was set back.
--- Such starts do not count.
+-- Returns the TAT. A stored TAT that is further ahead than a full burst is ignored: the rate was lower when it was written, or
+-- the clock was set back.
 local function read_tat(q, lanes, limit)
   local tat = 0
   for i = 1, #lanes do tat = math.max(tat, redis.call('GET', key(q, lanes[i])) or 0) end
-  return tat > q.now + tolerance(limit) + interval(limit) + 1 and 0 or tat
+  if tat > q.now + tolerance(limit) + interval(limit) + 1 then return 0 end
+  return tat
 end
 
 local function write_tat(q, lanes, tat)
@@ -38,7 +39,8 @@ end
 
 -- Returns the time from which the next task may start.
 function rate.next_start(q, lanes, limit)
-  return limit and read_tat(q, lanes, limit) - tolerance(limit) or 0
+  if not limit then return 0 end
+  return read_tat(q, lanes, limit) - tolerance(limit)
 end
 
 -- Returns how many tasks may start now.

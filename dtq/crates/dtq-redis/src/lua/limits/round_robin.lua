@@ -28,8 +28,8 @@ local permits = require('limits/permits')
 local queue = require('queue')
 local rate = require('limits/rate')
 
--- Fractions have four digits. A smaller step would be lost in the precision of a score.
-local STEP = 3
+-- Fractions have four digits, as in the score `1796025140123.0006`. A smaller gap would be lost in the precision of a score.
+local FRACTION_GAP = 3
 local MAX_FRACTION = 9996
 
 -- How long a worker can continue a turn, in ms.
@@ -55,7 +55,8 @@ end
 -- Returns the number of free permits of a group.
 function round_robin.free_permits(q, name, group)
   local concurrency = overrides.limits_of(q, name, group)
-  return concurrency and permits.available(q, config.counted_lane(q, name, group), concurrency) or math.huge
+  if not concurrency then return math.huge end
+  return permits.available(q, config.counted_lane(q, name, group), concurrency)
 end
 
 -- Reserves `count` fractions behind those of all groups, and returns the one before them.
@@ -65,7 +66,7 @@ local function reserve_fractions(q, count)
     q.fraction = time == q.now_text and tonumber(fraction) or 0
   end
   local before = q.fraction
-  q.fraction = before + count * STEP
+  q.fraction = before + count * FRACTION_GAP
   redis.call('SET', q.root .. 'fraction', q.now_text .. ' ' .. queue.integer(q.fraction), 'PX', '1000')
   return before
 end
@@ -81,10 +82,15 @@ local function move_to_back(q, name, rotation, groups, condition, fractions)
   local scores = {}
   for i, group in ipairs(groups) do
     local time = 0
-    if may_wait then time = round_robin.start_time(q, name, group, has_holds and holds.restart_group(q, name, group) or 0) end
+    if may_wait then
+      local held_until = has_holds and holds.restart_group(q, name, group) or 0
+      time = round_robin.start_time(q, name, group, held_until)
+    end
     if time then
-      local fraction, last = math.min(MAX_FRACTION, before and before + i * STEP or fractions[i]), #scores
-      scores[last + 1] = string.format('%s.%04d', time > q.now and queue.digits(time) or q.now_text, fraction)
+      local fraction = fractions and fractions[i] or before + i * FRACTION_GAP
+      local millis = time > q.now and queue.digits(time) or q.now_text
+      local last = #scores
+      scores[last + 1] = string.format('%s.%04d', millis, math.min(MAX_FRACTION, fraction))
       scores[last + 2] = group
     else
       redis.call('ZREM', rotation_key(q, rotation), group)
@@ -95,7 +101,8 @@ end
 
 -- Returns the items of a list that have a group, in one list for each rotation.
 local function by_rotation(items)
-  local lists, list_of = {}, {}
+  local lists = {}
+  local list_of = {}
   for _, item in ipairs(items) do
     local list = item.group and list_of[item.rotation]
     if list then
@@ -110,11 +117,14 @@ end
 
 -- Stores the `growth` of some lanes of one rotation. Returns whether a group has joined it.
 local function resize(q, lanes)
-  local rotation, groups = lanes[1].rotation, {}
+  local rotation = lanes[1].rotation
+  local groups = {}
   for i = 1, #lanes do groups[i] = lanes[i].group end
   local old_sizes = redis.call('ZMSCORE', sizes_key(q, rotation), unpack(groups))
 
-  local sizes, joined, emptied = {}, {}, {}
+  local sizes = {}
+  local joined = {}
+  local emptied = {}
   for i, group in ipairs(groups) do
     local size = (old_sizes[i] or 0) + lanes[i].growth
     if size > 0 then
@@ -122,7 +132,8 @@ local function resize(q, lanes)
       sizes[#sizes + 1] = group
       if not old_sizes[i] then joined[#joined + 1] = group end
     else
-      emptied[#emptied + 1], lanes[i].is_empty = group, true
+      emptied[#emptied + 1] = group
+      lanes[i].is_empty = true
     end
   end
 
@@ -154,6 +165,7 @@ function round_robin.remove(q, name, group, entry)
   return false
 end
 
+-- Returns from when the first group of a rotation may start a task, or infinity. Removes leading groups without a free permit.
 local function first_start(q, name, key)
   while true do
     local group, score = unpack(redis.call('ZRANGE', key, '0', '0', 'WITHSCORES'))
@@ -175,13 +187,15 @@ end
 local function new_turn(name, rotation, group, size)
   return {
     name = name, rotation = rotation, group = group, lane = rotation .. ' ' .. group,
-    size = size, -- how many tasks it may take, if they are for a batch
-    members = false, -- those that it has taken, see `parked.pop`
-    growth = 0, -- of its lane
-    permits = math.huge, -- how many are free
+    size = size, -- for a batch task: how many tasks the turn may take
+    members = false, -- the members that the turn has taken, each followed by its score
+    growth = 0, -- the change in the size of the lane: minus the number of tasks taken
+    permits = math.huge, -- the group's free permits
     moves = false, -- whether the group moves to the back
     is_limited = false, -- whether the group has a limit
-    is_empty = false, score = 0, fraction = 0,
+    is_empty = false, -- whether the lane is empty after the turn
+    score = 0, -- the group's score before the turn, to order the turns of several task names
+    fraction = 0, -- the fraction of the group's next score
   }
 end
 
@@ -189,10 +203,12 @@ end
 local function first_groups(q, allowances, priority, slots)
   local has_several = next(allowances, (next(allowances))) ~= nil
   local batch_sizes = config.read(q).batch_size
-  local round, counts = {}, {}
+  local round = {}
+  local counts = {}
   for name, allowance in pairs(allowances) do
     local rotation = name .. ' ' .. priority
-    local key, count = rotation_key(q, rotation), queue.integer(math.min(slots, allowance))
+    local key = rotation_key(q, rotation)
+    local count = queue.integer(math.min(slots, allowance))
     local groups = redis.call('ZRANGEBYSCORE', key, '-inf', until_now(q), 'LIMIT', '0', count)
     local scores = has_several and groups[1] and redis.call('ZMSCORE', key, unpack(groups))
     counts[name] = #groups
@@ -211,7 +227,8 @@ local function open_turn(q, name, priority, worker)
   local rotation = name .. ' ' .. priority
   local size, group = string.match(redis.call('GETDEL', open_turn_key(q, rotation, worker)) or '', '^(%d+) (.*)$')
   local score = group and redis.call('ZSCORE', rotation_key(q, rotation), group)
-  return score and math.floor(score) <= q.now and new_turn(name, rotation, group, tonumber(size))
+  if not score or math.floor(score) > q.now then return nil end
+  return new_turn(name, rotation, group, tonumber(size))
 end
 
 -- Takes up to `count` tasks out of the lane of a turn, as far as the limits of its group permit.
@@ -220,11 +237,16 @@ local function take(q, turn, count)
   if concurrency or limit then
     local lane = config.counted_lane(q, turn.name, turn.group)
     local by_rate = limit and rate.available(q, config.lanes(q, turn.name, turn.group), limit) or math.huge
-    turn.permits, turn.moves, turn.is_limited = permits.available(q, lane, concurrency), by_rate == 0, true
+    turn.permits = permits.available(q, lane, concurrency)
+    turn.moves = by_rate == 0
+    turn.is_limited = true
     count = math.min(count, turn.permits, by_rate)
   end
   -- The group may have joined the rotation before the store knew that its task has another name.
-  if q.config.counted_as and holds.group_until(q, turn.name, turn.group) > q.now then count, turn.moves = 0, true end
+  if q.config.counted_as and holds.group_until(q, turn.name, turn.group) > q.now then
+    count = 0
+    turn.moves = true
+  end
 
   turn.members = count > 0 and parked.pop(q, turn.lane, count) or {}
   if count > 0 and not turn.members[1] then
@@ -232,7 +254,7 @@ local function take(q, turn, count)
     turn.growth = -math.huge
     resize(q, { turn })
   end
-  turn.growth = -#turn.members / 2
+  turn.growth = -#turn.members / 2 -- Each member is followed by its score.
 end
 
 -- Gives each group one whole turn, until the slots are used up. Returns the turns that it has reached.
@@ -242,7 +264,10 @@ local function take_batches(q, round, allowances, slots)
     local count = math.min(turn.size or 1, slots, allowances[turn.name])
     if count > 0 then
       take(q, turn, count)
-      reached[#reached + 1], slots, allowances[turn.name] = turn, slots + turn.growth, allowances[turn.name] + turn.growth
+      local taken = -turn.growth
+      reached[#reached + 1] = turn
+      slots = slots - taken
+      allowances[turn.name] = allowances[turn.name] - taken
     end
   end
   return reached
@@ -251,7 +276,8 @@ end
 -- Takes up to `slots` tasks of a priority out of the lanes of the next groups, and returns the round. If there are more slots
 -- than groups, each group gets the same number. `allowances`: by task name, how many tasks may start.
 function round_robin.begin_round(q, allowances, priority, slots, worker)
-  local batch_sizes, has_batches = config.read(q).batch_size, false
+  local batch_sizes = config.read(q).batch_size
+  local has_batches = false
   for name in pairs(allowances) do
     if batch_sizes and batch_sizes[name] then
       local turn = open_turn(q, name, priority, worker)
@@ -262,6 +288,7 @@ function round_robin.begin_round(q, allowances, priority, slots, worker)
 
   local round, shares = first_groups(q, allowances, priority, slots)
   if has_batches then return take_batches(q, round, allowances, slots) end
+  -- Replaces each name's number of groups with the number of tasks that each of these groups may take.
   for name, count in pairs(shares) do shares[name] = math.floor(math.min(slots / #round, allowances[name] / count)) end
   for _, turn in ipairs(round) do take(q, turn, shares[turn.name]) end
   return round
@@ -269,7 +296,8 @@ end
 
 -- Called for each task of a turn that starts.
 function round_robin.count_start(turn)
-  turn.moves, turn.permits = true, turn.permits - 1
+  turn.moves = true
+  turn.permits = turn.permits - 1
 end
 
 -- Moves the groups that have started a task to the back. The others, whose tasks had expired, keep their turn unless
@@ -277,18 +305,23 @@ end
 function round_robin.end_round(q, round, worker, moves_all)
   if not round[1] then return end
   local before = reserve_fractions(q, #round)
-  for i, turn in ipairs(round) do turn.fraction = before + i * STEP end
+  for i, turn in ipairs(round) do turn.fraction = before + i * FRACTION_GAP end
 
   for _, turns in ipairs(by_rotation(round)) do
     resize(q, turns)
-    local rotation, served, fractions, blocked = turns[1].rotation, {}, {}, {}
+    local rotation = turns[1].rotation
+    local served = {}
+    local fractions = {}
+    local blocked = {}
     for _, turn in ipairs(turns) do
       if turn.permits == 0 then
         blocked[#blocked + 1] = turn.group
       elseif (turn.moves or moves_all) and not turn.is_empty then
-        served[#served + 1], fractions[#fractions + 1] = turn.group, turn.fraction
-        if turn.size and turn.size + turn.growth > 0 then
-          redis.call('SET', open_turn_key(q, rotation, worker), turn.size + turn.growth .. ' ' .. turn.group, 'PX', OPEN_TURN_TTL)
+        served[#served + 1] = turn.group
+        fractions[#fractions + 1] = turn.fraction
+        local missing = turn.size and turn.size + turn.growth -- how many tasks the worker lacks for a full batch
+        if missing and missing > 0 then
+          redis.call('SET', open_turn_key(q, rotation, worker), missing .. ' ' .. turn.group, 'PX', OPEN_TURN_TTL)
         end
       end
     end
@@ -298,25 +331,25 @@ function round_robin.end_round(q, round, worker, moves_all)
 end
 
 -- Moves groups to the back of each rotation in which they have parked tasks.
-local function move_waiting(q, name, groups, condition)
+local function move_queued(q, name, groups, condition)
   for _, rotation in ipairs(config.rules(q, name).rotations) do
     local sizes = redis.call('ZMSCORE', sizes_key(q, rotation), unpack(groups))
-    local waiting = {}
+    local queued = {}
     for i, group in ipairs(groups) do
-      if sizes[i] then waiting[#waiting + 1] = group end
+      if sizes[i] then queued[#queued + 1] = group end
     end
-    move_to_back(q, name, rotation, waiting, condition)
+    move_to_back(q, name, rotation, queued, condition)
   end
 end
 
 -- Returns groups to the rotations that they have left. Called when they have released a permit.
 function round_robin.rejoin(q, name, groups)
-  move_waiting(q, name, groups, 'NX')
+  move_queued(q, name, groups, 'NX')
 end
 
 -- Computes the scores of a group again, because its TAT, its hold or its override has changed.
 function round_robin.rescore(q, name, group)
-  move_waiting(q, name, { group }, 'CH')
+  move_queued(q, name, { group }, 'CH')
 end
 
 -- Begins to compute the scores of all groups of a name again. The caller writes the configuration.
@@ -330,7 +363,8 @@ end
 
 -- Continues with about BATCH groups. Those that wait neither for a time nor for a permit keep their order.
 function round_robin.continue_rescoring(q)
-  local cursors, budget = config.read(q).rescoring, queue.BATCH
+  local cursors = config.read(q).rescoring
+  local budget = queue.BATCH
   for rotation, cursor in pairs(cursors) do
     local next_cursor, page = unpack(redis.call('ZSCAN', sizes_key(q, rotation), cursor, 'COUNT', queue.BATCH))
     local blocked = {}
@@ -339,7 +373,8 @@ function round_robin.continue_rescoring(q)
       if not score or math.floor(score) > q.now then blocked[#blocked + 1] = page[i] end
     end
     move_to_back(q, string.match(rotation, '^%S+'), rotation, blocked, 'CH')
-    cursors[rotation], budget = next_cursor ~= '0' and next_cursor or nil, budget - #page / 2
+    cursors[rotation] = next_cursor ~= '0' and next_cursor or nil
+    budget = budget - #page / 2
     if budget <= 0 then break end
   end
   config.write(q)
@@ -347,7 +382,8 @@ end
 
 -- Forgets the priorities at which a name has no parked groups. A name with held groups must stay known.
 function round_robin.remove_unused(q, name)
-  local rules, used = config.rules(q, name), ''
+  local rules = config.rules(q, name)
+  local used = ''
   for _, rotation in ipairs(rules.rotations) do
     if redis.call('EXISTS', sizes_key(q, rotation)) == 1 then used = used .. string.sub(rotation, -1) end
   end
@@ -357,14 +393,18 @@ end
 -- Returns the stored number of groups with parked tasks, summed over the priorities.
 function round_robin.count(q, name)
   local count = 0
-  for _, rotation in ipairs(config.rules(q, name).rotations) do count = count + redis.call('ZCARD', sizes_key(q, rotation)) end
+  for _, rotation in ipairs(config.rules(q, name).rotations) do
+    count = count + redis.call('ZCARD', sizes_key(q, rotation))
+  end
   return count
 end
 
 -- Returns the number of parked tasks of a group.
 function round_robin.size(q, name, group)
   local size = 0
-  for _, rotation in ipairs(config.rules(q, name).rotations) do size = size + parked.count(q, config.lane(rotation, group)) end
+  for _, rotation in ipairs(config.rules(q, name).rotations) do
+    size = size + parked.count(q, config.lane(rotation, group))
+  end
   return size
 end
 

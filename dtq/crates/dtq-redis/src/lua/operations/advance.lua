@@ -13,12 +13,14 @@ local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
 
+-- Enqueues the task of a step, or stores a transfer that will. Then records the step's link, or its end if it has already ended.
 local function enqueue(q, queue_name, task, payload)
   local options = tasks.decode(task.options)
   local step, link, entry
   if tasks.decode(task.how).transfer then
     local transfer = transfers.add(q, queue_name, { 'enqueue', task.priority, task.name, task.options, task.how }, payload)
-    step, link = options.step, { queue = queue_name, transfer = transfer }
+    step = options.step
+    link = { queue = queue_name, transfer = transfer }
   else
     step, link, entry = steps.enqueue(q, queue_name, {
       priority = task.priority, name = task.name, payload = payload, options = options, text = task.options, how = task.how,
@@ -35,6 +37,8 @@ local function enqueue(q, queue_name, task, payload)
   end
 end
 
+-- Replaces the part of the history that the worker has read with the request's entry and the `kept` entries. Entries that arrived
+-- after the worker's cursor stay behind them.
 local function replace(q, task, request, attachments)
   local counters, history = workflows.keys(q, task.id)
   local new = request.replacement
@@ -46,7 +50,8 @@ local function replace(q, task, request, attachments)
   if not new.payload then return end
 
   redis.call('HSET', counters, 'continued', 1)
-  task.record.payload_hash, task.new_payload = new.payload_hash, attachments[new.payload]
+  task.record.payload_hash = new.payload_hash
+  task.new_payload = attachments[new.payload]
   tasks.update(q, task)
 end
 
@@ -69,20 +74,22 @@ local function update_record(q, task, request)
 end
 
 return protocol.operation(function(q, request, attachments)
-  local lease, entry = request.lease, attachments[request.entry]
-  if not leases.is_held(q, lease) then return { is_applied = false } end
+  local lease = request.lease
+  local entry = attachments[request.entry]
+  if not leases.is_owned(q, lease) then return { is_applied = false } end
 
   local counters, history = workflows.keys(q, lease.id)
   local stored, generation, last_write, had_unreadable, is_cancelled =
     unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write', 'unreadable', 'cancelled'))
-  local writes, cursor = request.writes, request.cursor
+  local writes = request.writes
+  local cursor = request.cursor
   local digest = redis.sha1hex(writes .. entry)
   -- This is a repeated call, unless a failover has given the attempt to two workers and the other one has written.
   if tonumber(stored or 0) > writes then return { is_applied = last_write == digest } end
   local last_read = cursor.position > 0 and redis.call('LINDEX', history, cursor.position - 1)
   local has_lost_entries = tonumber(stored or 0) < writes or workflows.fingerprint(generation, last_read) ~= cursor.fingerprint
   local task = { entry = lease.entry, id = lease.id, record = {} }
-  if has_lost_entries or is_cancelled and request.unless_cancelled then return { is_applied = false } end
+  if has_lost_entries or (is_cancelled and request.unless_cancelled) then return { is_applied = false } end
   if not update_record(q, task, request) then return { is_applied = false } end
 
   if request.milestone == 'committed' then redis.call('HSET', counters, 'committed', '1') end

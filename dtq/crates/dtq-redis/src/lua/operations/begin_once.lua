@@ -10,10 +10,10 @@ local ready = require('ready')
 
 return protocol.operation(function(q, request)
   local entry = request.lease.entry
-  if not leases.is_held(q, request.lease) then return { state = 'lost' } end
+  if not leases.is_owned(q, request.lease) then return { state = 'lost' } end
   local work, result = once.read(q, request.key)
   if work and work.done then return { state = 'done', result = protocol.attach(q, result) } end
-  if work and work.entry ~= entry and ready.holder(q, work.entry) then return { state = 'busy' } end
+  if work and work.entry ~= entry and ready.owner(q, work.entry) then return { state = 'busy' } end
   once.write(q, request.key, entry, request.run)
   return { state = 'begun' }
 end)

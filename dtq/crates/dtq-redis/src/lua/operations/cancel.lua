@@ -14,7 +14,8 @@ return protocol.operation(function(q, request)
   local action = {}
 
   function action.refusal(task)
-    if task.ended or next(statuses) and not statuses[task.status] then return task.status end
+    if task.ended then return task.status end
+    if next(statuses) and not statuses[task.status] then return task.status end
     if not request.force then return workflows.protection(q, task) end
   end
 

@@ -14,13 +14,15 @@ local function read_links(q, id, cursor, numbers)
   local key = q.root .. 'steps:' .. id
   local is_direct = cursor == '0' and numbers and #numbers <= queue.BATCH
   local links = {}
-  for _, number in ipairs(is_direct and numbers or {}) do
-    local link = redis.call('HGET', key, number)
-    if link then
-      links[#links + 1] = tostring(number)
-      links[#links + 1] = link
-    elseif redis.call('HEXISTS', q.root .. 'flow:' .. id, 'open:' .. number) == 1 then
-      is_direct = false
+  if is_direct then
+    for _, number in ipairs(numbers) do
+      local link = redis.call('HGET', key, number)
+      if link then
+        links[#links + 1] = tostring(number)
+        links[#links + 1] = link
+      elseif redis.call('HEXISTS', q.root .. 'flow:' .. id, 'open:' .. number) == 1 then
+        is_direct = false -- The step has many tasks, and only a scan finds their links.
+      end
     end
   end
   if is_direct then return '0', links end
@@ -28,7 +30,7 @@ local function read_links(q, id, cursor, numbers)
 end
 
 return protocol.operation(function(q, request)
-  if not leases.is_held(q, request.lease) then return { cursor = '0' } end
+  if not leases.is_owned(q, request.lease) then return { cursor = '0' } end
   local id = request.lease.id
   local cancel = { request.reason, request.mode }
   local wanted = queue.set_of(request.numbers)

@@ -26,7 +26,8 @@ end
 
 -- Returns whether an option differs. The caller stores the task.
 local function set_options(task, changes)
-  local priority, max_attempts = tasks.own_priority(task), tasks.max_attempts(task.options)
+  local priority = tasks.own_priority(task)
+  local max_attempts = tasks.max_attempts(task.options)
   if changes.priority then task.options.priority = changes.priority end
   if changes.max_attempts then tasks.set_max_attempts(task, changes.max_attempts) end
   return priority ~= tasks.own_priority(task) or max_attempts ~= tasks.max_attempts(task.options)
@@ -51,7 +52,8 @@ local function change_task(q, task, changes, time)
 end
 
 return protocol.operation(function(q, request)
-  local time = request.at or request.delay and q.now + request.delay
+  local time = request.at
+  if not time and request.delay then time = q.now + request.delay end
   local action = {}
   function action.refusal(task) return refusal_of_change(q, task, request, time) end
   function action.apply(task) return change_task(q, task, request, time) end

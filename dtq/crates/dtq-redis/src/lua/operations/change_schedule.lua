@@ -6,6 +6,7 @@ local protocol = require('protocol')
 local queue = require('queue')
 local schedules = require('schedules')
 
+-- A function for each action. It returns nothing if it has changed the schedule, and otherwise `unchanged` or the outcome.
 local actions = {}
 
 local function is_same(schedule, skips_overlaps, definition)
@@ -27,14 +28,18 @@ end
 function actions.change_schedule(q, name, schedule, in_code, skips_overlaps, definition)
   if in_code then return 'in_code' end
   if is_same(schedule, skips_overlaps, definition) then return 'unchanged' end
-  schedule.origin, schedule.left, schedule.skips_overlaps, schedule.definition = 'client', nil, skips_overlaps, definition
+  schedule.origin = 'client'
+  schedule.left = nil
+  schedule.skips_overlaps = skips_overlaps
+  schedule.definition = definition
   schedules.restart(q, name, schedule)
   schedules.write(q, name, schedule)
 end
 
 function actions.pause_schedule(q, name, schedule)
   if schedule.paused then return 'unchanged' end
-  schedule.paused, schedule.revision = true, schedule.revision + 1
+  schedule.paused = true
+  schedule.revision = schedule.revision + 1
   if not schedule.left then schedules.set_next_check(q, name, nil) end
   schedules.write(q, name, schedule)
 end
@@ -58,7 +63,7 @@ return protocol.operation(function(q, request, attachments)
   local schedule, text = schedules.read(q, name)
   -- A schedule that no worker declares any more can be replaced, but keeps its pause.
   local in_code = schedule and schedule.origin == 'code' and q.now < schedule.declared_until
-  local needs_no_schedule = action == 'add_schedule' or action == 'remove_schedule' and text
+  local needs_no_schedule = action == 'add_schedule' or (action == 'remove_schedule' and text)
   if not schedule and not needs_no_schedule then return { outcome = 'not_found' } end
   local refusal = actions[action](q, name, schedule, in_code, new.skips_overlaps, attachments[new.definition])
   if refusal == 'unchanged' then return { outcome = 'done' } end

@@ -21,7 +21,7 @@
 --        4 ms until an overdue lease expires, or -1
 --        5 name and text of each schedule that is due, or nil
 --        6 lost attempts that ended (see reclaim.lua), or nil
---        7 1 if suspects are waiting, or nil
+--        7 1 if suspects are queued, or nil
 --        8 1 if tasks could start with a larger quota, or nil
 --        then for each task: its entry, head (see ready.lua) and payload
 --
@@ -72,19 +72,19 @@ local NONE = {}
 --   has_suspect_for_others   a suspect is left for another worker
 --   status, next_due, next_expiry, schedules, lost, has_suspects, over_quota   items of the reply
 local function new_claim(ARGV)
-  local rare = ARGV[8] and cjson.decode(ARGV[8]) or NONE
+  local extra = ARGV[8] and cjson.decode(ARGV[8]) or NONE
   local claim = {
     -- The request.
     worker = ARGV[2],
     consumer = ARGV[3],
     reclaims_until = tonumber(ARGV[5]),
     accepts_suspect = ARGV[6] == 'suspect',
-    unknown = (rare.unknown or rare.quota) and queue.set_of(rare.unknown) or NONE,
-    quota_names = rare.quota and queue.set_of(rare.quota.names) or NONE,
+    unknown = (extra.unknown or extra.quota) and queue.set_of(extra.unknown) or NONE,
+    quota_names = extra.quota and queue.set_of(extra.quota.names) or NONE,
 
     -- The budget.
     slots = tonumber(ARGV[4]),
-    skips = queue.BATCH, -- tasks to park or drop
+    skips = queue.BATCH, -- how many more tasks the claim may park or remove
     bytes = ready.BYTES,
     largest = false, -- the size of the largest payload, if it is large
 
@@ -94,10 +94,10 @@ local function new_claim(ARGV)
     deliveries = {},
   }
   if ARGV[8] then
-    claim.forces_sweep = rare.sweep
-    claim.skips_last_chances = rare.skips_last_chances
-    claim.running = rare.running and queue.set_of(rare.running) -- the set of entries that the worker has received
-    if rare.quota then delivery.set_quota(claim, rare.quota.max) end
+    claim.forces_sweep = extra.sweep
+    claim.skips_last_chances = extra.skips_last_chances
+    claim.running = extra.running and queue.set_of(extra.running) -- the set of entries that the worker has received
+    if extra.quota then delivery.set_quota(claim, extra.quota.max) end
   end
   return claim
 end
@@ -121,7 +121,8 @@ local function read_state(q, claim)
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
   claim.largest = tonumber(large) or false
-  claim.streams, claim.ungrouped_turns = priorities or '', turn or ''
+  claim.streams = priorities or ''
+  claim.ungrouped_turns = turn or ''
   return {
     has_limits = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
     sweep = tonumber(sweep or 0), has_backlog = has_backlog, cleanup = cleanup, large = large, watch = watch,
@@ -149,12 +150,13 @@ local function promote_and_reclaim(q, claim, state)
     backlog.promote_due(q, function(task) promote(q, task) end, {
       schedule = function(name) schedules.claim(q, name, claim.schedules) end,
       limit = function(name) limits.name_due(q, name) end,
-      hold = function(id) order.release(q, id) end,
+      unblock = function(id) order.release(q, id) end,
     })
   end
 
   local has_reclaimed = is_sweep and reclaim.run(q, claim, state)
-  return (is_due or has_reclaimed) and read_state(q, claim) or state
+  if is_due or has_reclaimed then return read_state(q, claim) end
+  return state
 end
 
 -- Returns the number of running tasks in some streams, without those that end in this call.
@@ -211,7 +213,8 @@ local function is_idle(claim)
   return claim.slots > 0 or claim.is_limited
 end
 
--- Tells the worker when to claim again for the next due time. One idle worker watches that time, and the others are late.
+-- Tells the worker when to claim again for the next due time. One idle worker claims at that time, and the others WATCH_GRACE
+-- later, in case the first one has died.
 local function watch_due_time(q, claim, state)
   local next_due = due.watch(q, state.next_due)
   if next_due == due.NEVER then
@@ -294,7 +297,11 @@ return function(KEYS, ARGV)
 
   state = promote_and_reclaim(q, claim, state)
   q.has_new_tasks = false
-  if state.has_limits then start_within_queue_limits(q, claim, state) else start_tasks(q, claim, state) end
+  if state.has_limits then
+    start_within_queue_limits(q, claim, state)
+  else
+    start_tasks(q, claim, state)
+  end
   if state.restarting or q.has_new_tasks then claim.has_more = true end -- The next claim continues.
   eligible.flush(q)
 

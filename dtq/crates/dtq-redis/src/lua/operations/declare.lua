@@ -13,7 +13,8 @@ local schedules = require('schedules')
 
 local function declare_definitions(q, definitions, try_declare)
   local key = q.root .. 'definitions'
-  local stored, changed = queue.read_hash(key), {}
+  local stored = queue.read_hash(key)
+  local changed = {}
   for _, one in ipairs(definitions) do
     if try_declare('definition ' .. one.task, one.json) and stored[one.task] ~= one.json then
       queue.extend(changed, { one.task, one.json })
@@ -34,9 +35,13 @@ local function declare_schedule(q, name, skips_overlaps, definition)
   elseif differs then
     schedules.restart(q, name, schedule)
   elseif schedule.left then
-    schedules.set_next_check(q, name, not schedule.paused and (schedule.next or q.now) or nil) -- Runs since then were missed.
+    -- A worker declares the schedule again. Its stored next run stays, so that the runs since then count as missed.
+    local next_check
+    if not schedule.paused then next_check = schedule.next or q.now end
+    schedules.set_next_check(q, name, next_check)
   end
-  schedule.skips_overlaps, schedule.definition = skips_overlaps, definition -- This also repairs a damaged payload.
+  schedule.skips_overlaps = skips_overlaps
+  schedule.definition = definition -- This also repairs a damaged payload.
   schedule.left = nil
   schedule.declared_until = math.max(schedule.declared_until or 0, q.now + manifest.TTL)
   schedules.write(q, name, schedule)
@@ -62,7 +67,11 @@ return protocol.operation(function(q, request, attachments)
   for i, one in ipairs(request.schedules or {}) do
     local definition = attachments[one.definition]
     local is_newest = try_declare('schedule ' .. one.name, schedules.signature(definition))
-    reply.outcomes[i] = is_newest and declare_schedule(q, one.name, one.skips_overlaps, definition) or 'outdated'
+    if is_newest then
+      reply.outcomes[i] = declare_schedule(q, one.name, one.skips_overlaps, definition)
+    else
+      reply.outcomes[i] = 'outdated'
+    end
   end
   if reply.outcomes[1] then queue.record_time(q) end
   queue.close(q)

@@ -16,7 +16,11 @@ return protocol.operation(function(q, request)
 
   function action.apply(task)
     order.release(q, task.id)
-    if request.delete or task.defect then dead.delete(q, task) else dead.discard(q, task) end
+    if request.delete or task.defect then
+      dead.delete(q, task)
+    else
+      dead.discard(q, task)
+    end
     return 'done'
   end
 

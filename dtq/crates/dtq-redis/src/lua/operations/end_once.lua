@@ -8,11 +8,12 @@ local protocol = require('protocol')
 local queue = require('queue')
 
 return protocol.operation(function(q, request, attachments)
-  local entry, result = request.lease.entry, attachments[request.result]
+  local entry = request.lease.entry
+  local result = attachments[request.result]
   local work = once.read(q, request.key)
   if not work or work.entry ~= entry or work.run ~= request.run then return { is_applied = false } end
   if work.done then return { is_applied = result ~= nil } end -- an earlier copy of this call
-  if result and not leases.is_held(q, request.lease) then return { is_applied = false } end
+  if result and not leases.is_owned(q, request.lease) then return { is_applied = false } end
 
   if result then
     once.write(q, request.key, entry, request.run, result, queue.digits(request.retention))

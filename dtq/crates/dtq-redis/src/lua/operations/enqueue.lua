@@ -43,7 +43,11 @@ local function store_each(q, call, run, ARGV)
     local full = call.left <= 0 and 'full ' .. call.depth .. ' ' .. config.read(q).depth
     local options = tasks.decode(run.text)
     local line, is_new, time = create.enqueue(q, run.priority, run.name, ARGV[i], options, run.text, run.how, full)
-    if is_new then call.left, call.depth, call.is_ready = call.left - 1, call.depth + 1, call.is_ready or not time end
+    if is_new then
+      call.left = call.left - 1
+      call.depth = call.depth + 1
+      if not time then call.is_ready = true end
+    end
     call.lines[#call.lines + 1] = line
   end
 end
@@ -76,11 +80,16 @@ end
 
 -- The fast path: stores a run of simple tasks without decoding their options. Returns false if it has stored none.
 local function store_simple(q, call, run, ARGV)
-  local count, before = run.last - run.first + 1, #call.lines
-  local add = (run.group or limits.parks(q, run.name)) and add_parked or add_unparked
-  if run.how ~= 'simple' or count > call.left or not add(q, call, run, ARGV, tasks.head(run.name, run.text)) then return false end
+  local count = run.last - run.first + 1
+  local before = #call.lines
+  local is_parked = run.group or limits.parks(q, run.name)
+  if run.how ~= 'simple' or count > call.left then return false end
+  local add = is_parked and add_parked or add_unparked
+  if not add(q, call, run, ARGV, tasks.head(run.name, run.text)) then return false end
 
-  call.left, call.depth, call.is_ready = call.left - count, call.depth + count, true
+  call.left = call.left - count
+  call.depth = call.depth + count
+  call.is_ready = true
   if count == 1 then
     queue.event(q, 'queued', call.lines[before + 1], 1)
   else
@@ -91,15 +100,21 @@ end
 
 -- Stores the tasks of the call. Returns the lines of the reply as one text, and whether a task is ready.
 local function store_all(q, ARGV, priorities)
+  -- `left`: how many more tasks the depth limit permits.
   local call = { left = math.huge, depth = 0, is_ready = false, lines = {} }
   local limit = config.read(q).depth
   if limit then call.left, call.depth = free_depth(q, priorities or '', limit) end
 
+  -- All runs reuse this table. `first` and `last` are the positions of a run's payloads in ARGV. The first run follows ARGV[3].
   local run = { priority = '', name = '', text = '', how = '', group = false, first = 0, last = 3 }
   while ARGV[run.last + 1] do
     local at = run.last + 1
-    run.priority, run.name, run.text, run.how = ARGV[at], ARGV[at + 1], ARGV[at + 2], ARGV[at + 3]
-    run.first, run.last = at + 5, at + 4 + ARGV[at + 4]
+    run.priority = ARGV[at]
+    run.name = ARGV[at + 1]
+    run.text = ARGV[at + 2]
+    run.how = ARGV[at + 3]
+    run.first = at + 5
+    run.last = at + 4 + ARGV[at + 4]
     local limited = run.how ~= 'simple' and string.match(run.how, '^limited (.*)$')
     if limited then
       run.how = limited

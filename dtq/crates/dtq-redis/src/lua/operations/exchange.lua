@@ -18,12 +18,15 @@ local workflows = require('workflows')
 -- called the step again.
 local function link_of(q, peer, step, id)
   local link = workflows.link(q, step)
-  return link and link.queue == peer and (id == link.id or id == link.transfer) and link
+  if not link or link.queue ~= peer then return nil end
+  if id == link.id or id == link.transfer then return link end
+  return nil
 end
 
 -- A function for each kind of transfer. It gets the id and the payload of the transfer, then the rest of its JSON.
 local apply = {}
 
+-- `transfers.receive` has already reset the position in `peers`, which is all that a rewind does.
 function apply.rewind() end
 
 function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
@@ -38,10 +41,12 @@ function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
   end
 end
 
+-- Tells a workflow the id of a step's task. If the workflow no longer has that step, a task that the step created is an orphan.
 function apply.enqueued(q, peer, _, _, step, link, has_key)
   local old = link_of(q, peer, step, link.transfer)
   if old then
-    link.cancel, link.pivot = old.cancel, old.pivot
+    link.cancel = old.cancel
+    link.pivot = old.pivot
     workflows.set_link(q, step, link)
     if link.cancel then steps.cancel(q, step, link, link.cancel) end
   elseif not link.shared then
@@ -60,7 +65,7 @@ function apply.refused(q, _, _, entry, step)
   if tasks.find(q, step[2]) then workflows.append(q, step[2], entry, false) end
 end
 
--- The task must have finished before a later transfer looks for the holder of its key.
+-- Cancels a task and flushes the call, because the task must have finished before a later transfer looks up the owner of its key.
 local function cancel_now(q, cancel, ...)
   cancel(q, ...)
   queue.flush(q)
@@ -107,7 +112,8 @@ local function repeat_failed(q, peer)
 end
 
 return protocol.operation(function(q, request, attachments)
-  local peer, received = request.peer, request.batch or { transfers = {} }
+  local peer = request.peer
+  local received = request.batch or { transfers = {} }
   local applied = redis.call('HGET', q.root .. 'peers', peer) or '0-0'
   if received.transfers[1] and received.read_after ~= applied then return end
 

@@ -14,8 +14,8 @@ return protocol.operation(function(q, request)
     if task then table.insert(reply.idempotent, { name = name, id = task.id }) end
 
     local ids = order.members(q, name, { merges = true, unique_key = request.key })
-    local _, holder = keys.holder(q, name, { unique_key = request.key })
-    ids[#ids + 1] = holder
+    local _, owner = keys.unique_owner(q, name, { unique_key = request.key })
+    ids[#ids + 1] = owner
     for _, id in ipairs(ids) do
       if tasks.find(q, id) then table.insert(reply.unique, { name = name, id = id }) end
     end

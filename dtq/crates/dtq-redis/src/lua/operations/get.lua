@@ -18,17 +18,18 @@ local MAX_READS = 10
 local function read_lease(q, entry)
   for read = 1, MAX_READS do
     local now = queue.read_time()
-    local consumer, age = ready.holder(q, entry)
+    local consumer, age = ready.owner(q, entry)
     if now == queue.read_time() or read == MAX_READS then return consumer, now - age end
   end
 end
 
 return protocol.operation(function(q, request)
   local task = tasks.find(q, request.id)
-  if not task or task.defect and task.status == 'failed' then return { exists = task ~= nil } end
+  if not task or (task.defect and task.status == 'failed') then return { exists = task ~= nil } end
   if task.status == 'running' then
     local consumer, leased_at = read_lease(q, task.entry)
-    task.record.started, task.record.worker = task.record.started or leased_at, leases.parse(consumer)
+    task.record.started = task.record.started or leased_at
+    task.record.worker = leases.parse(consumer)
   end
 
   local progress, log, checkpoint = reports.read(q, task)

@@ -29,7 +29,11 @@ return protocol.operation(function(q, request)
   local writes, wakes, signals, generation = unpack(redis.call('HMGET', counters, 'writes', 'wakes', 'signals', 'generation'))
   local position = request.cursor.position
   local last = position > 0 and redis.call('LINDEX', history, position - 1)
-  if not last or workflows.fingerprint(generation, last) ~= request.cursor.fingerprint then position, last = 0, false end
+  -- If the history was replaced or has lost entries since the cursor was made, it is read from the beginning.
+  if not last or workflows.fingerprint(generation, last) ~= request.cursor.fingerprint then
+    position = 0
+    last = false
+  end
 
   local entries, has_more = read(history, position)
   for i = 1, #entries do protocol.attach(q, entries[i]) end

@@ -15,7 +15,8 @@ local round_robin = require('limits/round_robin')
 local function largest_groups(q, name, count)
   local list = {}
   for group in pairs(round_robin.largest(q, name, count)) do
-    local queued, held = round_robin.size(q, name, group), holds.group_until(q, name, group)
+    local queued = round_robin.size(q, name, group)
+    local held = holds.group_until(q, name, group)
     list[#list + 1] = { group = group, queued = queued, rate_limited_until = held > q.now and held or nil }
   end
   return list
@@ -36,7 +37,7 @@ local function of_task(q, name, groups)
   return {
     task = name, declared_concurrency = own('declared'), concurrency_override = own('set'),
     declared_rate = own('declared_rate'), rate_override = own('set_rate'), rate_limited_until = own('held'),
-    groups = own('groups') or own('priorities') and { 0, 0, 0, 0 },
+    groups = own('groups') or (own('priorities') and { 0, 0, 0, 0 }),
     running = permits.count(q, config.counted_lane(q, name)), throttled = eligible.throttled(q, name),
     queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name, groups),
   }
@@ -48,8 +49,9 @@ return protocol.operation(function(q, request)
   local reply = { paused = all.paused, max_depth = all.depth, concurrency = all.concurrency, rate = all.rate, tasks = {} }
   reply.declared = all.queue_declared
   reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')
-  reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
-  reply.paused_group_count, reply.overridden_group_count = 0, 0
+  reply.held_group_count, reply.held_groups = order.blocked_groups(q, request.groups)
+  reply.paused_group_count = 0
+  reply.overridden_group_count = 0
   if all.has_overrides then
     reply.paused_group_count, reply.paused_groups = paused_groups(q, request.groups)
     reply.overridden_group_count = overrides.count(q)

@@ -3,6 +3,10 @@
 -- Reply    now, next (the position to continue from), tasks: each with its id, position and summary (attached, see ../tasks.lua)
 --
 -- A call returns early if it has read many bytes, because a stream is read with its payloads.
+--
+-- BY_STATUS, at the end of this file, has a function for each place where tasks are stored. Each returns whether it has reached
+-- the end. They share a `listing`, which has the `status`, the direction `is_newest`, the number of tasks `left` to examine, the
+-- position `reached`, and `add(id, summary)`.
 
 local due = require('due')
 local finished = require('finished')
@@ -11,10 +15,11 @@ local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
 
--- Reads the entries of a stream between two ids, in growing pages. Stops if `visit` returns nil or too many bytes were
--- read. Returns whether it reached the end.
+-- Calls `visit(id, fields)` for the entries of a stream between two ids. `visit` returns the size of the entry, or nil to stop.
+-- Also stops after too many bytes. Returns whether it reached the end.
 local function each_entry(stream, low, high, is_newest, visit)
-  local count, bytes = 1, 0
+  local count = 1
+  local bytes = 0
   while true do
     local page
     if is_newest then
@@ -23,21 +28,29 @@ local function each_entry(stream, low, high, is_newest, visit)
       page = redis.call('XRANGE', stream, low, high, 'COUNT', count)
     end
     for _, entry in ipairs(page) do
-      local handled = visit(entry[1], entry[2])
-      if not handled then return false end
-      bytes = bytes + handled
+      local size = visit(entry[1], entry[2])
+      if not size then return false end
+      bytes = bytes + size
       if bytes > ready.BYTES then return false end
     end
     if #page < count then return true end
     local last = '(' .. page[#page][1]
-    if is_newest then high = last else low = last end
-    count = math.min(128, math.max(1, math.floor(ready.BYTES / 4 / (bytes / count + 1))), count * 4)
+    if is_newest then
+      high = last
+    else
+      low = last
+    end
+    -- Pages grow fourfold, but only up to about a quarter of the byte limit.
+    local estimated_size = bytes / count + 1
+    local fitting = math.max(1, math.floor(ready.BYTES / 4 / estimated_size))
+    count = math.min(queue.BATCH, fitting, count * 4)
   end
 end
 
 -- Like `each_entry`, for the entries of running tasks.
 local function each_running(stream, low, high, is_newest, visit)
-  local group, bytes = ready.group(stream), 0
+  local group = ready.group(stream)
+  local bytes = 0
   if not group then return true end
   -- XPENDING cannot start at the end. There are no more running tasks than the workers have slots.
   local count = is_newest and group.pending + 1 or queue.BATCH
@@ -45,9 +58,9 @@ local function each_running(stream, low, high, is_newest, visit)
   for i = 1, #running do
     local id = running[is_newest and #running + 1 - i or i][1]
     local entry = redis.call('XRANGE', stream, id, id)[1]
-    local handled = visit(id, entry and entry[2])
-    if not handled then return false end
-    bytes = bytes + handled
+    local size = visit(id, entry and entry[2])
+    if not size then return false end
+    bytes = bytes + size
     if bytes > ready.BYTES then return false end
   end
   return #running < count
@@ -55,8 +68,13 @@ end
 
 -- Returns a page of the ready or running entries of a stream after an id. It `is_complete` if there are no others.
 local function read_stream(q, listing, priority, from)
-  local low, high = '-', '+'
-  if from and listing.is_newest then high = '(' .. from elseif from then low = '(' .. from end
+  local low = '-'
+  local high = '+'
+  if from and listing.is_newest then
+    high = '(' .. from
+  elseif from then
+    low = '(' .. from
+  end
   local each = listing.status == 'running' and each_running or each_entry
   local entries = {}
   local is_complete = each(q.root .. 'p' .. priority, low, high, listing.is_newest, function(id, fields)
@@ -71,7 +89,8 @@ end
 -- Returns whether a listing shows one entry before another.
 local function precedes(listing, one, other)
   if listing.is_newest then one, other = other, one end
-  return one.time < other.time or one.time == other.time and one.number < other.number
+  if one.time ~= other.time then return one.time < other.time end
+  return one.number < other.number
 end
 
 -- Removes and returns the next entry of several pages. Returns nil at their end, or if one of them must be continued first.
@@ -80,7 +99,10 @@ local function next_entry(listing, pages)
   for _, page in ipairs(pages) do
     local entry = page.entries[page.at]
     if not entry and not page.is_complete then return nil end
-    if entry and (not first or precedes(listing, entry, first)) then first, its_page = entry, page end
+    if entry and (not first or precedes(listing, entry, first)) then
+      first = entry
+      its_page = page
+    end
   end
   if first then its_page.at = its_page.at + 1 end
   return first
@@ -89,16 +111,19 @@ end
 -- Lists the ready or running tasks of a priority. Its two streams share one sequence of ids.
 local function list_priority(q, listing, priority, from, exists)
   local function read(stream)
-    return stream and exists(stream) and read_stream(q, listing, stream, from) or { entries = {}, at = 1, is_complete = true }
+    if stream and exists(stream) then return read_stream(q, listing, stream, from) end
+    return { entries = {}, at = 1, is_complete = true }
   end
-  local unparked, parked = read(priority), read(ready.PARKED[priority])
+  local unparked = read(priority)
+  local parked = read(ready.PARKED[priority])
   while true do
     local entry = next_entry(listing, { unparked, parked })
     if not entry then return unparked.is_complete and parked.is_complete end
     if listing.left == 0 then return false end
-    listing.left, listing.reached = listing.left - 1, entry.name
+    listing.left = listing.left - 1
+    listing.reached = entry.name
     -- An entry without fields was deleted by hand.
-    if entry.fields and (listing.status == 'running' or not ready.holder(q, entry.name)) then
+    if entry.fields and (listing.status == 'running' or not ready.owner(q, entry.name)) then
       local task = tasks.load(q, entry.name, entry.fields)
       task.status = listing.status
       listing.add(task.id, tasks.summary(task))
@@ -106,13 +131,20 @@ local function list_priority(q, listing, priority, from, exists)
   end
 end
 
+-- Lists ready or running tasks, one priority after another. A cursor is the name of an entry.
 local function list_streams(q, listing, cursor)
   local stream, from = string.match(cursor, '^(%d+)%-(.+)$')
-  local first, last, step = ready.CANCELLED, 0, -1
-  if listing.is_newest then first, last, step = 0, ready.CANCELLED, 1 end
+  local first = ready.CANCELLED
+  local last = 0
+  local direction = -1
+  if listing.is_newest then
+    first = 0
+    last = ready.CANCELLED
+    direction = 1
+  end
   local existing = redis.call('GET', q.root .. 'priorities')
   local function exists(name) return not existing or string.find(' ' .. existing .. ' ', ' ' .. name .. ' ', 1, true) end
-  for priority = math.min(ready.UNPARKED[stream] or stream or first, ready.CANCELLED), last, step do
+  for priority = math.min(ready.UNPARKED[stream] or stream or first, ready.CANCELLED), last, direction do
     if not list_priority(q, listing, queue.integer(priority), from, exists) then return false end
     from = nil
   end
@@ -122,7 +154,8 @@ end
 -- Returns whether a member comes before another one with the same score. The `<` operator would use the server's locale.
 local function sorts_before(member, other)
   for i = 1, #other do
-    local byte, other_byte = string.byte(member, i) or -1, string.byte(other, i)
+    local byte = string.byte(member, i) or -1
+    local other_byte = string.byte(other, i)
     if byte ~= other_byte then return byte < other_byte end
   end
   return false
@@ -135,21 +168,33 @@ local function rank(key, time, member, after)
   while low < high do
     local middle = math.floor((low + high) / 2)
     local found = redis.call('ZRANGE', key, middle, middle)[1]
-    if sorts_before(found, member) or after and found == member then low = middle + 1 else high = middle end
+    if sorts_before(found, member) or (after and found == member) then
+      low = middle + 1
+    else
+      high = middle
+    end
   end
   return low
 end
 
+-- Lists delayed, retrying or waiting tasks. A cursor is `<due time> <id>`.
 local function list_due(q, listing, cursor)
   local time, member = string.match(cursor, '^(%S+) (.+)$')
   local key = due.key(q, listing.status)
-  local total, at, bytes = redis.call('ZCARD', key), 0, 0
-  if listing.is_newest then at = total - 1 end
-  if time then at = listing.is_newest and rank(key, time, member, false) - 1 or rank(key, time, member, true) end
+  local total = redis.call('ZCARD', key)
+  local at = 0
+  local bytes = 0
+  if listing.is_newest then
+    local preceding = time and rank(key, time, member, false) or total
+    at = preceding - 1
+  elseif time then
+    at = rank(key, time, member, true)
+  end
   while at >= 0 and at < total do
     if listing.left == 0 or bytes > ready.BYTES then return false end
     local found = redis.call('ZRANGE', key, at, at, 'WITHSCORES')
-    listing.left, listing.reached = listing.left - 1, found[2] .. ' ' .. found[1]
+    listing.left = listing.left - 1
+    listing.reached = found[2] .. ' ' .. found[1]
     local task = tasks.find_unfinished(q, found[1])
     if task then bytes = bytes + #task.payload end
     if task and task.status == listing.status then listing.add(task.id, tasks.summary(task)) end
@@ -171,7 +216,8 @@ local function list_dead(q, listing, cursor)
 
   return each_entry(q.root .. 'dead', low, high, listing.is_newest, function(entry, fields)
     if listing.left == 0 then return nil end
-    listing.left, listing.reached = listing.left - 1, entry
+    listing.left = listing.left - 1
+    listing.reached = entry
     local summary = fields[4] or '' -- Another program may have added the entry.
     listing.add(fields[2], summary)
     return #summary
@@ -186,7 +232,9 @@ end
 
 -- Returns a set of ids as a list in the order of the listing. `last`: the id after which it begins, or nil.
 local function sorted_after(listing, ids, last)
-  local list, order_of = {}, { [last or ''] = last and sort_key(last) }
+  local list = {}
+  local order_of = {}
+  if last then order_of[last] = sort_key(last) end
   local function is_before(one, other)
     if listing.is_newest then return order_of[one] > order_of[other] end
     return order_of[one] < order_of[other]
@@ -207,14 +255,16 @@ local function list_finished(q, listing, cursor)
   while expiry do
     for _, id in ipairs(sorted_after(listing, finished.expiring_at(q, listing.status, expiry), last)) do
       if listing.left == 0 or bytes > ready.BYTES then return false end
-      listing.left, listing.reached = listing.left - 1, expiry .. ' ' .. id
+      listing.left = listing.left - 1
+      listing.reached = expiry .. ' ' .. id
       local task = tasks.find_finished(q, id)
       if task and (task.defect or task.status == listing.status and finished.expiry(task) == expiry) then
         listing.add(id, task.defect and '' or tasks.summary(task))
         bytes = bytes + #task.payload + #(task.result or '')
       end
     end
-    expiry, last = finished.next_expiry(q, listing.status, expiry, listing.is_newest), nil
+    expiry = finished.next_expiry(q, listing.status, expiry, listing.is_newest)
+    last = nil
   end
   return true
 end

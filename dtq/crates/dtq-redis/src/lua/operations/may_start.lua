@@ -9,14 +9,18 @@ local ready = require('ready')
 local tasks = require('tasks')
 
 return protocol.operation(function(q, request)
-  local entries, ids = {}, {}
-  for i, one in ipairs(request.attempts) do entries[i], ids[i] = one.lease.entry, one.lease.id end
+  local entries = {}
+  local ids = {}
+  for i, one in ipairs(request.attempts) do
+    entries[i] = one.lease.entry
+    ids[i] = one.lease.id
+  end
   local found = ready.read_many(q, entries)
   local records = tasks.records(q, ids)
 
   local replies = {}
   for i, one in ipairs(request.attempts) do
-    local task = found[i] and leases.is_held(q, one.lease) and tasks.open(entries[i], found[i])
+    local task = found[i] and leases.is_owned(q, one.lease) and tasks.open(entries[i], found[i])
     if task then tasks.attach(task, records[i]) end
     local is_refused = not task or task.record.cancel or tasks.is_expired(q, task) or limits.is_stopped(q, task)
     replies[i] = { may_start = not is_refused }

@@ -31,7 +31,8 @@ local function resume_queue(q)
 end
 
 return protocol.operation(function(q, request)
-  local pause = request.pause and { since = q.now, actor = request.audit.actor, reason = request.audit.reason } or nil
+  local pause
+  if request.pause then pause = { since = q.now, actor = request.audit.actor, reason = request.audit.reason } end
   local has_changed
   if request.group then
     has_changed = limit_changes.pause_group(q, request.group, pause)

@@ -26,7 +26,7 @@ local function find_workflow(q, workflow)
     if task then return task end
   end
   local options = { unique_key = workflow.key, merges = true, aliases = { unpack(workflow.names, 2) } }
-  local _, id = keys.holder(q, workflow.names[1], options)
+  local _, id = keys.unique_owner(q, workflow.names[1], options)
   -- A successor must not take the signal that the running workflow waits for.
   id = id or table.remove(order.members(q, workflow.names[1], options))
   return id and tasks.find(q, id)
@@ -57,22 +57,30 @@ end
 -- Returns the payload that an outdated row runs instead of its own, and changes its options to match. Returns nil if the row is
 -- skipped.
 local function with_newer_arguments(q, payload, options, newer)
-  local own = newer.hash == options.payload_hash and payload or nil
+  local own -- The row's own payload, if it has the same arguments as the newer call.
+  if newer.hash == options.payload_hash then own = payload end
   local task = tasks.find(q, newer.id)
-  if not task or task.defect or task.status == 'cancelled' or task.record.cancel or tasks.is_pruned(task) then return own end
+  if not task or task.defect or task.status == 'cancelled' or task.record.cancel or tasks.is_pruned(task) then
+    return own
+  end
   -- A workflow replaces its arguments when it continues as new.
   if redis.call('HEXISTS', q.root .. 'flow:' .. task.id, 'continued') == 1 then return own end
-  options.payload_hash, options.group = task.options.payload_hash, task.options.group
+  options.payload_hash = task.options.payload_hash
+  options.group = task.options.group
   for _, name in ipairs(tasks.REPLACED) do options[name] = task.options[name] end
   return task.payload
 end
 
 -- Like `add_task`, but a row never overwrites the arguments of a newer call.
 local function relay_task(q, row, payload)
-  local name, options = row.task.name, tasks.decode(row.task.options)
-  local how = options.merges and tasks.decode(row.task.how)
-  if how then latest_calls.add_outbox_names(q, name, options) end
-  local newer = how and latest_calls.newer_call(q, name, options, how)
+  local name = row.task.name
+  local options = tasks.decode(row.task.options)
+  local how, newer
+  if options.merges then
+    how = tasks.decode(row.task.how)
+    latest_calls.add_outbox_names(q, name, options)
+    newer = latest_calls.newer_call(q, name, options, how)
+  end
   if not newer then return add_task(q, row, payload, options, row.task.options) end
 
   local duplicate = create.duplicate(q, name, payload, options)
@@ -88,7 +96,8 @@ end
 
 -- Applies a row. Returns its reply, and whether it is accepted.
 local function apply(q, row, attachments)
-  local task, signal = row.task, row.signal
+  local task = row.task
+  local signal = row.signal
   if task then
     return { task = relay_task(q, row, attachments[task.payload]) }, true
   elseif signal then
@@ -139,7 +148,11 @@ return protocol.operation(function(q, request, attachments)
   local refused = queue.set_of(request.refused)
   for i, row in ipairs(request.rows) do
     local age = receipt_age(q, row.token, request.retention)
-    reply.rows[i] = age and { receipt_age = age } or relay(q, row, attachments, refused)
+    if age then
+      reply.rows[i] = { receipt_age = age }
+    else
+      reply.rows[i] = relay(q, row, attachments, refused)
+    end
   end
   return reply
 end)

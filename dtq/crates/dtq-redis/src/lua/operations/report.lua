@@ -10,7 +10,7 @@ local tasks = require('tasks')
 return protocol.operation(function(q, request, attachments)
   local replies = {}
   for i, report in ipairs(request.attempts) do
-    replies[i] = { is_held = leases.is_held(q, report.lease) }
+    replies[i] = { is_held = leases.is_owned(q, report.lease) }
     if replies[i].is_held then
       local task = { id = report.lease.id, entry = report.lease.entry, record = {} }
       tasks.attach(task, tasks.text(q, task.id))

@@ -30,24 +30,29 @@ end
 
 -- Enqueues a task `count` times, and returns the ids. `retrying`: the run that the first one supersedes, if any.
 local function enqueue(q, schedule, task, payload, count, retrying)
-  local ids = retrying and { replace(q, retrying, task, payload) } or {}
+  local ids = {}
+  if retrying then ids[1] = replace(q, retrying, task, payload) end
   local text = task.options ~= '' and task.options or nil
   for i = #ids + 1, count do
     ids[i] = ready.first_id(backlog.add_entry(q, tostring(task.priority), task.name, payload, tasks.decode(task.options), text))
     queue.event(q, 'queued', ids[i], 1)
   end
-  schedule.last_task, schedule.runs = ids[count], schedule.runs + count
+  schedule.last_task = ids[count]
+  schedule.runs = schedule.runs + count
   if not config.read(q).paused then queue.notify(q) end
   return ids
 end
 
 return protocol.operation(function(q, request, attachments)
-  local name, is_manual = request.name, request.audit ~= nil
+  local name = request.name
+  local is_manual = request.audit ~= nil
   local schedule = schedules.read(q, name)
   if not schedule or schedule.revision ~= request.revision or schedule.next ~= request.from then
     return { outcome = 'outdated' }
   end
-  if not is_manual and (config.read(q).paused or schedule.paused or schedule.left) then return { outcome = 'outdated' } end
+  if not is_manual and (config.read(q).paused or schedule.paused or schedule.left) then
+    return { outcome = 'outdated' }
+  end
 
   schedule.skipped = schedule.skipped + request.missed
   local reply = { outcome = 'done' }
@@ -55,12 +60,16 @@ return protocol.operation(function(q, request, attachments)
   local previous = task and schedule.last_task and tasks.find_unfinished(q, schedule.last_task)
   local is_replaceable = previous and schedules.yields_to_later_runs(previous) and tasks.decode(task.options).schedule
   local supersedes = is_replaceable and previous.status == 'retrying'
+  -- While a limit stops the previous run from starting, further runs would only queue up behind it.
   local would_pile_up = is_replaceable and previous.status == 'queued' and tasks.enqueued_at(previous) >= schedule.since
     and limits.is_blocked(q, previous)
   if previous and not supersedes and not is_manual and (schedule.skips_overlaps or would_pile_up) then
-    reply.outcome, schedule.skipped = 'skipped', schedule.skipped + 1
+    reply.outcome = 'skipped'
+    schedule.skipped = schedule.skipped + 1
   else
-    reply.ids = task and enqueue(q, schedule, task, attachments[task.payload], request.count, supersedes and previous)
+    if task then
+      reply.ids = enqueue(q, schedule, task, attachments[task.payload], request.count, supersedes and previous)
+    end
     schedule.last = request.latest or schedule.last
   end
 

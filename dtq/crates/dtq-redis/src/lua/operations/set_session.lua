@@ -7,7 +7,8 @@ local protocol = require('protocol')
 local queue = require('queue')
 
 return protocol.operation(function(q, request)
-  local key, ttl = q.root .. 'sessions:' .. request.owner, request.ttl
+  local key = q.root .. 'sessions:' .. request.owner
+  local ttl = request.ttl
   redis.call('ZREM', key, request.hash)
   if not ttl then return end
   redis.call('ZREMRANGEBYSCORE', key, '-inf', q.now_text)

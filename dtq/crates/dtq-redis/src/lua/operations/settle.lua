@@ -12,7 +12,7 @@
 --        the status of its task, or `stale` if nothing changed. Then 0 and the name of each peer that has new
 --        transfers (see transfers.lua). Nil instead of an empty list, which is slower to send.
 --
--- Each attempt has an entry of its own, so a lease is current as long as its worker holds the entry. No two attempts are of one
+-- Each attempt has an entry of its own, so a lease is current as long as its worker owns the entry. No two attempts are of one
 -- task.
 
 local attempt = require('attempt')
@@ -54,17 +54,24 @@ end
 local function close(q, settlement, fields, record)
   local task = tasks.open(settlement.entry, fields)
   tasks.attach(task, record)
-  task.started, task.worker = settlement.started, settlement.worker
-  if settlement.is_workflow then task.options.workflow, task.options.max_attempts, task.options.timeout = true, 0, nil end
+  task.started = settlement.started
+  task.worker = settlement.worker
+  if settlement.is_workflow then
+    task.options.workflow = true
+    task.options.max_attempts = 0
+    task.options.timeout = nil
+  end
   local may_be_superseded = task.options.merges or task.options.schedule
   local may_differ = (task.record.cancel or task.defect or may_be_superseded) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
-  return (may_differ or status == 'dead_lettered' and task.options.dead_letter == false) and status
+  if may_differ then return status end
+  if status == 'dead_lettered' and task.options.dead_letter == false then return status end -- The worker expects `failed`.
+  return nil
 end
 
--- Sets `is_held` of each settlement. The first `sorted` settlements are ordered by entry, so consecutive ones with the same
+-- Sets `is_owned` of each settlement. The first `sorted` settlements are ordered by entry, so consecutive ones with the same
 -- stream and worker are checked together.
-local function check_holders(q, settlements, sorted)
+local function check_owners(q, settlements, sorted)
   local first = 1
   while settlements[first] do
     local worker = settlements[first].worker
@@ -75,8 +82,8 @@ local function check_holders(q, settlements, sorted)
       if next_stream ~= stream or settlements[i].worker ~= worker then break end
       ids[#ids + 1] = next_id
     end
-    local not_held = leases.not_held(stream, ids, worker)
-    for i = 1, #ids do settlements[first + i - 1].is_held = not not_held[i] end
+    local not_owned = leases.not_owned(stream, ids, worker)
+    for i = 1, #ids do settlements[first + i - 1].is_owned = not not_owned[i] end
     first = first + #ids
   end
 end
@@ -85,14 +92,21 @@ end
 local function settle_all(q, settlements, reply)
   local entries = {}
   local ids = {}
-  for i, settlement in ipairs(settlements) do entries[i], ids[i] = settlement.entry, settlement.id end
+  for i, settlement in ipairs(settlements) do
+    entries[i] = settlement.entry
+    ids[i] = settlement.id
+  end
   local found = ready.read_many(q, entries)
   local records = tasks.records(q, ids)
 
   for i, settlement in ipairs(settlements) do
-    local is_current = found[i] and settlement.is_held
+    local is_current = found[i] and settlement.is_owned
     local status
-    if is_current then status = close(q, settlement, found[i], records[i]) else status = ended_before(q, settlement) end
+    if is_current then
+      status = close(q, settlement, found[i], records[i])
+    else
+      status = ended_before(q, settlement)
+    end
     if status then
       reply[#reply + 1] = settlement.position
       reply[#reply + 1] = status
@@ -109,7 +123,7 @@ local function read_settlements(ARGV)
     if outcome == 'succeeded' and kind ~= 'result' then text = nil end
     settlements[position] = {
       position = position, entry = entry, id = id, number = tonumber(number), started = tonumber(started), worker = worker,
-      outcome = outcome, delay = tonumber(delay), kind = kind, text = text, is_workflow = workflow ~= '', is_held = false,
+      outcome = outcome, delay = tonumber(delay), kind = kind, text = text, is_workflow = workflow ~= '', is_owned = false,
     }
     at = at + ARGS_PER_ATTEMPT
   end
@@ -119,7 +133,8 @@ end
 -- Returns the run of successes that starts at an argument, and the index of the next argument.
 local function read_run(ARGV, at)
   local worker, priority, number, retention, has_keys, count = unpack(ARGV, at, at + 5)
-  count, at = tonumber(count), at + 6
+  count = tonumber(count)
+  at = at + 6
   local run = {
     worker = worker, priority = priority, attempt = tonumber(number) or 1, has_first_entries = number == '',
     retention = tonumber(retention), has_keys = has_keys == 'keys',
@@ -131,7 +146,8 @@ local function read_run(ARGV, at)
     return run, at + count
   end
 
-  local ids, prefix = { unpack(run.stream_ids) }, (ready.UNPARKED[priority] or priority) .. '-'
+  local ids = { unpack(run.stream_ids) }
+  local prefix = (ready.UNPARKED[priority] or priority) .. '-'
   for i = 1, count do ids[i] = prefix .. ids[i] end
   run.ids = ids
   return run, at
@@ -157,7 +173,7 @@ return function(KEYS, ARGV)
   end
 
   local reply = {}
-  check_holders(q, settlements, tonumber(ARGV[2]))
+  check_owners(q, settlements, tonumber(ARGV[2]))
   if settlements[1] then settle_all(q, settlements, reply) end
   for peer in pairs(q.peers or {}) do
     reply[#reply + 1] = 0

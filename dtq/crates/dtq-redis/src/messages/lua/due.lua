@@ -2,35 +2,45 @@
 -- KEYS[1] sorted set, KEYS[2] stream or list. ARGV[1] 'XADD' or 'LPUSH', ARGV[2] maximum number of copies.
 -- A member consists of netstrings: a random id, then the arguments of the command. Returns the members that have too
 -- many arguments for a script, and does not move them.
-local most_words = 7000
-local function parts(member)
-  local out, at = {}, 1
+
+-- Lua's `unpack` fails at about 8,000 values.
+local MAX_WORDS = 7000
+
+-- Splits netstrings: `2:id,5:hello,` becomes `{ 'id', 'hello' }`.
+local function split_netstrings(member)
+  local words = {}
+  local at = 1
   while at <= #member do
     local colon = string.find(member, ':', at, true)
     local size = tonumber(string.sub(member, at, colon - 1))
-    out[#out + 1] = string.sub(member, colon + 1, colon + size)
+    words[#words + 1] = string.sub(member, colon + 1, colon + size)
     at = colon + size + 2
   end
-  return out
+  return words
 end
+
+local delayed = KEYS[1]
+local target = KEYS[2]
+local command = ARGV[1]
+local max_count = ARGV[2]
 
 local now = redis.call('TIME')
 local due = string.format('%.0f', now[1] * 1000 + math.floor(now[2] / 1000))
-local left = {}
-local members = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', due, 'LIMIT', 0, ARGV[2])
+local too_long = {}
+local members = redis.call('ZRANGEBYSCORE', delayed, '-inf', due, 'LIMIT', 0, max_count)
 -- A server without free memory checks a script only at its first write, and never rejects PERSIST.
-if #members > 0 then redis.call('PERSIST', KEYS[1]) end
+if #members > 0 then redis.call('PERSIST', delayed) end
 for _, member in ipairs(members) do
-  local sent = parts(member)
-  if #sent > most_words then
-    left[#left + 1] = member
+  local words = split_netstrings(member)
+  if #words > MAX_WORDS then
+    too_long[#too_long + 1] = member
   else
-    if ARGV[1] == 'XADD' then
-      redis.call('XADD', KEYS[2], '*', unpack(sent, 2))
+    if command == 'XADD' then
+      redis.call('XADD', target, '*', unpack(words, 2))
     else
-      redis.call('LPUSH', KEYS[2], sent[2])
+      redis.call('LPUSH', target, words[2])
     end
-    redis.call('ZREM', KEYS[1], member)
+    redis.call('ZREM', delayed, member)
   end
 end
-return left
+return too_long

@@ -4,24 +4,31 @@
 -- ARGV: this consumer, time without a heartbeat after which a consumer is gone (ms), prefix of the processing lists,
 -- maximum number of values, prefix of the hashes of deliveries.
 -- Returns the number of removed consumers, then the consumer and its oldest values if one was found.
+local consumers = KEYS[1]
+local own_name = ARGV[1]
+local timeout = ARGV[2]
+local processing_prefix = ARGV[3]
+local max_count = tonumber(ARGV[4])
+local deliveries_prefix = ARGV[5]
+
 local now = redis.call('TIME')
 local time = now[1] * 1000 + math.floor(now[2] / 1000)
-local since = string.format('(%.0f', time - ARGV[2])
-local forgotten = 0
+local since = string.format('(%.0f', time - timeout)
+local removed = 0
 -- After the clock was set back, heartbeats that are in the future count from now.
 local current = string.format('%.0f', time)
-for _, consumer in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], '(' .. current, '+inf', 'LIMIT', 0, 1000)) do
-  redis.call('ZADD', KEYS[1], current, consumer)
+for _, consumer in ipairs(redis.call('ZRANGEBYSCORE', consumers, '(' .. current, '+inf', 'LIMIT', 0, 1000)) do
+  redis.call('ZADD', consumers, current, consumer)
 end
-for _, consumer in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', since, 'LIMIT', 0, 1000)) do
-  if consumer ~= ARGV[1] then
-    local values = redis.call('LRANGE', ARGV[3] .. consumer, -tonumber(ARGV[4]), -1)
-    if #values > 0 then return { forgotten, consumer, values } end
-    if tonumber(redis.call('ZSCORE', KEYS[1], consumer)) < time - 60000 then
-      redis.call('ZREM', KEYS[1], consumer)
-      redis.call('DEL', ARGV[5] .. consumer)
-      forgotten = forgotten + 1
+for _, consumer in ipairs(redis.call('ZRANGEBYSCORE', consumers, '-inf', since, 'LIMIT', 0, 1000)) do
+  if consumer ~= own_name then
+    local values = redis.call('LRANGE', processing_prefix .. consumer, -max_count, -1)
+    if #values > 0 then return { removed, consumer, values } end
+    if tonumber(redis.call('ZSCORE', consumers, consumer)) < time - 60000 then
+      redis.call('ZREM', consumers, consumer)
+      redis.call('DEL', deliveries_prefix .. consumer)
+      removed = removed + 1
     end
   end
 end
-return { forgotten }
+return { removed }

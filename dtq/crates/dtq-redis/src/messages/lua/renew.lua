@@ -4,13 +4,17 @@
 -- An entry with a longer idle time (ms) was released while this call was on its way.
 local RELEASED = 1e12
 
+local stream = KEYS[1]
+local group = ARGV[1]
+local consumer = ARGV[2]
+
 local lost = {}
 for n = 3, #ARGV do
-  local held = redis.pcall('XPENDING', KEYS[1], ARGV[1], ARGV[n], ARGV[n], 1, ARGV[2])
-  if held.err or #held == 0 then
+  local pending = redis.pcall('XPENDING', stream, group, ARGV[n], ARGV[n], 1, consumer)
+  if pending.err or #pending == 0 then
     lost[#lost + 1] = ARGV[n]
-  elseif held[1][3] < RELEASED then
-    redis.call('XCLAIM', KEYS[1], ARGV[1], ARGV[2], 0, ARGV[n], 'IDLE', 0, 'JUSTID')
+  elseif pending[1][3] < RELEASED then
+    redis.call('XCLAIM', stream, group, consumer, 0, ARGV[n], 'IDLE', 0, 'JUSTID')
   end
 end
 return lost

@@ -25,13 +25,6 @@ pub(super) const FIRST: &str = "0-0";
 /// How often to check for entries of consumers that are gone.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether the server supports claiming with XREADGROUP; 0 if unknown.
-mod claims {
-    /// Supported: `XREADGROUP .. CLAIM`, since Redis 8.4.
-    pub(super) const NATIVE: u8 = 1;
-    pub(super) const BY_SCRIPT: u8 = 2;
-}
-
 impl StreamConsumer {
     pub(super) async fn fetch(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
         let found = self.read_available(max, block).await;
@@ -61,8 +54,11 @@ impl StreamConsumer {
             }
             if found.is_empty() { self.new_entries(max, block).await? } else { found }
         };
-        // A problem with the delayed copies does not block new messages.
-        if found.is_empty() { moved.map(|()| found) } else { Ok(found) }
+        // A problem with the delayed copies must not block new messages, so it is reported only if there are none.
+        if found.is_empty() {
+            moved?;
+        }
+        Ok(found)
     }
 
     /// Reads entries that were not delivered before.
@@ -73,23 +69,21 @@ impl StreamConsumer {
 
     /// Reads idle and new entries. Uses XREADGROUP if the server supports it, and a script otherwise.
     async fn claim(&self, max: usize, idle: Duration, block: Duration) -> Result<Vec<Incoming>> {
-        if self.shared.claims.load(Ordering::Acquire) != claims::BY_SCRIPT {
+        if !self.shared.claims_by_script.load(Ordering::Acquire) {
             let read = self.read_command(max, block, Some(idle));
             match self.answer(&read, block).await {
                 Err(StoreError::Rejected { detail, .. }) if detail.contains("syntax error") => {
-                    self.shared.claims.store(claims::BY_SCRIPT, Ordering::Release);
+                    self.shared.claims_by_script.store(true, Ordering::Release);
                 }
                 answer => {
                     let entries = answer?;
-                    self.shared.claims.store(claims::NATIVE, Ordering::Release);
                     return self.accept(entries).await;
                 }
             }
         }
-        match self.by_script(max, idle, "new").await? {
-            found if found.is_empty() => self.new_entries(max, block).await,
-            found => Ok(found),
-        }
+        let found = self.by_script(max, idle, "new").await?;
+        // A script cannot block, so a separate read waits for new entries.
+        if found.is_empty() { self.new_entries(max, block).await } else { Ok(found) }
     }
 
     /// Claims entries of consumers that were idle for longer than `min_idle`.
@@ -123,6 +117,8 @@ impl StreamConsumer {
         due
     }
 
+    /// Claims idle entries with `lua/claim.lua`. If `also` is `"new"`, the script fills the rest of `max` with new
+    /// entries.
     async fn by_script(&self, max: usize, idle: Duration, also: &str) -> Result<Vec<Incoming>> {
         let StreamState { def, consumer, cursor, .. } = &*self.shared;
         let from = lock(cursor).clone();
@@ -134,7 +130,7 @@ impl StreamConsumer {
         let next = answer.next().and_then(reply::text).unwrap_or_else(|| FIRST.to_owned());
         *lock(cursor) = next;
         let entries = answer.next().and_then(reply::list).unwrap_or_default();
-        let entries = entries.into_iter().map(|entry| self.entry(entry, |behind| behind.first().and_then(reply::int)));
+        let entries = entries.into_iter().map(|entry| self.entry(entry, |extras| extras.first().and_then(reply::int)));
         self.accept(entries.collect::<Result<_>>()?).await
     }
 
@@ -146,14 +142,16 @@ impl StreamConsumer {
         let StreamState { def, consumer, unsettled, .. } = &*self.shared;
         let unexpected = || self.connections.corrupt(OPERATION, "an unexpected reply to XPENDING");
         // XREADGROUP would count another delivery of every pending entry.
-        let held: HashSet<_> = unsettled.all().into_iter().collect();
+        let received: HashSet<_> = unsettled.all().into_iter().collect();
         let mut list = redis::cmd("XPENDING");
-        list.arg(def.source).arg(def.group).arg("-").arg("+").arg(held.len() + max).arg(consumer);
+        list.arg(def.source).arg(def.group).arg("-").arg("+").arg(received.len() + max).arg(consumer);
         let pending: Vec<(String, String, i64, i64)> =
             redis::from_redis_value(self.connections.run(OPERATION, &list).await?).map_err(|_| unexpected())?;
 
         let mut found = Vec::new();
-        for (id, _, _, deliveries) in pending.into_iter().filter(|(id, ..)| !held.contains(id.as_bytes())).take(max) {
+        for (id, _consumer, _idle, deliveries) in
+            pending.into_iter().filter(|(id, ..)| !received.contains(id.as_bytes())).take(max)
+        {
             let entries =
                 self.connections.run(OPERATION, redis::cmd("XRANGE").arg(def.source).arg(&id).arg(&id)).await?;
             found.push(match reply::list(entries).and_then(|mut entries| entries.pop()) {
@@ -161,6 +159,7 @@ impl StreamConsumer {
                 None => deleted(id),
             });
         }
+        // After a full page, the next read looks for more.
         self.shared.reply_lost.store(found.len() == max, Ordering::Release);
         self.accept(found).await
     }
@@ -190,24 +189,19 @@ impl StreamConsumer {
         let entries =
             streams.ok_or_else(|| self.connections.corrupt(OPERATION, "an unexpected reply to XREADGROUP"))?;
         // A claimed entry has two more values after its fields: its idle time and its earlier deliveries.
-        let before = |behind: &[Value]| behind.get(1).and_then(reply::int).map(|count| count.saturating_add(1));
-        entries.into_iter().map(|entry| self.entry(entry, before)).collect()
+        let delivery_count = |extras: &[Value]| extras.get(1).and_then(reply::int).map(|count| count.saturating_add(1));
+        entries.into_iter().map(|entry| self.entry(entry, delivery_count)).collect()
     }
 
-    /// Converts an entry to a message. An entry without fields was deleted.
-    fn entry(&self, entry: Value, count: impl Fn(&[Value]) -> Option<i64>) -> Result<Incoming> {
-        let id = match &entry {
-            Value::Array(parts) => parts.first().cloned().and_then(reply::text),
-            _ => None,
-        };
-        let entry: Option<Option<Entry>> = reply::any_entry(entry);
-        match (entry, id) {
-            (Some(Some((id, fields, behind))), _) => {
-                let deliveries = count(&behind).and_then(|count| u32::try_from(count).ok()).unwrap_or(1);
+    /// Converts an entry to a message. `delivery_count` gets the values that follow the entry's fields in the reply.
+    fn entry(&self, entry: Value, delivery_count: impl Fn(&[Value]) -> Option<i64>) -> Result<Incoming> {
+        match reply::any_entry(entry) {
+            Some(Entry::Present { id, fields, extras }) => {
+                let deliveries = delivery_count(&extras).and_then(|count| u32::try_from(count).ok()).unwrap_or(1);
                 Ok(message_format::of_entry(&self.shared.def, id, fields, deliveries))
             }
-            (Some(None), Some(id)) => Ok(deleted(id)),
-            _ => Err(self.connections.corrupt(OPERATION, "an invalid stream entry")),
+            Some(Entry::Deleted { id }) => Ok(deleted(id)),
+            None => Err(self.connections.corrupt(OPERATION, "an invalid stream entry")),
         }
     }
 
@@ -217,11 +211,13 @@ impl StreamConsumer {
         let mut done = Vec::new();
         for message in entries {
             let Some(id) = message.id.clone() else { continue };
-            let foreign = message.header_text(header::GROUP).is_some_and(|group| group != self.shared.def.group);
-            if message.deliveries == 0 || foreign {
+            let is_for_other_group =
+                message.header_text(header::GROUP).is_some_and(|group| group != self.shared.def.group);
+            let is_deleted = message.deliveries == 0;
+            if is_deleted || is_for_other_group {
                 done.push(id);
-            } else if !self.shared.unsettled.holds(id.as_bytes()) {
-                self.shared.unsettled.take(Bytes::from(id));
+            } else if !self.shared.unsettled.contains(id.as_bytes()) {
+                self.shared.unsettled.insert(Bytes::from(id));
                 accepted.push(message);
             }
         }

@@ -62,7 +62,7 @@ impl StreamConsumer {
     async fn origin(&self) -> Result<String> {
         let def = &self.shared.def;
         let known = lock(&self.shared.origin).clone();
-        let first = known.is_none();
+        let is_first_call = known.is_none();
         let origin = match (known, def.start) {
             (_, StartPosition::Beginning) => BEGINNING.to_owned(),
             (Some(origin), _) => origin,
@@ -70,10 +70,12 @@ impl StreamConsumer {
             (None, StartPosition::New) => self.latest().await?.unwrap_or_else(|| BEGINNING.to_owned()),
         };
         *lock(&self.shared.origin) = Some(origin.clone());
+        if is_first_call || origin == BEGINNING {
+            return Ok(origin);
+        }
         // The ids of a stream that was deleted and created again may start at a lower value.
-        let behind =
-            !first && origin != BEGINNING && self.latest().await?.is_none_or(|latest| id(&latest) < id(&origin));
-        Ok(if behind { BEGINNING.to_owned() } else { origin })
+        let ends_before_origin = self.latest().await?.is_none_or(|latest| id(&latest) < id(&origin));
+        Ok(if ends_before_origin { BEGINNING.to_owned() } else { origin })
     }
 
     /// Returns the last id of the stream, or `None` if the stream does not exist.
@@ -104,7 +106,8 @@ fn id(text: &str) -> (u64, u64) {
 pub(super) fn is_missing(error: &StoreError) -> bool {
     match error {
         StoreError::Rejected { detail, .. } | StoreError::Refused { detail, .. } => {
-            detail.contains("NOGROUP") || detail.starts_with("UNBLOCKED") && detail.contains("no longer exists")
+            let was_deleted_during_read = detail.starts_with("UNBLOCKED") && detail.contains("no longer exists");
+            detail.contains("NOGROUP") || was_deleted_during_read
         }
         _ => false,
     }

@@ -6,7 +6,7 @@ mod parked;
 mod unfinished;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -19,16 +19,16 @@ use dtq_core::types::{Incoming, SubscriberDef, SubscriptionForm, WorkerId, heade
 use tokio::runtime::Handle;
 
 use self::parked::Parked;
+use super::commands::{Command, Fence};
 use super::message_format::{Headers, again, released};
 use super::reader::Reader;
 use super::scripts::SCRIPTS;
-use super::steps::{Fence, Step};
 use super::unsettled::Unsettled;
-use super::{message_format, message_keys, millis, steps};
+use super::{commands, message_format, message_keys, millis};
 use crate::connection::server::Connections;
 use crate::reply;
 
-/// The longest delay of a retry of a pending entry. An instant further away may not exist.
+/// The longest delay of a retry of a pending entry. A much longer one could overflow an `Instant`.
 const MAX_DELAY: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// A consumer that was idle for this long and owns nothing is removed. This is longer than a running consumer waits
@@ -59,9 +59,11 @@ struct StreamState {
     /// True after a failed read. Its reply may have been lost, so entries may be pending that this consumer never
     /// received.
     reply_lost: AtomicBool,
-    /// Whether the server supports claiming with XREADGROUP, see `fetch.rs`.
-    claims: AtomicU8,
+    /// True once the server has rejected `XREADGROUP .. CLAIM`, which needs Redis 8.4.
+    claims_by_script: AtomicBool,
+    /// Where the scan for idle entries continues.
     cursor: Mutex<String>,
+    /// When this consumer last looked for the entries of consumers that are gone.
     last_check: Mutex<Option<Instant>>,
 }
 
@@ -78,16 +80,16 @@ impl StreamConsumer {
             origin: Mutex::default(),
             has_existed: AtomicBool::new(false),
             reply_lost: AtomicBool::new(false),
-            claims: AtomicU8::new(0),
+            claims_by_script: AtomicBool::new(false),
             cursor: Mutex::new(fetch::FIRST.to_owned()),
             last_check: Mutex::default(),
         };
         Self { connections, shared: Arc::new(shared) }
     }
 
-    fn acknowledge(&self, id: &str) -> Step {
+    fn acknowledge(&self, id: &str) -> Command {
         let arguments = [self.shared.def.group, id].map(|word| Bytes::from(word.to_owned()));
-        Step::new("XACK", self.shared.def.source, arguments)
+        Command::new("XACK", self.shared.def.source, arguments)
     }
 
     /// Returns a copy for another attempt. It is marked for this group, because other groups have received the
@@ -99,15 +101,15 @@ impl StreamConsumer {
 
     /// Returns the command that takes back a delivery of a claiming subscription. `time` is the option of XCLAIM that sets the
     /// entry's delivery time.
-    fn uncount(&self, message: &Incoming, id: &str, time: [&str; 2]) -> Step {
+    fn uncount(&self, message: &Incoming, id: &str, time: [&str; 2]) -> Command {
         let StreamState { def, consumer, .. } = &*self.shared;
         let count = message.deliveries.saturating_sub(1).to_string();
         let words = [def.group, consumer, "0", id, time[0], time[1], "RETRYCOUNT", &count, "JUSTID"];
-        Step::new("XCLAIM", def.source, words.map(|word| Bytes::from(word.to_owned())))
+        Command::new("XCLAIM", def.source, words.map(|word| Bytes::from(word.to_owned())))
     }
 
     /// Returns the commands that settle a message, in order.
-    fn steps(&self, message: &Incoming, id: &str, disposition: &Disposition) -> Vec<Step> {
+    fn commands(&self, message: &Incoming, id: &str, disposition: &Disposition) -> Vec<Command> {
         let StreamState { def, delayed, .. } = &*self.shared;
         let claiming = def.form == SubscriptionForm::Claiming;
         let first = match disposition {
@@ -118,14 +120,14 @@ impl StreamConsumer {
             // A time in 1970 makes the entry available at once, and tells a late renewal to leave it alone.
             Disposition::Release if claiming => return vec![self.uncount(message, id, ["TIME", "1"])],
             Disposition::Ack | Disposition::Drop => None,
-            Disposition::Retry => Some(Step::append(def.source, self.copy(message, again(message, true)))),
-            Disposition::Release => Some(Step::append(def.source, self.copy(message, released(message)))),
+            Disposition::Retry => Some(Command::append(def.source, self.copy(message, again(message, true)))),
+            Disposition::Release => Some(Command::append(def.source, self.copy(message, released(message)))),
             Disposition::Later { delay, counted } => {
                 let copy = self.copy(message, again(message, *counted));
-                Some(Step::delay(delayed, message_format::delayed(&copy), *delay))
+                Some(Command::delay(delayed, message_format::delayed(&copy), *delay))
             }
             Disposition::Dead { kind, reason } => def.dead_letter.map(|stream| {
-                Step::append(
+                Command::append(
                     stream,
                     message_format::entry(def, message, &message_format::dead(message, kind.as_str(), reason)),
                 )
@@ -146,17 +148,20 @@ impl StreamConsumer {
 
     /// Runs the commands that the server has not applied yet. A retried settlement therefore does not write its copy
     /// twice.
-    async fn send(&self, id: &str, disposition: &Disposition, steps: &[Step]) -> Result<AckOutcome> {
+    async fn send(&self, id: &str, disposition: &Disposition, commands: &[Command]) -> Result<AckOutcome> {
         let partly_applied = || lock(&self.shared.partly_applied);
-        let before = partly_applied().remove(id).filter(|(begun, _)| begun == disposition);
-        let mut taken = before.map_or(0, |(_, taken)| taken);
-        let sent = steps::run(&self.connections, &self.fence(id), steps, &mut taken).await;
-        if sent.is_err() && taken > 0 {
-            partly_applied().insert(id.to_owned(), (disposition.clone(), taken));
+        let mut applied = match partly_applied().remove(id) {
+            Some((earlier, count)) if earlier == *disposition => count,
+            _ => 0,
+        };
+        let sent = commands::run(&self.connections, &self.fence(id), commands, &mut applied).await;
+        if sent.is_err() && applied > 0 {
+            partly_applied().insert(id.to_owned(), (disposition.clone(), applied));
         }
         sent
     }
 
+    /// Removes the consumers whose name starts with `prefix`, that own no entry, and that were idle for `gone`.
     async fn remove_consumers(&self, except: &str, prefix: &str, gone: Duration, trim: bool) -> Result<CleanupReport> {
         let def = &self.shared.def;
         let script = &SCRIPTS.clean_up;
@@ -181,50 +186,55 @@ impl Consumer for StreamConsumer {
 
     async fn settle(&self, message: &Incoming, disposition: &Disposition) -> Result<AckOutcome> {
         let id = message.id.as_deref().unwrap_or_default();
-        let mut steps = self.steps(message, id, disposition);
-        steps.extend(self.unmark(message, id, disposition));
-        let settling = match steps.as_slice() {
+        let mut commands = self.commands(message, id, disposition);
+        commands.extend(self.unmark(message, id, disposition));
+        let outcome = match commands.as_slice() {
             [] => AckOutcome::Done,
-            steps => self.send(id, disposition, steps).await?,
+            commands => self.send(id, disposition, commands).await?,
         };
-        match (disposition, self.shared.def.min_idle) {
-            // The delay is longer than the idle time after which the entry is claimed. The entry is renewed until the
-            // rest of the delay has passed.
-            (Disposition::Later { delay, .. }, Some(idle))
-                if self.shared.def.form == SubscriptionForm::Claiming && *delay > idle =>
-            {
-                self.shared.parked.park(id, Instant::now() + (*delay - idle).min(MAX_DELAY));
-            }
-            _ => self.shared.unsettled.release(id.as_bytes()),
+        if self.shared.def.form == SubscriptionForm::Claiming
+            && let Disposition::Later { delay, .. } = disposition
+            && let Some(idle) = self.shared.def.min_idle
+            && *delay > idle
+        {
+            // The entry would be claimed after `idle`, which is too early. So it is renewed until only `idle` is left
+            // of the delay.
+            self.shared.parked.park(id, Instant::now() + (*delay - idle).min(MAX_DELAY));
+        } else {
+            self.shared.unsettled.remove(id.as_bytes());
         }
-        Ok(settling)
+        Ok(outcome)
     }
 
     async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()> {
-        let step = Step::append(self.shared.def.source, self.copy(message, again(message, counted)));
-        steps::run(&self.connections, &Fence::None, &[step], &mut 0).await.map(drop)
+        let command = Command::append(self.shared.def.source, self.copy(message, again(message, counted)));
+        commands::run(&self.connections, &Fence::None, &[command], &mut 0).await.map(drop)
     }
 
     async fn renew(&self) -> Result<Vec<String>> {
         let StreamState { def, consumer, unsettled, parked, .. } = &*self.shared;
         // Entries whose time is over are renewed once more, so that they are not claimed before their delay ends.
-        let due_entries = parked.take_due(Instant::now());
+        let due_entries = parked.due(Instant::now());
         let ids = unsettled.all();
         let mut lost = Vec::new();
         let script = &SCRIPTS.renew;
         for ids in ids.chunks(BATCH) {
             let mut call = script.call_on(&[def.source]);
             call.arg(def.group).arg(consumer);
-            ids.iter().for_each(|id| {
+            for id in ids {
                 call.arg(id.as_ref());
-            });
+            }
             let answer = self.connections.eval("renew messages", script, &call).await?;
             lost.extend(reply::list(answer).unwrap_or_default().into_iter().filter_map(reply::text));
         }
 
-        due_entries.iter().for_each(|id| unsettled.release(id.as_bytes()));
+        // After an error above, these stay parked, so that the next renewal releases them.
+        for id in &due_entries {
+            parked.unpark(id);
+            unsettled.remove(id.as_bytes());
+        }
         // Entries that were settled in the meantime are not pending either, and are not reported as lost.
-        lost.retain(|id| unsettled.holds(id.as_bytes()));
+        lost.retain(|id| unsettled.contains(id.as_bytes()));
         Ok(lost)
     }
 

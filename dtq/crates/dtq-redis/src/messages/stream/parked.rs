@@ -18,8 +18,12 @@ impl Parked {
         lock(&self.until).insert(id.to_owned(), until);
     }
 
-    /// Removes and returns the entries whose time is over.
-    pub(super) fn take_due(&self, now: Instant) -> Vec<String> {
-        lock(&self.until).extract_if(|_, until| *until <= now).map(|(id, _)| id).collect()
+    pub(super) fn unpark(&self, id: &str) {
+        lock(&self.until).remove(id);
+    }
+
+    /// Returns the entries whose time is over.
+    pub(super) fn due(&self, now: Instant) -> Vec<String> {
+        lock(&self.until).iter().filter(|(_, until)| **until <= now).map(|(id, _)| id.clone()).collect()
     }
 }

@@ -10,9 +10,9 @@ use dtq_core::types::{Incoming, SubscriptionForm};
 use redis::Value;
 
 use super::{StreamConsumer, StreamState, millis};
+use crate::messages::commands::Command;
 use crate::messages::message_format::is_suspect_after_loss;
 use crate::messages::message_keys;
-use crate::messages::steps::Step;
 
 /// How much longer than `min_idle` the set is kept. It may contain entries that another program has acknowledged.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);
@@ -45,11 +45,14 @@ impl StreamConsumer {
     }
 
     /// Returns the command that removes a settled entry from the set. A released suspect stays one.
-    pub(super) fn unmark(&self, message: &Incoming, id: &str, disposition: &Disposition) -> Option<Step> {
+    pub(super) fn unmark(&self, message: &Incoming, id: &str, disposition: &Disposition) -> Option<Command> {
         let StreamState { def, .. } = &*self.shared;
         let is_marked = def.form == SubscriptionForm::Claiming && message.deliveries > 1;
         let stays = message.suspect && *disposition == Disposition::Release;
-        let key = || message_keys::unfinished(def.source, def.group);
-        (is_marked && !stays).then(|| Step::new("SREM", &key(), [Bytes::from(id.to_owned())]))
+        if !is_marked || stays {
+            return None;
+        }
+        let key = message_keys::unfinished(def.source, def.group);
+        Some(Command::new("SREM", &key, [Bytes::from(id.to_owned())]))
     }
 }

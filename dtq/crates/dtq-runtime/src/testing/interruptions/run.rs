@@ -81,7 +81,8 @@ impl Run {
         function: Function,
     ) -> Result<AttemptOutcome, StoreError> {
         let client = Client::current()?;
-        let workflow = outermost_workflow(&client, ctx.task_id()).await?;
+        let disturbs_workflows = self.options.fails_steps || self.options.cancels_workflows;
+        let workflow = if disturbs_workflows { outermost_workflow(&client, ctx.task_id()).await? } else { None };
         if workflow.is_some() && self.options.fails_steps && self.reach(&ctx, Fault::FailStep) {
             return Ok(TaskError::permanent("the test has failed this step").into());
         }
@@ -108,7 +109,8 @@ impl Run {
             Function::NotRepeated => return Some(next.run().await),
             Function::Plain => next.run().await,
             Function::Async => {
-                let (run, ctx) = (self.clone(), ctx.clone());
+                let run = self.clone();
+                let ctx = ctx.clone();
                 awaits::run_until(next.run(), move |place| {
                     let is_trusted = place.is_inside_once && run.options.trusts_once;
                     !is_trusted && run.reach(&ctx, Fault::Drop(place))
@@ -127,9 +129,10 @@ impl Run {
             // The worker fills in the committed result.
             return Ok(AttemptOutcome::Succeeded(None));
         }
-        // The number rises as after a crash. If the test counts on it, it stays as after a shutdown.
+        // The attempt number normally rises, as after a crash. It stays the same, as after a shutdown, if no attempt is
+        // left, or if the task has failed before, because the test may then depend on which attempt fails.
         let keeps_number = ctx.is_last_attempt() || lock(&self.state).failing_tasks.contains(ctx.task());
-        ctx.repeat_as(ctx.attempt() + u32::from(!keeps_number));
+        ctx.repeat_as(if keeps_number { ctx.attempt() } else { ctx.attempt() + 1 });
         Ok(again.run().await)
     }
 

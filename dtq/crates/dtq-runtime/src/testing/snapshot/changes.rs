@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use serde_json::Map;
+use serde_json::{Map, Value};
 
 use super::format::{Field, IfMissing, Key, KeyKind, Snapshot, TaskShape, Type, field};
 use super::program::{Program, SampleCall};
@@ -11,7 +11,7 @@ use super::values::{Comparison, Difference};
 use crate::task::keys::{self, ALL_ARGUMENTS};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Verdict {
+pub(super) enum Severity {
     /// The new version cannot read what is stored, or builds other keys.
     Breaking,
     /// The previous version cannot read what the new one stores.
@@ -21,19 +21,19 @@ pub(super) enum Verdict {
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Change {
-    pub(super) verdict: Verdict,
+    pub(super) severity: Severity,
     pub(super) task: String,
     text: String,
 }
 
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = match self.verdict {
-            Verdict::Breaking => "breaking",
-            Verdict::PreventsRollback => "prevents a rollback",
-            Verdict::Compatible => "compatible",
+        let severity = match self.severity {
+            Severity::Breaking => "breaking",
+            Severity::PreventsRollback => "prevents a rollback",
+            Severity::Compatible => "compatible",
         };
-        write!(f, "{verdict}: {}: {}", self.task, self.text)
+        write!(f, "{severity}: {}: {}", self.task, self.text)
     }
 }
 
@@ -46,7 +46,7 @@ pub(super) fn between(recorded: &Snapshot, program: &Program) -> BTreeSet<Change
             let text = format!(
                 "no function runs its stored tasks; if it was renamed, add `aliases = [{old_name:?}]`, or `name = {old_name:?}` if it has a schedule"
             );
-            changes.insert(Change { verdict: Verdict::Breaking, task: old_name.clone(), text });
+            changes.insert(Change { severity: Severity::Breaking, task: old_name.clone(), text });
             continue;
         };
         let call = &program.sample_calls[name];
@@ -57,7 +57,7 @@ pub(super) fn between(recorded: &Snapshot, program: &Program) -> BTreeSet<Change
         let runs_under_alias = task.aliases.iter().any(|alias| recorded.task(alias).is_some());
         if !runs_under_alias {
             let text = "the previous version does not know this name, and leaves these tasks in their queue".into();
-            changes.insert(Change { verdict: Verdict::PreventsRollback, task: name.clone(), text });
+            changes.insert(Change { severity: Severity::PreventsRollback, task: name.clone(), text });
         }
     }
     changes
@@ -74,8 +74,8 @@ struct TaskComparison<'a> {
 }
 
 impl TaskComparison<'_> {
-    fn add(&mut self, verdict: Verdict, text: impl Into<String>) {
-        self.changes.push(Change { verdict, task: self.name.to_owned(), text: text.into() });
+    fn add(&mut self, severity: Severity, text: impl Into<String>) {
+        self.changes.push(Change { severity, task: self.name.to_owned(), text: text.into() });
     }
 
     fn run(mut self) -> Vec<Change> {
@@ -83,28 +83,28 @@ impl TaskComparison<'_> {
         for (kind, key) in &self.old.keys {
             if let Some(change) = self.key_change(*kind, key) {
                 self.add(
-                    Verdict::Breaking,
+                    Severity::Breaking,
                     format!("new calls would not match the {kind} of stored tasks, because {change}"),
                 );
             }
         }
         for (path, difference) in differences((self.recorded, self.old), (self.current, self.new)) {
-            if let Some((verdict, text)) = for_upgrade(&path, &difference) {
-                self.add(verdict, text);
+            if let Some((severity, text)) = for_upgrade(&path, &difference) {
+                self.add(severity, text);
             }
         }
         // A rollback matters only once the change can be deployed.
-        if self.changes.iter().all(|change| change.verdict != Verdict::Breaking) {
+        if self.changes.iter().all(|change| change.severity != Severity::Breaking) {
             for (path, difference) in differences((self.current, self.new), (self.recorded, self.old)) {
-                if let Some((verdict, text)) = for_rollback(&path, &difference) {
-                    self.add(verdict, format!("the previous version {text}"));
+                if let Some((severity, text)) = for_rollback(&path, &difference) {
+                    self.add(severity, format!("the previous version {text}"));
                 }
             }
         } else {
-            self.changes.retain(|change| change.verdict == Verdict::Breaking);
+            self.changes.retain(|change| change.severity == Severity::Breaking);
         }
         if self.changes.is_empty() && self.old != self.new {
-            self.add(Verdict::Compatible, "its definition has changed");
+            self.add(Severity::Compatible, "its definition has changed");
         }
         self.changes
     }
@@ -113,20 +113,20 @@ impl TaskComparison<'_> {
         let Self { old, new, recorded, current, .. } = *self;
         for alias in old.aliases.iter().filter(|alias| current.task(alias).is_none()) {
             self.add(
-                Verdict::Breaking,
+                Severity::Breaking,
                 format!("tasks or keys may still be stored under the alias {alias:?}; keep it until they are gone"),
             );
         }
         if old.workflow && !new.workflow {
             self.add(
-                Verdict::Breaking,
+                Severity::Breaking,
                 "its unfinished workflows would start over; give the function that is not a workflow a new name",
             );
         } else if new.workflow && !old.workflow {
-            self.add(Verdict::PreventsRollback, "the previous version would start its workflows over");
+            self.add(Severity::PreventsRollback, "the previous version would start its workflows over");
         }
         if old.ordered && !new.ordered {
-            self.add(Verdict::Breaking, "new tasks would overtake the stored ones of their group; keep `ordered`");
+            self.add(Severity::Breaking, "new tasks would overtake the stored ones of their group; keep `ordered`");
         }
 
         let queue = &old.queue;
@@ -135,17 +135,17 @@ impl TaskComparison<'_> {
         }
         if old.has_key_or_order() {
             self.add(
-                Verdict::Breaking,
+                Severity::Breaking,
                 format!("keys and ordered groups apply within one queue; keep `queue = {queue:?}`"),
             );
         } else if !current.has_queue(queue) {
             self.add(
-                Verdict::Breaking,
+                Severity::Breaking,
                 format!("workers would no longer serve the queue {queue:?}; list it in `--queues` until it is empty"),
             );
         } else if !recorded.has_queue(&new.queue) {
             self.add(
-                Verdict::PreventsRollback,
+                Severity::PreventsRollback,
                 format!("the previous version does not serve the queue {:?}", new.queue),
             );
         }
@@ -159,7 +159,9 @@ impl TaskComparison<'_> {
         let new_name = |name: &str| field(&self.new.arguments, name).map_or(name, |(own, _)| own).to_owned();
         let texts = |key: &Key| Vec::from_iter(key.template.split(['{', '}']).step_by(2).map(str::to_owned));
         let has_all_arguments = old.template == ALL_ARGUMENTS;
-        if texts(old) != texts(new) || keys::names_in(&old.template).map(new_name).ne(keys::names_in(&new.template)) {
+        let has_same_texts = texts(old) == texts(new);
+        let has_same_arguments = keys::names_in(&old.template).map(new_name).eq(keys::names_in(&new.template));
+        if !has_same_texts || !has_same_arguments {
             return Some(if has_all_arguments {
                 "it consisted of all arguments; remove the template".into()
             } else {
@@ -176,18 +178,22 @@ impl TaskComparison<'_> {
         if has_all_arguments && let Some(path) = self.first_rewritten_argument(!old.examples.is_empty()) {
             return Some(format!("`{path}` has changed; {remedy}"));
         }
-        old.examples.iter().find_map(|(arguments, before)| {
-            let arguments: Map<_, _> = serde_json::from_str(arguments).ok()?;
-            let after =
-                self.call.key(kind, arguments.into_iter().map(|(name, value)| (new_name(&name), value)).collect())?;
-            (*before != after).then(|| format!("`{before}` would become `{after}`; {remedy}"))
-        })
+        for (arguments, before) in &old.examples {
+            let Ok(arguments) = serde_json::from_str::<Map<String, Value>>(arguments) else { continue };
+            let renamed = arguments.into_iter().map(|(name, value)| (new_name(&name), value)).collect();
+            if let Some(after) = self.call.key(kind, renamed)
+                && after != *before
+            {
+                return Some(format!("`{before}` would become `{after}`; {remedy}"));
+            }
+        }
+        None
     }
 
     /// Returns the path of a value that the two versions encode differently.
     fn first_rewritten_argument(&self, has_examples: bool) -> Option<String> {
         let mut comparison = Comparison::new(self.recorded, self.current);
-        comparison.fields("", &self.old.arguments, &self.new.arguments, false);
+        comparison.arguments(&self.old.arguments, &self.new.arguments);
         let rewritten = comparison.differences.into_iter().find(|(path, difference)| match difference {
             // The key leaves out arguments that are `None`. For a field, only an example shows that.
             Difference::MissingField(Field { r#type: Type::Option(_), .. }) => !is_argument(path) && !has_examples,
@@ -205,7 +211,7 @@ type Version<'a> = (&'a Snapshot, &'a TaskShape);
 
 fn differences<'a>((writer, written): Version<'a>, (reader, read): Version<'a>) -> Vec<(String, Difference<'a>)> {
     let mut comparison = Comparison::new(writer, reader);
-    comparison.fields("", &written.arguments, &read.arguments, false);
+    comparison.arguments(&written.arguments, &read.arguments);
     comparison.types("(result)", &written.result, &read.result);
     comparison.differences
 }
@@ -215,15 +221,15 @@ fn is_argument(path: &str) -> bool {
 }
 
 /// Judges a difference when the new version reads. Whatever the previous one accepts may be stored, even if it no longer writes it.
-fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Verdict, String)> {
+fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Severity, String)> {
     let attribute = if is_argument(path) { "arg" } else { "serde" };
     let problem = match difference {
         Difference::RenamedField | Difference::OtherVariantNames => return None,
         Difference::MissingField(Field { if_missing: IfMissing::Default, .. }) => {
-            return Some((Verdict::Compatible, format!("`{path}` is new; the previous version does not use it")));
+            return Some((Severity::Compatible, format!("`{path}` is new; the previous version does not use it")));
         }
         Difference::ExtraField { is_denied: false } => {
-            return Some((Verdict::Compatible, format!("`{path}` was removed; its stored values are ignored")));
+            return Some((Severity::Compatible, format!("`{path}` was removed; its stored values are ignored")));
         }
 
         Difference::OtherType { written, read } => {
@@ -271,18 +277,18 @@ fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Verdict, Stri
             format!("may be missing in stored values; keep `#[{attribute}(default)]` until they are gone")
         }
     };
-    Some((Verdict::Breaking, format!("`{path}` {problem}")))
+    Some((Severity::Breaking, format!("`{path}` {problem}")))
 }
 
 /// Judges a difference when the previous version reads.
-fn for_rollback(path: &str, difference: &Difference<'_>) -> Option<(Verdict, String)> {
+fn for_rollback(path: &str, difference: &Difference<'_>) -> Option<(Severity, String)> {
     let problem = match difference {
         // Unlike the tasks that it cannot decode, these would not wait for a new worker.
         Difference::ReplacedField { written, read, is_silent: true } => {
             let text = format!(
                 "would run without the value of `{path}`; first deploy it as `{read}` with the alias {written:?}"
             );
-            return Some((Verdict::Breaking, text));
+            return Some((Severity::Breaking, text));
         }
         Difference::ReplacedField { read, .. } => format!("knows `{path}` only as `{read}`"),
         Difference::OtherType { written, read } | Difference::Incomparable { written, read } => {
@@ -303,5 +309,5 @@ fn for_rollback(path: &str, difference: &Difference<'_>) -> Option<(Verdict, Str
         | Difference::LostAlias(_)
         | Difference::LostDefault => return None,
     };
-    Some((Verdict::PreventsRollback, problem))
+    Some((Severity::PreventsRollback, problem))
 }

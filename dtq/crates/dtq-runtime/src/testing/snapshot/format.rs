@@ -187,7 +187,11 @@ pub(super) fn is_scalar(name: &str) -> bool {
 /// Returns the least and the greatest value of an integer type.
 pub(super) fn integer_range(name: &str) -> Option<(i128, u128)> {
     let (sign, bits) = name.split_at_checked(1)?;
-    let unused_bits = 128 - bits.parse().ok().filter(|bits: &u32| (8..=128).contains(bits))?;
+    let bits: u32 = bits.parse().ok()?;
+    if !(8..=128).contains(&bits) {
+        return None;
+    }
+    let unused_bits = 128 - bits;
     match sign {
         "u" => Some((0, u128::MAX >> unused_bits)),
         "i" => Some((i128::MIN >> unused_bits, u128::MAX >> unused_bits >> 1)),
@@ -229,9 +233,14 @@ fn parse(text: &str) -> Option<Type> {
     let Some((name, rest)) = text.split_once('<') else {
         return Some(if is_scalar(text) { Type::Scalar(text.into()) } else { Type::Container(text.into()) });
     };
+    // Only a comma outside of nested brackets separates parameters: `Map<u8, Tuple<u8, u8>>` has two.
     let mut depth = 0;
     let is_separator = |char| {
-        depth += i32::from(char == '<') - i32::from(char == '>');
+        match char {
+            '<' => depth += 1,
+            '>' => depth -= 1,
+            _ => {}
+        }
         char == ',' && depth == 0
     };
     let parameters: Vec<_> = rest.strip_suffix('>')?.split_terminator(is_separator).map(str::trim).collect();

@@ -1,4 +1,7 @@
 //! Tests that tasks stay compatible with their stored calls.
+//!
+//! `program.rs` takes a snapshot of the program's tasks, for which `trace.rs` finds the shapes of their types.
+//! `changes.rs` compares it with the recorded one, using `values.rs` for the types. `format.rs` defines the file.
 
 mod changes;
 mod format;
@@ -11,7 +14,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::{env, fs};
 
-use changes::Verdict;
+use changes::Severity;
 use format::Snapshot;
 use program::Program;
 
@@ -89,8 +92,11 @@ fn check(path: &Path, is_included: &dyn Fn(&TaskDef) -> bool) -> Result<(), Stri
 
     let changes = changes::between(&recorded, &program);
     let list: String = changes.iter().flat_map(|change| ["\n  ".to_owned(), change.to_string()]).collect();
-    let mut broken: Vec<_> =
-        changes.iter().filter(|change| change.verdict == Verdict::Breaking).map(|change| change.task.clone()).collect();
+    let mut broken: Vec<_> = changes
+        .iter()
+        .filter(|change| change.severity == Severity::Breaking)
+        .map(|change| change.task.clone())
+        .collect();
     broken.dedup();
     match accepted {
         Some(accepted) if broken.iter().all(|task| accepted.contains(task)) => {

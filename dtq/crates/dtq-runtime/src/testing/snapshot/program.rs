@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::format::{Field, Fields, IfMissing, Key, KeyKind, Snapshot, TaskShape, Type};
 use super::trace::{FieldSamples, Position, Tracer};
+use crate::registry::definition::to_strings;
 use crate::registry::signature::Signature;
 use crate::task::keys::{ALL_ARGUMENTS, names_in};
 
@@ -19,7 +20,8 @@ pub(super) struct Program {
 impl Program {
     pub(super) fn of(signatures: &[Signature]) -> Self {
         let ((tasks, sample_calls), tracer) = Tracer::run(|tracer| {
-            let (mut tasks, mut calls) = (BTreeMap::new(), BTreeMap::new());
+            let mut tasks = BTreeMap::new();
+            let mut calls = BTreeMap::new();
             for signature in signatures {
                 let (task, call) = trace_task(*signature, tracer);
                 tasks.insert(signature.def.name.to_owned(), task);
@@ -61,7 +63,7 @@ fn trace_task(signature: Signature, tracer: &mut Tracer) -> (TaskShape, SampleCa
         let name = names[0].to_owned();
         let if_missing = if has_default { IfMissing::Default } else { IfMissing::without_attribute(&r#type) };
         call.samples.0.insert(name.clone(), samples);
-        arguments.insert(name, Field { r#type, aliases: owned(&names[1..]), if_missing });
+        arguments.insert(name, Field { r#type, aliases: to_strings(&names[1..]), if_missing });
     }
     let result = types.next().map(|(result, _)| result).unwrap_or_else(|| {
         tracer.unchecked.insert(format!("the types of `{}`, which implements `Task` by hand", def.name));
@@ -69,7 +71,7 @@ fn trace_task(signature: Signature, tracer: &mut Tracer) -> (TaskShape, SampleCa
     });
 
     let task = TaskShape {
-        aliases: owned(def.aliases),
+        aliases: to_strings(def.aliases),
         queue: def.queue.to_owned(),
         workflow: def.workflow,
         ordered: def.ordered.is_some(),
@@ -90,18 +92,17 @@ fn keys_of(call: &SampleCall, unchecked: &mut BTreeSet<String>) -> BTreeMap<KeyK
         let Some(template) = template else { continue };
         let mut used = call.samples.clone();
         used.0.retain(|name, _| template == ALL_ARGUMENTS || names_in(template).any(|own| own == name));
-        let examples: BTreeMap<_, _> = used
-            .variations()
-            .filter_map(|arguments| Some((json!(arguments).to_string(), call.key(kind, arguments)?)))
-            .collect();
+        let mut examples = BTreeMap::new();
+        for arguments in used.variations() {
+            let text = json!(arguments).to_string();
+            if let Some(key) = call.key(kind, arguments) {
+                examples.insert(text, key);
+            }
+        }
         if examples.is_empty() {
             unchecked.insert(format!("how `{}` formats the values in its {kind}", def.name));
         }
         keys.insert(kind, Key { template: template.to_owned(), examples });
     }
     keys
-}
-
-fn owned(names: &[&str]) -> Vec<String> {
-    names.iter().map(ToString::to_string).collect()
 }

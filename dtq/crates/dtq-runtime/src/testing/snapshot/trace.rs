@@ -66,8 +66,9 @@ impl Position {
 
     /// Returns why the type at this position rejects some JSON, or `None` if it accepts it.
     fn error_for(&self, json: impl ToString) -> Option<String> {
-        let (mut path, mut json) = (&self.path[..], json.to_string());
-        // These have no decoder of their own, so the enclosing type is asked.
+        let mut path = &self.path[..];
+        let mut json = json.to_string();
+        // A variant and an option's content have no decoder of their own, so the enclosing type is asked.
         while let [outer @ .., last @ (Segment::Content | Segment::Variant(_))] = path {
             if let Segment::Variant(name) = last {
                 json = format!("{{{}:{json}}}", json!(name));
@@ -76,11 +77,12 @@ impl Position {
         }
         match self.root.ask(path, Question::Accepts(&json)).acceptance {
             Some(acceptance) => acceptance.err().map(|error| error.to_string()),
+            // The probe did not reach this position, or the type panicked.
             None => Some(String::new()),
         }
     }
 
-    /// Returns the names in the error for some JSON, if that error begins with `start`.
+    /// Returns the names in the error for some JSON, if that error begins with `start`. Serde puts them in backticks.
     fn names_in_error(&self, json: impl ToString, start: &str) -> Vec<String> {
         let error = self.error_for(json).filter(|error| error.starts_with(start)).unwrap_or_default();
         error.split('`').skip(1).step_by(2).map(str::to_owned).collect()
@@ -213,8 +215,10 @@ impl Tracer {
     }
 
     fn tuple(&mut self, at: &Position, length: usize, rust_type: &str) -> Traced<Type> {
-        let (mut items, mut samples) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut samples = Vec::new();
         for index in 0..length {
+            // The decoder cannot get past an earlier item for which no sample was found.
             if samples.len() < index {
                 self.unchecked.insert(format!("the later items of `{}`", short_name(rust_type)));
                 items.push(Type::Unchecked("item".into()));
@@ -247,10 +251,7 @@ impl Tracer {
         trace: impl FnOnce(&mut Self) -> Traced<Container>,
     ) -> Traced<Type> {
         if !self.names.contains_key(&identity) {
-            let name = without_syntax(name);
-            let candidates = [name.clone()].into_iter().chain((2..).map(|number| format!("{name}#{number}")));
-            let mut free = candidates.filter(|name| !is_scalar(name) && self.names.values().all(|other| other != name));
-            let name = free.next().unwrap_or_default();
+            let name = self.unused_name(&without_syntax(name));
             self.names.insert(identity.clone(), name.clone());
 
             let (container, samples) = trace(self);
@@ -262,6 +263,18 @@ impl Tracer {
         (Type::Container(self.names[&identity].clone()), self.samples.get(&identity).cloned().unwrap_or_default())
     }
 
+    /// Returns the first of `Name`, `Name#2`, `Name#3` and so on that no other type has.
+    fn unused_name(&self, name: &str) -> String {
+        let mut candidate = name.to_owned();
+        let mut number = 1;
+        while is_scalar(&candidate) || self.names.values().any(|other| *other == candidate) {
+            number += 1;
+            candidate = format!("{name}#{number}");
+        }
+        candidate
+    }
+
+    /// Traces the fields of a struct. Then leaves out one field at a time, to find out which of them have defaults.
     fn structure(&mut self, at: &Position, type_name: &str, names: &[&'static str]) -> Traced<Container> {
         let mut members = Vec::new();
         let mut samples = FieldSamples::default();

@@ -1,4 +1,7 @@
 //! Decides whether one version can read the values that another one has stored.
+//!
+//! The *writer* is the version that has stored a value, and the *reader* the one that decodes it. In an upgrade, the
+//! new version reads. In a rollback, the previous one does.
 
 use std::collections::HashSet;
 
@@ -53,6 +56,7 @@ impl<'a> Comparison<'a> {
         self.differences.push((path.to_owned(), difference));
     }
 
+    /// Compares two types. The first matching rule applies, and an empty arm means that the reader accepts every value.
     pub(super) fn types(&mut self, path: &str, written: &'a Type, read: &'a Type) {
         match (written, read) {
             (Type::Option(written), Type::Option(read)) | (Type::Secret(written), Type::Secret(read)) => {
@@ -123,7 +127,15 @@ impl<'a> Comparison<'a> {
         true
     }
 
-    pub(super) fn fields(&mut self, prefix: &str, written: &'a Fields, read: &'a Fields, denies_unknown: bool) {
+    /// Compares the arguments of a task. A worker ignores arguments that it does not know.
+    pub(super) fn arguments(&mut self, written: &'a Fields, read: &'a Fields) {
+        let denies_unknown = false;
+        self.fields("", written, read, denies_unknown);
+    }
+
+    /// Pairs each written field with the reader's field of that name or alias. Without one, a similar field that only
+    /// the reader has is taken for its replacement.
+    fn fields(&mut self, prefix: &str, written: &'a Fields, read: &'a Fields, denies_unknown: bool) {
         let is_written =
             |name: &String, own: &Field| own.aliases.iter().chain([name]).any(|name| written.contains_key(name));
         let mut missing: Vec<_> = read.iter().filter(|(name, own)| !is_written(name, own)).collect();
@@ -141,10 +153,12 @@ impl<'a> Comparison<'a> {
                 for alias in own.aliases.iter().filter(|alias| field(read, alias).is_none()) {
                     self.add(&path, Difference::LostAlias(alias));
                 }
-                // The types show that difference already.
+                // A field that is no longer an `Option` also loses its default, but `types` reports that change.
                 let was_option =
                     matches!(own.r#type, Type::Option(_)) && !matches!(counterpart.r#type, Type::Option(_));
-                if (own.if_missing, counterpart.if_missing) == (IfMissing::Default, IfMissing::Error) && !was_option {
+                let has_lost_default =
+                    own.if_missing == IfMissing::Default && counterpart.if_missing == IfMissing::Error;
+                if has_lost_default && !was_option {
                     self.add(&path, Difference::LostDefault);
                 }
                 self.types(&path, &own.r#type, &counterpart.r#type);

@@ -1,7 +1,8 @@
 //! Limits how many batches run at once across all workers.
 //!
-//! A permit is the record of work in progress that `ctx.once` also uses. It belongs to the lease of one task in the batch, so it is free
-//! again when that task is settled or reclaimed.
+//! Permits are built on the store operation behind `ctx.once`, which lets one lease at a time own a key. A task with a
+//! limit of 2 has the keys `dtq-batch:{task}:0` and `dtq-batch:{task}:1`. A batch takes one of them with the lease of its
+//! first task, so the permit is free again when that task is settled or reclaimed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -17,11 +18,11 @@ use crate::worker::state::WorkerState;
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
-type Turn = Arc<tokio::sync::Mutex<()>>;
+type PollLock = Arc<tokio::sync::Mutex<()>>;
 
 /// Lets one batch of each task and queue poll the store at a time.
 #[derive(Default)]
-pub(super) struct BatchPermits(Mutex<HashMap<(QueueName, &'static str), Turn>>);
+pub(super) struct BatchPermits(Mutex<HashMap<(QueueName, &'static str), PollLock>>);
 
 impl BatchPermits {
     /// Waits for one of `limit` permits, and returns the lease that holds it. `first` returns the lease of the batch's first task.
@@ -34,8 +35,8 @@ impl BatchPermits {
         first: impl Fn() -> Option<Lease>,
     ) -> Option<Lease> {
         let queue = first()?.task_id.queue().clone();
-        let turn = lock(&self.0).entry((queue, task)).or_default().clone();
-        let _turn = turn.lock().await;
+        let poll_lock = lock(&self.0).entry((queue, task)).or_default().clone();
+        let _polling = poll_lock.lock().await;
         let mut outage = worker.outage("acquire a permit for a batch");
         let mut tries = 0_u32;
         loop {
@@ -52,6 +53,7 @@ impl BatchPermits {
     }
 }
 
+/// Tries to take each permit in order. Returns `Busy` if none is free.
 async fn try_each(worker: &WorkerState, task: &str, limit: u32, lease: &Lease) -> Result<OnceState> {
     for permit in 0..limit {
         let request = BeginOnceRequest { lease: lease.clone(), key: format!("dtq-batch:{task}:{permit}"), run: 0 };

@@ -17,7 +17,8 @@ use crate::task::arguments::Payload;
 use crate::task::definition::BatchOptions;
 use crate::worker::state::WorkerState;
 
-/// After each failed attempt, tasks return in batches of an eighth. So a task that makes its batch fail soon fails alone.
+/// Each failed attempt divides a task's batch size by this factor, for example 100, 12, 1. So a task that makes its batch
+/// fail soon runs alone.
 const SPLIT_FACTOR: u32 = 8;
 
 /// A claimed task, until its batch starts.
@@ -27,8 +28,14 @@ pub(super) struct Member {
     pub(super) token: CancellationToken,
 }
 
-/// What the tasks of a batch have in common: the name, the size of the batch, and the arguments that are not collected.
-type Key = (String, u32, Vec<u8>);
+/// What the tasks of a batch have in common.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Key {
+    task: String,
+    /// The number of tasks at which the batch is full.
+    size: u32,
+    shared_arguments: Vec<u8>,
+}
 
 /// Returns the arguments that are not collected. Equal secrets have different ciphertexts, so they are decrypted.
 fn shared_arguments(payload: &[u8], options: &BatchOptions, key_ring: &KeyRing) -> Vec<u8> {
@@ -64,7 +71,7 @@ impl OpenBatches {
         self.batches.get(&batch.key).is_some_and(|other| Arc::ptr_eq(other, batch))
     }
 
-    /// Removes a batch, which starts then.
+    /// Stops adding tasks to a batch, and ends its wait. Does nothing if it is already closed.
     fn close(&mut self, batch: &Arc<OpenBatch>) {
         if self.contains(batch) {
             self.batches.remove(&batch.key);
@@ -100,7 +107,11 @@ impl Batches {
         let failures = delivery.lease.attempt.saturating_sub(1);
         let size = if delivery.suspect { 1 } else { (options.size / SPLIT_FACTOR.saturating_pow(failures)).max(1) };
         let count = |size| usize::try_from(size).unwrap_or(usize::MAX);
-        let key = (delivery.task.clone(), size, shared_arguments(&delivery.payload, options, key_ring));
+        let key = Key {
+            task: delivery.task.clone(),
+            size,
+            shared_arguments: shared_arguments(&delivery.payload, options, key_ring),
+        };
 
         let mut open = lock(&self.open);
         let joined = open.batches.get(&key).cloned();
@@ -131,11 +142,11 @@ impl Batches {
             // With more tasks than its slots could run, a worker does not wait for full batches.
             open.close(&oldest);
         }
-        is_first.then_some(batch)
+        if is_first { Some(batch) } else { None }
     }
 
-    /// Returns the tasks of a batch when it is full, has waited long enough, makes room for another one, or the worker stops.
-    /// Before that, tasks that are cancelled `leave` it.
+    /// Returns the tasks of a batch once it is closed, it has waited long enough, or the worker stops. A task that is
+    /// cancelled before that is removed from the batch and passed to `leave`.
     ///
     /// A batch with a concurrency limit keeps growing until it has a permit. The second value is the lease that holds it.
     pub(super) async fn members(
@@ -160,7 +171,9 @@ impl Batches {
         }
 
         let mut permit = None;
-        if let (Some(limit), Some(task)) = (options.concurrency, worker.registry.get(&batch.key.0)) {
+        if let Some(limit) = options.concurrency
+            && let Some(task) = worker.registry.get(&batch.key.task)
+        {
             let first = || {
                 self.take_cancelled(&batch).into_iter().for_each(&leave);
                 lock(&batch.members).first().map(|member| member.delivery.lease.clone())

@@ -59,7 +59,8 @@ impl Handler<'_> {
 
         let duration = began.elapsed();
         let past_timeout = deadline.is_some_and(|deadline| deadline <= began + duration);
-        if duration >= if past_timeout { THRESHOLD_AT_TIMEOUT } else { THRESHOLD } {
+        let threshold = if past_timeout { THRESHOLD_AT_TIMEOUT } else { THRESHOLD };
+        if duration >= threshold {
             tracing::warn!(id = %self.id, function = self.function, duration = %format_millis(duration), past_timeout,
                 meta = self.metadata.log_field(),
                 "async function blocked its thread: make it a plain `fn`, or use `spawn_blocking`");

@@ -1,4 +1,15 @@
 //! Runs one attempt of a task and decides the next status of the task.
+//!
+//! [`Executor::start`] registers the lease for renewal. From then on, every path must reach [`Executor::finish`], which
+//! passes a transition to the settler. Otherwise the worker would renew the lease forever. A single task gets there
+//! through `launch`, `attempt`, `run` and `decide`. A batch uses `join_batch` and `run_batch` in place of `attempt`.
+//!
+//! A plain function cannot be stopped, so it may *hang*: it still runs after its attempt has ended. Its settlement is
+//! then delayed if that could start work that must not overlap with the function. This applies to a step that its
+//! workflow may compensate, and to an *exclusive* task: one that must run alone, for example because it has a unique key
+//! or a concurrency limit of 1.
+//!
+//! Rare paths are awaited through `Box::pin`, to keep the future of an ordinary attempt small.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -45,6 +56,15 @@ pub(crate) struct Executor {
     batches: Arc<Batches>,
 }
 
+/// The result of reading the checkpoint of an earlier attempt.
+enum CheckpointRead {
+    /// The attempt starts with this checkpoint, if there is one.
+    Done(Option<Bytes>),
+    Failed(Failure),
+    /// The lease is lost, the task is gone or may no longer start, or the worker is stopping.
+    MustNotStart,
+}
+
 impl Executor {
     /// `max_batch_wait` limits how long the tasks of a batch wait for others.
     pub(crate) fn new(
@@ -60,40 +80,47 @@ impl Executor {
     pub(crate) fn start(&self, mut delivery: Delivery, permits: Permits, admission: Admission) {
         let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
         if def.is_some_and(|def| def.workflow) {
-            // A caller without its definition has stored the default, but a blocked workflow must not run out of attempts.
+            // A caller that lacks the workflow's definition stores the default policy of a task, under which a blocked
+            // workflow would run out of attempts.
             delivery.policy = delivery.policy.for_workflow();
         }
         let started = def.map(|def| (def.name, delivery.claimed_at));
-        let hold = |guard| self.worker.leases.add(delivery.lease.clone(), started, guard);
+        let add_lease = |guard| self.worker.leases.add(delivery.lease.clone(), started, guard);
         let token = match admission {
-            Admission::Start(guard) => hold(guard),
-            Admission::Reclaimed(guard) if self.worker.isolation.may_start_reclaimed() => hold(Some(guard)),
+            Admission::Start(guard) => add_lease(guard),
+            Admission::Reclaimed(guard) if self.worker.isolation.may_start_reclaimed() => add_lease(Some(guard)),
             Admission::Reclaimed(guard) => {
-                let token = hold(Some(guard));
+                let token = add_lease(Some(guard));
                 self.worker.tracker.spawn(in_process(boxed(self.clone().launch_later(delivery, token, permits))));
                 return;
             }
             Admission::Refuse => {
-                hold(None);
+                add_lease(None);
                 return self.release(delivery);
             }
         };
         self.launch(def, delivery, token, permits);
     }
 
-    /// Starts a reclaimed task once it endangers no last chance, or releases it.
+    /// Starts a reclaimed task once no suspect is on its last chance in this worker, because a crash would fail that
+    /// suspect permanently. Releases the task if that takes too long.
     async fn launch_later(self, delivery: Delivery, token: CancellationToken, permits: Permits) {
         let worker = &*self.worker;
-        match worker.stopping.run_until_cancelled(worker.isolation.wait_to_start_reclaimed()).await {
-            Some(true) if self.may_start(vec![delivery.clone()]).await == [true] && !token.is_cancelled() => {
-                self.launch(worker.registry.get(&delivery.task).map(|task| &task.def), delivery, token, permits);
-            }
-            // As an ordinary task, it would return to this worker at once.
-            Some(false) => self.release(Delivery { suspect: true, ..delivery }),
-            _ => self.release(delivery),
+        let Some(is_safe) = worker.stopping.run_until_cancelled(worker.isolation.wait_to_start_reclaimed()).await
+        else {
+            return self.release(delivery);
+        };
+        if !is_safe {
+            // It is released as a suspect, because this worker would claim an ordinary task again at once.
+            return self.release(Delivery { suspect: true, ..delivery });
         }
+        if !self.may_start_one(&delivery).await || token.is_cancelled() {
+            return self.release(delivery);
+        }
+        self.launch(worker.registry.get(&delivery.task).map(|task| &task.def), delivery, token, permits);
     }
 
+    /// Spawns the attempt, or adds the task to its batch. `def` is `None` if this worker does not know the task.
     fn launch(&self, def: Option<&TaskDef>, delivery: Delivery, token: CancellationToken, permits: Permits) {
         let may_be_workflow = def.is_none_or(|def| def.workflow);
         if delivery.suspect {
@@ -116,8 +143,6 @@ impl Executor {
             if may_be_workflow && transition.status(true).is_terminal() {
                 transition = Box::pin(this.end_workflow(&delivery, transition)).await;
             }
-            // The receiver outlives the executor. If it did not, the lease would expire and the task would
-            // run again.
             this.finish(delivery, transition, Some(unsettled));
         })));
     }
@@ -137,15 +162,18 @@ impl Executor {
         }
     }
 
+    /// Counts the end of an attempt, and passes it to the settler.
     fn finish(&self, delivery: Delivery, transition: Transition, unsettled: Option<UnsettledPermit>) {
         if let Some(task) = self.worker.registry.get(&delivery.task) {
             self.worker.counts.ended(&delivery, task.def.name, &transition);
         }
+        // The receiver outlives the executor. If it did not, the lease would expire and the task would run again.
         let _ = self.finished.send(Finished { settlement: Settlement { delivery, transition }, unsettled });
     }
 
     /// Adds a task to its batch. The first task of a batch starts it.
     fn join_batch(&self, batch: BatchOptions, delivery: Delivery, token: CancellationToken, permits: Permits) {
+        // The batch acquires one slot for all its tasks when it starts.
         drop(permits);
         let Some(opened) = self.batches.add(&batch, delivery, token, self.worker.client.key_ring()) else { return };
         let this = self.clone();
@@ -160,6 +188,12 @@ impl Executor {
     fn release(&self, delivery: Delivery) {
         let transition = self.cancelled(&delivery).unwrap_or(Transition::Release);
         self.finish(delivery, transition, None);
+    }
+
+    fn release_all(&self, members: Vec<Member>) {
+        for member in members {
+            self.release(member.delivery);
+        }
     }
 
     /// Asks the store which of these tasks may still start after they waited. None may if the worker stops first.
@@ -177,17 +211,22 @@ impl Executor {
         }
     }
 
+    async fn may_start_one(&self, delivery: &Delivery) -> bool {
+        self.may_start(vec![delivery.clone()]).await == [true]
+    }
+
     /// Returns the tasks of a batch that may still start, and releases the others.
     async fn startable(&self, members: Vec<Member>) -> Vec<Member> {
         let deliveries = members.iter().map(|member| member.delivery.clone()).collect();
         let mut replies = self.may_start(deliveries).await.into_iter();
         let may_start = |member: &Member| replies.next() == Some(true) && !member.token.is_cancelled();
         let (members, refused): (Vec<_>, Vec<_>) = members.into_iter().partition(may_start);
-        refused.into_iter().for_each(|member| self.release(member.delivery));
+        self.release_all(refused);
         members
     }
 
-    /// Waits for a slot, and runs one attempt of each task in a batch.
+    /// Waits for a slot, and runs one attempt of each task in a batch. `permit` is the lease with which the batch has
+    /// taken its concurrency permit.
     async fn run_batch(&self, members: Vec<Member>, permit: Option<Lease>) {
         let worker = &*self.worker;
         let Some(registration) = members.first().and_then(|member| worker.registry.get(&member.delivery.task)) else {
@@ -196,34 +235,35 @@ impl Executor {
         let Some(Some(slot)) =
             worker.stopping.run_until_cancelled(worker.slots.acquire(registration.def.blocking)).await
         else {
-            return members.into_iter().for_each(|member| self.release(member.delivery));
+            return self.release_all(members);
         };
 
         let members = self.startable(members).await;
         let Some(mut first) = members.first().map(|member| member.delivery.clone()) else { return };
-        if registration.def.batch.is_some_and(|batch| batch.concurrency.is_some())
-            && permit.as_ref() != Some(&first.lease)
-        {
-            // The permit has ended with the task that held it.
-            return members.into_iter().for_each(|member| self.release(member.delivery));
+        let needs_permit = registration.def.batch.is_some_and(|batch| batch.concurrency.is_some());
+        if needs_permit && permit.as_ref() != Some(&first.lease) {
+            // The task whose lease took the permit has left the batch, which frees the permit.
+            return self.release_all(members);
         }
-        // The longest time limit applies, so that a short one of one call does not end the others.
-        let timeouts = members.iter().map(|member| member.delivery.policy.timeout);
-        first.policy.timeout = timeouts.reduce(|one, other| Some(one?.max(other?))).flatten();
-        // What the function logs and enqueues gets the pairs that all tasks share, and the trace context of the first.
+        // The function runs with the delivery of the first task, adjusted to stand for the whole batch.
+        first.policy.timeout = longest_timeout(&members);
+        // Log lines and enqueued tasks get the metadata that all tasks share, and the trace context of the first.
         let is_shared =
             |key: &str, value: &str| members.iter().all(|member| member.delivery.metadata.get(key) == Some(value));
         first.metadata.retain(|key, value| key == Metadata::TRACEPARENT || is_shared(key, value));
-        // The others continue if one of them is cancelled.
+
+        // The batch has its own token, so that the cancellation of one task does not stop the others.
         let attempt = self.run(&first, &members[1..], registration, CancellationToken::new(), slot);
-        let ended = panics::catch(attempt).await.unwrap_or_else(Some);
-        let mut each = match ended {
-            Some(AttemptOutcome::Batch(each)) => each.into_iter().map(Some).collect(),
-            ended => vec![ended; members.len()],
-        }
-        .into_iter();
+        let ended = panics::catch(attempt).await;
+        let outcomes = match ended {
+            Ok(None) => return self.release_all(members),
+            Ok(Some(AttemptOutcome::Batch(each))) => each,
+            Ok(Some(for_all)) | Err(for_all) => vec![for_all; members.len()],
+        };
+
+        let mut outcomes = outcomes.into_iter();
         for Member { delivery, .. } in members {
-            let Some(ended) = each.next().flatten() else {
+            let Some(ended) = outcomes.next() else {
                 self.release(delivery);
                 continue;
             };
@@ -243,7 +283,6 @@ impl Executor {
         function: Option<FunctionPermit>,
     ) -> Transition {
         let Some(registration) = self.worker.registry.get(&delivery.task) else {
-            // Boxed to keep the future of other attempts small.
             return Box::pin(self.worker.unknown_tasks.transition(
                 self.worker.store(),
                 &self.worker.registry,
@@ -285,28 +324,22 @@ impl Executor {
 
         let mut checkpoint = None;
         if delivery.resumes {
-            // Boxed to keep the future of an attempt without a checkpoint small. Nearly all attempts have
-            // none.
-            checkpoint = match Box::pin(self.checkpoint(delivery, &token)).await? {
-                Ok(checkpoint) => checkpoint,
-                Err(failure) => return Some(AttemptOutcome::Retry { after: None, failure }),
+            checkpoint = match Box::pin(self.read_checkpoint(delivery, &token)).await {
+                CheckpointRead::Done(checkpoint) => checkpoint,
+                CheckpointRead::Failed(failure) => return Some(AttemptOutcome::Retry { after: None, failure }),
+                CheckpointRead::MustNotStart => return None,
             };
         }
 
         let ctx = self.context(delivery, registration, token.clone(), checkpoint);
-        let returned = registration.def.blocking.then(CancellationToken::new);
+        // Fires when a plain function has returned, which can be long after its attempt has ended.
+        let returned = if registration.def.blocking { Some(CancellationToken::new()) } else { None };
         let thread = worker.slots.threads.thread(returned.as_ref());
         let payloads = others.iter().map(|member| member.delivery.payload.clone()).collect();
         let call = ExecutionCall { ctx: ctx.clone(), payload: delivery.payload.clone(), others: payloads, thread };
 
         let lease = &delivery.lease;
-        // At the level `ERROR`, so that filters keep it.
-        let span = tracing::error_span!(target: "dtq::attempt", "attempt", task = registration.def.name,
-            id = %lease.task_id, attempt = lease.attempt, queue = %lease.task_id.queue(),
-            meta = delivery.metadata.log_field(), otel.name = Empty, otel.kind = Empty);
-        traces::attempt_begins(&span, registration.def.name, delivery);
-        tracing::debug!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt,
-            meta = delivery.metadata.log_field(), "started");
+        let span = begin_span(registration.def.name, delivery);
 
         let handler = || worker.registry.run(registration, call).instrument(span.clone());
         let began = Instant::now();
@@ -318,12 +351,14 @@ impl Executor {
         };
         let grace = worker.registry.middleware().timeout_grace();
         let must_stop_now = async {
-            // The token of a batch is not cancelled with a lease.
+            // A lost lease cancels the token of a single task, so the leases need no watching before that. A batch has
+            // a token of its own, which a lost lease does not cancel.
             if registration.def.batch.is_none() {
                 token.cancelled().await;
             }
             Box::pin(self.has_lost_exclusive_lease(lease, others, &registration.def)).await
         };
+        // A cancelled step that has a compensation keeps running for as long as its workflow does.
         let may_be_dropped = async {
             if worker.leases.cancellation(lease).is_some() {
                 Box::pin(self.wait_for_workflow(lease, |step| step.step_kind == Some(StepKind::Undoable))).await;
@@ -344,22 +379,23 @@ impl Executor {
         let has_failed = ended.as_ref().is_some_and(|ended| ended.failures().next().is_some());
         worker.counts.ran(delivery, registration.def.name, began.elapsed(), has_failed);
 
-        match returned.filter(|returned| !returned.is_cancelled()) {
-            Some(returned) => {
-                let id = lease.task_id.to_string();
-                worker.slots.keep_while_hanging(
-                    slot,
-                    returned.clone(),
-                    delivery.task.clone(),
-                    id,
-                    delivery.metadata.clone(),
-                );
-                let mut ids = vec![&lease.task_id];
-                ids.extend(others.iter().map(|member| &member.delivery.lease.task_id));
-                Box::pin(self.wait_if_exclusive(&ids, &registration.def, &returned)).await;
-                Box::pin(self.wait_if_cleanup_may_follow(lease, &returned)).await;
-            }
-            None => drop(slot),
+        if let Some(returned) = returned
+            && !returned.is_cancelled()
+        {
+            let id = lease.task_id.to_string();
+            worker.slots.keep_while_hanging(
+                slot,
+                returned.clone(),
+                delivery.task.clone(),
+                id,
+                delivery.metadata.clone(),
+            );
+            let mut ids = vec![&lease.task_id];
+            ids.extend(others.iter().map(|member| &member.delivery.lease.task_id));
+            Box::pin(self.wait_if_exclusive(&ids, &registration.def, &returned)).await;
+            Box::pin(self.wait_if_cleanup_may_follow(lease, &returned)).await;
+        } else {
+            drop(slot);
         }
         // The store rejects reports of a settled attempt.
         ctx.reports_written().await;
@@ -376,12 +412,13 @@ impl Executor {
         let WorkerState { client, config, states, pending_reports, .. } = &*self.worker;
         let reporting = Reporting::new(Some(pending_reports.clone()), checkpoint, delivery.metadata.clone());
         let can_complete = task.def.batch.is_none() && !task.def.workflow;
-        let completion =
-            Completion::new(can_complete.then(task.result_type), config.max_result, client.key_ring().clone());
+        let result_type = if can_complete { Some((task.result_type)()) } else { None };
+        let completion = Completion::new(result_type, config.max_result, client.key_ring().clone());
         Context::of(task.def.name, delivery, token, states.clone(), client.store().clone(), reporting, completion)
     }
 
-    /// Returns how an attempt has ended that has called [`Context::complete_in`]. It has succeeded if and only if that was committed.
+    /// Returns the outcome of an attempt that has called [`Context::complete_in`]. The attempt has succeeded if and only
+    /// if that transaction was committed, whatever the function returned.
     async fn outcome_after_completion(
         &self,
         lease: &Lease,
@@ -392,19 +429,23 @@ impl Executor {
         let mut outage = self.worker.outage("check the completion of a task");
         let has_completed =
             self.worker.abort.run_until_cancelled(outage.until_answered(|| store.has_completed(lease))).await?;
-        let message = match (has_completed, &ended) {
-            (Ok(Some(true)), _) => {
+        let message = match has_completed {
+            Ok(Some(true)) => {
                 if let Some(failure) = ended.as_ref().and_then(AttemptOutcome::failure) {
                     tracing::warn!(id = %lease.task_id, error = ?failure.message, "error after a committed completion; the task has succeeded");
                 }
                 return Some(AttemptOutcome::Succeeded(result));
             }
-            (Ok(Some(false)), Some(AttemptOutcome::Succeeded(_))) => {
+            Ok(Some(false)) => {
+                if !matches!(ended, Some(AttemptOutcome::Succeeded(_))) {
+                    return ended;
+                }
                 "the transaction of `complete_in` was not committed; commit it before the function returns".to_owned()
             }
             // If it was committed, the store ignores this retry.
-            (Err(error), _) => format!("its completion could not be checked: {error}"),
-            _ => return ended,
+            Err(error) => format!("its completion could not be checked: {error}"),
+            // The task has been deleted.
+            Ok(None) => return ended,
         };
         Some(AttemptOutcome::Retry { after: None, failure: Failure::new(ErrorKind::Error, message) })
     }
@@ -422,14 +463,17 @@ impl Executor {
         }
     }
 
-    /// Waits until the workflow of a selected step has ended. The attempt runs on meanwhile, because otherwise its effect could
-    /// follow its compensation, or its result could be lost.
+    /// Waits while the task is a running step that `selects` accepts, and its workflow has not ended. Callers use this to
+    /// keep the attempt open. Otherwise the step's effect could follow its compensation, or its result could be lost.
     async fn wait_for_workflow(&self, lease: &Lease, selects: fn(&Record) -> bool) {
         const INTERVAL: Duration = Duration::from_secs(5);
         let store = self.worker.store();
         let is_needed = || async {
-            let step = store.get(&lease.task_id).await?.filter(|task| selects(task) && task.status == Status::Running);
-            let Some(workflow) = step.and_then(|step| step.parent) else { return Ok(false) };
+            let Some(step) = store.get(&lease.task_id).await? else { return Ok(false) };
+            if !selects(&step) || step.status != Status::Running {
+                return Ok(false);
+            }
+            let Some(workflow) = step.parent else { return Ok(false) };
             Ok(store.get(&workflow).await?.is_some_and(|workflow| !workflow.status.is_terminal()))
         };
         let mut outage = self.worker.outage("check whether a step may be stopped");
@@ -466,6 +510,7 @@ impl Executor {
             biased;
             () = returned.cancelled() => {}
             () = self.worker.abort.cancelled() => {}
+            // If the result is true, this branch is disabled and the other two keep waiting.
             false = self.is_exclusive(ids, def) => {}
         }
     }
@@ -498,23 +543,23 @@ impl Executor {
     }
 
     /// Reads the checkpoint of an earlier attempt. An attempt without it would start from the beginning and overwrite
-    /// the saved state. Returns `None` if the lease is lost, or if the task may no longer start.
-    async fn checkpoint(
-        &self,
-        delivery: &Delivery,
-        token: &CancellationToken,
-    ) -> Option<Result<Option<Bytes>, Failure>> {
+    /// the saved state.
+    async fn read_checkpoint(&self, delivery: &Delivery, token: &CancellationToken) -> CheckpointRead {
         let mut outage = self.worker.outage("read a checkpoint");
         let read = outage.until_answered(|| self.worker.store().get(&delivery.lease.task_id));
-        let read = self.worker.abort.run_until_cancelled(token.run_until_cancelled(read)).await??;
-        // The read lasts as long as an outage does.
-        if self.may_start(vec![delivery.clone()]).await != [true] {
-            return None;
+        let Some(read) = self.worker.abort.run_until_cancelled(token.run_until_cancelled(read)).await.flatten() else {
+            return CheckpointRead::MustNotStart;
+        };
+        // The read may have waited through an outage, during which the task may have expired or lost its lease.
+        if !self.may_start_one(delivery).await {
+            return CheckpointRead::MustNotStart;
         }
         match read {
-            Ok(record) => Some(Ok(record?.checkpoint)),
+            Ok(Some(record)) => CheckpointRead::Done(record.checkpoint),
+            Ok(None) => CheckpointRead::MustNotStart,
             Err(error) => {
-                Some(Err(Failure::new(ErrorKind::Error, format!("the last checkpoint cannot be read: {error}"))))
+                let message = format!("the last checkpoint cannot be read: {error}");
+                CheckpointRead::Failed(Failure::new(ErrorKind::Error, message))
             }
         }
     }
@@ -536,21 +581,7 @@ impl Executor {
             if failure.kind == ErrorKind::Blocked {
                 *lock(&self.worker.blocked_at) = Some(Instant::now());
             }
-            let retry_in = match &transition {
-                Transition::Retry { delay, .. }
-                | Transition::RateLimited { delay, .. }
-                | Transition::Postpone { delay, .. } => Some(format_millis(*delay).to_string()),
-                _ => None,
-            };
-            let event = match (failure.kind, &transition) {
-                (ErrorKind::MissingKey, _) => "task postponed: an encryption key is missing",
-                (_, Transition::Postpone { .. }) => "task postponed: this worker cannot decode it",
-                (_, Transition::RateLimited { .. }) => "task postponed: it was rate limited",
-                _ => "attempt failed",
-            };
-            tracing::warn!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt, error = ?failure.message,
-                kind = failure.kind.as_str(), max_attempts = delivery.policy.max_attempts, retry_in,
-                meta = delivery.metadata.log_field(), "{event}");
+            log_failure(delivery, &failure, &transition);
         }
         transition
     }
@@ -563,4 +594,46 @@ impl Executor {
         }
         self.worker.leases.cancellation(&delivery.lease).map(|reason| Transition::Cancelled { reason })
     }
+}
+
+/// Returns the timeout of a batch, or `None` if one of its tasks has none. The longest applies, so that the short timeout
+/// of one task does not end the others.
+fn longest_timeout(members: &[Member]) -> Option<Duration> {
+    let mut longest = Duration::ZERO;
+    for member in members {
+        longest = longest.max(member.delivery.policy.timeout?);
+    }
+    Some(longest)
+}
+
+/// Creates the span of an attempt, and logs its start.
+fn begin_span(task: &'static str, delivery: &Delivery) -> tracing::Span {
+    let lease = &delivery.lease;
+    // The span has the level `ERROR`, so that log filters keep it.
+    let span = tracing::error_span!(target: "dtq::attempt", "attempt", task,
+        id = %lease.task_id, attempt = lease.attempt, queue = %lease.task_id.queue(),
+        meta = delivery.metadata.log_field(), otel.name = Empty, otel.kind = Empty);
+    traces::attempt_begins(&span, task, delivery);
+    tracing::debug!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt,
+        meta = delivery.metadata.log_field(), "started");
+    span
+}
+
+fn log_failure(delivery: &Delivery, failure: &Failure, transition: &Transition) {
+    let lease = &delivery.lease;
+    let retry_in = match transition {
+        Transition::Retry { delay, .. }
+        | Transition::RateLimited { delay, .. }
+        | Transition::Postpone { delay, .. } => Some(format_millis(*delay).to_string()),
+        _ => None,
+    };
+    let event = match (failure.kind, transition) {
+        (ErrorKind::MissingKey, _) => "task postponed: an encryption key is missing",
+        (_, Transition::Postpone { .. }) => "task postponed: this worker cannot decode it",
+        (_, Transition::RateLimited { .. }) => "task postponed: it was rate limited",
+        _ => "attempt failed",
+    };
+    tracing::warn!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt, error = ?failure.message,
+        kind = failure.kind.as_str(), max_attempts = delivery.policy.max_attempts, retry_in,
+        meta = delivery.metadata.log_field(), "{event}");
 }

@@ -48,7 +48,7 @@ async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<F
     let mut received = Vec::new();
 
     while !backlog.is_done() {
-        let may_stall = is_cluster && backlog.holds_capacity();
+        let may_stall = is_cluster && backlog.uses_capacity();
         tokio::select! {
             biased;
             Some(count) = calls.next() => backlog.mark_settled(count),
@@ -99,17 +99,21 @@ impl Backlog {
     fn next_batch(&mut self, calls_in_flight: usize) -> Option<Vec<Settlement>> {
         let size = self.unsent.len().min(BATCH);
         let max_calls = if size == BATCH { MAX_CALLS } else { 1 };
-        (size > 0 && calls_in_flight < max_calls).then(|| self.unsent.drain(..size).collect())
+        if size == 0 || calls_in_flight >= max_calls {
+            return None;
+        }
+        Some(self.unsent.drain(..size).collect())
     }
 
     /// Records that a call has settled `count` attempts, and frees their capacity.
     fn mark_settled(&mut self, count: usize) {
         self.unsettled -= count;
-        let kept = self.permits.len().min(self.unsettled);
-        capacity::free(self.permits.drain(kept..));
+        // There can be fewer permits than attempts: the tasks of a batch have none, and a stall frees them early.
+        let still_needed = self.permits.len().min(self.unsettled);
+        capacity::free(self.permits.drain(still_needed..));
     }
 
-    fn holds_capacity(&self) -> bool {
+    fn uses_capacity(&self) -> bool {
         !self.permits.is_empty()
     }
 
@@ -133,7 +137,9 @@ async fn settle(worker: &WorkerState, settlements: Vec<Settlement>) -> usize {
             worker.settlement_failed.fetch_or(rejected, Ordering::AcqRel);
         }
     }
-    settlements.iter().for_each(|settlement| worker.leases.remove(&settlement.delivery.lease));
+    for settlement in &settlements {
+        worker.leases.remove(&settlement.delivery.lease);
+    }
     settlements.len()
 }
 

@@ -12,11 +12,12 @@ use std::time::Duration;
 use dtq_core::store::ClaimReply;
 use tokio::time::Instant;
 
-/// The maximum number of idle queues that one round looks up. If there are more, they take turns.
+/// The maximum number of idle queues that one round looks up. If there are more, later rounds continue with the rest.
 /// [`QueueOrder::Strict`](crate::QueueOrder::Strict) documents this number.
 const MAX_IDLE_QUEUES: usize = 32;
 
-/// The number of idle queues that a poll claims from, in turn. It only looks up the others, so its calls do not grow with their number.
+/// The number of idle queues that a poll claims from; the next poll continues after them. A poll only looks up the
+/// others, so its calls do not grow with the number of queues.
 const CLAIMS_PER_POLL: usize = 2;
 
 /// The maximum number of due times that a worker hands over at once. Each costs several calls, and the tasks of the others start
@@ -33,7 +34,7 @@ enum Work {
     Unknown,
     /// The last claim failed. Every round repeats it, after a pause if there is no other work.
     Failed,
-    /// Suspects can start when the worker holds no reclaimed task. The loop waits for that, and every round claims from the queue.
+    /// Suspects can start when the worker owns no reclaimed task. The loop waits for that, and every round claims from the queue.
     Suspects,
     /// The loop claims from the queue as soon as it has capacity.
     Ready,
@@ -53,7 +54,7 @@ pub(super) struct QueueActivity {
 
 impl QueueActivity {
     /// Returns the state after a claim. `has_more`: the loop has its own reason to claim again at once. `awaits_isolation`: the
-    /// worker could start a suspect if it held no reclaimed task.
+    /// worker could start a suspect if it owned no reclaimed task.
     pub(super) fn after_claim(claimed: &ClaimReply, has_more: bool, awaits_isolation: bool) -> Self {
         let work = if claimed.more || has_more {
             Work::Ready
@@ -130,15 +131,15 @@ impl Activity {
         if self.next_poll <= now {
             self.next_poll = now + self.poll_interval;
             // A claim also removes expired records, so each queue gets one from time to time.
-            self.poll_from = self.mark_next(self.poll_from, Work::Ready);
+            self.poll_from = self.mark_next(self.poll_from, Work::Ready, CLAIMS_PER_POLL);
             self.look_up_all();
         } else if !follows_wait {
-            self.lookup_from = self.mark_next(self.lookup_from, Work::Unknown);
+            self.lookup_from = self.mark_next(self.lookup_from, Work::Unknown, MAX_IDLE_QUEUES);
         }
         if self.is_strict {
             // An earlier queue may have tasks even after a wait: its notification may be next, or another worker has taken it.
             let last = self.queues.iter().rposition(|queue| queue.needs_threads || !queue.has_no_known_work());
-            self.mark(0..last.unwrap_or(0), Work::Unknown);
+            self.mark(0..last.unwrap_or(0), Work::Unknown, MAX_IDLE_QUEUES);
         }
 
         let visit = |(position, queue): (usize, &QueueActivity)| Visit {
@@ -155,23 +156,32 @@ impl Activity {
             .collect()
     }
 
-    /// Marks the first few of these queues that have no known work. Returns the last of them.
-    fn mark(&mut self, positions: impl Iterator<Item = usize>, work: Work) -> Option<usize> {
+    /// Sets `work` for the first `count` of these queues that have no known work. Returns the position of the last one.
+    fn mark(&mut self, positions: impl Iterator<Item = usize>, work: Work, count: usize) -> Option<usize> {
         let idle = positions.filter(|&position| self.queues[position].has_no_known_work());
-        let count = if work == Work::Ready { CLAIMS_PER_POLL } else { MAX_IDLE_QUEUES };
         let idle: Vec<_> = idle.take(count).collect();
-        idle.iter().for_each(|&position| self.queues[position].work = work);
+        for &position in &idle {
+            self.queues[position].work = work;
+        }
         idle.last().copied()
     }
 
-    /// Marks the queues whose turn it is, and returns where the next turn begins.
-    fn mark_next(&mut self, from: usize, work: Work) -> usize {
-        self.mark((from..self.queues.len()).chain(0..from), work).map_or(from, |last| last + 1)
+    /// Like [`Self::mark`], but begins at `from` and wraps around. Returns where the next call should begin.
+    fn mark_next(&mut self, from: usize, work: Work, count: usize) -> usize {
+        let positions = (from..self.queues.len()).chain(0..from);
+        match self.mark(positions, work, count) {
+            Some(last) => last + 1,
+            None => from,
+        }
     }
 
     /// Makes the next round look up all idle queues.
     pub(super) fn look_up_all(&mut self) {
-        self.queues.iter_mut().filter(|queue| queue.work == Work::Idle).for_each(|queue| queue.work = Work::Unknown);
+        for queue in &mut self.queues {
+            if queue.work == Work::Idle {
+                queue.work = Work::Unknown;
+            }
+        }
     }
 
     /// Records a notification.
@@ -195,11 +205,19 @@ impl Activity {
     /// Returns the idle queues with the earliest due times, and marks them as ready. Other workers may rely on this one to
     /// claim at those times, so it hands them over when it has no capacity left. It takes them back with its next claims.
     pub(super) fn take_watched(&mut self) -> Vec<usize> {
-        let watched = self.queues.iter().enumerate().filter(|(_, queue)| queue.work != Work::Ready);
-        let mut watched: Vec<_> = watched.filter_map(|(position, queue)| Some((queue.due?, position))).collect();
+        let mut watched = Vec::new();
+        for (position, queue) in self.queues.iter().enumerate() {
+            if queue.work != Work::Ready
+                && let Some(due) = queue.due
+            {
+                watched.push((due, position));
+            }
+        }
         watched.sort_unstable();
         let earliest: Vec<_> = watched.into_iter().take(MAX_HANDOVERS).map(|(_, position)| position).collect();
-        earliest.iter().for_each(|&position| self.mark_ready(position));
+        for &position in &earliest {
+            self.mark_ready(position);
+        }
         earliest
     }
 
@@ -279,14 +297,14 @@ mod tests {
     }
 
     #[test]
-    fn polls_claim_from_the_queues_in_turn_and_look_up_the_others() {
+    fn polls_claim_from_the_queues_in_rotation_and_look_up_the_others() {
         let mut activity = Activity::new(3, false, Duration::ZERO);
         assert_eq!(round(&mut activity, true), (vec![0, 1], vec![2]));
         assert_eq!(round(&mut activity, true), (vec![0, 2], vec![1]));
     }
 
     #[test]
-    fn busy_rounds_look_up_all_of_a_few_queues_and_take_many_in_turn() {
+    fn busy_rounds_look_up_all_of_a_few_queues_and_take_many_in_rotation() {
         let mut few = idle(3);
         let mut many = idle(65);
         for lookups in [1..33, 33..65, 1..33] {

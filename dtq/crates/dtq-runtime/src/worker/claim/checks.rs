@@ -26,8 +26,9 @@ impl ClaimLoop {
             let positions = 0..self.queues.len();
             let overdue: Vec<_> = positions.filter(|&position| self.queues[position].take_schedule_check()).collect();
             if !overdue.is_empty() && !self.idle.load(Ordering::Relaxed) {
-                let with_work =
-                    self.look_up(overdue, false).await.into_iter().filter(|(_, time)| *time == Some(Duration::ZERO));
+                let lacks_threads = false;
+                let next_work = self.look_up(overdue, lacks_threads).await;
+                let with_work = next_work.into_iter().filter(|(_, time)| *time == Some(Duration::ZERO));
                 self.check_all(with_work.map(|(position, _)| position).collect()).await;
             }
 

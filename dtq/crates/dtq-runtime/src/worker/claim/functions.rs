@@ -24,15 +24,18 @@ pub(super) struct Functions {
     threads: Arc<Semaphore>,
     /// Their names and aliases.
     pub(super) names: Arc<[String]>,
+    /// The same, except for the tasks with `batch`.
     without_batches: Arc<[String]>,
 }
 
 impl Functions {
     /// Returns the functions that claims of this kind can deliver.
     pub(super) fn new(kind: ClaimKind, registry: &Registry, threads: Arc<Semaphore>) -> Self {
-        let names = |selects: fn(&TaskDef) -> bool| {
-            let names = registry.all_names().filter(|_| kind == ClaimKind::Tasks);
-            let names = names.filter(|name| registry.get(name).is_some_and(|task| selects(&task.def)));
+        let names = |selects: fn(&TaskDef) -> bool| -> Arc<[String]> {
+            if kind != ClaimKind::Tasks {
+                return Arc::default();
+            }
+            let names = registry.all_names().filter(|name| registry.get(name).is_some_and(|task| selects(&task.def)));
             names.map(str::to_owned).collect()
         };
         Self { threads, names: names(|def| def.blocking), without_batches: names(needs_thread) }
@@ -53,9 +56,13 @@ impl Functions {
     /// Returns the quota for a claim with these permits; `None` if all its tasks may be plain functions.
     pub(super) fn quota(&self, permits: &Permits) -> Option<Quota> {
         let threads = permits.threads();
-        // Batches that are collected while no thread is free would start together.
+        // The tasks of a batch share one thread, so the quota usually ignores them. They are skipped only while no
+        // thread is free, because batches that are collected meanwhile would start together.
         let names = if threads == 0 { &self.names } else { &self.without_batches };
-        (threads < permits.count() && !names.is_empty()).then(|| Quota { names: names.clone(), max: threads })
+        if threads >= permits.count() || names.is_empty() {
+            return None;
+        }
+        Some(Quota { names: names.clone(), max: threads })
     }
 
     /// Returns a request that is not started.
@@ -68,6 +75,7 @@ impl Functions {
 /// tasks, so that other queues and subscribers cannot starve the loop's functions.
 pub(super) struct ThreadRequest {
     threads: Arc<Semaphore>,
+    /// `Gone` until the request is started, `Future` while it is pending, and `Done` once it is granted.
     permit: MaybeDone<BoxFuture<'static, Option<FunctionPermit>>>,
 }
 

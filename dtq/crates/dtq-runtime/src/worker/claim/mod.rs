@@ -1,4 +1,8 @@
 //! The claim loop. It claims at most as many tasks as the worker has capacity for.
+//!
+//! The loop acquires permits ([`Capacity`]), chooses the queues that may have work ([`activity`]), and claims from them
+//! until the permits are used up. One such pass is a [`round`]. When no queue has ready tasks, the loop waits for a
+//! notification from the store. While it has no capacity, [`checks`] keep schedules and delayed tasks on time.
 
 mod activity;
 mod checks;
@@ -15,7 +19,6 @@ use activity::Activity;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{BATCH, ClaimKind, Result, WaitRequest};
 use functions::{Functions, ThreadRequest};
-use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use queue::Queue;
@@ -64,15 +67,8 @@ impl ClaimLoop {
         let (functions, others): (Vec<_>, Vec<_>) =
             queues().partition(|queue| registry.has_only_functions(queue.name.as_str()));
         let for_functions = capacity.for_functions(executor.worker.slots.functions.clone());
-        let with_workflows = queues().filter(|_| registry.has_workflows()).collect();
-        let loops = [
-            (ClaimKind::Tasks, functions, for_functions),
-            (ClaimKind::Tasks, others, capacity),
-            (ClaimKind::Resumptions, with_workflows, Capacity::for_resumptions()),
-        ];
-        let used = loops.into_iter().filter(|(_, queues, _)| !queues.is_empty());
 
-        let claim_loop = |(kind, queues, capacity)| Self {
+        let claim_loop = |kind: ClaimKind, queues: Vec<Queue>, capacity: Capacity| Self {
             kind,
             executor: executor.clone(),
             observer: CallObserver::new(monitor, &executor.worker.liveness),
@@ -82,7 +78,17 @@ impl ClaimLoop {
             failed_runs: FailedRuns::default(),
             idle: Arc::default(),
         };
-        used.map(claim_loop).collect()
+        let mut loops = Vec::new();
+        if !functions.is_empty() {
+            loops.push(claim_loop(ClaimKind::Tasks, functions, for_functions));
+        }
+        if !others.is_empty() {
+            loops.push(claim_loop(ClaimKind::Tasks, others, capacity));
+        }
+        if registry.has_workflows() && !config.queues.is_empty() {
+            loops.push(claim_loop(ClaimKind::Resumptions, queues().collect(), Capacity::for_resumptions()));
+        }
+        loops
     }
 
     fn worker(&self) -> &WorkerState {
@@ -107,7 +113,11 @@ impl ClaimLoop {
     pub(crate) async fn run(&self) {
         let WorkerState { stopping, can_renew, .. } = self.worker();
         let Some(()) = stopping.run_until_cancelled(can_renew.cancelled()).await else { return };
-        let schedules = OptionFuture::from(self.claims_tasks().then(|| boxed(self.watch_due_work())));
+        let schedules = async {
+            if self.claims_tasks() {
+                boxed(self.watch_due_work()).await;
+            }
+        };
         tokio::join!(boxed(self.claim_tasks()), stopping.run_until_cancelled(schedules));
     }
 
@@ -164,7 +174,7 @@ impl ClaimLoop {
         for (position, _) in self.queues.iter().enumerate().filter(|(_, queue)| queue.redelivery_is_due(now)) {
             is_due = true;
             state.activity.mark_ready(position);
-            // Such a round runs alone.
+            // Such a round runs alone, because the tasks of another pending claim would look lost, too.
             state.max_rounds = 1;
         }
         is_due
@@ -216,23 +226,28 @@ impl ClaimLoop {
         let wait =
             WaitRequest { kind: self.kind, queues, timeout, unknown: self.skipped_names(state.thread.is_started()) };
 
-        // `None` if the store's wait has not returned. It may not even have begun.
+        // Returns the names of the notified queues, or `None` if something else ended the wait. In that case the
+        // store's wait may not even have begun, so the loop may have missed notifications.
         let woken = async {
             tokio::select! {
                 biased;
                 () = state.thread.granted() => Ok(None),
-                () = worker.isolation.free(), if state.activity.has_suspects() => Ok(None),
+                () = worker.isolation.wait_to_claim_suspect(), if state.activity.has_suspects() => Ok(None),
                 waited = worker.store().wait(wait) => waited.map(Some),
             }
         };
 
         let wait = worker.stopping.run_until_cancelled(woken).map(Option::transpose);
         let waited = self.observer.observe_blocking("wait for tasks", timeout, wait).await?;
-        let Some(names) = waited else { return Ok(()) };
+        let Some(names) = waited else {
+            // The worker is stopping.
+            return Ok(());
+        };
 
         let positions =
             names.iter().flatten().filter_map(|name| self.queues.iter().position(|queue| queue.name == *name));
-        state.record_wake_up(positions.collect(), names.is_some() && self.capacity.free() > 0);
+        let follows_wait = names.is_some() && self.capacity.free() > 0;
+        state.record_wake_up(positions.collect(), follows_wait);
         if !self.claims_tasks() && lock(&worker.blocked_at).is_some_and(|at| at.elapsed() < RECENTLY_BLOCKED) {
             tokio::time::sleep(HEAD_START).await;
         }
@@ -245,6 +260,7 @@ struct LoopState {
     outage: Outage,
     /// How many rounds may be pending.
     max_rounds: usize,
+    /// False if concurrent claims could wait for locks in the server.
     may_overlap: bool,
     /// True if the queues are long and rounds may not overlap. Each round should then be as large as possible.
     lingers: bool,
@@ -283,12 +299,16 @@ impl LoopState {
         }
         for &(position, queue) in &round.claims {
             self.activity.record_claim(position, queue);
-            self.notified.iter_mut().for_each(|notified| notified.retain(|&other| other != position));
+            if let Some(notified) = &mut self.notified {
+                notified.retain(|&other| other != position);
+            }
         }
     }
 
     fn record_wake_up(&mut self, notified: Vec<usize>, follows_wait: bool) {
-        notified.iter().for_each(|&position| self.activity.mark_ready(position));
+        for &position in &notified {
+            self.activity.mark_ready(position);
+        }
         self.notified = Some(notified);
         self.follows_wait = follows_wait;
         self.max_rounds = 1;

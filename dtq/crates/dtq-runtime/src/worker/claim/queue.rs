@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::registry::Registry;
 
 /// How often a worker requests a redelivery. It is not part of each claim, because the store then compares all leases
-/// that the worker holds.
+/// that the worker owns.
 const REDELIVERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a worker checks for due schedules while it has no capacity. A run must not wait until a long task ends.
@@ -68,7 +68,8 @@ impl Queue {
         state.has_schedules |= !claimed.due_schedules.is_empty();
         state.schedules_checked = Instant::now();
         state.has_due_tasks = claimed.next_due == Some(Duration::ZERO);
-        if std::mem::replace(&mut state.paused, claimed.paused) != claimed.paused {
+        if state.paused != claimed.paused {
+            state.paused = claimed.paused;
             if claimed.paused {
                 tracing::info!(queue = %self.name, "queue paused; running tasks continue");
             } else {
@@ -110,9 +111,13 @@ impl Queue {
 
     /// Records a successful redelivery request.
     pub(crate) fn redelivered(&self, now: Instant) {
-        let redelivery = &mut lock(&self.state).redelivery;
-        let more = redelivery.take().filter(|redelivery| now < redelivery.until);
-        *redelivery = more.map(|redelivery| Redelivery { next: now + REDELIVERY_INTERVAL, ..redelivery });
+        let mut state = lock(&self.state);
+        let Some(redelivery) = &mut state.redelivery else { return };
+        if now < redelivery.until {
+            redelivery.next = now + REDELIVERY_INTERVAL;
+        } else {
+            state.redelivery = None;
+        }
     }
 }
 

@@ -49,7 +49,7 @@ impl ClaimLoop {
     /// Claims from the queues in `visits` until `permits` are used up, which are at most a batch.
     ///
     /// `redeliver`: also requests tasks whose delivery was lost. No other round may be pending then, because
-    /// the store compares the leases that the worker holds.
+    /// the store compares the leases that the worker owns.
     pub(super) async fn round(&self, mut permits: Permits, mut visits: Vec<Visit>, redeliver: bool) -> Round {
         self.sort(&mut visits);
         let mut round = Round::default();
@@ -61,14 +61,17 @@ impl ClaimLoop {
                 if !visit.needs_lookup {
                     continue;
                 }
-                // Not before now, because the queues with a backlog often use up the permits.
+                // One lookup covers all idle queues. It is sent only when the round reaches the first of them, because
+                // the queues with a backlog often use up the permits before that.
                 if next_work.is_empty() {
                     let idle = visits.iter().filter(|visit| visit.needs_lookup).map(|visit| visit.queue).collect();
                     // Plain functions can be ignored only if the loop requests a thread, because it then looks again.
                     let lacks_threads = permits.threads() == 0 && visits.iter().any(|visit| visit.needs_threads);
                     next_work.extend(self.look_up(idle, lacks_threads).await);
                 }
-                if let Some(&later) = next_work.get(&visit.queue).filter(|time| **time != Some(Duration::ZERO)) {
+                if let Some(&later) = next_work.get(&visit.queue)
+                    && later != Some(Duration::ZERO)
+                {
                     round.lookups.push((visit.queue, later));
                     continue;
                 }
@@ -83,8 +86,8 @@ impl ClaimLoop {
         round
     }
 
-    /// Returns each of these queues with the time until it has work. If the store fails, all may have work. Only their claims
-    /// show whether it works again, because a store that rejects writes still answers a lookup.
+    /// Returns each of these queues with the time until it has work. While the store is failing, all times are zero, so
+    /// that the caller claims. Only a claim shows a recovery, because a store that rejects writes still answers a lookup.
     pub(super) async fn look_up(&self, positions: Vec<usize>, lacks_threads: bool) -> Vec<(usize, Option<Duration>)> {
         let mut times = vec![Some(Duration::ZERO); positions.len()];
         if !self.observer.is_failing() {
@@ -107,8 +110,8 @@ impl ClaimLoop {
         redeliver: bool,
         round: &mut Round,
     ) -> QueueActivity {
-        // A redelivery may return a suspect, too. The guard lasts until the claimed tasks have guards of their own.
         let redeliver = redeliver && queue.redelivery_is_due(Instant::now());
+        // A redelivery may itself return a suspect, so its claim accepts no other one.
         let isolation = if redeliver || !self.claims_tasks() { None } else { self.worker().isolation.try_claim() };
         let accepts_suspect = isolation.is_some();
         let options =
@@ -121,10 +124,12 @@ impl ClaimLoop {
             }
         };
 
-        // If the claim accepted a suspect and got no reclaimed task, the suspects wait for a limit or for a long suspect.
+        // If the claim accepted a suspect and got no reclaimed task, the suspects wait for a limit or for a
+        // long-running suspect. Claiming again as soon as this worker accepts a suspect would be a busy loop.
         let is_limited = accepts_suspect && !claimed.deliveries.iter().any(|delivery| delivery.reclaimed);
         round.needs_threads |= claimed.over_quota;
-        round.has_backlog |= claimed.more && claimed.deliveries.len() >= *self.capacity.overlapping_claims().start();
+        let is_large = claimed.deliveries.len() >= *self.capacity.overlapping_claims().start();
+        round.has_backlog |= claimed.more && is_large;
         self.start(std::mem::take(&mut claimed.deliveries), permits, isolation);
         self.start_runs(&claimed.due_schedules).await;
 
@@ -132,10 +137,13 @@ impl ClaimLoop {
         // a ready task, which this worker may claim next.
         round.is_exhausted = permits.count() == 0;
         let has_more = round.is_exhausted || !claimed.due_schedules.is_empty();
-        QueueActivity::after_claim(&claimed, has_more, claimed.has_suspects && !is_limited)
+        let awaits_isolation = claimed.has_suspects && !is_limited;
+        QueueActivity::after_claim(&claimed, has_more, awaits_isolation)
     }
 
     fn start(&self, deliveries: Vec<Delivery>, permits: &mut Permits, claim: Option<IsolationGuard>) {
+        // The claim's guard must last until the reclaimed tasks have their own, or another claim could accept a suspect
+        // in between. It is dropped before they start, because they would otherwise wait for it.
         let admit = |delivery| self.worker().isolation.admit(delivery, claim.is_some());
         let mut admissions: VecDeque<_> = deliveries.iter().filter(|delivery| delivery.reclaimed).map(admit).collect();
         drop(claim);
@@ -159,28 +167,32 @@ impl ClaimLoop {
         let worker = self.worker();
         let part = worker.manifest.queues.get(&queue.name);
         if self.claims_tasks() {
-            // Otherwise the first claim could exceed the limits.
-            if let Some(part) = part.filter(|part| !part.is_declared()) {
+            // Declare the limits first, or the claim could exceed them.
+            if let Some(part) = part
+                && !part.is_declared()
+            {
                 part.declare(worker.store()).await?;
             }
             failpoint::reach("claim", "before");
         }
 
         // A worker reclaims only what it could run, because the owner may still come back.
-        let may_reclaim = max > 0 && self.claims_tasks() && !worker.isolation.holds_last_chance();
-        let reclaim_until = worker.contact.reclaims_until(&queue.name).filter(|_| may_reclaim);
+        let may_reclaim = max > 0 && self.claims_tasks() && !worker.isolation.owns_last_chance();
+        let reclaim_until = if may_reclaim { worker.contact.reclaims_until(&queue.name) } else { None };
         let claim = Claim {
             kind: self.kind,
             reclaim_until,
-            holding: redeliver.then(|| worker.leases.of_queue(&queue.name)),
+            owned_leases: if redeliver { Some(worker.leases.of_queue(&queue.name)) } else { None },
             unknown: worker.unknown_tasks.names(),
             accepts_suspect,
-            skips_last_chances: accepts_suspect && worker.isolation.holds_suspect(),
+            skips_last_chances: accepts_suspect && worker.isolation.owns_suspect(),
             quota,
             manifest: part.and_then(Part::hash_if_limited),
             ..Claim::new(queue.name.clone(), worker.id.clone(), max, worker.config.lease)
         };
-        let strays = worker.manifest.strays.get(&queue.name).filter(|part| self.claims_tasks() && !part.is_declared());
+        // Checked before the claim, because a declaration that completes meanwhile may not have applied to it.
+        let strays = worker.manifest.strays.get(&queue.name);
+        let undeclared_strays = strays.filter(|part| !part.is_declared());
         let claimed = worker
             .store()
             .claim(claim)
@@ -190,29 +202,19 @@ impl ClaimLoop {
             failpoint::reach("reclaim", "applied");
         }
 
-        match &claimed {
-            Ok(claimed) => {
-                if self.claims_tasks() {
-                    queue.claimed(claimed);
-                }
-                log_lost(&claimed.lost);
-                claimed.lost.iter().for_each(|attempt| worker.counts.lost(attempt));
-                if redeliver {
-                    queue.redelivered(Instant::now());
-                }
-                if let Some(part) = part.filter(|_| !claimed.deliveries.is_empty()) {
-                    part.mark_in_use();
-                }
-                if let Some(part) = part.filter(|_| claimed.needs_manifest) {
-                    part.mark_undeclared();
-                }
-            }
-            Err(error) if error.may_be_applied() => queue.reply_lost(worker.config.lease, Instant::now()),
-            Err(_) => {}
+        if let Err(error) = &claimed
+            && error.may_be_applied()
+        {
+            queue.reply_lost(worker.config.lease, Instant::now());
+        }
+        let mut claimed = claimed?;
+        self.record_reply(queue, part, &claimed);
+        if redeliver {
+            queue.redelivered(Instant::now());
         }
 
-        let mut claimed = claimed?;
-        if let Some(strays) = strays
+        if self.claims_tasks()
+            && let Some(strays) = undeclared_strays
             && let Err(error) = strays.release_unlimited(worker.store(), &mut claimed).await
         {
             tracing::debug!(queue = %queue.name, %error, "tasks could not be released; they are delivered again");
@@ -222,11 +224,32 @@ impl ClaimLoop {
         Ok(claimed)
     }
 
+    /// Records what a successful claim says about its queue, lost attempts and the queue's `part` of the manifest.
+    fn record_reply(&self, queue: &Queue, part: Option<&Part>, claimed: &ClaimReply) {
+        if self.claims_tasks() {
+            queue.claimed(claimed);
+        }
+        log_lost(&claimed.lost);
+        for attempt in &claimed.lost {
+            self.worker().counts.lost(attempt);
+        }
+        let Some(part) = part else { return };
+        if !claimed.deliveries.is_empty() {
+            part.mark_in_use();
+        }
+        if claimed.needs_manifest {
+            part.mark_undeclared();
+        }
+    }
+
     /// Sorts the queues of a round.
     fn sort(&self, visits: &mut Vec<Visit>) {
-        match self.worker().config.order {
+        if !self.claims_tasks() {
             // A busy queue must not starve the workflows of the others.
-            _ if !self.claims_tasks() => fastrand::shuffle(visits),
+            fastrand::shuffle(visits);
+            return;
+        }
+        match self.worker().config.order {
             QueueOrder::Strict => {}
             QueueOrder::Weighted => weighted_shuffle(visits, |visit| self.queues[visit.queue].weight, fastrand::f64),
         }

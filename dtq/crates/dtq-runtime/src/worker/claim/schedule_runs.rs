@@ -17,12 +17,13 @@ pub(crate) type FailedRuns = Mutex<HashSet<ScheduleId>>;
 /// Starts the due runs of a schedule, and logs a failure. The next claim of any worker then returns the schedule again.
 pub(crate) async fn start(store: &dyn Store, due: &DueSchedule, failed: &FailedRuns) {
     let id = &due.schedule.spec.id;
-    match try_start(store, due).await {
-        Ok(()) => drop(lock(failed).remove(id)),
-        Err(error) if lock(failed).insert(id.clone()) => {
-            tracing::warn!(schedule = %id, error, "scheduled run could not be started; retrying");
-        }
-        Err(_) => {}
+    let Err(error) = try_start(store, due).await else {
+        lock(failed).remove(id);
+        return;
+    };
+    let is_first_failure = lock(failed).insert(id.clone());
+    if is_first_failure {
+        tracing::warn!(schedule = %id, error, "scheduled run could not be started; retrying");
     }
 }
 
@@ -59,15 +60,20 @@ async fn try_start(store: &dyn Store, due: &DueSchedule) -> Result<(), String> {
 async fn retry_steps_now(store: &dyn Store, workflow: TaskId) -> Result<(), StoreError> {
     let mut seen = BTreeSet::new();
     let mut workflows = vec![workflow];
-    while let Some(workflow) = workflows.pop().filter(|_| seen.len() < MAX_CHECKED_STEPS) {
+    while seen.len() < MAX_CHECKED_STEPS
+        && let Some(workflow) = workflows.pop()
+    {
         let steps = store.unfinished_steps(&workflow).await?.into_iter().map(|(_, id)| id);
         let budget = MAX_CHECKED_STEPS - seen.len();
         let steps: Vec<_> = steps.filter(|id| seen.insert(id.clone())).take(budget).collect();
         for steps in steps.chunks(BATCH) {
             let mut retrying: BTreeMap<QueueName, Vec<TaskId>> = BTreeMap::new();
             for step in join_boxed(steps.iter().map(|id| store.get(id)).collect::<Vec<_>>()).await {
+                let Some(step) = step? else { continue };
                 // A cleanup does not stand in for a run, so it keeps its attempts.
-                let Some(step) = step?.filter(|step| step.step_kind != Some(StepKind::Cleanup)) else { continue };
+                if step.step_kind == Some(StepKind::Cleanup) {
+                    continue;
+                }
                 if step.policy.workflow {
                     workflows.push(step.id);
                 } else if step.status == Status::Retrying {
@@ -88,6 +94,7 @@ fn compute(due_schedule: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
     let recurrence = Recurrence::from_timing(&schedule.spec.timing)?;
     let spec = &schedule.spec;
 
+    // The earliest run that has not started yet.
     let first = match schedule.next_run_at {
         Some(next) if next <= *now => Some(next),
         // The store returns a schedule before its next run if the clock was set back.
@@ -112,7 +119,7 @@ fn compute(due_schedule: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
     })
 }
 
-/// Returns how many runs may start in one step.
+/// Returns how many runs may start at once.
 fn max_runs(spec: &ScheduleSpec) -> usize {
     if spec.missed == MissedRunPolicy::All { MissedRunPolicy::MAX_RUNS } else { 1 }
 }
@@ -206,7 +213,7 @@ mod tests {
     }
 
     /// Returns the minute of the next run after the clock was set back to `minute`. The latest run was at 05:00.
-    fn next_after_step(timing: &Timing, minute: i64) -> i64 {
+    fn next_after_clock_change(timing: &Timing, minute: i64) -> i64 {
         let mut due = hourly(MissedRunPolicy::All, OverlapPolicy::Allow, minute);
         let last = Timestamp::from_millis(5 * HOUR);
         due.schedule.spec.timing = timing.clone();
@@ -219,9 +226,10 @@ mod tests {
     }
 
     #[test]
-    fn a_small_step_back_repeats_no_run_and_a_large_one_stops_no_schedule() {
+    fn a_small_clock_change_repeats_no_run_and_a_large_one_stops_no_schedule() {
         let cron = |expression: &str| Timing::Cron { expression: expression.into(), zone: "UTC".into() };
-        let next_runs = |timing: Timing| [300, 299, 295, 294, 240, 120].map(|minute| next_after_step(&timing, minute));
+        let next_runs =
+            |timing: Timing| [300, 299, 295, 294, 240, 120].map(|minute| next_after_clock_change(&timing, minute));
         assert_eq!(next_runs(cron("* * * * *")), [301, 301, 301, 295, 241, 121]);
         assert_eq!(next_runs(cron("0 * * * *")), [360, 360, 360, 360, 360, 180]);
         assert_eq!(next_runs(cron("0 5 * * *")), [29 * 60; 6]);

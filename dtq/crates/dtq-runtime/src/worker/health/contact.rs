@@ -39,11 +39,16 @@ impl StoreContact {
     /// caller then renews the queue's leases, because some may have expired during the outage.
     pub(crate) fn heartbeat_at(&self, queue: &QueueName, at: Timestamp) -> bool {
         let mut spans = lock(&self.spans);
-        // If the store's clock went back, this is another server.
-        let continues = |span: &Span| span.latest <= at && at <= span.latest.plus(self.longest_gap());
-        let before = spans.get(queue).copied().filter(continues);
-        spans.insert(queue.clone(), Span { first: before.map_or(at, |span| span.first), latest: at });
-        before.is_none()
+        if let Some(span) = spans.get_mut(queue) {
+            // If the store's clock went back, this is another server.
+            let continues = span.latest <= at && at <= span.latest.plus(self.longest_gap());
+            if continues {
+                span.latest = at;
+                return false;
+            }
+        }
+        spans.insert(queue.clone(), Span { first: at, latest: at });
+        true
     }
 
     /// Ends the contact with a queue after a failed claim or renewal, if the store has locks that heartbeats do not need. Such a
@@ -59,7 +64,7 @@ impl StoreContact {
     pub(crate) fn reclaims_until(&self, queue: &QueueName) -> Option<Timestamp> {
         let Span { first, latest } = *lock(&self.spans).get(queue)?;
         let long_enough = latest.since(first) >= self.heartbeat_timeout.max(RECONNECT_TIME);
-        long_enough.then(|| latest.plus(self.longest_gap()))
+        if long_enough { Some(latest.plus(self.longest_gap())) } else { None }
     }
 
     /// Returns the longest gap between two heartbeats of one contact. After a longer gap, the leases

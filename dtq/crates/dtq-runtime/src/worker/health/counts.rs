@@ -40,7 +40,9 @@ impl AttemptMetrics {
         self.change(delivery.lease.task_id.queue(), task, |counts| {
             counts.waits.record(delivery.claimed_at.since(delivery.ready_at));
             counts.durations.record(time);
-            counts.last_failure = counts.last_failure.max(has_failed.then(|| delivery.claimed_at.plus(time)));
+            if has_failed {
+                counts.last_failure = counts.last_failure.max(Some(delivery.claimed_at.plus(time)));
+            }
         });
     }
 
@@ -61,8 +63,9 @@ impl AttemptMetrics {
             count(counts);
             if let Transition::Succeeded { .. } = transition {
                 counts.last_success = counts.last_success.max(Some(delivery.claimed_at));
-                let retry = (delivery.lease.attempt > 1).then_some(delivery.claimed_at);
-                counts.last_successful_retry = counts.last_successful_retry.max(retry);
+                if delivery.lease.attempt > 1 {
+                    counts.last_successful_retry = counts.last_successful_retry.max(Some(delivery.claimed_at));
+                }
             }
         });
     }
@@ -115,6 +118,8 @@ impl AttemptMetrics {
 fn add(sum: &mut ByTask, more: &ByTask) {
     for (queue, tasks) in more {
         let sum = sum.entry(queue.clone()).or_default();
-        tasks.iter().for_each(|(task, counts)| sum.entry(task.clone()).or_default().add(counts));
+        for (task, counts) in tasks {
+            sum.entry(task.clone()).or_default().add(counts);
+        }
     }
 }

@@ -63,7 +63,7 @@ impl Liveness {
     /// Returns the activity that is stuck, such as `claim tasks`, or `None` if the worker is not stalled.
     pub fn stalled(&self) -> Option<&'static str> {
         let (operation, due) = *lock(&self.calls).pending.values().min_by_key(|(operation, due)| (*due, *operation))?;
-        (due.elapsed() > self.timeout).then_some(operation)
+        if due.elapsed() > self.timeout { Some(operation) } else { None }
     }
 
     /// Records the start of a store call.
@@ -100,14 +100,13 @@ impl Liveness {
         loop {
             tokio::time::sleep(CHECK_INTERVAL.min(self.timeout)).await;
             let stalled = self.stalled();
-            match (std::mem::replace(&mut was_stalled, stalled.is_some()), stalled) {
-                (false, Some(operation)) => {
-                    tracing::error!(operation, timeout = %humantime::format_duration(self.timeout),
+            if !was_stalled && let Some(operation) = stalled {
+                tracing::error!(operation, timeout = %humantime::format_duration(self.timeout),
                     "worker stalled: restart it, and check for handlers that block or hang");
-                }
-                (true, None) => tracing::info!("worker is no longer stalled"),
-                _ => {}
+            } else if was_stalled && stalled.is_none() {
+                tracing::info!("worker is no longer stalled");
             }
+            was_stalled = stalled.is_some();
         }
     }
 }

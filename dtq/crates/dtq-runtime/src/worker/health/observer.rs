@@ -38,7 +38,10 @@ impl CallObserver {
         let _pending = self.liveness.blocking_call(operation, block);
         let result = call.await;
         self.is_failing.store(result.is_err(), Ordering::Relaxed);
-        result.inspect(|_| self.monitor.call_succeeded())
+        if result.is_ok() {
+            self.monitor.call_succeeded();
+        }
+        result
     }
 
     /// Returns true if the latest call failed.

@@ -83,31 +83,44 @@ enum LogLine {
 }
 
 impl State {
-    /// Records a failed call, and returns the line to log.
+    /// Records a failed call, and returns the line to log. `first_of_loop` is true if the loop was not failing before.
     fn fails(&mut self, now: Instant, first_of_loop: bool, reason: Reason) -> Option<LogLine> {
-        let passed = |since: Option<Instant>, time| since.is_none_or(|since| now.duration_since(since) >= time);
-        self.failing += usize::from(first_of_loop);
-        let since = *self.since.get_or_insert(now);
-        let (_, seen_since) = *self.reason.insert(self.reason.filter(|seen| seen.0 == reason).unwrap_or((reason, now)));
-
-        let reminds = passed(self.logged_at, REMINDER_INTERVAL);
-        let line = match self.logged.last() {
-            None => (passed(self.ended_at, MERGE_WINDOW) || reminds || passed(Some(since), MIN_LOGGED_DURATION))
-                .then_some(LogLine::Outage),
-            Some(latest) if *latest == reason => None,
-            // While a store stops or starts, loops see different errors.
-            Some(_) => (passed(Some(seen_since), MIN_LOGGED_DURATION) && (reminds || !self.logged.contains(&reason)))
-                .then_some(LogLine::OtherReason),
-        };
-        if line.is_some() {
-            self.logged.retain(|logged| *logged != reason);
-            self.logged.push(reason);
-            self.logged_at = Some(now);
+        if first_of_loop {
+            self.failing += 1;
         }
-        line
+        let outage_since = *self.since.get_or_insert(now);
+        let reason_since = match self.reason {
+            Some((latest, since)) if latest == reason => since,
+            _ => now,
+        };
+        self.reason = Some((reason, reason_since));
+
+        let is_reminder_due = self.logged_at.is_none_or(|at| now.duration_since(at) >= REMINDER_INTERVAL);
+        let line = if self.logged.is_empty() {
+            let follows_outage = self.ended_at.is_some_and(|at| now.duration_since(at) < MERGE_WINDOW);
+            let is_short = now.duration_since(outage_since) < MIN_LOGGED_DURATION;
+            if follows_outage && is_short && !is_reminder_due {
+                return None;
+            }
+            LogLine::Outage
+        } else {
+            let is_unchanged = self.logged.last() == Some(&reason);
+            // While a store stops or starts, loops see different errors for a moment.
+            let is_short = now.duration_since(reason_since) < MIN_LOGGED_DURATION;
+            let is_repetition = self.logged.contains(&reason) && !is_reminder_due;
+            if is_unchanged || is_short || is_repetition {
+                return None;
+            }
+            LogLine::OtherReason
+        };
+
+        self.logged.retain(|logged| *logged != reason);
+        self.logged.push(reason);
+        self.logged_at = Some(now);
+        Some(line)
     }
 
-    /// Records a successful call. If it ends a logged outage, returns when the outage began.
+    /// Records that a failing loop works again. If that ends a logged outage, returns when the outage began.
     fn works(&mut self, now: Instant) -> Option<Instant> {
         self.failing = self.failing.saturating_sub(1);
         if self.failing > 0 {
@@ -117,9 +130,13 @@ impl State {
         self.reason = None;
         self.sources.clear();
         let since = self.since.take();
-        let logged = !std::mem::take(&mut self.logged).is_empty();
-        self.unlogged = if logged { 0 } else { self.unlogged.saturating_add(1) };
-        since.filter(|_| logged)
+        if self.logged.is_empty() {
+            self.unlogged = self.unlogged.saturating_add(1);
+            return None;
+        }
+        self.logged.clear();
+        self.unlogged = 0;
+        since
     }
 }
 
@@ -129,6 +146,7 @@ pub(crate) struct Outage {
     what: &'static str,
     subscriber: Option<&'static str>,
     shared_outage: Arc<SharedOutage>,
+    /// The number of calls that have failed in a row.
     tries: u32,
 }
 
@@ -174,14 +192,22 @@ impl Outage {
         let mut state = lock(&self.shared_outage.0);
         let line = state.fails(Instant::now(), self.tries == 0, error.into());
         // A transient error concerns the whole server, not one subscriber.
-        let source = error.node().or(self.subscriber.filter(|_| !error.is_transient()));
-        let is_new = !state.logged.is_empty() && source.is_some_and(|source| state.sources.insert(source.to_owned()));
-        line.or(is_new.then_some(LogLine::OtherSource))
+        let subscriber = if error.is_transient() { None } else { self.subscriber };
+        if !state.logged.is_empty()
+            && let Some(source) = error.node().or(subscriber)
+        {
+            let is_new_source = state.sources.insert(source.to_owned());
+            if is_new_source && line.is_none() {
+                return Some(LogLine::OtherSource);
+            }
+        }
+        line
     }
 
     fn log(&self, error: &StoreError) {
         let line = self.line_for(error);
-        let unlogged_outages = Some(lock(&self.shared_outage.0).unlogged).filter(|&count| count > 0);
+        let unlogged = lock(&self.shared_outage.0).unlogged;
+        let unlogged_outages = if unlogged > 0 { Some(unlogged) } else { None };
         let operation = self.what;
         let subscriber = self.subscriber;
         match line {
@@ -209,10 +235,11 @@ impl Outage {
 
     /// Ends this loop's part of the outage. If that ends a logged outage, returns when it began.
     fn leave(&mut self) -> Option<Instant> {
-        match std::mem::take(&mut self.tries) {
-            0 => None,
-            _ => lock(&self.shared_outage.0).works(Instant::now()),
+        if self.tries == 0 {
+            return None;
         }
+        self.tries = 0;
+        lock(&self.shared_outage.0).works(Instant::now())
     }
 }
 

@@ -37,7 +37,7 @@ struct WorkerStatus {
 struct LoopStatus {
     /// True after the first successful call.
     begun: bool,
-    /// When the first call started after the last successful one.
+    /// When the first call after the last successful one was due to return.
     trying_since: Option<Instant>,
 }
 
@@ -68,7 +68,7 @@ impl Readiness {
             // Started calls do not wake this loop. A call that starts now ends the readiness after the
             // threshold at the earliest.
             let latest = Instant::now() + self.threshold;
-            let next_check = status.ready_until(self.threshold).filter(|_| ready).unwrap_or(latest);
+            let next_check = if ready { status.ready_until(self.threshold).unwrap_or(latest) } else { latest };
             // An error means that the sender is gone. It has set `stopped` before.
             let _ = tokio::time::timeout_at(next_check, self.status.changed()).await;
         }

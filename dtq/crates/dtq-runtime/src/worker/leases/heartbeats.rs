@@ -98,11 +98,13 @@ impl Sender<'_> {
         let reply = self.store.heartbeat(Heartbeat { scope, manifest: Some(worker.manifest.hash.clone()) }).await?;
 
         for queue in self.scope.queues() {
+            let is_new_contact = worker.contact.heartbeat_at(queue, reply.now);
             // The store may be reachable only for a moment: renew the leases now.
-            if worker.contact.heartbeat_at(queue, reply.now) || follows_failure {
+            if is_new_contact || follows_failure {
                 worker.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
             }
         }
+        // Firing this token lets the claim loops start.
         worker.can_renew.cancel();
         if reply.needs_manifest || !self.parts().all(Part::is_declared) {
             self.manifest_needed.notify_one();
@@ -110,18 +112,23 @@ impl Sender<'_> {
         Ok(())
     }
 
+    /// Returns the parts of the manifest that this scope keeps declared.
     fn parts(&self) -> impl Iterator<Item = &Part> {
         let manifest = &self.worker.manifest;
         let of_queues = self.scope.queues().iter().filter_map(|queue| manifest.queues.get(queue));
-        let has_registry = !matches!(self.scope, Scope::Queue(_));
         let strays = self.scope.queues().iter().filter_map(|queue| manifest.strays.get(queue));
-        of_queues.chain(strays.filter(|part| part.is_declared())).chain(has_registry.then_some(&manifest.definitions))
+        let definitions = match self.scope {
+            Scope::Store(_) | Scope::Registry => Some(&manifest.definitions),
+            Scope::Queue(_) => None,
+        };
+        of_queues.chain(strays.filter(|part| part.is_declared())).chain(definitions)
     }
 
     /// Declares the manifest whenever it is needed. This is a separate loop, so that many queues cannot delay a heartbeat.
     async fn keep_declaring(&self) {
         let mut outage = self.worker.outage("declare tasks");
         let mut failed = Vec::new();
+        // The pause before the failed parts are declared again.
         let mut retry = None;
         loop {
             let parts: Vec<_> = tokio::select! {
@@ -133,7 +140,9 @@ impl Sender<'_> {
             let results = join_boxed(parts.iter().map(|part| part.declare(self.store))).await;
             for (part, result) in parts.into_iter().zip(results) {
                 if let Err(error) = result {
-                    retry.get_or_insert_with(|| outage.record_failure(&error));
+                    if retry.is_none() {
+                        retry = Some(outage.record_failure(&error));
+                    }
                     failed.push(part);
                 }
             }

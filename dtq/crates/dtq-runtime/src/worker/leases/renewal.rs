@@ -1,7 +1,6 @@
-//! Renews leases and sends heartbeats and counts in a thread of its own.
+//! Renews leases and sends heartbeats and counts in a thread of its own, so that handlers that block the main runtime
+//! cannot let a lease expire. The thread also sends reports, watches for cancellations, and runs periodic cleanups.
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +9,8 @@ use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, join_boxed};
 use dtq_core::store::{BATCH, CancellationQuery, RenewOutcome, Renewal, Result, Store, sampling};
 use dtq_core::types::{Lease, QueueName};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -79,6 +80,7 @@ async fn renew(worker: &WorkerState, store: &dyn Store) {
     let age = worker.config.lease / 4;
     // Each queue has its own renewal, so that the outage of one cannot let the leases of others expire.
     let mut renewals = FuturesUnordered::new();
+    // The queues with a pending renewal.
     let mut busy = HashSet::new();
     loop {
         tokio::select! {
@@ -161,7 +163,7 @@ impl WorkerState {
                 match answer {
                     RenewOutcome::Renewed => {}
                     RenewOutcome::CancelRequested(reason) => self.leases.cancel(lease, reason),
-                    // Usually the task was just settled. The lease is lost only if this worker still holds it.
+                    // Usually the task was just settled. The lease is lost only if this worker still owns it.
                     RenewOutcome::Lost => self.leases.lost(lease),
                 }
             }

@@ -12,7 +12,7 @@ use crate::worker::by_queue::by_queue;
 use crate::worker::health::outage::Outage;
 use crate::worker::health::supervise::catch_panic;
 use crate::worker::state::WorkerState;
-use crate::worker::state::leases::HeldLeases;
+use crate::worker::state::leases::OwnedLeases;
 
 /// The pause between two calls, unless an attempt waits for its report.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -62,7 +62,7 @@ async fn run_queue(worker: &WorkerState, store: &dyn Store, mut attempts: mpsc::
     }
 }
 
-async fn send_batch(store: &dyn Store, leases: &HeldLeases, batch: Vec<Arc<ReportBuffer>>, outage: &mut Outage) {
+async fn send_batch(store: &dyn Store, leases: &OwnedLeases, batch: Vec<Arc<ReportBuffer>>, outage: &mut Outage) {
     let taken = batch.into_iter().map(|reports| {
         let (report, revision) = reports.take();
         (report, Sent { reports, revision })
@@ -85,15 +85,15 @@ async fn send_batch(store: &dyn Store, leases: &HeldLeases, batch: Vec<Arc<Repor
 /// already has.
 async fn send(
     store: &dyn Store,
-    leases: &HeldLeases,
+    leases: &OwnedLeases,
     reports: &[Report],
     sent: &[Sent],
     outage: &mut Outage,
 ) -> Result<()> {
     let call = || leases.unless_superseded(reports, |report| &report.lease, false, |current| store.report(current));
     let answers = outage.until_answered(call).await?;
-    for (sent, kept) in sent.iter().zip(answers) {
-        sent.answer(if kept { SendResult::Stored } else { SendResult::Lost });
+    for (sent, is_stored) in sent.iter().zip(answers) {
+        sent.answer(if is_stored { SendResult::Stored } else { SendResult::Lost });
     }
     Ok(())
 }

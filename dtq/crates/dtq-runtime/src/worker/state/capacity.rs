@@ -94,13 +94,13 @@ impl Capacity {
 
     /// Waits for `min` permits, and takes all free ones up to `max`. Cancel safe.
     pub(crate) async fn acquire(&self, min: usize, max: usize) -> Option<Permits> {
-        // Functions of other queues may take a permit between these two steps.
+        // `try_acquire` can still fail, because functions of other queues may take a permit after the check.
         if self.free() >= min
             && let Some(permits) = self.try_acquire(max)
         {
             return Some(permits);
         }
-        // These are kept while it waits for the rest, because another claim loop may take all permits that become free.
+        // Queue for the permits instead of trying again later, because another claim loop may take all that become free.
         let mut permits = self.wait_for(u32::try_from(min).ok()?).await?;
         // Let other tasks that end now free their permits, too.
         tokio::task::yield_now().await;
@@ -134,7 +134,10 @@ impl Capacity {
 
     /// Takes the free permits, up to `max`. Returns `None` if there are none.
     pub(crate) fn try_acquire(&self, max: usize) -> Option<Permits> {
-        let count = u32::try_from(self.free().min(max)).ok().filter(|&count| count > 0)?;
+        let count = u32::try_from(self.free().min(max)).ok()?;
+        if count == 0 {
+            return None;
+        }
         let try_acquire = |permits: &Arc<Semaphore>| permits.clone().try_acquire_many_owned(count).ok();
         let functions = match &self.functions {
             Some(functions) => Some(try_acquire(functions)?),
@@ -163,10 +166,10 @@ impl Permits {
 
     /// Adds permits for plain functions.
     pub(crate) fn add_threads(&mut self, more: Option<FunctionPermit>) {
-        match (&mut self.functions, more) {
-            (Some(functions), Some(more)) => functions.merge(more),
-            (None, more) => self.functions = more,
-            (Some(_), None) => {}
+        let Some(more) = more else { return };
+        match &mut self.functions {
+            Some(functions) => functions.merge(more),
+            None => self.functions = Some(more),
         }
     }
 
@@ -174,12 +177,13 @@ impl Permits {
     pub(crate) fn split(&mut self, needs_thread: bool) -> Option<Self> {
         let running = self.running.split(1)?;
         let unsettled = self.unsettled.split(1)?;
-        let functions = self.functions.as_mut().filter(|_| needs_thread).and_then(|functions| functions.split(1));
+        let functions =
+            if needs_thread && let Some(functions) = &mut self.functions { functions.split(1) } else { None };
         Some(Self { running, unsettled, functions })
     }
 }
 
-/// Frees the permits of settled tasks in one step for each semaphore, so that a claim loop wakes once.
+/// Frees the permits of settled tasks in one call for each semaphore, so that a claim loop wakes once.
 pub(crate) fn free(permits: impl Iterator<Item = UnsettledPermit>) {
     let mut merged: Vec<UnsettledPermit> = Vec::new();
     for permit in permits {
@@ -238,11 +242,11 @@ mod tests {
         let capacity = capacity(2, 2);
         let functions = capacity.for_functions(Arc::new(Semaphore::new(1)));
         let all = capacity.try_acquire(2).unwrap();
-        let mut waiting = Box::pin(functions.acquire(1, 2));
-        assert!((&mut waiting).now_or_never().is_none());
+        let mut pending = Box::pin(functions.acquire(1, 2));
+        assert!((&mut pending).now_or_never().is_none());
         drop(all);
         assert_eq!(capacity.try_acquire(2).unwrap().count(), 1);
-        assert_eq!(waiting.await.unwrap().count(), 1);
+        assert_eq!(pending.await.unwrap().count(), 1);
     }
 
     #[tokio::test]

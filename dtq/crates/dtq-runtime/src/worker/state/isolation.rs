@@ -1,12 +1,16 @@
-//! Isolates [suspects](dtq_core::types::Delivery::suspect). A worker claims one only while it holds no reclaimed task, which
-//! could be the poison task that both were lost with. A suspect message of a subscriber takes a guard, too.
+//! Keeps a poison task, which crashes its worker, from using up the attempts of other tasks.
 //!
-//! The worker cannot claim several suspects and run them one after the other, because a crash costs each claimed task
-//! an attempt.
+//! A crash costs every claimed task an attempt, and does not show which of them caused it. So the worker runs the
+//! [suspects](Delivery::suspect) apart from each other. It must also claim them one at a time, because a claimed task
+//! loses its attempt even if it has not started. The rules are:
 //!
-//! These rules apply only during a task's *probation*. Those for a [last chance](Delivery::last_chance) have no time limit: the worker
-//! claims one only while it holds no suspect, and then reclaims nothing and starts no reclaimed task until it ends. A pending claim
-//! may already hold a last chance, so reclaimed tasks also wait for its reply.
+//! - A reclaimed task is on *probation* until it ends or has run long enough to be trusted. Meanwhile the worker claims
+//!   no suspect, because the reclaimed task could be the poison task. A subscriber's suspect message counts, too.
+//! - A [last chance](Delivery::last_chance) is a suspect that another crash would fail permanently. The worker claims one
+//!   only while it owns no suspect. Until the last chance ends, it reclaims nothing and starts no reclaimed task.
+//! - A pending claim that accepts a suspect may return a last chance, so reclaimed tasks also wait for its reply.
+//!
+//! Each such task, message and claim has an [`IsolationGuard`], and the rules are conditions on the numbers of guards.
 
 use std::time::Duration;
 
@@ -66,6 +70,7 @@ impl Guards {
 #[derive(Debug)]
 pub(crate) struct IsolationGuard {
     guards: watch::Sender<Guards>,
+    /// What this guard adds to the counts: 0 or 1 in each field.
     share: Guards,
     since: Instant,
 }
@@ -91,11 +96,10 @@ impl Isolation {
             last_chances: delivery.last_chance.into(),
         };
         let is_alone = |guards: &Guards| guards.suspects == 0 && (was_expected || guards.on_probation == 0);
-        match self.try_guard(share, |guards| !delivery.last_chance || is_alone(guards)) {
-            Some(guard) if delivery.last_chance => Admission::Start(Some(guard)),
-            Some(guard) => Admission::Reclaimed(guard),
-            None => Admission::Refuse,
-        }
+        let Some(guard) = self.try_guard(share, |guards| !delivery.last_chance || is_alone(guards)) else {
+            return Admission::Refuse;
+        };
+        if delivery.last_chance { Admission::Start(Some(guard)) } else { Admission::Reclaimed(guard) }
     }
 
     /// Returns the guard of a claim that accepts a suspect, or `None` if the worker may not claim one.
@@ -110,6 +114,7 @@ impl Isolation {
         self.try_guard(Guards { on_probation: 1, suspects: 1, ..Guards::default() }, Guards::may_start_suspect)
     }
 
+    /// Returns a guard if the current counts permit it. The check and the increment are atomic.
     fn try_guard(&self, share: Guards, is_permitted: impl FnOnce(&Guards) -> bool) -> Option<IsolationGuard> {
         let is_granted = self.guards.send_if_modified(|guards| {
             let is_permitted = is_permitted(guards);
@@ -118,14 +123,17 @@ impl Isolation {
             }
             is_permitted
         });
-        is_granted.then(|| IsolationGuard { guards: self.guards.clone(), share, since: Instant::now() })
+        if !is_granted {
+            return None;
+        }
+        Some(IsolationGuard { guards: self.guards.clone(), share, since: Instant::now() })
     }
 
-    pub(crate) fn holds_suspect(&self) -> bool {
+    pub(crate) fn owns_suspect(&self) -> bool {
         self.guards.borrow().suspects > 0
     }
 
-    pub(crate) fn holds_last_chance(&self) -> bool {
+    pub(crate) fn owns_last_chance(&self) -> bool {
         self.guards.borrow().last_chances > 0
     }
 
@@ -140,7 +148,7 @@ impl Isolation {
     }
 
     /// Waits until the worker may claim a suspect.
-    pub(crate) async fn free(&self) {
+    pub(crate) async fn wait_to_claim_suspect(&self) {
         self.wait_for(Guards::may_claim_suspect).await;
     }
 
@@ -171,13 +179,13 @@ mod tests {
     use dtq_core::types::Lease;
 
     use super::*;
-    use crate::worker::state::leases::HeldLeases;
+    use crate::worker::state::leases::OwnedLeases;
 
     #[test]
     fn a_running_task_keeps_suspects_waiting_until_its_probation_ends() {
         for (is_suspect, probation) in [(false, PROBATION), (true, SUSPECT_PROBATION)] {
             let isolation = Isolation::default();
-            let leases = HeldLeases::default();
+            let leases = OwnedLeases::default();
             let began = Instant::now();
             let lease =
                 Lease { task_id: "default:5-1000-0".parse().unwrap(), attempt: 3, token: String::new(), grant: 0 };
@@ -188,7 +196,7 @@ mod tests {
             assert!(isolation.try_claim().is_none() && isolation.try_start_message().is_none());
             leases.take_due(Duration::ZERO, Instant::now() + probation, &Default::default());
             assert!(isolation.try_claim().is_some());
-            assert_eq!(isolation.holds_suspect(), is_suspect);
+            assert_eq!(isolation.owns_suspect(), is_suspect);
         }
     }
 

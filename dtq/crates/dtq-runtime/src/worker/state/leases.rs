@@ -1,4 +1,10 @@
 //! The leases of the running tasks. The renewal thread renews them and cancels the handlers of lost ones.
+//!
+//! A cancellation also takes effect through a renewal: when the worker learns of a request, it renews that lease at once,
+//! and the store's reply says whether to cancel the handler.
+//!
+//! A Redis failover can lose a claim and deliver the same entry again. Both leases then have the same
+//! [grant](Lease::grant), and the later one *supersedes* the earlier one.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, HashSet};
@@ -16,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::worker::state::isolation::IsolationGuard;
 
 #[derive(Debug)]
-struct HeldLease {
+struct OwnedLease {
     lease: Lease,
     /// The task's name and the start of its attempt; `None` if the worker does not know the task.
     started: Option<(&'static str, Timestamp)>,
@@ -29,9 +35,9 @@ struct HeldLease {
     isolation: Option<IsolationGuard>,
 }
 
-/// All held leases.
+/// The leases that a worker owns.
 #[derive(Debug, Default)]
-pub(crate) struct HeldLeases {
+pub(crate) struct OwnedLeases {
     state: Mutex<State>,
     /// Notified when the first lease is added.
     first_added: Notify,
@@ -48,30 +54,30 @@ type FixedHasher = BuildHasherDefault<DefaultHasher>;
 struct State {
     /// The latest lease of each grant. A task can have two grants here: after a snooze, it may be claimed again before this worker
     /// has removed the first lease.
-    leases: HashMap<u64, HeldLease, FixedHasher>,
+    leases: HashMap<u64, OwnedLease, FixedHasher>,
     /// Tasks whose cancellation was requested, and when. The reply of the claim that delivers one may still be pending.
     cancelled: HashMap<TaskId, Instant>,
 }
 
 impl State {
-    fn get(&mut self, lease: &Lease) -> Option<&mut HeldLease> {
-        self.leases.get_mut(&lease.grant).filter(|held| held.lease == *lease)
+    fn get(&mut self, lease: &Lease) -> Option<&mut OwnedLease> {
+        self.leases.get_mut(&lease.grant).filter(|owned| owned.lease == *lease)
     }
 
-    fn remove(&mut self, lease: &Lease) -> Option<HeldLease> {
+    fn remove(&mut self, lease: &Lease) -> Option<OwnedLease> {
         self.get(lease)?;
         self.leases.remove(&lease.grant)
     }
 
     fn all(&self) -> impl Iterator<Item = &Lease> {
-        self.leases.values().map(|held| &held.lease)
+        self.leases.values().map(|owned| &owned.lease)
     }
 }
 
 /// An upper bound for the time until the reply of a claim arrives.
 const MAX_CLAIM_TIME: Duration = Duration::from_secs(30);
 
-impl HeldLeases {
+impl OwnedLeases {
     /// Adds a lease, and returns the cancellation token for its handler.
     ///
     /// An earlier lease with the same [grant](Lease::grant) is superseded, and its handler is cancelled.
@@ -83,12 +89,15 @@ impl HeldLeases {
     ) -> CancellationToken {
         let token = CancellationToken::new();
         let mut state = lock(&self.state);
-        let renewed = Some(Instant::now()).filter(|_| !state.cancelled.contains_key(&lease.task_id));
-        if renewed.is_none() {
+        let renewed = if state.cancelled.contains_key(&lease.task_id) {
+            // The cancellation request arrived before the reply to the claim.
             self.urgent.notify_one();
-        }
-        let held = HeldLease { lease, started, renewed, token: token.clone(), cancelled: None, isolation };
-        if let Some(superseded) = state.leases.insert(held.lease.grant, held) {
+            None
+        } else {
+            Some(Instant::now())
+        };
+        let owned = OwnedLease { lease, started, renewed, token: token.clone(), cancelled: None, isolation };
+        if let Some(superseded) = state.leases.insert(owned.lease.grant, owned) {
             superseded.token.cancel();
             self.cancellations.send_replace(());
         }
@@ -101,7 +110,11 @@ impl HeldLeases {
     /// Requests the renewal of these leases at once, because the reply says whether the task was cancelled.
     pub(crate) fn renew_at_once(&self, which: impl Fn(&Lease) -> bool) {
         let mut state = lock(&self.state);
-        state.leases.values_mut().filter(|held| which(&held.lease)).for_each(|held| held.renewed = None);
+        for owned in state.leases.values_mut() {
+            if which(&owned.lease) {
+                owned.renewed = None;
+            }
+        }
         self.urgent.notify_one();
     }
 
@@ -117,7 +130,7 @@ impl HeldLeases {
         self.renew_at_once(|lease| tasks.contains(&lease.task_id));
     }
 
-    /// Waits until a lease must be renewed at once. For one caller.
+    /// Waits until a lease must be renewed at once. Only one caller may wait at a time.
     pub(crate) async fn urgent(&self) {
         self.urgent.notified().await;
     }
@@ -126,16 +139,20 @@ impl HeldLeases {
     /// renews them now.
     pub(crate) fn take_due(&self, age: Duration, now: Instant, except: &HashSet<QueueName>) -> Vec<Lease> {
         let mut state = lock(&self.state);
-        let due = |held: &HeldLease| held.renewed.is_none_or(|renewed| now - renewed >= age);
-        let due = state.leases.values_mut().filter(|held| due(held) && !except.contains(held.lease.task_id.queue()));
-        due.map(|held| {
-            held.renewed = Some(now);
-            if let Some(guard) = &mut held.isolation {
+        let mut due = Vec::new();
+        for owned in state.leases.values_mut() {
+            let is_due = owned.renewed.is_none_or(|renewed| now - renewed >= age);
+            if !is_due || except.contains(owned.lease.task_id.queue()) {
+                continue;
+            }
+            owned.renewed = Some(now);
+            // A probation has no timer of its own, so it ends with a renewal.
+            if let Some(guard) = &mut owned.isolation {
                 guard.check_probation(now);
             }
-            held.lease.clone()
-        })
-        .collect()
+            due.push(owned.lease.clone());
+        }
+        due
     }
 
     /// Removes a settled lease.
@@ -168,22 +185,22 @@ impl HeldLeases {
     }
 
     fn is_superseded(&self, lease: &Lease) -> bool {
-        lock(&self.state).leases.get(&lease.grant).is_some_and(|held| held.lease != *lease)
+        lock(&self.state).leases.get(&lease.grant).is_some_and(|owned| owned.lease != *lease)
     }
 
     /// Cancels the handler of a task whose cancellation was requested.
     pub(crate) fn cancel(&self, lease: &Lease, reason: String) {
-        if let Some(held) = lock(&self.state).get(lease) {
-            held.cancelled.get_or_insert(reason);
-            held.token.cancel();
+        if let Some(owned) = lock(&self.state).get(lease) {
+            owned.cancelled.get_or_insert(reason);
+            owned.token.cancel();
             self.cancellations.send_replace(());
         }
     }
 
     /// Removes a lost lease and cancels its handler. The store rejects all changes with this lease.
     pub(crate) fn lost(&self, lease: &Lease) {
-        if let Some(held) = lock(&self.state).remove(lease) {
-            held.token.cancel();
+        if let Some(owned) = lock(&self.state).remove(lease) {
+            owned.token.cancel();
             self.cancellations.send_replace(());
         }
     }
@@ -206,12 +223,12 @@ impl HeldLeases {
         lock(&self.state).get(lease)?.cancelled.clone()
     }
 
-    /// Returns the number of held leases.
+    /// Returns the number of owned leases.
     pub(crate) fn count(&self) -> usize {
         lock(&self.state).leases.len()
     }
 
-    /// Waits until a lease is held. For one caller.
+    /// Waits until the worker owns a lease. Only one caller may wait at a time.
     pub(crate) async fn wait_for_any(&self) {
         while self.count() == 0 {
             self.first_added.notified().await;
@@ -226,7 +243,7 @@ impl HeldLeases {
     /// Returns the tasks that have been running for the longest time, the longest first.
     pub(crate) fn longest(&self) -> Vec<RunningTask> {
         let state = lock(&self.state);
-        let started = state.leases.values().filter_map(|held| Some((held.started?, &held.lease.task_id)));
+        let started = state.leases.values().filter_map(|owned| Some((owned.started?, &owned.lease.task_id)));
         let mut oldest: BinaryHeap<_> = started.map(|((task, since), id)| Reverse((since, id, task))).collect();
         let first = std::iter::from_fn(|| oldest.pop()).take(WorkerInfo::MAX_LONGEST);
         first
@@ -255,20 +272,20 @@ mod tests {
 
     #[tokio::test]
     async fn a_task_that_was_cancelled_before_its_lease_was_added_is_renewed_at_once() {
-        let held = HeldLeases::default();
+        let owned = OwnedLeases::default();
         let [first, second, third] = [1, 2, 3].map(|number| lease(number, ""));
-        held.add(first.clone(), None, None);
-        held.add(third, None, None);
-        held.cancel_requested(vec![first.task_id.clone(), second.task_id.clone()]);
-        held.urgent().await;
-        assert_eq!(held.take_due(HOUR, Instant::now(), &HashSet::new()), [first]);
-        held.add(second.clone(), None, None);
-        held.urgent().await;
-        assert_eq!(held.take_due(HOUR, Instant::now(), &HashSet::new()), [second]);
+        owned.add(first.clone(), None, None);
+        owned.add(third, None, None);
+        owned.cancel_requested(vec![first.task_id.clone(), second.task_id.clone()]);
+        owned.urgent().await;
+        assert_eq!(owned.take_due(HOUR, Instant::now(), &HashSet::new()), [first]);
+        owned.add(second.clone(), None, None);
+        owned.urgent().await;
+        assert_eq!(owned.take_due(HOUR, Instant::now(), &HashSet::new()), [second]);
         assert_eq!(
             (
-                held.take_due(HOUR, Instant::now(), &HashSet::new()).len(),
-                held.take_due(Duration::ZERO, Instant::now(), &HashSet::new()).len()
+                owned.take_due(HOUR, Instant::now(), &HashSet::new()).len(),
+                owned.take_due(Duration::ZERO, Instant::now(), &HashSet::new()).len()
             ),
             (0, 3)
         );
@@ -276,21 +293,21 @@ mod tests {
 
     #[test]
     fn the_five_oldest_attempts_are_the_longest() {
-        let held = HeldLeases::default();
+        let owned = OwnedLeases::default();
         for (number, start) in (0..).zip([7, 3, 9, 1, 8, 2, 5]) {
-            held.add(lease(number, ""), Some(("a", Timestamp::from_millis(start))), None);
+            owned.add(lease(number, ""), Some(("a", Timestamp::from_millis(start))), None);
         }
-        assert!(held.longest().iter().map(|task| task.since.as_millis()).eq([1, 2, 3, 5, 7]));
+        assert!(owned.longest().iter().map(|task| task.since.as_millis()).eq([1, 2, 3, 5, 7]));
     }
 
     #[test]
     fn a_lease_supersedes_an_earlier_one_with_the_same_grant() {
-        let held = HeldLeases::default();
-        let first = held.add(lease(1, "first"), None, None);
-        let second = held.add(lease(1, "second"), None, None);
-        assert!(first.is_cancelled() && held.is_superseded(&lease(1, "first")));
-        assert!(!second.is_cancelled() && !held.is_superseded(&lease(1, "second")));
-        held.remove(&lease(1, "first"));
-        assert_eq!(held.take_due(Duration::ZERO, Instant::now(), &HashSet::new()), [lease(1, "second")]);
+        let owned = OwnedLeases::default();
+        let first = owned.add(lease(1, "first"), None, None);
+        let second = owned.add(lease(1, "second"), None, None);
+        assert!(first.is_cancelled() && owned.is_superseded(&lease(1, "first")));
+        assert!(!second.is_cancelled() && !owned.is_superseded(&lease(1, "second")));
+        owned.remove(&lease(1, "first"));
+        assert_eq!(owned.take_due(Duration::ZERO, Instant::now(), &HashSet::new()), [lease(1, "second")]);
     }
 }

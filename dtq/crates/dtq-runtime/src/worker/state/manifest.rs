@@ -1,5 +1,11 @@
-//! Declares the definitions, limits and schedules in a worker's code to the store. So they apply without a manual step, and return
+//! Declares the definitions, limits and schedules in a worker's code to the store. So they apply automatically, and return
 //! after a store has lost its data.
+//!
+//! Together they are the worker's *manifest*. It is declared in [`Part`]s: one with the definitions, and one for each queue.
+//!
+//! A *stray* is a task with limits that is in a different queue than this code gives it, because another version enqueued
+//! it. Limits are declared for each queue, so the claim that delivers the first stray has not applied them. The worker then
+//! declares them in that queue too, and releases the task to be claimed again.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::Hasher;
@@ -24,8 +30,7 @@ pub(crate) struct Manifest {
     pub(crate) definitions: Part,
     /// The queues that the worker claims from.
     pub(crate) queues: BTreeMap<QueueName, Part>,
-    /// For each of these queues, the limited tasks that belong in other ones. Another version may still have sent them there. A part is
-    /// declared only once its queue has delivered such a task.
+    /// For each of these queues, the limits of possible strays. They are declared only once the queue has delivered one.
     pub(crate) strays: BTreeMap<QueueName, Part>,
 }
 
@@ -71,7 +76,7 @@ impl Manifest {
 /// A part of the manifest, and what the store has replied to it.
 #[derive(Debug)]
 pub(crate) struct Part {
-    /// Of the whole manifest.
+    /// The hash of the whole manifest.
     hash: String,
     content: ManifestPart,
     has_limits: bool,
@@ -79,6 +84,7 @@ pub(crate) struct Part {
     is_empty: bool,
     /// True if the queue has delivered tasks since the last declaration.
     is_in_use: AtomicBool,
+    /// From the reply to the first declaration. It orders this worker's declarations among those of other workers.
     stamp: OnceLock<Timestamp>,
     is_declared: AtomicBool,
     /// The schedules whose rejection was logged.
@@ -126,7 +132,7 @@ impl Part {
 
     /// Returns the value of [`Claim::manifest`](dtq_core::store::Claim::manifest).
     pub(crate) fn hash_if_limited(&self) -> Option<String> {
-        self.has_limits.then(|| self.hash.clone())
+        if self.has_limits { Some(self.hash.clone()) } else { None }
     }
 
     fn declaration(&self) -> Declaration {
@@ -146,7 +152,8 @@ impl Part {
         Ok(())
     }
 
-    /// Releases those claimed tasks that this part limits, after declaring it, because their claim has not applied its limits.
+    /// Removes the strays from a claim that ran without the limits in this part. If there are any, declares the part and
+    /// then releases them, so that their next claim applies the limits.
     pub(crate) async fn release_unlimited(&self, store: &dyn Store, claimed: &mut ClaimReply) -> Result<()> {
         let ManifestPart::Queue(queue) = &self.content else { return Ok(()) };
         let is_limited = |delivery: &mut Delivery| queue.limits.iter().any(|(name, _)| *name == delivery.task);
@@ -198,18 +205,19 @@ fn limits_by_name<'a>(tasks: impl Iterator<Item = &'a TaskDef>) -> Vec<(String, 
 
 fn limits_of(def: &TaskDef) -> DeclaredLimits {
     let with_burst = |rate: Rate| def.burst.map_or(rate, |burst| rate.burst(burst));
-    let groups = def.group.map(|_| GroupLimits {
+    let has_groups = def.group.is_some();
+    let group_limits = GroupLimits {
         concurrency: def.group_concurrency,
         rate: def.group_rate.map(with_burst),
         _non_exhaustive: NonExhaustive,
-    });
+    };
     // Workers limit the batches themselves. The store only keeps them from claiming more than the next batch in advance.
     let in_batches = def.batch.and_then(|batch| Some(batch.concurrency?.saturating_add(1).saturating_mul(batch.size)));
     DeclaredLimits {
         concurrency: def.concurrency.or(in_batches),
         rate: def.rate.map(with_burst),
-        groups,
-        batch_size: groups.and(def.batch).map(|batch| batch.size),
+        groups: if has_groups { Some(group_limits) } else { None },
+        batch_size: if has_groups { def.batch.map(|batch| batch.size) } else { None },
         counted_as: if def.aliases.is_empty() { None } else { def.names().min().map(str::to_owned) },
     }
 }

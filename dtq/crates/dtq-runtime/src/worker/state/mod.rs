@@ -12,6 +12,7 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
+use dtq_core::internal::ids;
 use dtq_core::store::Store;
 use dtq_core::types::{NonExhaustive, Timestamp, WorkerId, WorkerInfo};
 use tokio::sync::Semaphore;
@@ -20,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::isolation::Isolation;
-use self::leases::HeldLeases;
+use self::leases::OwnedLeases;
 use self::manifest::Manifest;
 use self::postponements::Postponements;
 use self::slots::Slots;
@@ -47,7 +48,7 @@ pub(crate) struct WorkerState {
     pub(crate) registry: Registry,
     pub(crate) manifest: Manifest,
     pub(crate) states: Arc<States>,
-    pub(crate) leases: HeldLeases,
+    pub(crate) leases: OwnedLeases,
     pub(crate) isolation: Isolation,
     pub(crate) slots: Arc<Slots>,
     pub(crate) pending_reports: Arc<PendingReports>,
@@ -91,12 +92,12 @@ impl WorkerState {
         let unknown_tasks =
             UnknownTasks::new(config.unknown_task_timeout, registry.unimplemented(&config.queue_names()));
         Ok(Arc::new(Self {
-            id: WorkerId::random(),
+            id: ids::worker_id(&config.version),
             client,
             manifest: Manifest::new(&registry, &config.queue_names()),
             registry,
             states: Arc::new(states),
-            leases: HeldLeases::default(),
+            leases: OwnedLeases::default(),
             isolation: Isolation::default(),
             slots: Slots::new(config.concurrency, config.threads)?,
             pending_reports: Arc::default(),

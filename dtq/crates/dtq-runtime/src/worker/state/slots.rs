@@ -143,7 +143,7 @@ impl Slots {
     }
 
     /// Waits while hanging functions use all slots.
-    async fn usable(&self) {
+    async fn wait_until_usable(&self) {
         if self.hanging() >= self.count {
             let _ = self.hanging.subscribe().wait_for(|&hanging| hanging < self.count).await;
         }
@@ -154,9 +154,10 @@ impl Slots {
         loop {
             monitor.call_succeeded();
             self.wait_until_all_hang().await;
+            // To the monitor and the liveness check, this wait looks like a store call that does not return.
             monitor.call_started(Instant::now());
             let _pending = liveness.expect_within("free a slot from hanging functions", Duration::ZERO);
-            self.usable().await;
+            self.wait_until_usable().await;
         }
     }
 

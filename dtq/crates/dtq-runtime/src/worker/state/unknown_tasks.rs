@@ -1,7 +1,7 @@
 //! Tasks without a task function in this worker, because a newer version or another program enqueued them.
 //! The worker returns them to their queue, and its next claims skip their names.
 //!
-//! After a rollback, no worker knows the new name of a renamed task, and its keys would hold up the calls of this version. So the
+//! After a rollback, no worker knows the new name of a renamed task, and its keys would block the calls of this version. So the
 //! worker gives such a task its old name back.
 
 use std::collections::HashMap;
@@ -22,7 +22,8 @@ use crate::worker::health::outage::format_millis;
 pub(super) const CHECKS_PER_TIMEOUT: u32 = 24;
 
 /// The shortest and the longest time for which claims skip an unknown name.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3600));
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(3600);
 
 /// The maximum number of names that claims skip. Tasks with further names are snoozed instead.
 const MAX_NAMES: usize = 1000;
@@ -59,7 +60,7 @@ struct Seen {
 impl UnknownTasks {
     /// Creates the list. `timeout` is the time that a task may wait for a worker that has its task function.
     pub(crate) fn new(timeout: Duration, unimplemented: Vec<String>) -> Self {
-        let pause = (timeout / CHECKS_PER_TIMEOUT).clamp(PAUSE.0, PAUSE.1);
+        let pause = (timeout / CHECKS_PER_TIMEOUT).clamp(MIN_PAUSE, MAX_PAUSE);
         Self { names: Mutex::default(), unimplemented, timeout, pause }
     }
 
@@ -67,7 +68,7 @@ impl UnknownTasks {
     pub(crate) fn names(&self) -> Vec<String> {
         let mut names = lock(&self.names);
         // Forget names that were not claimed again.
-        names.retain(|_, seen| seen.last.elapsed() < self.pause + PAUSE.1);
+        names.retain(|_, seen| seen.last.elapsed() < self.pause + MAX_PAUSE);
         let recent =
             names.iter().filter(|(_, seen)| seen.is_skipped && seen.last.elapsed() < self.pause).map(|(name, _)| name);
         recent.chain(&self.unimplemented).cloned().collect()
@@ -128,7 +129,7 @@ impl UnknownTasks {
 
     async fn alias_of_task(&self, store: &dyn Store, registry: &Registry, id: &TaskId) -> Result<Option<String>> {
         let Some(task) = store.get(id).await? else { return Ok(None) };
-        let stored = stored_definition(store, &task.task).await?;
+        let stored = Definition::stored_if_readable(store, &task.task).await?;
         let has_key = task.idempotency_key.is_some() || task.unique_key.is_some();
         if stored.is_none() && !has_key && task.aliases.is_empty() {
             return Ok(lock(&self.names).get(&task.task).and_then(|seen| seen.alias.clone()));
@@ -191,7 +192,7 @@ fn any_knows(workers: &[WorkerInfo], queue: &QueueName, name: &str) -> bool {
 
 /// Returns the aliases that a worker has declared for a name. If none has run yet, only the tasks with a key have them.
 async fn aliases_of_name(client: &Client, queue: &QueueName, name: &str) -> Result<Vec<String>> {
-    if let Some(stored) = stored_definition(client.store().as_ref(), name).await? {
+    if let Some(stored) = Definition::stored_if_readable(client.store().as_ref(), name).await? {
         return Ok(stored.aliases);
     }
     let ready = client.queue(queue).tasks().task(name).status(Status::Queued).page(None, BATCH).await?.tasks;
@@ -199,8 +200,4 @@ async fn aliases_of_name(client: &Client, queue: &QueueName, name: &str) -> Resu
         return Ok(Vec::new());
     };
     Ok(client.get(&with_key.id).await?.map(|task| task.aliases).unwrap_or_default())
-}
-
-async fn stored_definition(store: &dyn Store, name: &str) -> Result<Option<Definition>> {
-    Ok(store.definitions(Some(name)).await?.get(name).and_then(|json| serde_json::from_str(json).ok()))
 }

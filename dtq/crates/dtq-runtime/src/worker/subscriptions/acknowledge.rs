@@ -16,24 +16,25 @@ use crate::subscriber::Settle;
 use crate::worker::health::subscriber_stats::SubscriberStats;
 
 /// Settles a message. Retries until the server applies it or the worker has stopped.
-pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming, ending: Disposition) {
-    if ending == Disposition::Release && subscription.worker.stopping.is_cancelled() {
+pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming, disposition: Disposition) {
+    if disposition == Disposition::Release && subscription.worker.stopping.is_cancelled() {
+        // Otherwise a pending read of this worker could receive the message again.
         subscription.reader_stopped.cancelled().await;
     }
 
     let def = subscription.def();
-    let delayed_copy = match &ending {
+    let delayed_copy = match &disposition {
         Disposition::Later { delay, counted } if def.retries_in_process() => Some((*delay, *counted)),
         _ => None,
     };
 
     // A copy in this process is lost in a crash, so the original is acknowledged first. The worker logs this
     // risk when it starts.
-    let sent = if delayed_copy.is_some() { Disposition::Ack } else { ending.clone() };
-    match persist(subscription, message, Sent::Ending(&sent)).await {
-        Some(AckOutcome::Done) => done(subscription, message, &ending),
+    let sent = if delayed_copy.is_some() { Disposition::Ack } else { disposition.clone() };
+    match persist(subscription, message, Sent::Settlement(&sent)).await {
+        Some(AckOutcome::Done) => record_settled(subscription, message, &disposition),
         Some(AckOutcome::Lost) => {
-            lost(subscription, message);
+            record_lost(subscription, message);
             return;
         }
         None => {
@@ -49,7 +50,7 @@ pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming,
 
 /// Returns a suspect to its source before its handler has started. Its attempt does not count.
 pub(super) async fn release_suspect(subscription: &Subscription, message: &Incoming) {
-    if persist(subscription, message, Sent::Ending(&Disposition::Release)).await.is_none() {
+    if persist(subscription, message, Sent::Settlement(&Disposition::Release)).await.is_none() {
         subscription.worker.settlement_failed.store(true, Ordering::Release);
     }
 }
@@ -68,24 +69,25 @@ fn keep_copy(subscription: Arc<Subscription>, message: Incoming, delay: Duration
 /// What to send to the server.
 #[derive(Clone, Copy)]
 enum Sent<'a> {
-    Ending(&'a Disposition),
+    Settlement(&'a Disposition),
     Copy { counted: bool },
 }
 
-/// Sends an ending or a copy, and retries until the server applies it. Returns `None` if the worker stopped
+/// Sends a disposition or a copy, and retries until the server applies it. Returns `None` if the worker stopped
 /// first. A retry is safe, because it can only create a duplicate.
 async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>) -> Option<AckOutcome> {
     let mut outage = subscription.outage("settle messages");
     let mut may_be_applied = false;
     loop {
         let reply = match sent {
-            Sent::Ending(ending) => subscription.inbox.settle(message, ending).await,
+            Sent::Settlement(disposition) => subscription.inbox.settle(message, disposition).await,
             Sent::Copy { counted } => subscription.inbox.requeue(message, counted).await.map(|()| AckOutcome::Done),
         };
         let pause = match reply {
             Ok(reply) => {
                 outage.record_success();
-                // The fence also rejects the repetition of an ending that was applied. Its copy must still be kept.
+                // If an earlier call was applied but its reply was lost, the server reports the message as lost. That
+                // must count as done, or the caller would drop the copy for a delayed retry.
                 return Some(if may_be_applied { AckOutcome::Done } else { reply });
             }
             // Also retry rejected calls. An operator can solve the problem, such as a dead letter destination
@@ -99,15 +101,15 @@ async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>
     }
 }
 
-fn done(subscription: &Subscription, message: &Incoming, ending: &Disposition) {
+fn record_settled(subscription: &Subscription, message: &Incoming, disposition: &Disposition) {
     let def = subscription.def();
-    count(&mut lock(&subscription.stats), ending, def.dead_letter.is_some());
+    count(&mut lock(&subscription.stats), disposition, def.dead_letter.is_some());
 
     let subscriber = def.name;
     let source = &message.source;
     let id = message.id.as_deref();
     let attempt = message.attempt();
-    match ending {
+    match disposition {
         Disposition::Dead { kind, reason } => {
             let kind = kind.as_str();
             match def.dead_letter {
@@ -128,13 +130,13 @@ fn done(subscription: &Subscription, message: &Incoming, ending: &Disposition) {
         Disposition::Release => {
             tracing::info!(subscriber, source, id, attempt, "unfinished message released; the attempt does not count");
         }
-        ending => tracing::debug!(subscriber, source, id, attempt, ?ending, "settled"),
+        disposition => tracing::debug!(subscriber, source, id, attempt, ending = ?disposition, "settled"),
     }
 }
 
-/// Counts an ending that the server applied.
-fn count(stats: &mut SubscriberStats, ending: &Disposition, keeps_dead_letters: bool) {
-    match ending {
+/// Counts a disposition that the server applied.
+fn count(stats: &mut SubscriberStats, disposition: &Disposition, keeps_dead_letters: bool) {
+    match disposition {
         Disposition::Ack => stats.acked += 1,
         Disposition::Retry | Disposition::Later { .. } => stats.retried += 1,
         Disposition::Dead { .. } if keeps_dead_letters => stats.dead_lettered += 1,
@@ -143,7 +145,7 @@ fn count(stats: &mut SubscriberStats, ending: &Disposition, keeps_dead_letters: 
     }
 }
 
-fn lost(subscription: &Subscription, message: &Incoming) {
+fn record_lost(subscription: &Subscription, message: &Incoming) {
     lock(&subscription.stats).lost += 1;
     tracing::warn!(
         subscriber = subscription.def().name,
@@ -157,19 +159,19 @@ fn lost(subscription: &Subscription, message: &Incoming) {
 /// Settles a message when its handler requests it.
 #[async_trait]
 impl Settle for Subscription {
-    async fn settle(&self, message: &Incoming, ending: Disposition) -> Result<AckOutcome, StoreError> {
+    async fn settle(&self, message: &Incoming, disposition: Disposition) -> Result<AckOutcome, StoreError> {
         self.in_progress.end(message.id.as_deref());
-        let ending = match ending {
+        let disposition = match disposition {
             Disposition::Retry if message.attempt() >= self.def().max_attempts => Disposition::Dead {
                 kind: ErrorKind::Retry,
                 reason: "the handler requested a retry on the last attempt".into(),
             },
-            ending => ending,
+            disposition => disposition,
         };
-        let settling = self.inbox.settle(message, &ending).await?;
+        let settling = self.inbox.settle(message, &disposition).await?;
         match settling {
-            AckOutcome::Done => done(self, message, &ending),
-            AckOutcome::Lost => lost(self, message),
+            AckOutcome::Done => record_settled(self, message, &disposition),
+            AckOutcome::Lost => record_lost(self, message),
         }
         Ok(settling)
     }

@@ -1,4 +1,4 @@
-//! Handles one message: waits for its turn and for a slot, calls the handler, and settles the message.
+//! Handles one message: waits for earlier messages with its key and for a slot, calls the handler, and settles the message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,40 +23,51 @@ use crate::worker::attempt::blocking::Handler;
 use crate::worker::attempt::run_handler;
 use crate::worker::health::outage::format_millis;
 
+/// The position of a message among those with its `ordered_by` key.
+enum Position {
+    /// The subscriber has no `ordered_by`.
+    Unordered,
+    Ordered(Ticket),
+    /// The key could not be read from the message, for this reason.
+    InvalidKey(String),
+}
+
 impl Subscription {
     /// Starts to handle a message. Messages with the same key keep the order of the calls. `permit` is the
     /// message's share of the subscriber's limit.
     pub(super) fn start(self: &Arc<Self>, message: Incoming, permit: OwnedSemaphorePermit) -> JoinHandle<()> {
         lock(&self.stats).read += 1;
-        let key = self.order.as_ref().map(|order| order.of(&message)).transpose();
-        let this = self.clone();
-        // Enters the queue here, before the next message is read.
-        let ticket = match key {
-            Ok(key) => Ok(key.map(|key| self.key_queues.enter(key))),
-            Err(error) => Err(undecodable(error)),
+        // The ticket is taken before the spawn, because spawned tasks can run in any order.
+        let position = match self.order.as_ref().map(|order| order.of(&message)) {
+            None => Position::Unordered,
+            Some(Ok(key)) => Position::Ordered(self.key_queues.enter(key)),
+            Some(Err(reason)) => Position::InvalidKey(reason),
         };
+        let this = self.clone();
         self.worker.tracker.spawn(in_process(boxed(async move {
-            this.handle(message, ticket).await;
+            this.handle(message, position).await;
             drop(permit);
         })))
     }
 
-    async fn handle(self: &Arc<Self>, incoming: Incoming, ticket: Result<Option<Ticket>, Disposition>) {
+    async fn handle(self: &Arc<Self>, incoming: Incoming, position: Position) {
         let token = CancellationToken::new();
         self.in_progress.begin(incoming.id.as_deref(), &token);
         let mut message = self.message(incoming, &token);
 
-        let (ending, ticket) = match ticket {
-            Err(ending) => (ending, None),
-            Ok(ticket) => (self.attempts(&mut message, &token, ticket.as_ref()).await, ticket),
+        let disposition = match &position {
+            Position::Unordered => self.attempts(&mut message, &token, None).await,
+            Position::Ordered(ticket) => self.attempts(&mut message, &token, Some(ticket)).await,
+            Position::InvalidKey(reason) => Disposition::Dead { kind: ErrorKind::Undecodable, reason: reason.clone() },
         };
 
         // From here on, the message is expected to disappear from the pending list.
         self.in_progress.end(message.id());
         if !message.is_settled().await {
-            acknowledge::settle(self, message.incoming(), ending).await;
+            acknowledge::settle(self, message.incoming(), disposition).await;
         }
-        drop(ticket);
+        // The next message with this key starts only after the settlement.
+        drop(position);
     }
 
     /// Runs an attempt. A message with a ticket is also retried here, because a copy would lose its place in the order.
@@ -69,21 +80,26 @@ impl Subscription {
         loop {
             let attempt = panics::catch(self.attempt(message, ticket)).await;
             // User code also runs outside of the handler, for example in a destructor.
-            let ending = attempt.unwrap_or_else(|panicked| self.decide(message, panicked));
-            let (delay, counted) = match ending {
+            let disposition = attempt.unwrap_or_else(|panicked| self.decide(message, panicked));
+            let (delay, counted) = match disposition {
                 Disposition::Retry => (Duration::ZERO, true),
                 Disposition::Later { delay, counted } => (delay, counted),
-                _ => return ending,
+                _ => return disposition,
             };
             if ticket.is_none() || message.is_settled().await {
-                return ending;
+                return disposition;
             }
             let wait = lease.run_until_cancelled(tokio::time::sleep(delay));
-            let Some(Some(())) = self.worker.stopping.run_until_cancelled(wait).await else { return ending };
+            let is_interrupted = self.worker.stopping.run_until_cancelled(wait).await.flatten().is_none();
+            if is_interrupted {
+                return disposition;
+            }
 
             lock(&self.stats).retried += 1;
             let mut next = message.incoming().clone();
-            next.deliveries = next.deliveries.saturating_add(counted.into());
+            if counted {
+                next.deliveries = next.deliveries.saturating_add(1);
+            }
             *message = self.message(next, lease);
         }
     }
@@ -109,8 +125,8 @@ impl Subscription {
             // Another consumer reclaimed the message while it waited. The server rejects this settlement.
             return Disposition::Release;
         }
-        if let Some(ending) = over_max_attempts(message.attempt(), self.def()) {
-            return ending;
+        if let Some(disposition) = over_max_attempts(message.attempt(), self.def()) {
+            return disposition;
         }
 
         let returned = CancellationToken::new();
@@ -127,7 +143,7 @@ impl Subscription {
         let ended =
             run_handler(&self.worker, identity, token, self.def().timeout, Duration::ZERO, async {}, handler).await;
 
-        let ending = match ended {
+        let disposition = match ended {
             Some(ended) => self.decide(message, ended),
             None => Disposition::Release,
         };
@@ -140,24 +156,20 @@ impl Subscription {
                 Metadata::new(),
             );
         }
-        ending
+        disposition
     }
 
     fn decide(&self, message: &Message, ended: AttemptOutcome) -> Disposition {
         let failure = ended.failure().cloned();
-        let ending = decide(ended, message.attempt(), self.def(), fastrand::f64());
+        let disposition = decide(ended, message.attempt(), self.def(), fastrand::f64());
         if let Some(failure) = failure {
-            let retry_in = match &ending {
+            let retry_in = match &disposition {
                 Disposition::Later { delay, .. } => Some(format_millis(*delay).to_string()),
                 _ => None,
             };
             tracing::warn!(subscriber = self.def().name, source = message.source(), id = message.id(), attempt = message.attempt(),
                 error = ?failure.message, kind = failure.kind.as_str(), retry_in, "attempt failed");
         }
-        ending
+        disposition
     }
-}
-
-fn undecodable(error: String) -> Disposition {
-    Disposition::Dead { kind: ErrorKind::Undecodable, reason: error }
 }

@@ -1,4 +1,4 @@
-//! Converts the outcome of an attempt to the ending of its message. Pure functions.
+//! Converts the outcome of an attempt to the disposition of its message. Pure functions.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use dtq_core::types::{ErrorKind, Failure, SubscriberDef};
 
 use crate::task::outcome::AttemptOutcome;
 
-/// Returns the ending of a message after attempt number `attempt`. `roll` (0.0 to 1.0) is the random part of
+/// Returns the disposition of a message after attempt number `attempt`. `roll` (0.0 to 1.0) is the random part of
 /// the retry delay.
 pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, def: &SubscriberDef, roll: f64) -> Disposition {
     let last = attempt >= def.max_attempts;
@@ -17,26 +17,33 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, def: &SubscriberDef, r
         AttemptOutcome::Drop(_) => Disposition::Drop,
         AttemptOutcome::Failed(failure) => dead(failure),
         AttemptOutcome::Retry { failure, .. } if last => dead(failure),
-        AttemptOutcome::Snooze(delay) | AttemptOutcome::RateLimited { delay, .. } => later(delay, false),
+        AttemptOutcome::Snooze(delay) | AttemptOutcome::RateLimited { delay, .. } => snooze(delay),
         // Only a task can be a workflow or have batches.
-        AttemptOutcome::Suspend(_) | AttemptOutcome::Batch(_) => later(Duration::ZERO, false),
-        AttemptOutcome::Retry { after: Some(delay), .. } => later(delay, true),
+        AttemptOutcome::Suspend(_) | AttemptOutcome::Batch(_) => snooze(Duration::ZERO),
+        AttemptOutcome::Retry { after: Some(delay), .. } => retry_after(delay),
         AttemptOutcome::Retry { after: None, failure } if failure.kind == ErrorKind::Retry => Disposition::Retry,
-        AttemptOutcome::Retry { after: None, .. } => later(backoff::delay(&def.backoff, attempt, roll), true),
+        AttemptOutcome::Retry { after: None, .. } => retry_after(backoff::delay(&def.backoff, attempt, roll)),
     }
 }
 
 /// Returns a dead letter if the message was delivered more often than `max_attempts`.
 pub(crate) fn over_max_attempts(attempt: u32, def: &SubscriberDef) -> Option<Disposition> {
-    let reason = || {
-        let max = def.max_attempts;
-        format!("delivered {attempt} times, but max_attempts is {max}: earlier workers died or lost the message")
-    };
-    (attempt > def.max_attempts).then(|| Disposition::Dead { kind: ErrorKind::WorkerLost, reason: reason() })
+    let max = def.max_attempts;
+    if attempt <= max {
+        return None;
+    }
+    let reason =
+        format!("delivered {attempt} times, but max_attempts is {max}: earlier workers died or lost the message");
+    Some(Disposition::Dead { kind: ErrorKind::WorkerLost, reason })
 }
 
-fn later(delay: Duration, counted: bool) -> Disposition {
-    if delay.is_zero() && counted { Disposition::Retry } else { Disposition::Later { delay, counted } }
+fn retry_after(delay: Duration) -> Disposition {
+    if delay.is_zero() { Disposition::Retry } else { Disposition::Later { delay, counted: true } }
+}
+
+/// Delivers the message again without using an attempt.
+fn snooze(delay: Duration) -> Disposition {
+    Disposition::Later { delay, counted: false }
 }
 
 fn dead(failure: Failure) -> Disposition {

@@ -41,15 +41,15 @@ async fn run(leaving: &CancellationToken, subscription: &Subscription) {
     // A third of `min_idle`, so two renewals may fail before another consumer reclaims a message.
     let pause = subscription.def().min_idle.map_or(MAX_INTERVAL, |idle| (idle / 3).min(MAX_INTERVAL));
     let mut outage = subscription.outage("renew messages");
-    let mut tidied: Option<Instant> = None;
+    let mut cleaned_at: Option<Instant> = None;
 
     loop {
-        let due = tidied.is_none_or(|at| at.elapsed() >= CLEANUP_INTERVAL);
-        let pause = match round(subscription, &*inbox, due).await {
+        let cleans_up = cleaned_at.is_none_or(|at| at.elapsed() >= CLEANUP_INTERVAL);
+        let pause = match round(subscription, &*inbox, cleans_up).await {
             Ok(()) => {
                 outage.record_success();
-                if due {
-                    tidied = Some(Instant::now());
+                if cleans_up {
+                    cleaned_at = Some(Instant::now());
                 }
                 pause
             }
@@ -72,11 +72,11 @@ async fn round(subscription: &Subscription, inbox: &dyn Consumer, cleans_up: boo
         tracing::warn!(subscriber, id, "lease lost: another consumer reclaimed the message; its handler is cancelled");
     }
     if cleans_up {
-        let tidied = inbox.clean_up().await?;
-        if tidied != Default::default() {
-            let recovered = tidied.recovered;
-            let forgotten = tidied.removed_consumers;
-            let trimmed = tidied.trimmed;
+        let cleanup = inbox.clean_up().await?;
+        if cleanup != Default::default() {
+            let recovered = cleanup.recovered;
+            let forgotten = cleanup.removed_consumers;
+            let trimmed = cleanup.trimmed;
             tracing::debug!(subscriber, recovered, forgotten, trimmed, "cleaned up after dead consumers");
         }
     }

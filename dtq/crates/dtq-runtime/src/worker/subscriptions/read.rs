@@ -12,7 +12,7 @@ use crate::worker::health::readiness::LoopMonitor;
 
 pub(crate) struct Reader {
     subscription: Arc<Subscription>,
-    /// One permit for each message that this worker may hold for the subscriber.
+    /// One permit for each message that this worker may own for the subscriber.
     permits: Arc<Semaphore>,
     observer: CallObserver,
 }
@@ -34,9 +34,14 @@ impl Reader {
 
         while let Some(Some(permits)) = stopping.run_until_cancelled(self.permits(max_messages)).await {
             let read = if prepared {
-                self.read(permits).await.map(|had_suspects| max_messages = if had_suspects { 1 } else { BATCH })
+                self.read(permits).await.map(|had_suspects| {
+                    // Only one suspect can start at a time, so the others of a larger read would be released again.
+                    max_messages = if had_suspects { 1 } else { BATCH };
+                })
             } else {
-                self.prepare().await.map(|()| prepared = true)
+                let result = self.prepare().await;
+                prepared = result.is_ok();
+                result
             };
             match read {
                 Ok(()) => outage.record_success(),

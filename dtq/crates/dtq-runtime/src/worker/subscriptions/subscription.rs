@@ -68,7 +68,7 @@ impl Subscription {
         Outage::new(what, &self.shared_outage).of_subscriber(self.def().name)
     }
 
-    /// Returns the maximum number of messages that this worker may hold for the subscriber.
+    /// Returns the maximum number of messages that this worker may own for the subscriber.
     pub(super) fn max_messages(&self) -> usize {
         let own = self.def().concurrency.and_then(|messages| usize::try_from(messages).ok());
         let config = &self.worker.config;

@@ -29,16 +29,26 @@ impl Subscription {
         mut permits: OwnedSemaphorePermit,
     ) -> bool {
         let has_suspects = messages.iter().any(|message| message.suspect);
-        let guard = has_suspects.then(|| self.worker.isolation.try_start_message()).flatten();
+        let guard = if has_suspects { self.worker.isolation.try_start_message() } else { None };
         let mut may_start_suspect = guard.is_some();
-        let (started, released): (Vec<_>, Vec<_>) =
-            messages.into_iter().partition(|message| !message.suspect || std::mem::take(&mut may_start_suspect));
+        let mut started = Vec::new();
+        let mut released = Vec::new();
+        for message in messages {
+            if !message.suspect {
+                started.push(message);
+            } else if may_start_suspect {
+                may_start_suspect = false;
+                started.push(message);
+            } else {
+                released.push(message);
+            }
+        }
         join_boxed(released.iter().map(|message| acknowledge::release_suspect(self, message))).await;
 
         let mut suspect = None;
         for message in started {
             // The server may return more messages than requested. Handle them all, because they are already
-            // delivered.
+            // delivered. The extra ones get an empty permit.
             let Some(permit) = permits.split(1).or_else(|| permits.split(0)) else { continue };
             if message.suspect {
                 tracing::info!(

@@ -65,7 +65,7 @@ impl Execution {
 
     /// Records the step of a cleanup, and prepares its tasks, as far as that has not happened yet.
     fn start(&mut self, cleanup: &Cleanup) -> Result<(), Stop> {
-        let number = cleanup.run.as_ref().map_or(self.journal.next_number, |(_, step)| step.number);
+        let number = cleanup.run.as_ref().map_or(self.journal.next_number, |run| run.step.number);
         if self.journal.tasks.get(&number).is_some_and(Tasks::are_enqueued) || self.pending.contains_key(&number) {
             return Ok(());
         }
@@ -107,7 +107,7 @@ impl Execution {
             }
         };
         let has_many = command.invocation().is_some_and(|step| step.parts.is_some());
-        let count = has_many.then(|| u32::try_from(tasks.len()).unwrap_or(u32::MAX));
+        let count = if has_many { Some(u32::try_from(tasks.len()).unwrap_or(u32::MAX)) } else { None };
         Ok(Issued::with_tasks(Command::Step(Invocation::new(def, &tasks, count)), def, tasks))
     }
 
@@ -115,7 +115,8 @@ impl Execution {
     fn end_as(&self, ending: Ending) -> Result<Next, Stop> {
         let bytes = |json: Box<RawValue>| Bytes::copy_from_slice(json.get().as_bytes());
         let saga = &self.journal.saga;
-        // An operator has already seen its failure, and nothing is left to repair.
+        // A failed workflow whose requeue has finished the undoing ends as cancelled, not as a dead letter again: an
+        // operator has already seen its failure, and nothing is left to repair.
         let is_given_up = saga.was_requeued
             && !saga.has_passed_pivot
             && (saga.has_compensated() || self.journal.cancellation.is_some());
@@ -127,10 +128,15 @@ impl Execution {
                 Next::End(AttemptOutcome::Drop("it failed, and nothing is left to undo".to_owned()))
             }
             Ending::Aborted(reason) => failed(ErrorKind::Permanent, reason),
-            Ending::Failed => match self.function.returned.clone().filter(|_| self.has_failed()) {
-                Some(error) => Next::End(without_retry(error)?),
-                None => failed(ErrorKind::Error, "an earlier version of its function has returned an error".to_owned()),
-            },
+            Ending::Failed => {
+                if self.has_failed()
+                    && let Some(error) = &self.function.returned
+                {
+                    Next::End(without_retry(error.clone())?)
+                } else {
+                    failed(ErrorKind::Error, "an earlier version of its function has returned an error".to_owned())
+                }
+            }
         })
     }
 }

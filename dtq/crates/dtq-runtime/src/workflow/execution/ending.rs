@@ -11,6 +11,7 @@ use crate::workflow::errors::Stop;
 use crate::workflow::saga::{Cleanup, Ending};
 
 impl Execution {
+    /// Decides whether the workflow waits, runs a cleanup, continues as new or ends.
     pub(super) fn next(&mut self) -> Result<Next, Stop> {
         self.remove_done();
         self.function.returned = self.function.returned.take().map(|outcome| outcome.limit_result(self.max_result));
@@ -34,7 +35,7 @@ impl Execution {
         self.journal.saga.ending = Some(ending);
     }
 
-    /// Fails the workflow because of an invalid call. The new turns are kept only if they declare a cleanup, which then runs.
+    /// Fails the workflow because of an invalid call. The new activations are kept only if they declare a cleanup, which then runs.
     /// An invalid cleanup fails alone.
     pub(in crate::workflow) fn abort(&mut self, reason: String) -> Result<(), Stop> {
         if self.starts_only_cleanup()
@@ -43,7 +44,7 @@ impl Execution {
             self.reject_cleanup(cleanup.declared_by.number, reason);
             return Ok(());
         }
-        let mut commands = self.progress.turns.iter().flat_map(|turn| &turn.commands);
+        let mut commands = self.progress.activations.iter().flat_map(|activation| &activation.commands);
         if self.progress.cleanup.is_some() || !commands.any(|recorded| recorded.command.is_cleanup()) {
             return Err(Stop::Failed(reason));
         }
@@ -81,17 +82,21 @@ impl Execution {
         Ok(Next::Wait(self.mailbox.first_timer(&self.journal), self.waits_for()))
     }
 
-    /// Returns the ending to record if cleanups may have to run, or steps have to end first. A parent compensates as soon as
-    /// its child has failed, and a late pivot would commit the next round.
+    /// Returns the ending to record, or `None` if the workflow only waits or can end at once.
+    ///
+    /// An ending is needed if cleanups may have to run, or if steps have to end first. A failed workflow waits for its
+    /// steps, because its parent compensates as soon as it has ended. A round waits for its pivots, because a late
+    /// success would count for the next round.
     fn ending_for(&self, next: &Next) -> Result<Option<Ending>, Stop> {
-        let cleanups = &self.journal.saga.cleanups;
-        let has_final_step = || cleanups.values().any(Cleanup::is_final);
+        if matches!(next, Next::Wait(..)) || !self.journal.needs_ending() {
+            return Ok(None);
+        }
+        let has_final_step = self.journal.saga.cleanups.values().any(Cleanup::is_final);
         let json = |bytes: &Bytes| codec::decode(bytes).map_err(Stop::Failed);
         Ok(match next {
             Next::Wait(..) => None,
-            _ if !self.journal.needs_ending() => None,
-            Next::End(AttemptOutcome::Succeeded(_)) if !has_final_step() => None,
-            Next::Continue(_) if !has_final_step() && self.journal.running_pivots().is_empty() => None,
+            Next::End(AttemptOutcome::Succeeded(_)) if !has_final_step => None,
+            Next::Continue(_) if !has_final_step && self.journal.running_pivots().is_empty() => None,
             Next::End(AttemptOutcome::Succeeded(result)) => {
                 Some(Ending::Succeeded(result.as_ref().map(json).transpose()?))
             }
@@ -128,7 +133,9 @@ impl Execution {
         });
         let mut shown: Vec<_> = names.take(SHOWN).map(|(kind, name)| format!("{kind}{name}")).collect();
         let others = self.mailbox.count_awaited_messages() - shown.len();
-        shown.extend(self.mailbox.waits_for_relay(&self.journal).map(|_| "the outbox relay".to_owned()));
+        if self.mailbox.waits_for_relay(&self.journal).is_some() {
+            shown.push("the outbox relay".to_owned());
+        }
         if others == 0 { shown.join(", ") } else { format!("{} and {others} more", shown.join(", ")) }
     }
 }

@@ -1,4 +1,13 @@
-//! One execution of a workflow function: it replays the recorded turns, and then takes new ones.
+//! One execution of a workflow function: it replays the recorded activations, and then adds new ones.
+//!
+//! Each new activation has three phases:
+//!
+//! 1. The [`Mailbox`] chooses the next result: that of a step, a timer or a signal.
+//! 2. [`Execution::offer`] offers it to its future, and polls the function until it waits again.
+//! 3. [`Execution::record`] numbers the commands that the function has issued, and opens them. A command is *open*
+//!    until its future completes or is dropped.
+//!
+//! Nothing here calls the store. The attempt takes the new activations and tasks (`output.rs`), and writes them.
 
 mod cleanups;
 mod ending;
@@ -11,6 +20,7 @@ use std::mem::take;
 use bytes::Bytes;
 use dtq_core::store::Milestone;
 use dtq_core::types::Timestamp;
+pub(super) use output::KeyedCall;
 use output::Pending;
 
 use super::commands::Command;
@@ -18,19 +28,19 @@ use super::determinism;
 use super::errors::Stop;
 use super::function::{self, Function, Program};
 use super::futures::{FutureId, Issued, Phase, Value};
-use super::journal::{Journal, Number, Position, Progress, Received, Recorded, Turn};
+use super::journal::{Activation, Journal, Number, Position, Progress, Received, Recorded};
 use super::mailbox::Mailbox;
 use super::step::CleanupCalls;
 use crate::task::outcome::AttemptOutcome;
 
-/// The maximum number of turns in a history. A worker without the cached execution replays all of them.
-const MAX_TURNS: usize = 50_000;
-/// The maximum number of commands in a turn, which is written in one transition.
+/// The maximum number of activations in a history. A worker without the cached execution replays all of them.
+const MAX_ACTIVATIONS: usize = 50_000;
+/// The maximum number of commands in an activation, which is written in one transition.
 const MAX_COMMANDS: usize = 10_000;
 /// The length of a history up to which a test or a command verifies every replay that has branches.
-const MAX_CHECKED_TURNS: usize = 128;
+const MAX_CHECKED_ACTIVATIONS: usize = 128;
 
-/// What the workflow does after its new turns.
+/// What the workflow does after its new activations.
 pub(super) enum Next {
     /// It waits for the first timer, and for the steps and signals that the text names.
     Wait(Option<Timestamp>, String),
@@ -40,7 +50,7 @@ pub(super) enum Next {
 }
 
 /// What became of a result that was offered to the function.
-enum Delivery {
+enum OfferOutcome {
     Received,
     /// It was received, and the function has then made a call that is invalid for this reason.
     InvalidCall(String),
@@ -56,15 +66,16 @@ pub(super) struct Execution {
     /// In bytes. A larger result is a failure, which must be known before the workflow commits.
     pub(super) max_result: usize,
     function: Function,
-    /// The number of turns so far.
-    turns: usize,
+    /// The number of activations so far.
+    activations: usize,
 
+    /// The tasks that are left to enqueue, by the number of their command.
     pending: BTreeMap<Number, Pending>,
     /// The steps whose futures were dropped.
     abandoned: BTreeSet<Number>,
-    /// The new turns that are not written yet.
+    /// The new activations that are not written yet.
     progress: Progress,
-    /// What the workflow reaches with them.
+    /// The milestone that the next write reports to the store.
     pub(super) milestone: Option<Milestone>,
 
     /// The store's numbers of the steps that this execution has cancelled.
@@ -80,7 +91,7 @@ impl Execution {
             mailbox: Mailbox::default(),
             max_result: usize::MAX,
             function: Function::new(program),
-            turns: 0,
+            activations: 0,
             pending: BTreeMap::new(),
             abandoned: BTreeSet::new(),
             progress: Progress::default(),
@@ -94,7 +105,7 @@ impl Execution {
         &self.function.program
     }
 
-    /// Estimates the size of the arguments, results, signals and open commands that the execution may hold, in bytes.
+    /// Estimates the size of the arguments, results, signals and open commands that the execution may contain, in bytes.
     pub(super) fn data_size(&self) -> usize {
         const OPEN_COMMAND_SIZE: usize = 1024;
         self.program().payload.len()
@@ -102,7 +113,7 @@ impl Execution {
             + (self.mailbox.len() + self.cleanup_calls.len()) * OPEN_COMMAND_SIZE
     }
 
-    /// Returns true if the function takes no further turn: it has returned or continues as new, or its ending is recorded.
+    /// Returns true if the function is not activated again: it has returned or continues as new, or its ending is recorded.
     pub(super) fn has_ended(&self) -> bool {
         self.function.returned.is_some()
             || self.function.flow.shared().continuation.is_some()
@@ -117,8 +128,10 @@ impl Execution {
     /// Returns true if nothing may be written before the function is [verified](Self::verify). `is_check`: see
     /// [`Host::Check`](super::runtime::Host::Check).
     pub(super) fn needs_verification(&mut self, is_check: bool) -> bool {
-        let is_in_doubt = self.function.flow.shared().trace.take_doubt();
-        is_in_doubt || is_check && self.has_branches() && self.turns <= MAX_CHECKED_TURNS
+        if self.function.flow.shared().trace.take_inexact() {
+            return true;
+        }
+        is_check && self.has_branches() && self.activations <= MAX_CHECKED_ACTIVATIONS
     }
 
     pub(super) fn has_branches(&self) -> bool {
@@ -135,7 +148,7 @@ impl Execution {
         })
     }
 
-    /// Replays the history, and then takes turns until the function waits or ends.
+    /// Replays the history, and then activates the function until it waits or ends.
     pub(super) fn run(&mut self) -> Result<Next, Stop> {
         self.replay()?;
         for number in take(&mut self.journal.completed) {
@@ -143,11 +156,13 @@ impl Execution {
         }
 
         self.function.flow.shared().phase = Phase::Live;
-        if self.turns == 0 {
-            self.take_turn(None)?;
+        if self.activations == 0 {
+            self.activate(None)?;
         }
-        while let Some(received) = self.next_result().filter(|_| !self.has_ended()) {
-            self.take_turn(Some(received))?;
+        while let Some(received) = self.next_result()
+            && !self.has_ended()
+        {
+            self.activate(Some(received))?;
         }
         self.drop_signals();
         self.next()
@@ -157,35 +172,40 @@ impl Execution {
         if !self.journal.is_being_cancelled() {
             self.mailbox.next(&self.journal)
         } else if self.journal.running_pivots().is_empty() {
-            // The function starts nothing, but may declare a cleanup that needs such a result.
+            // A cancelled function starts no tasks, but it may declare a cleanup that needs the result of a step.
             self.mailbox.next_success(&self.journal)
         } else {
+            // The outcome of the pivot decides whether the cancellation is too late.
             None
         }
     }
 
-    fn take_turn(&mut self, received: Option<Received>) -> Result<(), Stop> {
-        if self.turns > MAX_TURNS {
+    /// Gives the function a new result, or starts it if `received` is `None`, and records what it does.
+    fn activate(&mut self, received: Option<Received>) -> Result<(), Stop> {
+        if self.activations > MAX_ACTIVATIONS {
             return Err(Stop::Blocked(format!(
-                "its history has {MAX_TURNS} results, which is the limit: call `flow.continue_as_new(..)` \
+                "its history has {MAX_ACTIVATIONS} results, which is the limit: call `flow.continue_as_new(..)` \
                  periodically, and use `flow.run_many(..)` for many steps of the same task"
             )));
         }
 
         let now = self.journal.now.max(self.function.flow.now());
-        match (self.deliver(received, now)?, received.and_then(|received| received.signal)) {
-            (Delivery::Received, _) => return self.end_turn(received, None),
-            (Delivery::InvalidCall(reason), _) => return self.end_turn(received, Some(reason)),
-            (Delivery::Ignored, _) => {}
-            (Delivery::Unreadable(error), None) => return Err(self.unreadable(received, &error)),
-            (Delivery::Unreadable(error), Some(position)) => self.skip_signal(position, &error),
+        match self.offer(received, now)? {
+            OfferOutcome::Received => return self.end_activation(received, None),
+            OfferOutcome::InvalidCall(reason) => return self.end_activation(received, Some(reason)),
+            OfferOutcome::Ignored => {}
+            // The function can wait for another signal, but a step has only this result.
+            OfferOutcome::Unreadable(error) => match received.and_then(|received| received.signal) {
+                Some(position) => self.skip_signal(position, &error),
+                None => return Err(self.unreadable(received, &error)),
+            },
         }
         self.observe();
         Ok(())
     }
 
-    /// Records the commands of a new turn. If one is invalid, none of them starts.
-    fn end_turn(&mut self, received: Option<Received>, invalid_call: Option<String>) -> Result<(), Stop> {
+    /// Records the commands of a new activation. If one is invalid, none of them starts.
+    fn end_activation(&mut self, received: Option<Received>, invalid_call: Option<String>) -> Result<(), Stop> {
         let mut issued = self.function.flow.shared().take_issued();
         let Some(reason) = invalid_call.or_else(|| issued.iter().find_map(|issued| issued.check().err())) else {
             return self.record(received, issued);
@@ -221,12 +241,12 @@ impl Execution {
     }
 
     /// Starts the function, or offers it a result. Polls it until it waits again.
-    fn deliver(&mut self, received: Option<Received>, now: Timestamp) -> Result<Delivery, Stop> {
+    fn offer(&mut self, received: Option<Received>, now: Timestamp) -> Result<OfferOutcome, Stop> {
         let flow = self.function.flow.clone();
         if let Some(received) = received {
             self.mailbox.set_awaited(received.command, false, &self.journal);
-            let Some((future, value)) = self.value_of(received) else { return Ok(Delivery::Ignored) };
-            let Some(waker) = flow.shared().take_waker(future) else { return Ok(Delivery::Ignored) };
+            let Some((future, value)) = self.value_of(received) else { return Ok(OfferOutcome::Ignored) };
+            let Some(waker) = flow.shared().take_waker(future) else { return Ok(OfferOutcome::Ignored) };
             flow.shared().offer = Some((future, value));
             waker.wake();
         }
@@ -234,20 +254,31 @@ impl Execution {
         let before = std::mem::replace(&mut flow.shared().now, now);
         self.function.run();
         let mut shared = flow.shared();
+        let is_ignored = shared.offer.take().is_some();
+        let rejection = shared.rejection.take();
+        let stopped = shared.stopped.take();
+
         let not_received =
-            shared.offer.take().map(|_| Delivery::Ignored).or(shared.rejection.take().map(Delivery::Unreadable));
-        let delivery = match (shared.stopped.take(), not_received) {
-            (None, None) => Delivery::Received,
-            (Some(Stop::Failed(reason)), None) => Delivery::InvalidCall(reason),
-            (Some(stop), _) => return Err(stop),
-            (None, Some(delivery)) => {
-                shared.now = before;
-                return Ok(delivery);
+            if is_ignored { Some(OfferOutcome::Ignored) } else { rejection.map(OfferOutcome::Unreadable) };
+        if let Some(outcome) = not_received {
+            if let Some(stop) = stopped {
+                return Err(stop);
             }
+            // No activation is recorded, so a replay would not see the new time.
+            shared.now = before;
+            return Ok(outcome);
+        }
+
+        let outcome = match stopped {
+            None => OfferOutcome::Received,
+            Some(Stop::Failed(reason)) => OfferOutcome::InvalidCall(reason),
+            Some(blocked) => return Err(blocked),
         };
-        self.turns += 1;
-        received.into_iter().for_each(|received| self.consume(received));
-        Ok(delivery)
+        self.activations += 1;
+        if let Some(received) = received {
+            self.consume(received);
+        }
+        Ok(outcome)
     }
 
     fn value_of(&self, received: Received) -> Option<(FutureId, Value)> {
@@ -273,7 +304,7 @@ impl Execution {
         self.pending.remove(&received.command);
     }
 
-    /// Adds a new turn.
+    /// Adds a new activation.
     fn record(&mut self, received: Option<Received>, issued: Vec<Issued>) -> Result<(), Stop> {
         if issued.len() > MAX_COMMANDS {
             return Err(Stop::Failed(format!(
@@ -292,26 +323,35 @@ impl Execution {
         }
 
         let dropped = self.observe();
-        self.progress.turns.push(Turn { at: self.function.flow.now().as_millis(), received, commands, dropped });
+        self.progress.activations.push(Activation {
+            at: self.function.flow.now().as_millis(),
+            received,
+            commands,
+            dropped,
+        });
         Ok(())
     }
 
+    /// Starts to track the future, the cleanup and the tasks of a command.
+    ///
     /// Fails if the command has invalid tasks. Tasks that are already enqueued are not checked, because their options may have
     /// changed since then.
     fn open(&mut self, mut issued: Issued, recorded: Recorded) -> Result<(), String> {
         let number = recorded.number;
         let is_step = recorded.command.is_step();
         let kind = recorded.command.step_kind();
-        self.cleanup_calls.extend(issued.cleanup.take().map(|calls| (number, calls)));
+        if let Some(calls) = issued.cleanup.take() {
+            self.cleanup_calls.insert(number, calls);
+        }
         if issued.has_future() {
             self.mailbox.add(issued.id, recorded);
         }
-        match self.journal.tasks.get(&number) {
-            Some(tasks) if !tasks.are_enqueued() => {
-                self.pending.insert(number, Pending::new(issued, kind)?);
-            }
-            _ if !is_step => drop(self.journal.tasks.remove(&number)),
-            _ => {}
+        let Some(tasks) = self.journal.tasks.get(&number) else { return Ok(()) };
+        if !tasks.are_enqueued() {
+            self.pending.insert(number, Pending::new(issued, kind)?);
+        } else if !is_step {
+            // The workflow does not track a detached task once it is enqueued.
+            self.journal.tasks.remove(&number);
         }
         Ok(())
     }

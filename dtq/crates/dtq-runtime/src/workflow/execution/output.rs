@@ -1,4 +1,4 @@
-//! What an execution leaves for its attempt to store: turns, log lines, steps to cancel and tasks to enqueue.
+//! What an execution leaves for its attempt to store: activations, log lines, steps to cancel and tasks to enqueue.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -37,8 +37,15 @@ impl Pending {
     }
 }
 
+/// A call of a workflow that has an idempotency key or a unique key.
+pub(in crate::workflow) struct KeyedCall {
+    pub(in crate::workflow) call: NewTask,
+    /// False for a detached task.
+    pub(in crate::workflow) is_awaited: bool,
+}
+
 impl Execution {
-    /// Returns the new turns.
+    /// Returns the new activations.
     pub(in crate::workflow) fn take_progress(&mut self) -> Progress {
         take(&mut self.progress)
     }
@@ -51,7 +58,8 @@ impl Execution {
     /// Returns the fraction and the message that the function has reported last, unless they were taken before. After an
     /// interruption, they describe work that never starts.
     pub(in crate::workflow) fn take_report(&mut self) -> Option<(f64, String)> {
-        self.function.flow.shared().report.take().filter(|_| !self.journal.is_interrupted())
+        let report = self.function.flow.shared().report.take();
+        if self.journal.is_interrupted() { None } else { report }
     }
 
     /// Returns the store's numbers of the unfinished steps that the function has dropped, or that its end cancels. Returns each
@@ -59,20 +67,29 @@ impl Execution {
     pub(in crate::workflow) fn take_steps_to_cancel(&mut self) -> BTreeSet<Number> {
         let mut steps = self.journal.steps_to_cancel();
         for number in take(&mut self.abandoned) {
-            match self.journal.tasks.get(&number) {
-                Some(tasks) if tasks.is_running() => drop(steps.insert(tasks.number)),
-                _ => self.journal.forget_step(number),
+            if let Some(tasks) = self.journal.tasks.get(&number)
+                && tasks.is_running()
+            {
+                steps.insert(tasks.number);
+            } else {
+                self.journal.forget_step(number);
             }
         }
         steps.into_iter().filter(|&number| self.cancelled.insert(number)).collect()
     }
 
-    /// Returns the workflows with keys among the tasks to enqueue, and whether this workflow may wait for each.
-    pub(in crate::workflow) fn keyed_workflow_calls(&self) -> impl Iterator<Item = (&NewTask, bool)> {
-        let workflows = self.pending.values().filter(|pending| pending.is_workflow && self.may_start(pending.kind));
-        workflows.flat_map(|pending| {
-            pending.tasks.iter().filter(|task| task.has_keys()).map(|task| (task, pending.is_step()))
-        })
+    /// Returns the workflows with keys among the tasks to enqueue.
+    pub(in crate::workflow) fn keyed_workflow_calls(&self) -> Vec<KeyedCall> {
+        let mut calls = Vec::new();
+        for pending in self.pending.values() {
+            if !pending.is_workflow || !self.may_start(pending.kind) {
+                continue;
+            }
+            for task in pending.tasks.iter().filter(|task| task.has_keys()) {
+                calls.push(KeyedCall { call: task.clone(), is_awaited: pending.is_step() });
+            }
+        }
+        calls
     }
 
     /// Returns the tasks of each command that may be enqueued now.
@@ -130,9 +147,8 @@ impl Execution {
             }
             let Some(stored) = self.journal.tasks.get_mut(&command) else { continue };
             let before = stored.enqueued;
-            while let Some(task) =
-                pending.tasks.get(stored.enqueued as usize).filter(|_| batch.len() < BATCH && bytes < BATCH_BYTES)
-            {
+            while batch.len() < BATCH && bytes < BATCH_BYTES {
+                let Some(task) = pending.tasks.get(stored.enqueued as usize) else { break };
                 let part = stored.enqueued;
                 stored.enqueued += 1;
                 // After a requeue, the tasks that have succeeded do not run again.
@@ -141,7 +157,7 @@ impl Execution {
                 }
                 let step = Some(WorkflowStep {
                     kind: pending.kind,
-                    part: (stored.count > 1).then_some(part),
+                    part: if stored.count > 1 { Some(part) } else { None },
                     previous: stored.previous.get(&part).cloned(),
                     first_after_requeue,
                     declared_at: pending.declared_at,
@@ -152,7 +168,9 @@ impl Execution {
                 batch.push(NewTask { step, ..task.clone() });
             }
 
-            progress.enqueued.extend((stored.enqueued > before).then_some((command, stored.enqueued)));
+            if stored.enqueued > before {
+                progress.enqueued.push((command, stored.enqueued));
+            }
             if !stored.are_enqueued() {
                 break;
             }

@@ -1,20 +1,25 @@
-//! Replays recorded turns, and explains how a function differs from them.
+//! Replays recorded activations, and explains how a function differs from them.
+//!
+//! For each activation, the function gets the recorded result, and its commands are matched with the recorded ones. A
+//! *missing* command was recorded but not issued, and an *extra* one was issued but not recorded. Both block the
+//! workflow, with one exception: a new version may add commands to the last activation, because no later result can
+//! contradict them. They are recorded as an *extension* of that activation.
 
 use std::mem::take;
 
 use dtq_core::types::Timestamp;
 
-use super::{Delivery, Execution};
-use crate::workflow::commands::{Command, Matching};
+use super::{Execution, OfferOutcome};
+use crate::workflow::commands::{Command, Invocation, Matching};
 use crate::workflow::errors::Stop;
 use crate::workflow::futures::{Issued, Phase};
-use crate::workflow::journal::{Number, Recorded, Turn};
+use crate::workflow::journal::{Activation, Number, Recorded};
 
 const PATCH_REMEDY: &str = "deploy the previous version, or guard the change with `flow.patched(..)`; if the code has not changed, \
                             it is not deterministic, for example because a helper function uses `tokio::select!` \
                             instead of `dtq::select!`";
 
-/// The differences between a recorded turn and its replay.
+/// The differences between a recorded activation and its replay.
 #[derive(Default)]
 pub(in crate::workflow) struct Differences {
     /// True if the function did not await the recorded result.
@@ -27,22 +32,39 @@ pub(in crate::workflow) struct Differences {
     pub(in crate::workflow) unused_markers: Vec<Number>,
 }
 
+impl Differences {
+    /// Returns the recorded and the issued call, if the first missing command was issued with other arguments.
+    fn call_with_other_arguments(&self) -> Option<(&Invocation, &Invocation)> {
+        let missing = &self.missing.first()?.command;
+        let old = missing.invocation()?;
+        for issued in &self.extra {
+            let Some(new) = issued.command.invocation() else { continue };
+            if missing.is_same_kind(&issued.command) && old.has_same_tasks(new) && new.name.is_none() {
+                return Some((old, new));
+            }
+        }
+        None
+    }
+}
+
 impl Execution {
-    /// Replays the recorded turns that are left. The function may issue further commands only in the last of them.
+    /// Replays the recorded activations that are left. The function may issue further commands only in the last of them.
     pub(in crate::workflow) fn replay(&mut self) -> Result<(), Stop> {
         self.replay_correcting(|_| false)
     }
 
     /// Like [`Self::replay`], but the steps that `may_correct` selects may have other arguments.
     pub(in crate::workflow) fn replay_correcting(&mut self, may_correct: impl Fn(Number) -> bool) -> Result<(), Stop> {
-        while let Some(turn) = self.journal.turns.pop_front() {
-            let is_last = self.journal.turns.is_empty();
-            let differences = self.replay_turn(&turn, is_last, &may_correct)?;
-            // With an unused marker, this may be the version before the patch, whose commands the patch has removed.
+        while let Some(activation) = self.journal.activations.pop_front() {
+            let is_last = self.journal.activations.is_empty();
+            let differences = self.replay_activation(&activation, is_last, &may_correct)?;
+            // A function that ignores a patch marker may be the version before the patch. Its extra commands may then be
+            // those that the patch has removed.
             let may_extend = is_last && differences.unused_markers.is_empty();
-            if differences.is_refused || !differences.missing.is_empty() || !may_extend && !differences.extra.is_empty()
-            {
-                return Err(Stop::Blocked(self.describe(&turn, &differences)));
+            let is_reproduced = !differences.is_refused && differences.missing.is_empty();
+            let has_forbidden_commands = !may_extend && !differences.extra.is_empty();
+            if !is_reproduced || has_forbidden_commands {
+                return Err(Stop::Blocked(self.describe(&activation, &differences)));
             }
 
             if differences.extra.is_empty() || self.journal.saga.ending.is_some() {
@@ -56,17 +78,17 @@ impl Execution {
         Ok(())
     }
 
-    /// Gives the function the result of a recorded turn, and opens the commands that it reproduces. The caller then calls
+    /// Gives the function the result of a recorded activation, and opens the commands that it reproduces. The caller then calls
     /// [`Self::observe`]. `may_correct` selects the steps that may have other arguments.
-    pub(in crate::workflow) fn replay_turn(
+    pub(in crate::workflow) fn replay_activation(
         &mut self,
-        turn: &Turn,
+        activation: &Activation,
         is_last: bool,
         may_correct: impl Fn(Number) -> bool,
     ) -> Result<Differences, Stop> {
         // A marker that the function no longer asks for is ignored.
         let (markers, recorded): (Vec<_>, Vec<_>) =
-            turn.commands.iter().partition(|recorded| matches!(recorded.command, Command::Patch(_)));
+            activation.commands.iter().partition(|recorded| matches!(recorded.command, Command::Patch(_)));
         let commands = recorded.iter().map(|recorded| recorded.as_issued()).collect::<Result<Vec<_>, _>>()?;
         let mut shared = self.function.flow.shared();
         shared.unused_markers.clear();
@@ -75,19 +97,18 @@ impl Execution {
             shared.patches.entry(name.clone()).or_insert(true);
             shared.unused_markers.push(name.clone());
         }
-        shared.phase = if is_last { Phase::LastTurn(commands.clone()) } else { Phase::Replay };
+        shared.phase = if is_last { Phase::LastActivation(commands.clone()) } else { Phase::Replay };
         drop(shared);
 
         // An invalid call of a newer version must not fail a workflow that the previous version can continue.
-        match self
-            .deliver(turn.received, Timestamp::from_millis(turn.at))
-            .map_err(|stop| Stop::Blocked(stop.into_message()))?
-        {
-            Delivery::Received => {}
-            Delivery::InvalidCall(_) if is_last && self.journal.saga.ending.is_some() => {}
-            Delivery::InvalidCall(reason) => return Err(Stop::Blocked(reason)),
-            Delivery::Ignored => return Ok(Differences { is_refused: true, ..Differences::default() }),
-            Delivery::Unreadable(error) => return Err(self.unreadable(turn.received, &error)),
+        let outcome = self.offer(activation.received, Timestamp::from_millis(activation.at));
+        match outcome.map_err(|stop| Stop::Blocked(stop.into_message()))? {
+            OfferOutcome::Received => {}
+            // The workflow is already ending, perhaps because of this very call.
+            OfferOutcome::InvalidCall(_) if is_last && self.journal.saga.ending.is_some() => {}
+            OfferOutcome::InvalidCall(reason) => return Err(Stop::Blocked(reason)),
+            OfferOutcome::Ignored => return Ok(Differences { is_refused: true, ..Differences::default() }),
+            OfferOutcome::Unreadable(error) => return Err(self.unreadable(activation.received, &error)),
         }
         let issued = self.function.flow.shared().take_issued();
         let mut differences = self.reproduce(&recorded, &commands, issued, may_correct)?;
@@ -107,16 +128,24 @@ impl Execution {
     ) -> Result<Differences, Stop> {
         let mut differences = Differences::default();
         let mut matching = Matching::new(issued.iter().map(|issued| &issued.command));
-        let mut found = Vec::new();
-        for part in recorded.chunk_by(|one, other| one.extension == other.extension) {
-            found.extend(matching.find(&commands[found.len()..][..part.len()]));
+        // For each recorded command, the index of the issued one that reproduces it. The original commands of the
+        // activation are matched first, and then those of each extension.
+        let mut found: Vec<Option<usize>> = Vec::new();
+        for chunk in recorded.chunk_by(|one, other| one.extension == other.extension) {
+            let start = found.len();
+            found.extend(matching.find(&commands[start..start + chunk.len()]));
         }
+
+        // A step that may be corrected also matches a call of its task with other arguments.
         for (recorded, slot) in recorded.iter().zip(&mut found) {
-            if let (Command::Step(old), None, true) = (&recorded.command, *slot, may_correct(recorded.number)) {
-                *slot = matching.take(
-                    |issued| matches!(issued, Command::Step(new) if old.has_same_tasks(new) && old.role == new.role),
-                );
-                differences.corrected.extend(slot.map(|_| recorded.number));
+            let Command::Step(old) = &recorded.command else { continue };
+            if slot.is_some() || !may_correct(recorded.number) {
+                continue;
+            }
+            *slot = matching
+                .take(|issued| matches!(issued, Command::Step(new) if old.has_same_tasks(new) && old.role == new.role));
+            if slot.is_some() {
+                differences.corrected.push(recorded.number);
             }
         }
 
@@ -142,33 +171,11 @@ impl Execution {
         Ok(differences)
     }
 
-    /// Explains how a replay differs from a recorded turn.
-    fn describe(&self, turn: &Turn, Differences { missing, extra, .. }: &Differences) -> String {
-        let with_source = |recorded: &Recorded| format!("{} ({})", recorded.command, recorded.source);
-        let awaited = self.mailbox.awaited().next();
-        let actual = match (extra.first(), &self.function.returned, awaited) {
-            (Some(issued), ..) => format!("issued {} ({})", issued.command, issued.source_line()),
-            (None, Some(outcome), _) => match outcome.failure() {
-                Some(failure) => format!("failed with {:?}", failure.message),
-                None => "returned".to_owned(),
-            },
-            _ if self.function.flow.shared().continuation.is_some() => "continued as new".to_owned(),
-            (None, None, Some(awaited)) if missing.is_empty() => format!("awaits {}", with_source(awaited)),
-            _ => "did not issue it".to_owned(),
-        };
-        let refused = turn.received.and_then(|received| self.mailbox.get(received.command));
-        let expected = match (missing.first(), refused) {
-            (Some(missing), _) => with_source(missing),
-            (None, _) if !extra.is_empty() => "no further command at this point".to_owned(),
-            (None, Some(open)) => format!("the result of {} next", with_source(&open.recorded)),
-            (None, None) => "the result of a future that the function has dropped".to_owned(),
-        };
-
-        let old = missing.first().and_then(|recorded| recorded.command.invocation());
-        let is_same_kind =
-            |issued: &&Issued| missing.first().is_some_and(|old| old.command.is_same_kind(&issued.command));
-        let mut new = extra.iter().filter(is_same_kind).filter_map(|issued| issued.command.invocation());
-        match old.and_then(|old| Some((old, new.find(|new| old.has_same_tasks(new) && new.name.is_none())?))) {
+    /// Explains how a replay differs from a recorded activation.
+    fn describe(&self, activation: &Activation, differences: &Differences) -> String {
+        let expected = self.describe_expected(activation, differences);
+        let actual = self.describe_actual(differences);
+        match differences.call_with_other_arguments() {
             Some((old, new)) => format!(
                 "the history has {expected}, but the function called it with different arguments ({}): deploy the \
                  previous version, guard a new call with `flow.patched(..)`, or add `.named({:?})` if it is the same \
@@ -180,4 +187,44 @@ impl Execution {
             None => format!("the history has {expected}, but the function {actual}: {PATCH_REMEDY}"),
         }
     }
+
+    /// Completes the sentence "the history has ...".
+    fn describe_expected(&self, activation: &Activation, differences: &Differences) -> String {
+        if let Some(missing) = differences.missing.first() {
+            return with_source(missing);
+        }
+        if !differences.extra.is_empty() {
+            return "no further command at this point".to_owned();
+        }
+        match activation.received.and_then(|received| self.mailbox.get(received.command)) {
+            Some(open) => format!("the result of {} next", with_source(&open.recorded)),
+            None => "the result of a future that the function has dropped".to_owned(),
+        }
+    }
+
+    /// Completes the sentence "the function ...".
+    fn describe_actual(&self, differences: &Differences) -> String {
+        if let Some(issued) = differences.extra.first() {
+            return format!("issued {} ({})", issued.command, issued.source_line());
+        }
+        if let Some(outcome) = &self.function.returned {
+            return match outcome.failure() {
+                Some(failure) => format!("failed with {:?}", failure.message),
+                None => "returned".to_owned(),
+            };
+        }
+        if self.function.flow.shared().continuation.is_some() {
+            return "continued as new".to_owned();
+        }
+        if differences.missing.is_empty()
+            && let Some(awaited) = self.mailbox.awaited().next()
+        {
+            return format!("awaits {}", with_source(awaited));
+        }
+        "did not issue it".to_owned()
+    }
+}
+
+fn with_source(recorded: &Recorded) -> String {
+    format!("{} ({})", recorded.command, recorded.source)
 }

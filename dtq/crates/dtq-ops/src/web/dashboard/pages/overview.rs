@@ -59,7 +59,11 @@ fn no_problems(visit: &Visit) -> Markup {
     let workers = count(overview.workers.len() as u64, "worker");
     let queues = count(overview.queues.len() as u64, "queue");
     let detail = format!("{workers}, {queues}, {} succeeded in the last hour.", count(tasks, "task"));
-    sentence(Severity::Plain, "No problems.", &detail, html! {})
+    let retries: u64 = overview.queues.iter().map(|queue| queue.stats.retrying).sum();
+    let facts = html! {
+        @if retries > 0 { (fact("Retries", html! { a href="failures" { (count_are(retries, "task")) " waiting for a retry" } })) }
+    };
+    sentence(Severity::Plain, "No problems.", &detail, facts)
 }
 
 fn recoveries(visit: &Visit) -> Markup {
@@ -126,7 +130,7 @@ async fn queues(visit: &Visit, span: SeriesSpan) -> Result<Markup, StoreError> {
         @for (queue, points) in queues.iter().zip(&series) { (queue_row(visit, &timeline, queue, points, busiest)) }
     };
     Ok(html! {
-        (timeline.table("Queue", heads(&["Per min", "Queued", "Oldest", "Running", "Retrying", "Dead letters"]), rows))
+        (timeline.table("Queue", heads(&["Attempts per min", "Queued", "Oldest", "Running", "Retrying", "Dead letters"]), rows))
         @if hidden > 0 {
             p.more { a href=(visit.link_with(&[("queues", "all")])) { (count(hidden as u64, "more queue")) } }
         }
@@ -160,7 +164,7 @@ fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[S
     let QueueState { name, stats, limits, .. } = queue;
     let finding = visit.findings_of(name).next();
     let has = |kinds: &[Kind]| visit.findings_of(name).any(|finding| kinds.contains(&finding.kind));
-    let has_failed = has(&[Kind::Failing, Kind::Failed]);
+    let has_failed = has(&[Kind::Failing, Kind::FailingVersion, Kind::FailingGroup, Kind::Failed]);
     let mut bars = attempts(timeline, points);
     let kind = match finding {
         Some(_) if has_failed => Row::FAILING,
@@ -179,14 +183,14 @@ fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[S
     };
     let dead_letters = Cell::number(stats.dead_letters).red_if(has_failed);
     let cells = html! {
-        (Cell::number(queue.last_minute().succeeded))
+        (Cell::number(queue.last_minute().attempts()))
         (Cell::number(stats.queued).amber_if(has(&[Kind::Full, Kind::Paused, Kind::Stopped, Kind::NoWorker])).on_phones("queued"))
         (Cell::text(queue.oldest.map_or("0".into(), duration)).amber_if(has(&[Kind::Behind])))
         @match limits.concurrency {
             Some(limit) => (Cell::text(format!("{} of {}", number(stats.running), number(limit.into())))),
             None => (Cell::number(stats.running)),
         }
-        (Cell::number(stats.retrying))
+        (Cell::number(stats.retrying).amber_if(visit.findings_of(name).any(|finding| finding.error.is_some())))
         (if has_failed { dead_letters.on_phones("dead letters") } else { dead_letters })
     };
     row(kind, head, timeline.bars(kind, bars), cells)

@@ -109,7 +109,7 @@ fn buttons(visit: &Visit, filter: &TaskFilter) -> Markup {
     html! {
         div.actions {
             @for action in on_all { (bulk_button(visit, filter, action)) }
-            (Form::new(visit).id("selected").ask("Selected", "Applies to the tasks selected in the list.", &on_selected))
+            (Form::new(visit).id("selected").ask("Act on selected", "Applies to the tasks selected in the list.", &on_selected))
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::registry::Registry;
 
 /// A row, as a relay of this program would read it.
-pub struct WaitingRow {
+pub struct PendingRow {
     pub token: String,
     pub queue: QueueName,
     /// The name of the task or the signal.
@@ -23,15 +23,15 @@ pub struct WaitingRow {
 
 impl Outbox {
     /// Calls `visit` for each such row. Leaves out the invalid rows that are already failing, because `doctor` reports them.
-    pub async fn visit_waiting_rows(
+    pub async fn visit_pending_rows(
         &self,
         client: &Client,
         registry: &Registry,
-        mut visit: impl FnMut(WaitingRow),
+        mut visit: impl FnMut(PendingRow),
     ) -> Result<(), BoxError> {
         let mut after = i64::MIN;
         loop {
-            let rows = self.read_waiting(after, client.limits().max_payload).await?;
+            let rows = self.read_pending(after, client.limits().max_payload).await?;
             let Some(last) = rows.last() else { return Ok(()) };
             after = last.state.seq;
 
@@ -45,7 +45,7 @@ impl Outbox {
                     Err(ResolveError::Store(error)) => return Err(error.into()),
                 };
                 let name = content.map(|content| content.name).unwrap_or_default();
-                visit(WaitingRow { token: state.token, queue, name, action });
+                visit(PendingRow { token: state.token, queue, name, action });
             }
         }
     }

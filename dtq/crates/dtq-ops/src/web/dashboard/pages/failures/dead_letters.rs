@@ -1,4 +1,4 @@
-//! Failures: is it one cause or many, and how are the tasks requeued?
+//! The lower part of the Failures page: dead letters grouped by their error, with the buttons that requeue them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,7 +15,6 @@ use crate::text::phrases::{count, minute, number, percent, time_of_day};
 use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::forms::{Form, requeue_or_discard};
-use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, Severity, heads, or_notice, sentence};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
@@ -44,12 +43,12 @@ struct SameError<'a> {
     unread: u64,
 }
 
-pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
-    let span = chosen_span(&visit, visit.snapshot.findings.first())?;
+pub(super) async fn section(visit: &Visit) -> Result<Markup, HttpError> {
+    let span = chosen_span(visit, visit.snapshot.findings.first())?;
     let shares = shares(&visit.overview().queues);
     let mut errors = Vec::new();
     let mut notices = Vec::new();
-    let read = read_each(&shares, |(queue, share)| errors_of(&visit, queue, *share)).await;
+    let read = read_each(&shares, |(queue, share)| errors_of(visit, queue, *share)).await;
     for ((queue, _), found) in shares.iter().zip(read) {
         match found {
             Ok(found) => errors.extend(found),
@@ -59,18 +58,17 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     errors.sort_by_key(|error| Reverse((error.last_hour, error.times.len())));
     let total: u64 = shares.iter().map(|(queue, _)| queue.stats.dead_letters).sum();
     let shown: u64 = errors.iter().take(ROWS).map(|error| error.times.len() as u64).sum();
-    let main = html! {
-        (head(&visit, &errors, total))
+    Ok(html! {
+        (head(visit, &errors, total))
         @for notice in notices { (notice) }
-        @if !errors.is_empty() { (table(&visit, span, &errors[..errors.len().min(ROWS)])) }
+        @if !errors.is_empty() { (table(visit, span, &errors[..errors.len().min(ROWS)])) }
         @if shown < total {
             p.more {
                 "These rows cover " (number(shown)) " of the newest dead letters. "
                 a href="tasks?filter=status:dead_lettered" { "Show all " (number(total)) }
             }
         }
-    };
-    Ok(Page::new("Failures", "Failures", main))
+    })
 }
 
 /// Returns how many dead letters to read of each queue. Queues with few leave their share to the others.

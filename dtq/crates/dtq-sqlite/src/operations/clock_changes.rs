@@ -1,7 +1,7 @@
 //! Restarts waits after the clock was set back.
 //!
 //! The store keeps the length of each wait beside its end. A wait with more time left than its length began in the
-//! future, so it begins again now. This never shortens a wait, however often and in whichever direction the clock steps.
+//! future, so it begins again now. This never shortens a wait, however often and in whichever direction the clock changes.
 
 use dtq_core::store::DECLARATION_TTL;
 use dtq_core::types::Status;
@@ -28,6 +28,7 @@ pub(super) fn recover(txn: &mut QueueTxn<'_>) -> JobResult<()> {
 }
 
 fn restart_leases(txn: &mut QueueTxn<'_>) -> JobResult<()> {
+    // A lease stores its length only at its first renewal.
     let sql = "UPDATE tasks SET wait_ms = key - started_at WHERE queue = ?1 AND status = ?2 AND wait_ms IS NULL";
     txn.conn.execute(sql, [txn.queue.id, status_code(Status::Running)])?;
 
@@ -53,7 +54,7 @@ fn restart_delays(txn: &mut QueueTxn<'_>) -> JobResult<()> {
 }
 
 /// Makes a worker compute the next run of each active schedule again. The new revision rejects a run that was computed
-/// before the step.
+/// before the clock was set back.
 fn restart_schedules(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     let sql = "UPDATE schedules SET revision = revision + 1, declared_until = min(declared_until, ?2 + ?3),
                    check_at = CASE WHEN undeclared_at IS NULL AND check_at > ?2 THEN ?2 ELSE check_at END

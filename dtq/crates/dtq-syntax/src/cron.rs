@@ -1,16 +1,15 @@
 //! Parses cron expressions of five fields, and finds the local times that they match.
 //!
 //! The syntax is that of POSIX `crontab` with the Vixie cron extensions: `*`, numbers, ranges, steps of both, lists,
-//! names of months and weekdays, and names such as `@hourly`. `dtq-macros/src/cron.rs` checks the syntax at compile
-//! time.
+//! names of months and weekdays, and names such as `@hourly`.
 //!
 //! The `croner` crate does not fit: it drops a run if a daylight saving gap ends on a day that does not match, its
 //! errors do not name the field, and it finds out that an expression never matches only by a long search.
 
 /// The longest accepted expression in bytes.
-pub(super) const MAX_LEN: usize = 256;
+const MAX_LEN: usize = 256;
 
-const DAY: i64 = 86_400;
+const SECONDS_PER_DAY: i64 = 86_400;
 /// The number of days to search for a match. The rarest match is a 29 February on a certain weekday, which
 /// can be 40 years away.
 const MAX_SEARCH_DAYS: i64 = 100 * 366;
@@ -30,18 +29,22 @@ const NICKNAMES: [(&str, &str); 7] = [
     ("@annually", "0 0 1 1 *"),
 ];
 
-/// A parsed expression. Each field is a bit set of the allowed values.
+/// A parsed expression. Each field is a bit set of the allowed values: bit `n` is set if `n` matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Cron {
-    pub(super) minutes: u64,
-    pub(super) hours: u64,
-    pub(super) days: u64,
-    pub(super) months: u64,
-    /// 0 is Sunday.
-    pub(super) weekdays: u64,
+pub struct Cron {
+    /// 0 to 59.
+    pub minutes: u64,
+    /// 0 to 23.
+    pub hours: u64,
+    /// The days of the month, 1 to 31.
+    pub days: u64,
+    /// 1 to 12.
+    pub months: u64,
+    /// 0 (Sunday) to 6.
+    pub weekdays: u64,
     /// True if both day fields restrict the day. A day then needs to match only one of them. A field that
     /// starts with `*` does not count as a restriction.
-    pub(super) either_day: bool,
+    pub either_day: bool,
 }
 
 /// One of the five fields.
@@ -49,20 +52,19 @@ struct Field {
     name: &'static str,
     min: u32,
     max: u32,
+    /// The names of the values from `min` on, if they have any.
     names: &'static [&'static str],
 }
 
-const FIELDS: [Field; 5] = [
-    Field { name: "minute", min: 0, max: 59, names: &[] },
-    Field { name: "hour", min: 0, max: 23, names: &[] },
-    Field { name: "day of the month", min: 1, max: 31, names: &[] },
-    Field { name: "month", min: 1, max: 12, names: &MONTHS },
-    Field { name: "day of the week", min: 0, max: 7, names: &WEEKDAYS },
-];
+const MINUTE: Field = Field { name: "minute", min: 0, max: 59, names: &[] };
+const HOUR: Field = Field { name: "hour", min: 0, max: 23, names: &[] };
+const DAY: Field = Field { name: "day of the month", min: 1, max: 31, names: &[] };
+const MONTH: Field = Field { name: "month", min: 1, max: 12, names: &MONTHS };
+const WEEKDAY: Field = Field { name: "day of the week", min: 0, max: 7, names: &WEEKDAYS };
 
 impl Cron {
     /// Parses an expression. Returns a description of the problem if it is not valid or never matches.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         if text.len() > MAX_LEN {
             return Err(format!("it is longer than {MAX_LEN} bytes"));
         }
@@ -78,12 +80,12 @@ impl Cron {
             return Err(wrong_count(fields.len()));
         };
 
-        let weekdays = FIELDS[4].parse(weekday)?;
+        let weekdays = WEEKDAY.parse(weekday)?;
         let cron = Self {
-            minutes: FIELDS[0].parse(minute)?,
-            hours: FIELDS[1].parse(hour)?,
-            days: FIELDS[2].parse(day)?,
-            months: FIELDS[3].parse(month)?,
+            minutes: MINUTE.parse(minute)?,
+            hours: HOUR.parse(hour)?,
+            days: DAY.parse(day)?,
+            months: MONTH.parse(month)?,
             // 7 also means Sunday.
             weekdays: (weekdays | weekdays >> 7) & 0x7f,
             either_day: !day.starts_with('*') && !weekday.starts_with('*'),
@@ -97,35 +99,36 @@ impl Cron {
 
     /// Returns true if the expression matches in every hour. Such a schedule ignores changes of the local
     /// time.
-    pub(super) fn every_hour(&self) -> bool {
+    pub fn every_hour(&self) -> bool {
         self.hours == bits(0, 23, 1)
     }
 
     /// Returns true if none of the months has any of the days.
     fn never_matches(&self) -> bool {
-        let long_enough =
-            |month: u32| has(self.months, month) && self.days.trailing_zeros() <= MONTH_LENGTHS[month as usize - 1];
+        let first_day = self.days.trailing_zeros();
+        let long_enough = |month: u32| has(self.months, month) && first_day <= MONTH_LENGTHS[month as usize - 1];
         !self.either_day && !(1..=12).any(long_enough)
     }
 
     fn matches_day(&self, date: Date) -> bool {
         let day = has(self.days, date.day);
         let weekday = has(self.weekdays, date.weekday);
-        has(self.months, date.month) && if self.either_day { day || weekday } else { day && weekday }
+        let day_fields_match = if self.either_day { day || weekday } else { day && weekday };
+        has(self.months, date.month) && day_fields_match
     }
 
     /// Returns the first match at or after a local time. Both are seconds of local time since the start of
     /// 1970.
-    pub(super) fn first_from(&self, local: i64) -> Option<i64> {
-        // Matches are at whole minutes.
-        let minute = local.div_euclid(60) + i64::from(local.rem_euclid(60) > 0);
-        let today = (minute * 60).div_euclid(DAY);
-        let mut from = u32::try_from(minute.rem_euclid(DAY / 60)).ok()?;
+    pub fn first_from(&self, local: i64) -> Option<i64> {
+        // Matches are at whole minutes, so round up.
+        let minute = (local + 59).div_euclid(60);
+        let today = (minute * 60).div_euclid(SECONDS_PER_DAY);
+        let mut from = u32::try_from(minute.rem_euclid(SECONDS_PER_DAY / 60)).ok()?;
         for day in today..today + MAX_SEARCH_DAYS {
             if self.matches_day(Date::of(day))
                 && let Some(minute) = self.first_minute(from)
             {
-                return Some(day * DAY + i64::from(minute) * 60);
+                return Some(day * SECONDS_PER_DAY + i64::from(minute) * 60);
             }
             from = 0;
         }
@@ -136,8 +139,9 @@ impl Cron {
     fn first_minute(&self, from: u32) -> Option<u32> {
         let hour = from / 60;
         let minute = from % 60;
-        let later = next(self.minutes, minute).filter(|_| has(self.hours, hour));
-        if let Some(minute) = later {
+        if has(self.hours, hour)
+            && let Some(minute) = next(self.minutes, minute)
+        {
             return Some(hour * 60 + minute);
         }
         Some(next(self.hours, hour + 1)? * 60 + next(self.minutes, 0)?)
@@ -154,14 +158,15 @@ impl Field {
         Ok(all)
     }
 
+    /// Parses one item of a comma-separated list, such as `5`, `9-17` or `*/2`.
     fn item(&self, item: &str) -> Result<u64, String> {
         let (range, step) = match item.split_once('/') {
             Some((range, step)) => (range, self.step(step)?),
             None => (item, 1),
         };
         let (first, last) = match range.split_once('-') {
-            _ if range == "*" => (self.min, self.last_value()),
             Some((first, last)) => (self.value(first)?, self.end(last)?),
+            None if range == "*" => (self.min, self.last_value()),
             None if item.contains('/') => {
                 let value = self.value(range)?;
                 let max = self.max;
@@ -181,9 +186,13 @@ impl Field {
         format!("{} {}", if self.name == "hour" { "an" } else { "a" }, self.name)
     }
 
+    fn is_weekday(&self) -> bool {
+        self.name == WEEKDAY.name
+    }
+
     /// Returns the last value of `*`. For weekdays it is 6, because 7 is Sunday again.
     fn last_value(&self) -> u32 {
-        if self.max == 7 { 6 } else { self.max }
+        if self.is_weekday() { 6 } else { self.max }
     }
 
     fn step(&self, text: &str) -> Result<u32, String> {
@@ -196,23 +205,28 @@ impl Field {
 
     /// Parses the end of a range. There, `SUN` means 7.
     fn end(&self, text: &str) -> Result<u32, String> {
-        let value = self.value(text)?;
-        Ok(if self.max == 7 && value == 0 && number(text).is_none() { 7 } else { value })
+        if self.is_weekday() && text.eq_ignore_ascii_case("SUN") { Ok(7) } else { self.value(text) }
     }
 
     fn value(&self, text: &str) -> Result<u32, String> {
-        let named = || self.names.iter().position(|name| name.eq_ignore_ascii_case(text));
-        let value = number(text).or_else(|| Some(u32::try_from(named()?).ok()? + self.min));
-        value.filter(|value| (self.min..=self.max).contains(value)).ok_or_else(|| {
-            let names = if self.names.is_empty() { String::new() } else { format!(", or {} and so on", self.names[1]) };
-            format!("{text:?} is not {}: write {} to {}{names}", self.name_with_article(), self.min, self.max)
-        })
+        if let Some(value) = number(text)
+            && (self.min..=self.max).contains(&value)
+        {
+            return Ok(value);
+        }
+        for (value, name) in (self.min..).zip(self.names) {
+            if name.eq_ignore_ascii_case(text) {
+                return Ok(value);
+            }
+        }
+        let names = if self.names.is_empty() { String::new() } else { format!(", or {} and so on", self.names[1]) };
+        Err(format!("{text:?} is not {}: write {} to {}{names}", self.name_with_article(), self.min, self.max))
     }
 }
 
 fn number(text: &str) -> Option<u32> {
     // `parse` would also accept a sign.
-    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
+    if text.bytes().all(|byte| byte.is_ascii_digit()) { text.parse().ok() } else { None }
 }
 
 fn wrong_count(count: usize) -> String {
@@ -238,7 +252,7 @@ fn has(bits: u64, value: u32) -> bool {
 /// Returns the first value that is at least `from`.
 fn next(bits: u64, from: u32) -> Option<u32> {
     let left = bits.checked_shr(from)? << from;
-    (left != 0).then(|| left.trailing_zeros())
+    if left == 0 { None } else { Some(left.trailing_zeros()) }
 }
 
 /// The parts of a date that a cron expression uses.
@@ -251,7 +265,8 @@ struct Date {
 
 impl Date {
     /// Converts days since the start of 1970 to a date in the Gregorian calendar. The computation uses cycles
-    /// of 400 years that start in March, so that the leap day is the last day of a year.
+    /// of 400 years that start in March, so that the leap day is the last day of a year. This is
+    /// `civil_from_days` from Howard Hinnant's "chrono-Compatible Low-Level Date Algorithms", which derives the constants.
     fn of(days: i64) -> Self {
         // Days since 1 March of the year 0.
         let shifted = days + 719_468;

@@ -4,22 +4,25 @@
 -- number of its words and the words. DELAY <zset> <member> <ms> is not a server command: it adds a delayed copy.
 -- Returns 1, or 0 if another consumer owns the message and nothing changed.
 local at = 0
-local function take()
+local function next_argument()
   at = at + 1
   return ARGV[at]
 end
 
-local fence = take()
+local fence = next_argument()
 if fence == 'pending' then
-  local group, id, consumer = take(), take(), take()
-  local held = redis.pcall('XPENDING', KEYS[1], group, id, id, 1, consumer)
-  if held.err or #held == 0 then return 0 end
+  local group = next_argument()
+  local id = next_argument()
+  local consumer = next_argument()
+  local pending = redis.pcall('XPENDING', KEYS[1], group, id, id, 1, consumer)
+  if pending.err or #pending == 0 then return 0 end
   -- If an ACL forbids the acknowledgement, this fails before the copy is written, which each repeated call would add again.
   if not (redis.acl_check_cmd and redis.acl_check_cmd('XACK', KEYS[1], group, id)) then
     redis.call('XACK', KEYS[1], group, '0-0')
   end
 elseif fence == 'delivered' then
-  local id, value = take(), take()
+  local id = next_argument()
+  local value = next_argument()
   if redis.call('HEXISTS', KEYS[1], id) == 0 then return 0 end
   if not redis.call('LPOS', KEYS[2], value) then -- Another program has removed the value.
     redis.call('HDEL', KEYS[1], id)
@@ -28,7 +31,7 @@ elseif fence == 'delivered' then
 end
 while at < #ARGV do
   local words = {}
-  for n = 1, tonumber(take()) do words[n] = take() end
+  for n = 1, tonumber(next_argument()) do words[n] = next_argument() end
   if words[1] == 'DELAY' then
     local now = redis.call('TIME')
     local due = now[1] * 1000 + math.floor(now[2] / 1000) + tonumber(words[4])

@@ -1,4 +1,7 @@
 //! The commands that settle a message, in the order that the contract requires.
+//!
+//! A retry or a dead letter is written before the original is removed, so that a failure in between loses no message. A
+//! [`Fence`] keeps a consumer from outcome a message that another one has claimed in the meantime.
 
 use std::time::Duration;
 
@@ -14,14 +17,15 @@ use crate::connection::server::Connections;
 
 const OPERATION: &str = "settle message";
 
-/// A command. Its first key may be followed by a second key that it writes.
+/// A command on one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct Command {
     key: String,
+    /// The command's name, its key and its other arguments.
     words: Vec<Bytes>,
 }
 
-impl Step {
+impl Command {
     /// Creates a command whose first argument is its key.
     pub(super) fn new(command: &'static str, key: &str, arguments: impl IntoIterator<Item = Bytes>) -> Self {
         let head = [Bytes::from_static(command.as_bytes()), Bytes::from(key.to_owned())];
@@ -65,11 +69,11 @@ impl Step {
         self.words.len() > MAX_ARGUMENTS
     }
 
-    fn command(&self) -> redis::Cmd {
+    fn to_cmd(&self) -> redis::Cmd {
         let mut command = redis::Cmd::new();
-        self.words.iter().for_each(|word| {
+        for word in &self.words {
             command.arg(word.as_ref());
-        });
+        }
         command
     }
 }
@@ -107,53 +111,58 @@ impl Fence {
 /// Runs the commands. With a fence they run as one atomic script. Without a fence they are separate commands, and each
 /// waits for the reply to the previous one.
 ///
-/// `taken` is the number of commands that the server has applied before. After an error, it is updated.
+/// `applied` is the number of commands that the server has already applied. Separate commands advance it, so that a
+/// call after an error can continue there.
 pub(super) async fn run(
     connections: &Connections,
     fence: &Fence,
-    steps: &[Step],
-    taken: &mut usize,
+    commands: &[Command],
+    applied: &mut usize,
 ) -> Result<AckOutcome> {
     failpoint::reach("message", "before");
-    match (fence, steps) {
-        (_, []) => Ok(AckOutcome::Done),
-        (Fence::None, steps) => run_in_order(connections, steps, taken).await,
-        // A script cannot run these commands, so the fence is checked first. If another consumer claims the message in
-        // between, it is processed twice.
-        (fence, steps) if steps.iter().any(Step::is_too_long) => match fenced(connections, fence, &[]).await? {
-            AckOutcome::Lost => Ok(AckOutcome::Lost),
-            AckOutcome::Done => run_in_order(connections, steps, taken).await,
-        },
-        (fence, steps) => fenced(connections, fence, steps).await,
+    if commands.is_empty() {
+        return Ok(AckOutcome::Done);
+    }
+    if *fence == Fence::None {
+        return run_in_order(connections, commands, applied).await;
+    }
+    if !commands.iter().any(Command::is_too_long) {
+        return fenced(connections, fence, commands).await;
+    }
+    // A script cannot run these commands, so the fence is checked first. If another consumer claims the message in
+    // between, it is processed twice.
+    match fenced(connections, fence, &[]).await? {
+        AckOutcome::Lost => Ok(AckOutcome::Lost),
+        AckOutcome::Done => run_in_order(connections, commands, applied).await,
     }
 }
 
-async fn run_in_order(connections: &Connections, steps: &[Step], taken: &mut usize) -> Result<AckOutcome> {
-    for (n, step) in steps.iter().enumerate().skip(*taken) {
+async fn run_in_order(connections: &Connections, commands: &[Command], applied: &mut usize) -> Result<AckOutcome> {
+    for (n, command) in commands.iter().enumerate().skip(*applied) {
         if n > 0 {
             failpoint::reach("message", "between");
         }
-        run_one(connections, step).await?;
-        *taken = n + 1;
+        run_one(connections, command).await?;
+        *applied = n + 1;
     }
     Ok(AckOutcome::Done)
 }
 
-async fn run_one(connections: &Connections, step: &Step) -> Result<()> {
-    let steps = std::slice::from_ref(step);
-    if step.needs_script() {
-        return fenced(connections, &Fence::None, steps).await.map(drop);
+async fn run_one(connections: &Connections, command: &Command) -> Result<()> {
+    let commands = std::slice::from_ref(command);
+    if command.needs_script() {
+        return fenced(connections, &Fence::None, commands).await.map(drop);
     }
-    match connections.run(OPERATION, &step.command()).await {
+    match connections.run(OPERATION, &command.to_cmd()).await {
         Ok(_) => Ok(()),
-        Err(error) => retry_if_full(connections, &Fence::None, steps, error).await.map(drop),
+        Err(error) => retry_if_full(connections, &Fence::None, commands, error).await.map(drop),
     }
 }
 
-async fn fenced(connections: &Connections, fence: &Fence, steps: &[Step]) -> Result<AckOutcome> {
-    match as_script(connections, fence, steps).await {
-        Ok(settling) => Ok(settling),
-        Err(error) => retry_if_full(connections, fence, steps, error).await,
+async fn fenced(connections: &Connections, fence: &Fence, commands: &[Command]) -> Result<AckOutcome> {
+    match as_script(connections, fence, commands).await {
+        Ok(outcome) => Ok(outcome),
+        Err(error) => retry_if_full(connections, fence, commands, error).await,
     }
 }
 
@@ -162,29 +171,29 @@ async fn fenced(connections: &Connections, fence: &Fence, steps: &[Step]) -> Res
 async fn retry_if_full(
     connections: &Connections,
     fence: &Fence,
-    steps: &[Step],
+    commands: &[Command],
     error: StoreError,
 ) -> Result<AckOutcome> {
-    let can_retry = is_out_of_memory(&error) && !steps.iter().any(Step::is_too_long);
-    match steps.first().and_then(Step::empty_write) {
-        // The server checks a script only at its first write.
-        Some(first) if can_retry => as_script(connections, fence, &[&[first], steps].concat()).await,
-        _ => Err(error),
+    if !is_out_of_memory(&error) || commands.iter().any(Command::is_too_long) {
+        return Err(error);
     }
+    // The server checks its memory only at a script's first write. After one that it accepts, the others succeed, too.
+    let Some(empty_write) = commands.first().and_then(Command::empty_write) else { return Err(error) };
+    as_script(connections, fence, &[&[empty_write], commands].concat()).await
 }
 
-async fn as_script(connections: &Connections, fence: &Fence, steps: &[Step]) -> Result<AckOutcome> {
-    let keys: Vec<&str> = fence.keys().into_iter().chain(steps.iter().map(|step| step.key.as_str())).collect();
-    let script = &SCRIPTS.steps;
+async fn as_script(connections: &Connections, fence: &Fence, commands: &[Command]) -> Result<AckOutcome> {
+    let keys: Vec<&str> = fence.keys().into_iter().chain(commands.iter().map(|command| command.key.as_str())).collect();
+    let script = &SCRIPTS.commands;
     let mut call = script.call_on(&keys);
-    fence.words().iter().for_each(|word| {
+    for word in fence.words() {
         call.arg(word.as_ref());
-    });
-    for step in steps {
-        call.arg(step.words.len());
-        step.words.iter().for_each(|word| {
+    }
+    for command in commands {
+        call.arg(command.words.len());
+        for word in &command.words {
             call.arg(word.as_ref());
-        });
+        }
     }
     match connections.eval(OPERATION, script, &call).await? {
         Value::Int(0) => Ok(AckOutcome::Lost),

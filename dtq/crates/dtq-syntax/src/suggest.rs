@@ -6,7 +6,21 @@ pub fn nearest<'a>(word: &str, candidates: &[&'a str]) -> Option<&'a str> {
     let comparable = candidates.iter().filter(|known| word.chars().nth(2 * known.len()).is_none());
     let (edits, best) = comparable.map(|known| (strsim::osa_distance(word, known), *known)).min()?;
     // One edit in three letters counts as a typing error. With more edits it is a different word.
-    (edits <= (word.chars().count().max(best.chars().count()) / 3).max(1)).then_some(best)
+    let length = word.chars().count().max(best.chars().count());
+    let max_edits = (length / 3).max(1);
+    if edits <= max_edits { Some(best) } else { None }
+}
+
+/// Returns the end of a macro's error about an unknown word: a suggestion, and the list of candidates. The case of
+/// `word` is ignored.
+pub fn hint(word: &str, candidates: &[&str]) -> String {
+    if candidates.is_empty() {
+        return "it has none".to_owned();
+    }
+    match nearest(&word.to_lowercase(), candidates) {
+        Some(best) => format!("did you mean `{best}`? expected one of: {}", list(candidates)),
+        None => format!("expected one of: {}", list(candidates)),
+    }
 }
 
 /// Formats words as a list for a message.
@@ -35,5 +49,10 @@ mod tests {
             assert_eq!(nearest(word, &known), meant, "{word}");
         }
         assert_eq!(nearest("x", &[]), None);
+    }
+
+    #[test]
+    fn a_hint_ignores_case_and_lists_the_candidates() {
+        assert_eq!(hint("NAM", &["name", "ttl"]), "did you mean `name`? expected one of: `name`, `ttl`");
     }
 }

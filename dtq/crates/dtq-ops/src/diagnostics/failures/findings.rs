@@ -1,0 +1,127 @@
+//! Turns the errors that need attention into findings.
+
+use dtq_core::types::{ErrorKind, Timestamp};
+
+use super::{ErrorState, Failures, OngoingError};
+use crate::common::overview::QueueState;
+use crate::diagnostics::incident::Cause;
+use crate::diagnostics::recovery::last_failure;
+use crate::diagnostics::{Finding, Kind};
+use crate::text::phrases::{count_are, minute};
+
+/// How many findings of each kind a queue has at most. The Failures page lists all errors.
+const MAX_REPORTED: usize = 3;
+
+/// Returns a finding for each significant error of a queue.
+///
+/// `by_counts` is what the numbers of failed attempts have shown. That also covers tasks that are not retried, but names only
+/// one cause. It is left out if it would repeat one of the errors.
+pub(in crate::diagnostics) fn retries(
+    queue: &QueueState,
+    failures: &Failures,
+    by_counts: Option<Finding>,
+    now: Timestamp,
+) -> Vec<Finding> {
+    // Blocked workflows and postponed tasks have findings with their own remedies.
+    let is_reported_here = |error: &&OngoingError| {
+        error.state != ErrorState::Minor && error.kind != ErrorKind::Blocked && !error.kind.postpones()
+    };
+    let errors: Vec<_> = failures.in_queue(&queue.name).filter(is_reported_here).collect();
+
+    let mut found: Vec<Finding> = Vec::new();
+    for finding in errors.iter().filter_map(|error| finding_of(queue, error, now)) {
+        if found.iter().filter(|other| other.kind == finding.kind).count() < MAX_REPORTED {
+            found.push(finding);
+        }
+    }
+
+    let Some(by_counts) = by_counts else { return found };
+    if !errors.iter().any(|error| repeats(&by_counts, error)) {
+        found.push(by_counts);
+    } else if by_counts.kind == Kind::Failing
+        && let Some(largest) = found.iter_mut().find(|finding| finding.kind == Kind::FailingTask)
+    {
+        // A large share of the queue is failing, which is more urgent, and the counts know since when.
+        largest.kind = Kind::Failing;
+        largest.incident = by_counts.incident;
+    }
+    found
+}
+
+/// Returns true if a finding is about this error, and has nothing to requeue.
+fn repeats(finding: &Finding, error: &OngoingError) -> bool {
+    let has_dead_letters = finding.incident.as_ref().is_some_and(|incident| incident.dead_letters > 0);
+    if has_dead_letters || finding.workflows.is_some() {
+        return false;
+    }
+    if let Some(task) = &finding.task {
+        return error.names.contains(task);
+    }
+    match (&finding.cause, &error.pattern) {
+        (Some(cause), Some(pattern)) => cause.error == *pattern,
+        _ => true,
+    }
+}
+
+fn finding_of(queue: &QueueState, error: &OngoingError, now: Timestamp) -> Option<Finding> {
+    let mut finding = match error.state {
+        ErrorState::Failing => failing(error),
+        ErrorState::Recovering if error.retrying > 0 => recovering(error, now),
+        // A pause has its own finding.
+        ErrorState::Recovering | ErrorState::Paused | ErrorState::Minor => return None,
+    };
+
+    let blocked = error.describe_blocked();
+    if !blocked.is_empty() {
+        finding.detail += &format!(" This blocks {blocked}.");
+    }
+    finding.detail += &last_failure(error.last_failure_at, now);
+    finding.cause = Some(Cause::new(error.describe_error(), error.describe_tasks(), error.example.clone()));
+    finding.task = error.only_name().map(str::to_owned);
+    finding.group.clone_from(&error.group);
+    finding.pause_command = Some(error.pause_command(queue));
+    finding.error = Some(error.clone());
+    Some(finding)
+}
+
+fn failing(error: &OngoingError) -> Finding {
+    let (kind, subject) = if let Some(group) = &error.group {
+        (Kind::FailingGroup, format!("The group {group:?} is"))
+    } else if let Some(version) = &error.suspected_version {
+        (Kind::FailingVersion, format!("Version {version} is"))
+    } else if let Some(name) = error.only_name() {
+        (Kind::FailingTask, format!("The task {name} is"))
+    } else {
+        (Kind::FailingTask, "Several tasks are".to_owned())
+    };
+    let detail = format!("{} will be retried.", error.describe_tasks());
+    Finding::new(kind, format!("{subject} failing in {}.", error.queue), detail)
+}
+
+fn recovering(error: &OngoingError, now: Timestamp) -> Finding {
+    let at_least = if error.is_partial { "At least " } else { "" };
+    let headline =
+        format!("{at_least}{} still waiting for a retry in {}.", count_are(error.retrying, "task"), error.queue);
+    let last_due = minute(error.last_due_at.unwrap_or(now), now);
+    let detail = format!("The cause seems to be gone, but the last retry is not due until {last_due}.");
+    Finding::new(Kind::AwaitingRetry, headline, detail)
+}
+
+/// Reports tasks that a worker has postponed, because it cannot decrypt or decode them.
+pub(in crate::diagnostics) fn postponed(queue: &QueueState, failures: &Failures) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for (error_kind, kind, awaited) in [
+        (ErrorKind::MissingKey, Kind::MissingKey, "an encryption key"),
+        (ErrorKind::Undecodable, Kind::Undecodable, "a compatible worker"),
+    ] {
+        let errors: Vec<_> = failures.in_queue(&queue.name).filter(|error| error.kind == error_kind).collect();
+        let Some(largest) = errors.first() else { continue };
+
+        let at_least = if largest.is_partial { "At least " } else { "" };
+        let tasks = count_are(errors.iter().map(|error| error.count).sum(), "task");
+        let headline = format!("{at_least}{tasks} waiting for {awaited} in {}.", queue.name);
+        let cause = Cause::new(largest.message.clone(), largest.names.join(", "), largest.example.clone());
+        found.push(Finding { cause: Some(cause), ..Finding::new(kind, headline, "Waiting does not use up attempts.") });
+    }
+    found
+}

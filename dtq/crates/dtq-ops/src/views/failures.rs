@@ -1,0 +1,64 @@
+//! The errors of unfinished tasks.
+
+use dtq_core::types::{ErrorKind, QueueName, TaskId, Timestamp};
+use serde::Serialize;
+
+use crate::diagnostics::failures::{ErrorState, OngoingError};
+
+/// The unfinished tasks of one queue whose last attempts failed with the same error.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = OngoingError))]
+pub(crate) struct OngoingErrorView {
+    queue: QueueName,
+    error_kind: ErrorKind,
+    /// What the error messages have in common. `null` for the tasks of one name whose messages all differ.
+    error_pattern: Option<String>,
+    state: ErrorState,
+    /// The task names, the most frequent first.
+    tasks: Vec<String>,
+    /// The number of tasks.
+    count: u64,
+    /// How many of them are waiting for the end of their backoff.
+    retrying: u64,
+    /// True if the queue has tasks that were not read, so that all counts are lower bounds.
+    incomplete: bool,
+    /// The group that at least 90% of the tasks are in.
+    group: Option<String>,
+    /// The versions on which some examples had this error.
+    versions: Vec<String>,
+    /// The version that has probably brought the error.
+    suspected_version: Option<String>,
+    /// How many of the tasks are steps, whose workflows are waiting for them.
+    steps: u64,
+    /// The number of tasks that must run after these, because they have the same ordered group or unique key.
+    tasks_behind: u64,
+    /// The time of the latest failure. `null` once all retries are due.
+    last_failure_at: Option<Timestamp>,
+    /// When the last of the retries is due.
+    last_due_at: Option<Timestamp>,
+    /// The task that failed last.
+    example: TaskId,
+}
+
+impl OngoingErrorView {
+    pub(crate) fn new(error: &OngoingError) -> Self {
+        Self {
+            queue: error.queue.clone(),
+            error_kind: error.kind,
+            error_pattern: error.pattern.clone(),
+            state: error.state,
+            tasks: error.names.clone(),
+            count: error.count,
+            retrying: error.retrying,
+            incomplete: error.is_partial,
+            group: error.group.clone(),
+            versions: error.versions.clone(),
+            suspected_version: error.suspected_version.clone(),
+            steps: error.steps,
+            tasks_behind: error.tasks_behind,
+            last_failure_at: error.last_failure_at,
+            last_due_at: error.last_due_at,
+            example: error.example.clone(),
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Incidents in which tasks are retried, and so make no dead letters: the overview, the Failures page, the metrics and the CLI.
+
+use dtq::store::worker_id;
+use dtq::types::worker::WorkerId;
+use dtq::types::{OnDeadLetter, Status};
+use dtq_tests::{ProgramFixture, info, on_all_stores, task};
+
+use super::problems::problems;
+use super::*;
+
+/// Starts a worker with a version, and lets a minute pass.
+async fn deploy(w: &World, version: &str) -> WorkerId {
+    let id = worker_id(version);
+    w.heartbeat(with!(info(id.as_str()), version = version.into()), ALIVE).await;
+    w.advance(MINUTE);
+    id
+}
+
+/// Lets a worker fail all ready tasks. The number of each task is appended to the error.
+async fn fail_ready(w: &World, worker: &WorkerId, error: &str, delay: Duration) {
+    let running = w.drain(Claim { worker: worker.clone(), ..claim_request(128) }).await;
+    let retry = |(number, delivery)| Settlement {
+        delivery,
+        transition: Transition::Retry { delay, failure: failure(&format!("{error} {number}")) },
+    };
+    w.store().settle(running.into_iter().enumerate().map(retry).collect()).await.unwrap();
+}
+
+async fn failing_series(w: &World) -> Vec<String> {
+    let metrics = open(w, "/metrics/fleet").await.html;
+    metrics.lines().filter_map(|line| line.strip_prefix("dtq_failing_tasks")).map(str::to_owned).collect()
+}
+
+async fn a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both(w: &World) {
+    deploy(w, "1.0").await;
+    let bad = deploy(w, "2.0").await;
+    w.enqueue_many(30, || task("hook").group("acme")).await;
+    fail_ready(w, &bad, "bad signature on delivery", HOUR).await;
+    w.enqueue_many(20, || task("charge")).await;
+    fail_ready(w, &bad, "no currency in order", HOUR).await;
+    count_attempts(w, "default", 0, 50).await;
+
+    let tenant = r#"The group "acme" is failing in default."#;
+    assert_eq!(problems(w).await, ["Version 2.0 is failing in default.", tenant]);
+    open(w, "/").await.shows("no currency in order #").shows("roll back version 2.0").shows("bad signature");
+    assert_eq!(
+        failing_series(w).await,
+        [r#"{queue="default",group="acme"} 30"#, r#"{queue="default",suspected_version="2.0"} 20"#]
+    );
+    let page = open(w, "/failures").await;
+    assert_eq!(page.headline(), "50 tasks failed and will be retried. 2 errors need attention.");
+    page.press("Pause group", &[]).await.press("Pause charge", &[]).await;
+    assert_eq!(failing_series(w).await, [""; 0]);
+
+    w.store().deregister(bad.as_str()).await.unwrap();
+    open(w, "/failures").await.shows("only on the new version 2.0").press("Resume charge", &[]).await;
+    assert_eq!(problems(w).await, ["20 tasks are still waiting for a retry in default."]);
+    open(w, "/").await.press("Retry 20 now", &[]).await;
+    assert_eq!((w.claim(50).await.len(), w.stats().await.retrying), (20, 30));
+
+    // Retries that wait in a paused group are still shown.
+    open(w, "/failures").await.press("Retry 30 now", &[]).await;
+    assert!(w.claim(50).await.is_empty());
+    open(w, "/failures").await.shows("30 hook tasks").press("Resume group", &[]).await;
+    assert_eq!(w.claim(50).await.len(), 30);
+}
+
+async fn an_error_on_both_versions_blames_neither(w: &World) {
+    for (version, name) in [("1.0", "charge"), ("2.0", "refund")] {
+        let worker = deploy(w, version).await;
+        w.enqueue_many(5, || task(name)).await;
+        fail_ready(w, &worker, "the bank did not answer request", HOUR).await;
+    }
+    assert_eq!(problems(w).await, ["Several tasks are failing in default."]);
+    open(w, "/failures")
+        .await
+        .shows("10 charge and refund tasks")
+        .shows("on versions 1.0 and 2.0")
+        .shows("Pause default");
+}
+
+async fn a_first_failure_with_a_short_backoff_is_listed_but_no_problem(w: &World) {
+    let worker = deploy(w, "1.0").await;
+    w.enqueue_many(9, || task("charge")).await;
+    fail_ready(w, &worker, "deadlock on row", MINUTE / 2).await;
+    assert_eq!(problems(w).await, [""; 0]);
+    open(w, "/failures").await.shows("deadlock on row #");
+
+    w.advance(MINUTE);
+    fail_ready(w, &worker, "deadlock on row", MINUTE / 2).await;
+    assert_eq!(problems(w).await, ["The task charge is failing in default."]);
+}
+
+async fn one_task_that_blocks_its_ordered_group_is_a_problem(w: &World) {
+    let worker = deploy(w, "1.0").await;
+    w.enqueue_many(8, || task("hook").ordered("acme", OnDeadLetter::Hold)).await;
+    fail_ready(w, &worker, "rejected event", HOUR).await;
+    w.enqueue_many(3, || task("hook").ordered("globex", OnDeadLetter::Hold)).await;
+    assert_eq!(problems(w).await, [r#"The group "acme" is failing in default."#]);
+    open(w, "/").await.shows("This blocks 7 later tasks");
+}
+
+async fn errors_that_quote_their_argument_count_as_one(w: &World) {
+    let worker = deploy(w, "1.0").await;
+    for mailbox in ["sales", "info", "jobs", "press", "support"] {
+        w.enqueue(task("mail")).await;
+        fail_ready(w, &worker, &format!("cannot reach {mailbox}@example.com"), HOUR).await;
+    }
+    assert_eq!(problems(w).await, ["The task mail is failing in default."]);
+    open(w, "/failures").await.shows("various errors, such as: cannot reach").press("Retry 5 now", &[]).await;
+    assert_eq!(w.stats().await.queued, 5);
+}
+
+async fn dead_letters_of_one_group_name_it(w: &World) {
+    deploy(w, "1.0").await;
+    fail_many(w, 9, || task("hook").group("acme"), "gone").await;
+    count_attempts(w, "default", 0, 9).await;
+    open(w, "/").await.shows(r#"The group "acme" has been failing"#).press("Pause group", &[]).await;
+    assert_eq!(w.client().queue("default").limits().await.unwrap().paused_group_count, 1);
+}
+
+async fn the_command_and_the_api_report_the_same_errors(w: &World) {
+    let worker = deploy(w, "1.0").await;
+    let other = w.running(task("charge")).await;
+    w.retry(&other, HOUR).await;
+    let ids = w.enqueue_many(6, || task("hook").group("acme")).await;
+    fail_ready(w, &worker, "refused", HOUR).await;
+
+    let program = ProgramFixture::new(w);
+    let printed = program.stdout(&["failures", "--json"]);
+    let printed: serde_json::Value = printed.lines().map(|line| line.parse::<serde_json::Value>().unwrap()).collect();
+    let served: serde_json::Value = get(&site(w, Role::Read), "/api/v1/failures").await.html.parse().unwrap();
+    assert_eq!(printed, served["items"]);
+
+    let text = program.stdout(&["failures"]);
+    assert!(text.starts_with("6 hook tasks in default (failing)"), "{text}");
+    assert!(text.contains("queue pause default --group acme"), "{text}");
+    let retry = ["run-now", "--queue", "default", "--status", "retrying", "--error-kind", "error", "--error-pattern"];
+    assert!(text.contains(&format!("{} 'refused #'", retry.join(" "))), "{text}");
+    program.stdout(&[&retry[..], &["refused #", "--yes"]].concat());
+    assert_eq!((w.status(&ids[0]).await, w.stats().await.retrying), (Status::Queued, 1));
+}
+
+on_all_stores!(
+    a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both,
+    an_error_on_both_versions_blames_neither,
+    a_first_failure_with_a_short_backoff_is_listed_but_no_problem,
+    one_task_that_blocks_its_ordered_group_is_a_problem,
+    errors_that_quote_their_argument_count_as_one,
+    dead_letters_of_one_group_name_it,
+    the_command_and_the_api_report_the_same_errors,
+);
