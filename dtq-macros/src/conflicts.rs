@@ -13,8 +13,8 @@ use crate::{determinism, values};
 pub(crate) struct OptionEffects {
     /// A call may be merged into another one.
     pub(crate) merges: bool,
-    /// A dead letter blocks its ordered group.
-    pub(crate) blocks_group: bool,
+    /// A dead letter holds its ordered group.
+    pub(crate) holds_group: bool,
 }
 
 /// Reports the errors that concern several options or parameters of a task.
@@ -172,7 +172,7 @@ fn check_order(settings: &[Entry], effects: OptionEffects, errors: &mut Errors) 
              inside `unique(..)`",
         );
     }
-    if effects.blocks_group
+    if effects.holds_group
         && let Some(entry) = find("dead_letter")
         && is_false(entry)
     {

@@ -41,3 +41,11 @@ fn generated_code_is_as_in_the_snapshots() {
         "async fn on_order(order: Json<Order>, meta: &Message, #[state] db: &Db) -> Result<Outcome, BookError> {}",
     );
 }
+
+#[cfg(feature = "test-util")]
+#[test]
+fn a_test_with_interruptions_creates_no_outer_app() {
+    let function = "async fn pays(t: &TestApp) {}".parse().unwrap();
+    let code = formatted(&crate::test_attr::test("interrupt".parse().unwrap(), function).to_string());
+    assert!(code.contains("::block_on_test(") && !code.contains("::test("), "{code}");
+}

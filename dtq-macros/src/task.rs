@@ -198,7 +198,7 @@ impl Task {
             Some(field) => values::one_of(field.require_value(errors)?, &["release", "hold"], errors)?,
             None => Ident::new("Release", entry.key.span()),
         };
-        self.effects.blocks_group = on_dead_letter == "Hold";
+        self.effects.holds_group = on_dead_letter == "Hold";
         Some(set(&entry.key, &some(quote!(#private::OnDeadLetter::#on_dead_letter))))
     }
 
@@ -249,7 +249,7 @@ impl Task {
         let tasks = self.tasks();
         let by_key = self.by_key();
         let by_arguments = if self.is_unique { self.by_arguments() } else { TokenStream::new() };
-        let can_be_step = !self.effects.merges && !self.effects.blocks_group;
+        let can_be_step = !self.effects.merges && !self.effects.holds_group;
         let step = if can_be_step {
             quote!(#inherited_attributes impl #private::StepTask for #ident {})
         } else {
@@ -316,7 +316,7 @@ impl Task {
     /// Lets the compiler find the conflicts of options whose values are constants.
     fn check_constants(&self, settings: &[Entry]) -> Option<TokenStream> {
         let private = &self.private;
-        let entry = if self.effects.blocks_group
+        let entry = if self.effects.holds_group
             && let Some(dead_letter) = find(settings, "dead_letter")
         {
             dead_letter
@@ -348,9 +348,9 @@ impl Task {
         if self.is_broken {
             let is_argument = |input: &&FnArg| match input {
                 FnArg::Typed(input) => {
-                    let is_context =
-                        types::reference(&input.ty).is_some_and(|ty| types::is_called(&ty.elem, &["Context"]));
-                    !is_context && !params::is_state(input)
+                    let is_context_or_flow =
+                        types::reference(&input.ty).is_some_and(|ty| types::is_called(&ty.elem, &["Context", "Flow"]));
+                    !is_context_or_flow && !params::is_state(input)
                 }
                 FnArg::Receiver(_) => false,
             };

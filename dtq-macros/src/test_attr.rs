@@ -48,9 +48,12 @@ pub(crate) fn test(args: TokenStream, item: TokenStream) -> TokenStream {
             }
             ReturnType::Default => quote!(#call.await),
         };
-        let check = match interruptions {
-            Some(interruptions) => quote!(#interruptions.run(async |__app| #check).await),
-            None => check,
+        let run = match interruptions {
+            // Each run creates its own `TestApp`.
+            Some(interruptions) => {
+                quote!(#private::block_on_test(#several_threads, #interruptions.run(async |__app| #check)))
+            }
+            None => quote!(#private::test(#several_threads, |__app| ::std::boxed::Box::pin(async move { #check }))),
         };
         // Inside, the name is the user's function, because items of a block take precedence over outer ones.
         quote! {
@@ -58,7 +61,7 @@ pub(crate) fn test(args: TokenStream, item: TokenStream) -> TokenStream {
             #[::core::prelude::v1::test]
             #vis fn #ident() {
                 #inner
-                #private::test(#several_threads, |__app| ::std::boxed::Box::pin(async move { #check }))
+                #run
             }
         }
     })

@@ -333,6 +333,7 @@ pub use dtq_macros::subscriber;
 /// | `--listen` | none | the address of the dashboard and the HTTP API; needs the `web` feature |
 /// | `--label` | none | a name in the dashboard's header |
 /// | `--log-format` | `text` | `text` or `json` |
+/// | `--task-log-level` | `off` | the level from which a task's `tracing` events are [copied to its own log](task_log_layer) |
 /// | `--config` | `dtq.toml`, if it exists | the configuration file |
 ///
 /// Logs go to standard error, and `RUST_LOG` sets their level (`info` by default). `DTQ_ENCRYPTION_KEYS` contains the

@@ -1,6 +1,6 @@
 # Workers that KEDA scales, and one server for the dashboard: see docs/operations/production.md.
 # Needs KEDA and a Redis server. If your queue is not "default", replace that name in both places.
-# Replace the image, the URL of the store, and KEY and HASH, which this command prints: app key keda --role read
+# Replace the image, the URL of the store, and KEY and HASH, which this command prints: app serve key keda --role read
 # Then: kubectl create namespace dtq && kubectl apply --namespace dtq --filename k8s.yaml
 apiVersion: v1
 kind: Secret

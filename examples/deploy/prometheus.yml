@@ -1,5 +1,5 @@
 # Prometheus for dtq: see docs/operations/metrics.md. Replace the targets with yours.
-# The file dtq.key contains a key of the role `read`: dtq key prometheus --role read > dtq.key
+# The file dtq.key contains a key of the role `read`: dtq serve key prometheus --role read > dtq.key
 global:
   scrape_interval: 30s
 

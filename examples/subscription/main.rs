@@ -3,7 +3,7 @@
 //! `cargo run --example subscription` subscribes user 17, requests an upgrade for next month, and starts a worker. Then try:
 //!
 //! - `cargo run --example subscription -- get --key 17`, which shows the id and the history
-//! - `cargo run --example subscription -- signal ID change-plan '"basic"'`
+//! - `cargo run --example subscription -- signal send ID change-plan '"basic"'`
 //! - `cargo run --example subscription -- cancel ID`, which refunds the rest of the month
 
 #![allow(clippy::print_stdout, reason = "the example prints its results")]

@@ -3,7 +3,7 @@
 //! `cargo run --example workflow` starts two orders and a worker. The second order waits for an approval:
 //!
 //! `cargo run --example workflow -- get --key order-18 --queue orders`, then
-//! `cargo run --example workflow -- signal ID approved '{"by":"ann"}'`, or `-- cancel ID` for a refund.
+//! `cargo run --example workflow -- signal send ID approved '{"by":"ann"}'`, or `-- cancel ID` for a refund.
 
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 

@@ -39,6 +39,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     fs::write(out.join("pages.rs"), pages)?;
     fs::write(out.join("tests.rs"), tests)?;
+
+    // `process_group.rs` tests this example.
+    let timeouts = fs::read_to_string(root.join("docs/guide/timeouts.md"))?;
+    let example = timeouts.split("```").find(|block| block.contains("fn run_script"));
+    let example = example.ok_or("docs/guide/timeouts.md no longer defines `run_script`")?;
+    fs::write(out.join("run_script.rs"), example.trim_start_matches("rust"))?;
     Ok(())
 }
 

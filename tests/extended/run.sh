@@ -42,7 +42,7 @@ FEATURE_SETS=(
     cli,otel,linkme
     cli,sqlite,time-zones
     web,encryption,failpoints
-    web,tls,anyhow
+    web,tls,anyhow,task-log
     tls,encryption,time-zones
     simulation,otel,anyhow
     subscribers,linkme,failpoints

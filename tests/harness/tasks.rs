@@ -187,7 +187,7 @@ impl TaskBuilder {
         self
     }
 
-    /// Sets a unique key that is held until the task has finished.
+    /// Sets a unique key that is owned until the task has finished.
     #[must_use]
     pub fn unique(self, key: impl Into<String>) -> Self {
         self.unique_as(key, UniqueMode::UntilFinished)

@@ -109,7 +109,7 @@ impl<'w> WorkerFixture<'w> {
         app
     }
 
-    /// Settings for checks: a lease that is longer than the steps of the clock while a task runs, and short polling
+    /// Settings for checks: a lease that is longer than the changes of the clock while a task runs, and short polling
     /// intervals.
     pub fn config() -> WorkerConfig {
         let mut config = WorkerConfig::new().queues([queue(DEFAULT)]).concurrency(8).lease(DAY);

@@ -406,7 +406,7 @@ impl Function {
         self.has_idempotency_key() || self.unique().is_some()
     }
 
-    /// Returns true if a call can change the task that holds its key.
+    /// Returns true if a call can change the task that owns its key.
     pub(crate) fn merges_calls(&self) -> bool {
         self.unique() == Some(Mode::Latest)
     }

@@ -94,7 +94,7 @@ async fn a_repeated_row_has_no_effect_after_its_task_and_its_keys_are_gone(w: &W
     assert_eq!(w.stats().await.unfinished(), 0);
 }
 
-async fn a_repeated_row_does_not_change_the_holder_of_its_key_again(w: &World) {
+async fn a_repeated_row_does_not_change_the_owner_of_its_key_again(w: &World) {
     let debounce = UniqueMode::Debounce { wait: MINUTE, max_wait: DAY };
     for (key, rule) in [("1", UniqueMode::Latest), ("2", debounce)] {
         let row = |n: u32| {
@@ -208,13 +208,13 @@ async fn an_expired_row_needs_its_unique_key_only_when_it_is_requeued(w: &World)
     for mode in [UniqueMode::Latest, debounce, UniqueMode::UntilFinished, UniqueMode::Period(2 * MINUTE)] {
         let key = format!("{mode:?}");
         let call = || task("a").group("g").unique_as(&key, mode);
-        let holder = w.enqueue(call()).await;
+        let owner = w.enqueue(call()).await;
         let expired = created(&relay(w, &aged(&key, call(), DAY)).await);
         assert_eq!(w.status(&expired).await, Status::Expired);
-        assert_eq!(w.try_requeue(&expired).await, ActionOutcome::KeyConflict(holder.clone()), "{key}");
+        assert_eq!(w.try_requeue(&expired).await, ActionOutcome::KeyConflict(owner.clone()), "{key}");
 
         w.advance(3 * MINUTE);
-        run_only_task(w, &holder).await;
+        run_only_task(w, &owner).await;
         w.requeue(&expired).await;
         let absorbed = relay(w, &task_row(&format!("later {key}"), call())).await;
         assert!(
@@ -332,7 +332,7 @@ on_all_stores! {
     a_signal_finds_the_running_workflow_by_its_unique_key,
     a_row_can_have_every_kind_of_task,
     a_repeated_row_has_no_effect_after_its_task_and_its_keys_are_gone,
-    a_repeated_row_does_not_change_the_holder_of_its_key_again,
+    a_repeated_row_does_not_change_the_owner_of_its_key_again,
     a_row_that_another_task_absorbed_stays_absorbed,
     a_refused_row_has_no_receipt,
     an_unknown_row_is_only_checked_for_its_receipt,

@@ -68,7 +68,7 @@ async fn slow_reads_and_old_rows_are_reported_by_a_relay_without_a_worker(w: &Wo
     lasting(SECOND).await;
     let first = report().await;
     let backlog = first.backlog.unwrap();
-    assert_eq!((backlog.waiting, backlog.oldest.as_secs()), (1, 600));
+    assert_eq!((backlog.pending, backlog.oldest.as_secs()), (1, 600));
     assert_eq!(first.slow_read, None, "one slow read is not enough");
 
     lasting(25 * SECOND).await;

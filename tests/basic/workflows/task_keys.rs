@@ -20,10 +20,10 @@ async fn a_step_that_another_task_has_done_ends_as_that_task_did(w: &World) {
     worker.stop().await;
 }
 
-async fn a_step_waits_for_the_holder_of_its_key_and_never_cancels_it(w: &World) {
+async fn a_step_waits_for_the_owner_of_its_key_and_never_cancels_it(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
-    let holder = step_pay::enqueue(18).delay(HOUR).on(&fixture.client).await.unwrap();
+    let owner = step_pay::enqueue(18).delay(HOUR).on(&fixture.client).await.unwrap();
     let patient = flow_pay::enqueue(18).on(&fixture.client).await.unwrap();
     let cancelled = flow_pay::enqueue(18).on(&fixture.client).await.unwrap();
     waits_for(&patient, "step_pay").await;
@@ -31,7 +31,7 @@ async fn a_step_waits_for_the_holder_of_its_key_and_never_cancels_it(w: &World) 
 
     cancelled.cancel("").await.unwrap();
     fixture.reaches(&cancelled, Status::Cancelled).await;
-    assert_eq!(w.status(holder.id()).await, Status::Delayed);
+    assert_eq!(w.status(owner.id()).await, Status::Delayed);
     w.advance(2 * HOUR);
     assert_eq!(patient.result(TIMEOUT).await.unwrap(), 18);
     assert_eq!(fixture.probe.count("pays"), 1);
@@ -40,14 +40,14 @@ async fn a_step_waits_for_the_holder_of_its_key_and_never_cancels_it(w: &World) 
 
 async fn a_step_does_not_revive_a_cancelled_task(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let holder = step_pay::enqueue(18).on(&fixture.client).await.unwrap();
-    holder.cancel("fraud").await.unwrap();
+    let owner = step_pay::enqueue(18).on(&fixture.client).await.unwrap();
+    owner.cancel("fraud").await.unwrap();
     let worker = fixture.worker().await;
     let handle = flow_pay::enqueue(18).on(&fixture.client).await.unwrap();
     assert_eq!(dead_letter(&fixture, &handle).await, "step `step_pay` was cancelled: fraud");
 
     assert!(matches!(outcome(requeue_of(&fixture, &handle)).await, ActionOutcome::CannotContinue(_)));
-    assert_eq!((w.status(holder.id()).await, fixture.probe.count("pays")), (Status::Cancelled, 0));
+    assert_eq!((w.status(owner.id()).await, fixture.probe.count("pays")), (Status::Cancelled, 0));
     worker.stop().await;
 }
 
@@ -167,7 +167,7 @@ on_all_stores! {
     the_refusal_of_a_detached_task_is_in_the_history_and_the_log,
     a_fixed_time_for_a_merging_task_fails_the_workflow,
     a_step_that_another_task_has_done_ends_as_that_task_did,
-    a_step_waits_for_the_holder_of_its_key_and_never_cancels_it,
+    a_step_waits_for_the_owner_of_its_key_and_never_cancels_it,
     a_step_does_not_revive_a_cancelled_task,
     the_keys_of_different_tasks_do_not_meet,
     equal_keys_in_one_step_share_the_result,

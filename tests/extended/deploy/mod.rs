@@ -71,7 +71,7 @@ async fn the_manifests_match_their_schemas_and_their_programs_reply_to_probes_an
         assert!(arguments("dtq-worker").any(|argument| argument == flag), "{flag}");
     }
 
-    let key = run(&mut Program::command(&["key", "keda", "--role", "read"]));
+    let key = run(&mut Program::command(&["serve", "key", "keda", "--role", "read"]));
     let keys = text(&variables["DTQ_KEYS"]).replace("HASH", key.err.trim().rsplit(':').next().unwrap());
     let server = RedisServer::start();
     for name in ["dtq-worker", "dtq-serve"] {

@@ -157,29 +157,29 @@ async fn a_forced_cancellation_reaches_steps_on_another_node() {
     worker.stop().await;
 }
 
-/// Enqueues the task that holds the key of the step, and workflows on the two other nodes that wait for it.
+/// Enqueues the task that owns the key of the step, and workflows on the two other nodes that wait for it.
 async fn share_a_step(fixture: &WorkerFixture<'_>) -> (Handle<String>, Vec<Handle<String>>) {
     let client = &fixture.client;
-    let holder = gated_anywhere::enqueue("step".into()).queue("a").idempotency_key("step").on(client).await.unwrap();
+    let owner = gated_anywhere::enqueue("step".into()).queue("a").idempotency_key("step").on(client).await.unwrap();
     let mut workflows = Vec::new();
     for queue in ["b", "c"] {
         let handle = calls_another_node::enqueue(true).queue(queue).on(client).await.unwrap();
         let step = || async { client.store().unfinished_steps(handle.id()).await.unwrap().pop() };
-        assert_eq!(eventually("the workflow has its step", step).await.1, *holder.id());
+        assert_eq!(eventually("the workflow has its step", step).await.1, *owner.id());
         workflows.push(handle);
     }
-    (holder, workflows)
+    (owner, workflows)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_holder_on_another_node_outlives_a_cancelled_workflow() {
+async fn a_key_owner_on_another_node_outlives_a_cancelled_workflow() {
     let w = World::cluster().await;
     let fixture = WorkerFixture::new(&w);
     let worker = fixture.worker_with(config(&QUEUES)).await;
-    let (holder, workflows) = share_a_step(&fixture).await;
+    let (owner, workflows) = share_a_step(&fixture).await;
     workflows[0].cancel("not needed").await.unwrap();
     fixture.reaches(&workflows[0], Status::Cancelled).await;
-    assert!(!holder.record().await.unwrap().unwrap().cancel_requested);
+    assert!(!owner.record().await.unwrap().unwrap().cancel_requested);
 
     fixture.probe.open(9);
     assert_eq!(workflows[1].result(TIMEOUT).await.unwrap(), "step");
@@ -190,12 +190,12 @@ async fn a_key_holder_on_another_node_outlives_a_cancelled_workflow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn steps_end_as_cancelled_with_their_key_holder_on_another_node() {
+async fn steps_end_as_cancelled_with_their_key_owner_on_another_node() {
     let w = World::cluster().await;
     let fixture = WorkerFixture::new(&w);
     let worker = fixture.worker_with(config(&["b", "c"])).await;
-    let (holder, workflows) = share_a_step(&fixture).await;
-    holder.cancel("by hand").await.unwrap();
+    let (owner, workflows) = share_a_step(&fixture).await;
+    owner.cancel("by hand").await.unwrap();
     for workflow in workflows {
         let error = workflow.result(TIMEOUT).await.unwrap_err().to_string();
         assert!(error.contains("was cancelled: by hand"), "{error}");

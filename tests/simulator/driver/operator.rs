@@ -51,7 +51,7 @@ impl Verb {
             Self::Requeue => "requeue".into(),
             Self::Discard => "dlq discard".into(),
             Self::Purge => "dlq purge".into(),
-            Self::DropSignals => "drop-signals".into(),
+            Self::DropSignals => "signal drop".into(),
         }
     }
 
@@ -336,7 +336,7 @@ impl Driver<'_> {
             Verb::Requeue | Verb::DropSignals => {
                 let command = verb.command();
                 let arguments: Vec<_> =
-                    [command.as_str(), "--yes"].into_iter().chain(flags.split_whitespace()).collect();
+                    command.split_whitespace().chain(["--yes"]).chain(flags.split_whitespace()).collect();
                 return Ok(Answer { announced, ..self.act(&arguments).await? });
             }
             Verb::Amend(amendment) => tasks.change(amendment.changes(), REASON).await,

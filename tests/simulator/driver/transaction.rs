@@ -129,11 +129,11 @@ impl Driver<'_> {
         let mut existing: Vec<_> =
             self.listing.iter().filter(|task| !task.status.is_terminal()).map(|task| task.id.clone()).collect();
         // A later call may have replaced the label in a new task.
-        let mut holders = BTreeMap::new();
+        let mut owners = BTreeMap::new();
         for (label, handle) in calls(&pending) {
             match handle.record().await? {
                 Some(record) if record.id == *handle.id() => self.run.ledger().identify(&record.id, label),
-                Some(record) => drop(holders.insert(handle.id().clone(), record.id)),
+                Some(record) => drop(owners.insert(handle.id().clone(), record.id)),
                 None => {}
             }
         }
@@ -143,14 +143,14 @@ impl Driver<'_> {
         for request in pending {
             match request {
                 Pending::Call(label, handle) => {
-                    let holder = holders.get(handle.id());
-                    if let Some(id) = self.record_committed_call(&label, handle.id(), holder) {
+                    let owner = owners.get(handle.id());
+                    if let Some(id) = self.record_committed_call(&label, handle.id(), owner) {
                         amendments.remove(&id);
                         existing.push(id);
                     }
                 }
                 Pending::Action(effect, mut to) => {
-                    to.id = holders.get(&to.id).unwrap_or(&to.id).clone();
+                    to.id = owners.get(&to.id).unwrap_or(&to.id).clone();
                     for id in existing.iter().filter(|id| self.may_reach(&to, id)) {
                         let is_certain = self.reaches(&to, id);
                         self.run.ledger().task(id).operations.push(now);
@@ -178,7 +178,7 @@ impl Driver<'_> {
     }
 
     /// Records the reply that a direct call would have got, and returns its task.
-    fn record_committed_call(&self, label: &str, id: &TaskId, holder: Option<&TaskId>) -> Option<TaskId> {
+    fn record_committed_call(&self, label: &str, id: &TaskId, owner: Option<&TaskId>) -> Option<TaskId> {
         let mut ledger = self.run.ledger();
         let call = ledger.calls[label].clone();
         if ledger.tasks.get(id).is_some_and(|task| !task.events.is_empty()) {
@@ -189,16 +189,16 @@ impl Driver<'_> {
 
         let has_key = |other: &CallEntry| (other.function.id, other.key) == (call.function.id, call.key);
         let has_ended = |id: &TaskId| self.listing.iter().all(|task| task.id != *id || task.status.is_terminal());
-        let is_merged = match holder {
-            Some(holder) => ledger.call_of(holder).is_none_or(has_key),
+        let is_merged = match owner {
+            Some(owner) => ledger.call_of(owner).is_none_or(has_key),
             // A key can outlive the record of its task.
             None => ledger.tasks.keys().any(|id| has_ended(id) && ledger.call_of(id).is_none_or(has_key)),
         };
         if !is_merged || !call.function.has_key() {
-            ledger.report(Promise::CommitsTakeEffect, format!("the handle of {label} leads to {holder:?}"));
+            ledger.report(Promise::CommitsTakeEffect, format!("the handle of {label} leads to {owner:?}"));
         }
-        ledger.reply(label, holder.cloned().map_or(Reply::Accepted, Reply::Joined));
-        holder.cloned()
+        ledger.reply(label, owner.cloned().map_or(Reply::Accepted, Reply::Joined));
+        owner.cloned()
     }
 
     fn may_reach(&self, to: &Addressee, id: &TaskId) -> bool {

@@ -24,7 +24,7 @@ pub(crate) struct Postgres {
 }
 
 impl Postgres {
-    fn step_server_clock(&self, millis: i128) {
+    fn change_server_clock(&self, millis: i128) {
         self.session.run(&format!("SELECT setval('clock_offset', last_value + {millis}) FROM clock_offset"));
     }
 }
@@ -65,12 +65,12 @@ impl Server for Postgres {
     }
 
     fn advance(&self, by: Duration) {
-        self.step_server_clock(by.as_millis().cast_signed());
+        self.change_server_clock(by.as_millis().cast_signed());
         self.clock.advance(by);
     }
 
     fn set_back(&self, by: Duration) {
-        self.step_server_clock(-by.as_millis().cast_signed());
+        self.change_server_clock(-by.as_millis().cast_signed());
         self.clock.set(self.clock.now().minus(by));
     }
 

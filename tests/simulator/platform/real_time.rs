@@ -1,6 +1,6 @@
 //! Runs a scenario in real time, with a server.
 //!
-//! Each worker has a thread with its own runtime, and reaches the server through its own proxy. The server's clock is stepped
+//! Each worker has a thread with its own runtime, and reaches the server through its own proxy. The server's clock is changed
 //! through the time that a script lets pass, and the durations that workers measure are shortened.
 
 use std::cell::{Cell, RefCell};
@@ -29,7 +29,7 @@ const SPEED: u32 = 100;
 /// The longest real time for which the workers run during a short wait.
 const MAX_WAIT: Duration = Duration::from_millis(60);
 
-/// The real time of a [`LONG_WAIT`]. A worker reclaims tasks after two seconds without a step of the clock.
+/// The real time of a [`LONG_WAIT`]. A worker reclaims tasks after two seconds without a change of the clock.
 const STEADY_TIME: Duration = Duration::from_secs(3);
 
 /// The store of a scenario.
@@ -119,7 +119,7 @@ impl<S: Server> Platform for RealTime<S> {
             .drain_timeout(default.drain_timeout / SPEED)
             .cancel_grace(default.cancel_grace / SPEED)
             .outbox_poll(Duration::from_millis(10));
-        // A worker does not notice a step of the clock before its next claim.
+        // A worker does not notice a change of the clock before its next claim.
         config.poll = Duration::from_millis(20);
         config
     }

@@ -99,11 +99,11 @@ fn has_fate(run: &Run, ledger: &Ledger, label: &str, call: &CallEntry) -> bool {
     let has_period =
         run.versions_of(call.function.id).any(|function| matches!(function.unique(), Some(Mode::Period(_))));
     match call.function.unique() {
-        // These keys outlive their task. The holder may have got its period from the other version.
+        // These keys outlive their task. The owner may have got its period from the other version.
         _ if call.function.has_idempotency_key() || call.is_ambiguous => tasks.count() > 0,
         Some(Mode::Finished | Mode::Period(_)) if has_period => tasks.count() > 0,
         Some(Mode::Finished | Mode::Period(_)) | None => later_ends.next().is_some(),
-        // The holder must run after the call, and not with older arguments.
+        // The owner must run after the call, and not with older arguments.
         Some(Mode::Latest) => {
             let is_older = |other: &str| ledger.precedes(other, call) && !ledger.may_repeat(&ledger.calls[other]);
             later_ends.any(|end| end.kind != EventKind::Succeeded)

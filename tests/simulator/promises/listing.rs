@@ -35,12 +35,12 @@ fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> 
             run.versions_of(call.function.id).all(|function| function.unique().is_none_or(|own| own == mode));
         task.unique_key.clone().filter(|_| has_mode)
     };
-    let held_unique_key = |task: Unfinished<'_>| key_in(Mode::Finished, task);
+    let owned_unique_key = |task: Unfinished<'_>| key_in(Mode::Finished, task);
     let running_key = |task: Unfinished<'_>| {
         key_in(Mode::Latest, task).filter(|_| matches!(task.0.status, Status::Running | Status::Queued))
     };
 
-    let held_idempotency_key = |(task, _): Unfinished<'_>| task.idempotency_key.clone();
+    let owned_idempotency_key = |(task, _): Unfinished<'_>| task.idempotency_key.clone();
     let awaited_key = |task: Unfinished<'_>| {
         key_in(Mode::Latest, task).filter(|_| task.0.status != Status::Running && !task.1.function.is_workflow())
     };
@@ -49,8 +49,8 @@ fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> 
     for (index, &one) in tasks.iter().enumerate() {
         for &other in tasks[..index].iter().filter(|other| have_same_scope(one, **other)) {
             let share = |key: &dyn Fn(Unfinished<'_>) -> Option<String>| key(one).is_some() && key(one) == key(other);
-            let promise = if share(&held_idempotency_key) || share(&held_unique_key) || share(&running_key) {
-                Promise::KeysHaveOneHolder
+            let promise = if share(&owned_idempotency_key) || share(&owned_unique_key) || share(&running_key) {
+                Promise::KeysHaveOneOwner
             } else if share(&awaited_key) && !continues_first(ledger, one, other) {
                 Promise::OneTaskWaitsForEachKey
             } else {

@@ -50,9 +50,9 @@ pub(crate) enum Promise {
     OrderedWorkRunsInOrder,
     /// Nothing starts in a group while a dead letter holds it.
     DeadLettersHoldTheirGroup,
-    /// No two unfinished tasks hold the same key.
-    KeysHaveOneHolder,
-    /// For a key that is held until its task starts, at most one task waits. A task with a checkpoint continues before an equal call.
+    /// No two unfinished tasks own the same key.
+    KeysHaveOneOwner,
+    /// For a key that is owned until its task starts, at most one task waits. A task with a checkpoint continues before an equal call.
     OneTaskWaitsForEachKey,
     /// If calls replace each other, older arguments never run after newer ones.
     NewestArgumentsRunLast,
@@ -67,7 +67,7 @@ pub(crate) enum Promise {
 
     /// A task is cancelled only by an operator, by itself, or by the workflow whose step it is.
     CancellationsHaveACause,
-    /// A caller that waits for the holder of its key does not fail because another caller no longer needs that task.
+    /// A caller that waits for the owner of its key does not fail because another caller no longer needs that task.
     SharedTasksOutliveOneCaller,
     /// A forced cancellation ends a task that is not running.
     ForcedCancellationsEndTheirTask,

@@ -23,11 +23,11 @@ async fn dead_letters_are_listed_grouped_and_shown(w: &World) {
     let other = dead(w, "report", "low", "no paper").await.to_string();
     let shown = lines(
         "
-        id task status attempts enqueued next error
-        high:ID charge dead_lettered 1 of 30 SPAN ago ended SPAN ago order 0 is gone
-        high:ID charge dead_lettered 1 of 30 SPAN ago ended SPAN ago order 1 is gone
-        high:ID charge dead_lettered 1 of 30 SPAN ago ended SPAN ago order 2 is gone
-        low:ID report dead_lettered 1 of 30 SPAN ago ended SPAN ago no paper
+        id task status attempts enqueued finished error
+        high:ID charge dead_lettered 1 of 30 SPAN ago SPAN ago order 0 is gone
+        high:ID charge dead_lettered 1 of 30 SPAN ago SPAN ago order 1 is gone
+        high:ID charge dead_lettered 1 of 30 SPAN ago SPAN ago order 2 is gone
+        low:ID report dead_lettered 1 of 30 SPAN ago SPAN ago no paper
         ",
     );
     assert_eq!(tidy(&fixture.stdout(&["dlq", "list"])), shown);

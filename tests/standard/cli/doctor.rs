@@ -233,22 +233,20 @@ mod redis {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn settings_that_endanger_tasks_are_found_with_what_to_do() {
-        for (arguments, words) in [
-            (&["--appendonly", "no"][..], ["append-only persistence is off", "Set appendonly yes"]),
+        for (arguments, [problem, remedy]) in [
+            (&["--appendonly", "no"][..], ["append-only persistence is off", "CONFIG SET appendonly yes"]),
             (
                 &["--appendonly", "yes", "--maxmemory-policy", "allkeys-lru"],
-                ["maxmemory-policy is allkeys-lru", "CONFIG SET maxmemory-policy noeviction"],
+                ["CONFIG SET maxmemory-policy noeviction", "configuration file"],
             ),
         ] {
             let w = World::redis_with(arguments).await;
             let ended = ProgramFixture::new(&w).dtq(&["doctor", "--json", "--quiet"]);
             assert_eq!(ended.code, Some(1), "{ended:?}");
             let look = json_lines(&ended.out).remove(0);
-            assert_eq!(look["check"], "settings", "{look}");
-            for word in words {
-                assert!(look["message"].as_str().unwrap().contains(word), "{word:?} is not in {look}");
-            }
-            assert!(look["remedy"].is_string(), "{look}");
+            assert_eq!(look["check"], "store", "{look}");
+            assert!(look["message"].as_str().unwrap().contains(problem), "{look}");
+            assert!(look["remedy"].as_str().unwrap().contains(remedy), "{look}");
         }
     }
 }

@@ -1,7 +1,8 @@
 //! `get`: a task's whole record.
 
+use dtq::store::Claim;
 use dtq::types::Status;
-use dtq_tests::{ProgramFixture, World, task, unknown_id};
+use dtq_tests::{LEASE, ProgramFixture, World, claim_request, task, unknown_id};
 
 use super::*;
 use super::{same_in_a_users_program, tidy};
@@ -189,7 +190,24 @@ async fn a_cancelled_attempt_is_not_shown_as_a_failure(w: &World) {
     );
 }
 
+async fn crashes_are_counted_until_a_requeue(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let task_id = w.running(task("a").max_crashes(2)).await.lease.task_id;
+    let id = task_id.to_string();
+    for crashes in 1..=2 {
+        w.advance(LEASE * 2);
+        w.claim_with(Claim { sweep: true, ..claim_request(1) }).await;
+        let shown = tidy(&fixture.stdout(&["get", &id]));
+        assert!(shown.contains(&format!("\ncrashes: {crashes} of 2\n")), "{shown}");
+        // The task is a suspect, which may need a claim of its own.
+        w.claim(1).await;
+    }
+    w.client().requeue(vec![task_id]).send("fixed").await.unwrap();
+    assert!(!fixture.stdout(&["get", &id]).contains("crashes:"));
+}
+
 on_all_stores! {
+    crashes_are_counted_until_a_requeue,
     what_a_running_task_reports_is_shown,
     a_succeeded_task_is_shown_with_its_result,
     a_task_is_shown_with_its_keys,

@@ -3,7 +3,7 @@
 use super::*;
 
 /// All commands of both.
-const VERBS: [&[&str]; 36] = [
+const VERBS: &[&[&str]] = &[
     &["enqueue"],
     &["get"],
     &["list"],
@@ -39,12 +39,19 @@ const VERBS: [&[&str]; 36] = [
     &["audit"],
     &["status"],
     &["doctor"],
+    &["failures"],
+    &["signal", "send"],
+    &["signal", "drop"],
+    &["serve", "key"],
+    &["store", "migrate"],
+    &["store", "import"],
+    &["store", "outbox-schema"],
     &["completions"],
 ];
 
 #[test]
 fn every_verb_has_a_help_in_both_programs() {
-    for verb in VERBS {
+    for &verb in VERBS {
         let arguments = [verb, &["--help"]].concat();
         let [tool, program] = [run(&mut dtq_command(&arguments)), run(&mut Program::command(&arguments))];
         assert_eq!((tool.code, tool.err.as_str()), (Some(0), ""), "{verb:?}");
@@ -55,9 +62,11 @@ fn every_verb_has_a_help_in_both_programs() {
 }
 
 #[test]
-fn the_help_lists_the_exit_codes() {
+fn the_help_fits_on_a_screen() {
     for ended in [run(&mut dtq_command(&["--help"])), run(&mut Program::command(&["--help"]))] {
-        assert!(ended.out.contains("Exit codes:\n  0    success\n"), "{}", ended.out);
+        let help = ended.out;
+        assert!(help.lines().count() <= 33 && help.lines().all(|line| line.len() <= 80), "{help}");
+        assert!(help.contains("Inspect:\n  status ") && help.contains("--url") && !help.contains("--lease"), "{help}");
     }
 }
 

@@ -78,7 +78,15 @@ async fn a_success_shows_no_error_of_an_earlier_attempt(w: &World) {
     assert!(shown.contains("3 of 3") && shown.trim_end().ends_with(" ago"), "{shown}");
 }
 
+async fn a_task_is_listed_with_its_group(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.enqueue(task("charge").group("acme")).await;
+    let shown = tidy(&fixture.stdout(&["list"]));
+    assert!(shown.starts_with("id task group status ") && shown.contains(" charge acme queued "), "{shown}");
+}
+
 on_all_stores! {
+    a_task_is_listed_with_its_group,
     tasks_are_listed_with_where_they_are,
     they_are_narrowed_down,
     a_long_list_is_cut_and_that_is_said,

@@ -17,9 +17,9 @@ async fn queues_are_listed_with_their_counts(w: &World) {
     // The column widths do not depend on the run, so this is the exact output.
     let shown = lines(
         "
-        queue    queued  running  delayed  retrying  waiting  succeeded  failed  dead letters
-        default       0        0        0         0        0          0       0             1
-        high          1        0        1         0        0          0       0             0
+        queue    queued  running  delayed  retrying  waiting  succeeded  retries  failed permanently  dead letters
+        default       0        0        0         0        0          0        0                   1             1
+        high          1        0        1         0        0          0        0                   0             0
         ",
     );
     assert_eq!(fixture.stdout(&["queue", "list"]), shown);
@@ -42,11 +42,11 @@ async fn one_queue_is_shown_in_full(w: &World) {
         retrying:       1
         waiting:        0
         succeeded:      0 in total
-        failed:         0 in total
+        failed:         0 in total, permanently and without a dead letter
         dead_lettered:  0 in total, 0 now
         cancelled:      0 in total
         expired:        0 in total
-        retries:        1 in total
+        retries:        1 in total, after failed attempts
         ",
     );
     assert_eq!(fixture.stdout(&["queue", "stats", "high"]), shown);

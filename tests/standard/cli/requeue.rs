@@ -37,18 +37,18 @@ async fn new_arguments_are_held_against_the_task(w: &World) {
     assert_eq!(w.status(&letter).await, Status::DeadLettered);
 }
 
-async fn a_requeue_names_the_tasks_whose_key_is_held(w: &World) {
+async fn a_requeue_names_the_tasks_whose_key_is_owned(w: &World) {
     let fixture = ProgramFixture::new(w);
     let program = |arguments: &[&str]| run(Program::command(arguments).env("DTQ_URL", &fixture.url));
     let letter = w.create_as(Status::DeadLettered, task("quick").unique("k")).await.id;
     let other = w.create_as(Status::DeadLettered, task("quick").unique("other")).await.id;
-    let holder = w.enqueue(task("quick").unique("k")).await.to_string();
+    let owner = w.enqueue(task("quick").unique("k")).await.to_string();
     let ended = program(&["requeue", &letter.to_string()]);
     assert_eq!(ended.code, Some(1), "{ended:?}");
-    assert!(ended.err.contains(&holder), "{ended:?}");
+    assert!(ended.err.contains(&owner), "{ended:?}");
     let ended = program(&["dlq", "requeue", "--queue", DEFAULT, "--yes"]);
     assert_eq!((ended.code, ended.out.as_str()), (Some(1), "1 requeued, 1 skipped (key in use)\n"), "{ended:?}");
-    assert!(ended.err.contains(&format!("{letter}: ")) && ended.err.contains(&holder), "{ended:?}");
+    assert!(ended.err.contains(&format!("{letter}: ")) && ended.err.contains(&owner), "{ended:?}");
     assert_eq!((w.status(&letter).await, w.status(&other).await), (Status::DeadLettered, Status::Queued));
 }
 
@@ -81,7 +81,7 @@ async fn a_refused_requeue_names_the_option_that_confirms_it(w: &World) {
 on_all_stores! {
     some_run_again_by_id,
     new_arguments_are_held_against_the_task,
-    a_requeue_names_the_tasks_whose_key_is_held,
+    a_requeue_names_the_tasks_whose_key_is_owned,
     a_requeue_announces_and_discards_superseded_dead_letters,
     a_refused_requeue_names_the_option_that_confirms_it,
 }

@@ -47,4 +47,15 @@ async fn it_may_be_shown_again_and_again(w: &World) {
     assert_eq!(program.exits().await.0, Some(0), "{}", program.log());
 }
 
-on_all_stores!(status_shows_a_summary, it_may_be_shown_again_and_again);
+async fn status_points_to_failures_while_tasks_are_retrying(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.create_as(Status::Retrying, task("a")).await;
+    let shown = fixture.stdout(&["status"]);
+    assert!(shown.contains("1 task is retrying; run `dtq failures`"), "{shown}");
+}
+
+on_all_stores!(
+    status_points_to_failures_while_tasks_are_retrying,
+    status_shows_a_summary,
+    it_may_be_shown_again_and_again
+);

@@ -82,25 +82,25 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
 async fn a_dead_letter_accepts_a_signal(w: &World) {
     let fixture = ProgramFixture::new(w);
     let id = started_order(w, 100).await.id().to_string();
-    let sent = fixture.dtq(&["signal", &id, "approved", "\"ann\""]);
+    let sent = fixture.dtq(&["signal", "send", &id, "approved", "\"ann\""]);
     assert!(sent.code == Some(0) && sent.err.contains("after you run `dtq requeue"), "{sent:?}");
     let text = tidy(&fixture.stdout(&["get", &id]));
     assert!(
         text.contains("failed AT SPAN default:ID card 100 was declined\n") && text.contains("approved unread"),
         "{text}"
     );
-    assert_eq!(fixture.dtq(&["signal", &id, ""]).code, Some(2));
+    assert_eq!(fixture.dtq(&["signal", "send", &id, ""]).code, Some(2));
 }
 
 async fn a_signal_of_the_wrong_type_is_shown_as_skipped(w: &World) {
     let fixture = ProgramFixture::new(w);
     let order = started_order(w, 7).await;
     let id = order.id().to_string();
-    let sent = fixture.stdout(&["signal", &id, "approved", "17"]);
+    let sent = fixture.stdout(&["signal", "send", &id, "approved", "17"]);
     assert!(sent.contains("sent the signal \"approved\"") && sent.contains(&format!("`dtq get {id}`")), "{sent}");
-    assert!(fixture.stdout(&["signal", "--help"]).contains("checks the type"));
+    assert!(fixture.stdout(&["signal", "send", "--help"]).contains("checks the type"));
 
-    fixture.stdout(&["signal", &id, "approved", "\"ann\""]);
+    fixture.stdout(&["signal", "send", &id, "approved", "\"ann\""]);
     run_until(w, order.id(), "succeeded").await;
     let text = tidy(&fixture.stdout(&["get", &id]));
     assert!(
@@ -130,12 +130,9 @@ async fn doctor_reports_an_unreadable_signal_until_it_is_dropped(w: &World) {
     let fixture = ProgramFixture::new(w);
     let id = order_with_unreadable_signal(w).await;
     let report = fixture.dtq(&["doctor"]).out;
-    assert!(
-        report.contains("cannot read a signal") && report.contains(&format!("`dtq drop-signals {id}`")),
-        "{report}"
-    );
+    assert!(report.contains("cannot read a signal") && report.contains(&format!("`dtq signal drop {id}`")), "{report}");
 
-    fixture.stdout(&["drop-signals", &id.to_string(), "--yes"]);
+    fixture.stdout(&["signal", "drop", &id.to_string(), "--yes"]);
     run_until(w, &id, "approved").await;
     assert!(!fixture.dtq(&["doctor"]).out.contains("cannot read a signal"));
     assert!(fixture.stdout(&["audit"]).contains("drop_signals"));

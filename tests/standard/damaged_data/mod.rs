@@ -204,7 +204,7 @@ async fn a_damaged_schedule_spoils_only_itself(w: &World) {
         let damaged = w.add(every(60, "default:damaged")).await;
         overwrite::schedule(w, &damaged, Damage::of_seed(seed), &mut Rng::with_seed(seed));
 
-        // After a step back of the clock, a claim visits every schedule.
+        // After the clock was set back, a claim visits every schedule.
         w.due_schedules_of(DEFAULT).await;
         w.set_back(DELAY);
         w.succeed(&w.running(task("a")).await).await;

@@ -33,7 +33,7 @@ const TEXTS_ON_POSTGRES: [(&str, &str, &str); 9] = [
     ("tasks", "id", "metadata"),
     ("tasks", "id", "on_failure"),
     ("tasks", "id", "failures[1]"),
-    ("keys", "id_of(holder)", "key"),
+    ("keys", "id_of(owner)", "key"),
     ("parents", "task", "workflow"),
     ("workflows", "task", "waits_for"),
     ("history", "task", "entry"),
@@ -127,7 +127,7 @@ pub(super) fn task(w: &World, id: &TaskId, damage: Damage, rng: &mut Rng) {
         }
     }
     if w.is_postgres() {
-        // A task whose name or group was changed gets its turn after `migrate`.
+        // A task whose name or group was changed gets its turn after `store migrate`.
         conn.execute("SELECT repair()");
     }
 }

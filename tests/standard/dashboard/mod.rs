@@ -6,6 +6,7 @@ mod groups;
 mod large_store;
 mod pages;
 mod problems;
+mod remedies;
 mod requeue;
 mod workflows;
 

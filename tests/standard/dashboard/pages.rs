@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dtq::types::Status;
-use dtq_tests::{every, info, on_all_stores, task, with};
+use dtq_tests::{LEASE, every, info, on_all_stores, task, with, worker};
 
 use super::*;
 
@@ -120,7 +120,33 @@ async fn activity_shows_new_events(w: &World) {
     get(&site, "/activity?again").await.shows(&format!("queued{id}"));
 }
 
+async fn the_list_shows_the_group_and_the_task_page_counts_crashes(w: &World) {
+    let id = w.running(task("a").group("acme")).await.lease.task_id;
+    open(w, "/tasks").await.shows("Group").shows("acme");
+    let path = format!("/task?id={id}");
+    assert!(!open(w, &path).await.html.contains("Crashes"));
+    w.advance(LEASE + Duration::from_secs(1));
+    w.claim_with(Claim { worker: worker("other"), sweep: true, ..claim_request(1) }).await;
+    open(w, &path).await.shows("1 attempt lost with a worker. The limit is 5.");
+}
+
+async fn rare_failures_are_not_rounded_to_zero(w: &World) {
+    w.enqueue(task("charge")).await;
+    count_attempts(w, "default", 1000, 3).await;
+    open(w, "/queue?name=default").await.shows("< 1%").shows("3 failed attempts in this chart");
+}
+
+async fn a_bulk_action_gives_each_reason_for_skipping_tasks(w: &World) {
+    let running = w.running(task("a")).await.lease.task_id.to_string();
+    let queued = w.enqueue(task("a")).await.to_string();
+    let result = open(w, "/tasks").await.press("Requeue selected", &[("id", &running), ("id", &queued)]).await;
+    assert_eq!(result.headline(), "0 requeued. 1 skipped (status is queued). 1 skipped (status is running).");
+}
+
 on_all_stores!(
+    a_bulk_action_gives_each_reason_for_skipping_tasks,
+    the_list_shows_the_group_and_the_task_page_counts_crashes,
+    rare_failures_are_not_rounded_to_zero,
     no_text_injects_html_and_no_site_can_frame_a_page,
     readers_see_no_payload_no_address_and_no_button,
     the_search_finds_ids_keys_queues_names_and_text,

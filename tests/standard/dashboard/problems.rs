@@ -37,7 +37,7 @@ pub(super) async fn problems(w: &World) -> Vec<String> {
         .zip(&headlines)
         .all(|(finding, headline)| finding["message"].as_str().unwrap().starts_with(headline));
     assert!(is_same && wrong.len() == headlines.len(), "{headlines:?} {wrong:?}");
-    headlines.retain(|headline| !headline.starts_with("A store setting"));
+    headlines.retain(|headline| !headline.starts_with("The store needs attention"));
     headlines
 }
 

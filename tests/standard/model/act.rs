@@ -24,8 +24,8 @@ impl Model {
         if matches!(action, Action::Requeue(_)) && self.has_steps(number) {
             return Answer::ActionOutcome(ActionOutcome::HasSteps);
         }
-        if let (Action::Requeue(_), Some(holder)) = (action, self.other_holder(number)) {
-            return Answer::KeyConflict(holder);
+        if let (Action::Requeue(_), Some(owner)) = (action, self.other_owner(number)) {
+            return Answer::KeyConflict(owner);
         }
         self.unlist(number);
         match action {
@@ -86,7 +86,7 @@ impl Model {
         task.settled_by = None;
         let queue = task.new.queue;
         self.stats[queue].queued += 1;
-        self.hold_again(number);
+        self.own_again(number);
         self.becomes_ready(number);
         if self.has_started(number) {
             self.append(number, Entry::Requeue { restart }, false);

@@ -61,7 +61,7 @@ pub(super) enum Answer {
     /// How many were dropped.
     Purged(u64),
     ActionOutcome(ActionOutcome),
-    /// Not requeued, because this task holds one of its keys.
+    /// Not requeued, because this task owns one of its keys.
     KeyConflict(usize),
     /// The task with the latest call, and whether the dead letter is discarded.
     Superseded(usize, bool),
@@ -85,7 +85,7 @@ pub(super) struct Delivered {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Renewed {
-    Held,
+    Owned,
     AskedToStop,
     Lost,
 }

@@ -3,7 +3,7 @@
 use proptest::strategy::Strategy;
 
 use super::answers::{Answer, Call, Seen, Step};
-use super::operations::{End, Hold, New, Operation, UniqueKey, sequence, task_sequence};
+use super::operations::{End, KeyMode, New, Operation, UniqueKey, sequence, task_sequence};
 use super::play::play;
 use super::pure::Model;
 use super::subject::Subject;
@@ -68,8 +68,8 @@ fn keys_are_void(step: Step) -> Step {
 
 /// Calls that should be merged are skipped.
 fn merged_calls_are_skipped(step: Step) -> Step {
-    let finished = |unique: UniqueKey| match unique.hold {
-        Hold::Latest => UniqueKey { hold: Hold::Finished, ..unique },
+    let finished = |unique: UniqueKey| match unique.mode {
+        KeyMode::Latest => UniqueKey { mode: KeyMode::Finished, ..unique },
         _ => unique,
     };
     match step {

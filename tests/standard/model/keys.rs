@@ -3,7 +3,7 @@
 use dtq::types::Status;
 
 use super::answers::Reply;
-use super::operations::{Hold, New, Ticks, UniqueKey};
+use super::operations::{KeyMode, New, Ticks, UniqueKey};
 use super::pure::Model;
 
 /// How long an idempotency key is kept: sometimes shorter and sometimes longer than the record.
@@ -11,11 +11,11 @@ pub(super) const KEEP: Ticks = 5;
 
 /// A key and its task.
 #[derive(Debug, Clone)]
-pub(super) struct Held {
+pub(super) struct OwnedKey {
     queue: usize,
     key: usize,
     task: usize,
-    hold: Hold,
+    mode: KeyMode,
     /// When it expires.
     ends: Ticks,
 }
@@ -24,11 +24,11 @@ impl Model {
     /// The reply to a task with a key that already has a task.
     pub(super) fn task_of_key(&mut self, number: usize, new: &New, due: Ticks, is_step: bool) -> Option<Reply> {
         let payload = new.payload(number);
-        if let Some(held) = new.key.and_then(|key| self.holder(false, new.queue, key)) {
+        if let Some(owned) = new.key.and_then(|key| self.owner(false, new.queue, key)) {
             // A key whose task has no record is free.
-            if let Some(status) = self.status_of(&held) {
-                let task = held.task;
-                let other_arguments = self.payload_differs(held.task, payload);
+            if let Some(status) = self.status_of(&owned) {
+                let task = owned.task;
+                let other_arguments = self.payload_differs(owned.task, payload);
                 return Some(if status.is_terminal() {
                     Reply::Existing { task, other_arguments }
                 } else {
@@ -40,16 +40,16 @@ impl Model {
         if new.merge_key().is_some() {
             return self.merge(payload, new, due).map(|task| Reply::Existing { task, other_arguments: false });
         }
-        let held = self.holder(true, new.queue, new.unique?.key)?;
-        if self.status_of(&held).is_some_and(|status| !status.is_terminal()) {
-            self.join(held.task, new, is_step);
+        let owned = self.owner(true, new.queue, new.unique?.key)?;
+        if self.status_of(&owned).is_some_and(|status| !status.is_terminal()) {
+            self.join(owned.task, new, is_step);
         }
-        Some(Reply::Existing { task: held.task, other_arguments: self.payload_differs(held.task, payload) })
+        Some(Reply::Existing { task: owned.task, other_arguments: self.payload_differs(owned.task, payload) })
     }
 
-    /// A call relies on the unfinished holder of its key.
-    fn join(&mut self, holder: usize, call: &New, is_step: bool) {
-        let task = self.task(holder);
+    /// A call relies on the unfinished owner of its key.
+    fn join(&mut self, owner: usize, call: &New, is_step: bool) {
+        let task = self.task(owner);
         if !is_step && task.parent.is_some() {
             task.only_for_steps = false;
             task.new.dead_letter |= call.dead_letter;
@@ -58,8 +58,8 @@ impl Model {
 
     /// Whether another task has the idempotency key of a call in the queue of this one.
     pub(super) fn has_lost_key(&self, number: usize, queue: usize, call: &New) -> bool {
-        let held = call.key.and_then(|key| self.holder(false, queue, key));
-        held.is_some_and(|held| held.task != number && self.status_of(&held).is_some())
+        let owned = call.key.and_then(|key| self.owner(false, queue, key));
+        owned.is_some_and(|owned| owned.task != number && self.status_of(&owned).is_some())
     }
 
     /// Whether the task with this number has other arguments; false when it has no record.
@@ -74,69 +74,70 @@ impl Model {
         task.new.retention = task.new.retention.max(call.retention);
         task.extend_ttl(call.ttl, call.ttl.map_or(Ticks::MAX, |ttl| now + ttl));
         if let Some(key) = call.key {
-            self.idempotency.retain(|held| (held.queue, held.key) != (call.queue, key));
-            let hold = Hold::Period(KEEP);
-            self.idempotency.push(Held { queue: call.queue, key, task: number, hold, ends: now + KEEP });
+            self.idempotency.retain(|owned| (owned.queue, owned.key) != (call.queue, key));
+            let mode = KeyMode::Period(KEEP);
+            self.idempotency.push(OwnedKey { queue: call.queue, key, task: number, mode, ends: now + KEEP });
         }
     }
 
     /// Stores the keys of a new task.
     pub(super) fn take_keys(&mut self, number: usize, new: &New) {
         let now = self.now;
-        let held = |key, hold, ends| Held { queue: new.queue, key, task: number, hold, ends };
+        let owned = |key, mode, ends| OwnedKey { queue: new.queue, key, task: number, mode, ends };
         if let Some(key) = new.key {
-            self.idempotency.retain(|held| (held.queue, held.key) != (new.queue, key));
-            self.idempotency.push(held(key, Hold::Finished, Ticks::MAX));
+            self.idempotency.retain(|owned| (owned.queue, owned.key) != (new.queue, key));
+            self.idempotency.push(owned(key, KeyMode::Finished, Ticks::MAX));
         }
-        if let Some(UniqueKey { key, hold }) = new.unique
+        if let Some(UniqueKey { key, mode }) = new.unique
             && new.merge_key().is_none()
         {
-            let ends = if let Hold::Period(period) = hold { now + period } else { Ticks::MAX };
-            self.unique.retain(|held| (held.queue, held.key) != (new.queue, key));
-            self.unique.push(held(key, hold, ends));
+            let ends = if let KeyMode::Period(period) = mode { now + period } else { Ticks::MAX };
+            self.unique.retain(|owned| (owned.queue, owned.key) != (new.queue, key));
+            self.unique.push(owned(key, mode, ends));
         }
     }
 
     pub(super) fn release_idempotency(&mut self, number: usize) {
-        self.idempotency.retain(|held| held.task != number);
+        self.idempotency.retain(|owned| owned.task != number);
     }
 
     /// A task ends.
     pub(super) fn free_at_end(&mut self, number: usize, status: Status) {
         let now = self.now;
-        for held in self.idempotency.iter_mut().filter(|held| held.task == number && held.hold == Hold::Finished) {
-            held.ends = now + KEEP;
+        for owned in self.idempotency.iter_mut().filter(|owned| owned.task == number && owned.mode == KeyMode::Finished)
+        {
+            owned.ends = now + KEEP;
         }
-        let stays = |held: &Held| matches!(held.hold, Hold::Period(_)) && status == Status::Succeeded;
-        self.unique.retain(|held| held.task != number || stays(held));
+        let stays = |owned: &OwnedKey| matches!(owned.mode, KeyMode::Period(_)) && status == Status::Succeeded;
+        self.unique.retain(|owned| owned.task != number || stays(owned));
     }
 
-    /// The other task that holds a key of this one.
-    pub(super) fn other_holder(&self, number: usize) -> Option<usize> {
+    /// The other task that owns a key of this one.
+    pub(super) fn other_owner(&self, number: usize) -> Option<usize> {
         let task = self.tasks[number].as_ref()?;
         if self.has_lost_key(number, task.new.queue, &task.new) {
-            return Some(self.holder(false, task.new.queue, task.new.key?)?.task);
+            return Some(self.owner(false, task.new.queue, task.new.key?)?.task);
         }
         if task.new.merge_key().is_some() {
             return self.with_key_of(&task.new).pop();
         }
-        let held = self.holder(true, task.new.queue, task.new.unique?.key)?;
-        (held.task != number).then_some(held.task)
+        let owned = self.owner(true, task.new.queue, task.new.unique?.key)?;
+        (owned.task != number).then_some(owned.task)
     }
 
     /// A task is requeued: it takes its keys again.
-    pub(super) fn hold_again(&mut self, number: usize) {
+    pub(super) fn own_again(&mut self, number: usize) {
         let new = self.task(number).new.clone();
         self.take_keys(number, &new);
     }
 
-    fn holder(&self, unique: bool, queue: usize, key: usize) -> Option<Held> {
+    fn owner(&self, unique: bool, queue: usize, key: usize) -> Option<OwnedKey> {
         let all = if unique { &self.unique } else { &self.idempotency };
-        all.iter().find(|held| (held.queue, held.key) == (queue, key) && held.ends > self.now).cloned()
+        all.iter().find(|owned| (owned.queue, owned.key) == (queue, key) && owned.ends > self.now).cloned()
     }
 
     /// The status of a key's task; `None` without a record.
-    fn status_of(&self, held: &Held) -> Option<Status> {
-        self.tasks[held.task].as_ref().map(|task| task.status)
+    fn status_of(&self, owned: &OwnedKey) -> Option<Status> {
+        self.tasks[owned.task].as_ref().map(|task| task.status)
     }
 }

@@ -4,7 +4,7 @@ use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, Status};
 
 use super::answers::Why;
-use super::operations::{End, Hold, New, Ticks};
+use super::operations::{End, KeyMode, New, Ticks};
 use super::pure::{Model, Task};
 
 pub(super) const SUPERSEDED: Why = (ErrorKind::Superseded, "");
@@ -48,7 +48,7 @@ impl Model {
     pub(super) fn merge(&mut self, payload: usize, call: &New, due: Ticks) -> Option<usize> {
         let number = self.changeable(call)?;
         let own_due = self.own_due(number);
-        let latest = if let Hold::Debounce(max_wait) = call.unique?.hold {
+        let latest = if let KeyMode::Debounce(max_wait) = call.unique?.mode {
             self.task(number).enqueued + max_wait
         } else {
             own_due

@@ -136,7 +136,7 @@ fn the_stores_agree_on_rare_expiries() {
         let operations = [
             Operation::Enqueue(vec![new.clone()]),
             claim(),
-            Operation::Turn { running: 0, reopens: false, steps, end: Some(end) },
+            Operation::Activation { running: 0, reopens: false, steps, end: Some(end) },
             Operation::Advance(2),
             claim(),
             Operation::Settle(vec![(0, end)]),

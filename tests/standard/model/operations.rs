@@ -6,7 +6,7 @@ use proptest::option;
 use proptest::prelude::*;
 
 /// The unit of time of the model. The clock moves by even numbers of ticks, and delays, leases, times to live and
-/// retentions are odd. So they end between two steps of the clock, and the real time that passes on a server makes no
+/// retentions are odd. So they end between two changes of the clock, and the real time that passes on a server makes no
 /// difference.
 pub(super) type Ticks = u64;
 
@@ -37,7 +37,7 @@ pub(super) enum Operation {
     Signal(usize),
     /// One of the running tasks acts as a workflow: it calls these tasks as one step, unless there are none, and ends its
     /// attempt.
-    Turn {
+    Activation {
         running: usize,
         /// It continues its latest failed step, as after a requeue.
         reopens: bool,
@@ -90,7 +90,7 @@ impl New {
     /// Its queue and its unique key, if that merges calls.
     pub(super) fn merge_key(&self) -> Option<(usize, usize)> {
         self.unique
-            .filter(|unique| matches!(unique.hold, Hold::Latest | Hold::Debounce(_)))
+            .filter(|unique| matches!(unique.mode, KeyMode::Latest | KeyMode::Debounce(_)))
             .map(|unique| (self.queue, unique.key))
     }
 
@@ -108,12 +108,12 @@ impl New {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct UniqueKey {
     pub(super) key: usize,
-    pub(super) hold: Hold,
+    pub(super) mode: KeyMode,
 }
 
-/// How long a unique key is held.
+/// How long a unique key is owned.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Hold {
+pub(super) enum KeyMode {
     /// Calls are merged.
     Latest,
     /// The same, with this `max_wait`. The call has its own delay.
@@ -200,8 +200,8 @@ impl Operation {
             Self::Call(lease, steps) if steps.len() > 1 => {
                 without_each(steps).map(|steps| Self::Call(*lease, steps)).collect()
             }
-            &Self::Turn { running, reopens, ref steps, end } => {
-                without_each(steps).map(|steps| Self::Turn { running, reopens, steps, end }).collect()
+            &Self::Activation { running, reopens, ref steps, end } => {
+                without_each(steps).map(|steps| Self::Activation { running, reopens, steps, end }).collect()
             }
             _ => vec![],
         }
@@ -246,17 +246,17 @@ fn step_called_twice() -> impl Strategy<Value = Vec<Operation>> {
         |(workflow, steps, is_nested, end, (before, after))| {
             let claim =
                 |kind| Operation::Claim(ClaimRequest { kind, queue: 0, worker: 0, max: ALL, lease: 7, sweep: false });
-            let turn = |reopens, steps, end| Operation::Turn { running: 0, reopens, steps, end };
+            let activation = |reopens, steps, end| Operation::Activation { running: 0, reopens, steps, end };
             let suspend = End::Suspend { until: None, misses_an_entry: true };
             let workflow = New { queue: 0, priority: 0, delay: Delay::Now, key: None, unique: None, ..workflow };
 
             let mut all = vec![Operation::Enqueue(vec![workflow]), claim(ClaimKind::Tasks)];
-            all.extend([turn(false, steps.clone(), Some(suspend)), claim(ClaimKind::Tasks)]);
-            all.extend(is_nested.then(|| turn(false, Vec::new(), None)));
+            all.extend([activation(false, steps.clone(), Some(suspend)), claim(ClaimKind::Tasks)]);
+            all.extend(is_nested.then(|| activation(false, Vec::new(), None)));
             all.extend(before);
-            all.push(turn(false, Vec::new(), Some(end)));
+            all.push(activation(false, Vec::new(), Some(end)));
             all.extend(after);
-            all.extend([claim(ClaimKind::Resumptions), turn(true, steps, None)]);
+            all.extend([claim(ClaimKind::Resumptions), activation(true, steps, None)]);
             all
         },
     )
@@ -276,13 +276,13 @@ fn workflow_operation() -> impl Strategy<Value = Operation> {
     ];
     let suspend = option::of(odd(3)).prop_map(|until| End::Suspend { until, misses_an_entry: false });
     let end = option::weighted(0.8, prop_oneof![2 => suspend, 1 => Just(End::Fail), 3 => end()]);
-    let turn = (0..4_usize, any::<bool>(), vec(step(), 0..=3), end);
+    let activation = (0..4_usize, any::<bool>(), vec(step(), 0..=3), end);
     prop_oneof![
         6 => operation(),
         1 => vec(step(), 1..=3).prop_map(Operation::Enqueue),
         2 => request(ClaimKind::Tasks).prop_map(Operation::Claim),
         3 => request(ClaimKind::Resumptions).prop_map(Operation::Claim),
-        4 => turn.prop_map(|(running, reopens, steps, end)| Operation::Turn { running, reopens, steps, end }),
+        4 => activation.prop_map(|(running, reopens, steps, end)| Operation::Activation { running, reopens, steps, end }),
         1 => (0..4_usize).prop_map(Operation::ContinueAsNew),
         2 => cancel_steps(),
         3 => (0..3_usize, action).prop_map(|(back, action)| Operation::OnWorkflow(back, action)),
@@ -388,14 +388,14 @@ fn new() -> impl Strategy<Value = New> {
 }
 
 fn unique() -> impl Strategy<Value = UniqueKey> {
-    let hold = prop_oneof![
-        Just(Hold::Finished),
-        Just(Hold::Latest),
-        Just(Hold::Latest),
-        odd(3).prop_map(Hold::Debounce),
-        odd(3).prop_map(Hold::Period)
+    let mode = prop_oneof![
+        Just(KeyMode::Finished),
+        Just(KeyMode::Latest),
+        Just(KeyMode::Latest),
+        odd(3).prop_map(KeyMode::Debounce),
+        odd(3).prop_map(KeyMode::Period)
     ];
-    (0..KEYS, hold).prop_map(|(key, hold)| UniqueKey { key, hold })
+    (0..KEYS, mode).prop_map(|(key, mode)| UniqueKey { key, mode })
 }
 
 fn request(kind: ClaimKind) -> impl Strategy<Value = ClaimRequest> {
@@ -405,7 +405,7 @@ fn request(kind: ClaimKind) -> impl Strategy<Value = ClaimRequest> {
         .prop_map(move |(queue, worker, max, lease, sweep)| ClaimRequest { kind, queue, worker, max, lease, sweep })
 }
 
-/// A quarter of the longest lease is less than one step of the clock. So every claim after a step checks for lost
+/// A quarter of the longest lease is less than one change of the clock. So every claim after a change checks for lost
 /// tasks, as it must at least every quarter of a lease.
 fn lease() -> impl Strategy<Value = Ticks> {
     odd(3)

@@ -34,7 +34,7 @@ pub(super) fn play(operations: &[Operation], subject: &mut impl Subject) -> Resu
             play.compare(&step, subject).map_err(|what| play.report(&what))?;
             played += 1;
             next = match (operation, step) {
-                (&Operation::Turn { end: Some(end), .. }, Step::Call(call)) => play.settle(call.grant, end),
+                (&Operation::Activation { end: Some(end), .. }, Step::Call(call)) => play.settle(call.grant, end),
                 _ => std::mem::take(&mut play.model.has_short_backoff).then_some(Step::Advance(2)),
             };
         }
@@ -66,7 +66,7 @@ impl Play {
                 ends.iter().map(|&(back, end)| self.end(self.grant(back)?, end)).collect::<Option<Vec<_>>>()?,
             ),
             Operation::Call(back, steps) => self.call(self.grant(*back)?, steps, false),
-            Operation::Turn { running, reopens, steps, end } => match (self.current_grant(*running)?, end) {
+            Operation::Activation { running, reopens, steps, end } => match (self.current_grant(*running)?, end) {
                 (grant, Some(end)) if steps.is_empty() => self.settle(grant, *end)?,
                 (grant, _) => self.call(grant, steps, *reopens),
             },

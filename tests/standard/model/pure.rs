@@ -7,7 +7,7 @@ use dtq::types::event::EventKind;
 use dtq::types::{Attempt, ErrorKind, QueueStats, Status};
 
 use super::answers::{Answer, Cancelled, RESULT, Renewed, Reply, Seen, SeenTask, Step, WITHDRAWN, Why};
-use super::keys::Held;
+use super::keys::OwnedKey;
 use super::operations::{Delay, End, New, QUEUES, Ticks};
 use super::workflows::{Flow, Link};
 
@@ -94,8 +94,8 @@ pub(super) struct Model {
     events: BTreeMap<usize, Vec<(EventKind, u32)>>,
     made: u64,
     operations: u64,
-    pub(super) idempotency: Vec<Held>,
-    pub(super) unique: Vec<Held>,
+    pub(super) idempotency: Vec<OwnedKey>,
+    pub(super) unique: Vec<OwnedKey>,
     /// By queue and key: the task with the latest call, and until when that is known.
     pub(super) latest_calls: BTreeMap<(usize, usize), (usize, Ticks)>,
     /// True if a retry is due within seconds. Real time could end that backoff, so the clock must be advanced next.
@@ -216,7 +216,7 @@ impl Model {
         let task = self.task(self.grants[grant].task);
         task.lease_end = end;
         task.lease_length = lease;
-        if task.cancel_requested { Renewed::AskedToStop } else { Renewed::Held }
+        if task.cancel_requested { Renewed::AskedToStop } else { Renewed::Owned }
     }
 
     fn purge(&mut self, queue: usize) -> u64 {

@@ -92,8 +92,8 @@ impl fmt::Display for New {
         if let Some(key) = self.key {
             write!(f, ", idempotency key {key}")?;
         }
-        if let Some(UniqueKey { key, hold }) = self.unique {
-            write!(f, ", unique key {key} ({hold:?})")?;
+        if let Some(UniqueKey { key, mode }) = self.unique {
+            write!(f, ", unique key {key} ({mode:?})")?;
         }
         if self.has_common_arguments {
             write!(f, ", common arguments")?;

@@ -25,7 +25,7 @@ use super::answers::{
 };
 use super::keys::KEEP;
 use super::merging::SUPERSEDED;
-use super::operations::{self, Action, COMMON_ARGUMENTS, ClaimRequest, End, Hold, New, QUEUES, Ticks, WORKERS};
+use super::operations::{self, Action, COMMON_ARGUMENTS, ClaimRequest, End, KeyMode, New, QUEUES, Ticks, WORKERS};
 use crate::workflow_requests::{first_advance, json};
 
 /// A store, or another model.
@@ -205,7 +205,7 @@ impl<'r> Store<'r> {
                     .await?
                     .remove(0)
                 {
-                    ActionOutcome::KeyConflict(holder) => Answer::KeyConflict(self.number(&holder)),
+                    ActionOutcome::KeyConflict(owner) => Answer::KeyConflict(self.number(&owner)),
                     ActionOutcome::Superseded { by, discarded } => Answer::Superseded(self.number(&by), discarded),
                     outcome => Answer::ActionOutcome(outcome),
                 }
@@ -333,12 +333,12 @@ impl<'r> Store<'r> {
         outcome.policy.retention = time(new.retention);
         outcome.policy.ttl = new.ttl.map(time);
         outcome.idempotency = new.key.map(|key| Idempotency::new(key.to_string()).keep(time(KEEP)));
-        outcome.unique = new.unique.map(|operations::UniqueKey { key, hold }| {
-            let mode = match hold {
-                Hold::Latest => UniqueMode::Latest,
-                Hold::Debounce(max_wait) => UniqueMode::Debounce { wait: Duration::ZERO, max_wait: time(max_wait) },
-                Hold::Finished => UniqueMode::UntilFinished,
-                Hold::Period(period) => UniqueMode::Period(time(period)),
+        outcome.unique = new.unique.map(|operations::UniqueKey { key, mode }| {
+            let mode = match mode {
+                KeyMode::Latest => UniqueMode::Latest,
+                KeyMode::Debounce(max_wait) => UniqueMode::Debounce { wait: Duration::ZERO, max_wait: time(max_wait) },
+                KeyMode::Finished => UniqueMode::UntilFinished,
+                KeyMode::Period(period) => UniqueMode::Period(time(period)),
             };
             Unique::new(key.to_string(), mode)
         });
@@ -515,7 +515,7 @@ fn verdict(end: End) -> Transition {
 
 fn renewed(answer: &RenewOutcome) -> Renewed {
     match answer {
-        RenewOutcome::Renewed => Renewed::Held,
+        RenewOutcome::Renewed => Renewed::Owned,
         RenewOutcome::CancelRequested(_) => Renewed::AskedToStop,
         RenewOutcome::Lost => Renewed::Lost,
     }

@@ -139,8 +139,8 @@ impl Model {
             return false;
         } else if self.has_steps(previous) {
             self.refuse(workflow, link);
-        } else if let Some(holder) = self.other_holder(previous) {
-            self.refuse(workflow, Link { task: holder, ..link });
+        } else if let Some(owner) = self.other_owner(previous) {
+            self.refuse(workflow, Link { task: owner, ..link });
         } else {
             self.task(previous).payload = payload;
             self.requeue(previous);
@@ -150,21 +150,21 @@ impl Model {
     }
 
     fn create_step(&mut self, workflow: usize, link: Link, new: &New, first_after_requeue: u32) {
-        let (holder, is_refused) = match self.enqueue(link.task, new, true) {
+        let (owner, is_refused) = match self.enqueue(link.task, new, true) {
             Reply::New(_) => return self.own(workflow, link),
             Reply::Existing { task, other_arguments } | Reply::InProgress { task, other_arguments } => {
                 (task, other_arguments)
             }
         };
         let is_earlier = |(of, number)| of == workflow && number < first_after_requeue;
-        let of_holder = Link { task: holder, ..link };
-        match &self.tasks[holder] {
+        let of_owner = Link { task: owner, ..link };
+        match &self.tasks[owner] {
             Some(task) if task.has_failed() && task.parent.is_some_and(is_earlier) => {
-                self.release_idempotency(holder);
+                self.release_idempotency(owner);
                 self.create_step(workflow, link, new, first_after_requeue);
             }
-            Some(_) if !is_refused => self.share(workflow, of_holder),
-            _ => self.refuse(workflow, of_holder),
+            Some(_) if !is_refused => self.share(workflow, of_owner),
+            _ => self.refuse(workflow, of_owner),
         }
     }
 

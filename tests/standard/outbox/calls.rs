@@ -106,7 +106,7 @@ async fn keys_apply_when_the_row_is_relayed(w: &World) {
     assert_eq!((w.stats_of("stored").await.delayed, f.db.errors().await), (1, vec![]));
 }
 
-async fn a_replacement_waits_for_the_running_holder_of_its_key(w: &World) {
+async fn a_replacement_waits_for_the_running_owner_of_its_key(w: &World) {
     let f = Fixture::new(w).await;
     let worker = f.worker().await;
     f.commit(refresh::enqueue(1)).await;
@@ -153,7 +153,7 @@ async fn the_delay_and_the_time_to_live_count_from_the_insert(w: &World) {
 async fn an_expired_row_has_no_effect_on_other_calls_with_its_unique_key(w: &World) {
     let f = Fixture::new(w).await;
     let call = |key: &str, number| echo::enqueue(key.into(), number).ttl(HOUR).unique(key);
-    let holder = call("held", 1).on(&f.client).await.unwrap();
+    let owner = call("held", 1).on(&f.client).await.unwrap();
     f.commit(call("held", 2)).await;
     f.commit(call("free", 3).unique("free")).await;
     f.db.age_rows(2 * HOUR).await;
@@ -163,7 +163,7 @@ async fn an_expired_row_has_no_effect_on_other_calls_with_its_unique_key(w: &Wor
     let claimed = w.claim(9).await;
     let numbers: Vec<_> =
         claimed.iter().map(|delivery| echo::from_payload(&delivery.payload).unwrap().number).collect();
-    assert_eq!((numbers, &claimed[0].lease.task_id), (vec![1, 4], holder.id()));
+    assert_eq!((numbers, &claimed[0].lease.task_id), (vec![1, 4], owner.id()));
 }
 
 async fn large_rows_are_read_in_small_batches(w: &World) {
@@ -274,7 +274,7 @@ async fn a_missing_table_is_an_error_with_a_remedy_and_the_error_of_the_driver(w
     f.db.execute("DROP TABLE dtq_outbox").await;
     let error = hello().via_outbox(&mut f.db.begin().await).await.unwrap_err();
     assert!(matches!(error, EnqueueError::Database(_)), "{error:?}");
-    assert!(error.to_string().contains("create the tables that the `outbox schema` command prints"), "{error}");
+    assert!(error.to_string().contains("create the tables that the `store outbox-schema` command prints"), "{error}");
     assert!(error.source().unwrap().is::<sqlx::Error>());
     let message = TaskError::from(error).to_string();
     assert_eq!(message.matches("dtq_outbox").count(), 1, "{message}");
@@ -286,7 +286,7 @@ on_all_stores! {
     many_calls_keep_their_order,
     a_task_has_the_same_options_as_after_a_plain_enqueue,
     keys_apply_when_the_row_is_relayed,
-    a_replacement_waits_for_the_running_holder_of_its_key,
+    a_replacement_waits_for_the_running_owner_of_its_key,
     a_payload_arrives_unchanged,
     the_delay_and_the_time_to_live_count_from_the_insert,
     ordered_tasks_have_their_secrets_metadata_and_failure_handler,

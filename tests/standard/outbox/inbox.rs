@@ -71,7 +71,7 @@ async fn an_invalid_key_and_a_missing_table_are_errors() {
     }
     assert!(matches!(first_time(&mut tx, InboxKey::shared("k"), Duration::ZERO).await, Err(InboxError::ZeroRetention)));
     let error = first_time(&mut tx, InboxKey::shared("k"), HOUR).await.unwrap_err().to_string();
-    assert!(error.contains("create the tables that the `outbox schema` command prints"), "{error}");
+    assert!(error.contains("create the tables that the `store outbox-schema` command prints"), "{error}");
 }
 
 /// The key would be committed at once, so the retry of a failed attempt would skip its writes.

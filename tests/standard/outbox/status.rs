@@ -36,13 +36,13 @@ async fn a_failing_row_is_shown_everywhere(w: &World) {
     assert!(report.contains(r#"did you mean "credit"?"#) && report.contains("correct or delete the rows"), "{report}");
     relay.logs("outbox rows cannot be applied", 1).await;
     let cli = ProgramFixture::new(w);
-    let summary = "1 relay, 0 rows waiting, 1 failing";
+    let summary = "1 relay, 0 rows pending, 1 failing";
     assert!(cli.stdout(&["status"]).contains(summary));
     assert_eq!(cli.json(&["status"])[0]["relays"][0]["failing"], 1);
 
     let address = http::serve(cli.client.clone()).await;
     let metrics = http::get(&address, "/metrics/fleet", &[]).await.text;
-    for line in ["relays 1", "relays_failing 0", "waiting 0", "failing 1", "oldest_seconds 0"] {
+    for line in ["relays 1", "relays_failing 0", "pending 0", "failing 1", "oldest_seconds 0"] {
         assert!(metrics.contains(&format!("\ndtq_outbox_{line}\n")), "{metrics}");
     }
     let page = http::get(&address, "/overview", &[]).await.text;
@@ -57,11 +57,11 @@ async fn a_missing_table_is_reported_until_it_is_created(w: &World) {
     let f = Fixture::new(w).await;
     f.db.execute("DROP TABLE dtq_outbox").await;
     let relay = f.process(&[]);
-    let report = doctor_says(w, "create the tables that the `outbox schema` command prints").await;
+    let report = doctor_says(w, "create the tables that the `store outbox-schema` command prints").await;
     assert!(report.contains("1 of 1 relay cannot use the outbox."), "{report}");
 
     let cli = ProgramFixture::new(w);
-    f.db.execute(&cli.stdout(&["outbox", "schema", f.db.choose("postgres", "sqlite")])).await;
+    f.db.execute(&cli.stdout(&["store", "outbox-schema", f.db.choose("postgres", "sqlite")])).await;
     f.commit(numbered::enqueue(0, 1)).await;
     f.record::<numbered>().await;
     relay.logs("outbox relay can use its database again", 1).await;
@@ -120,7 +120,7 @@ async fn the_age_of_the_oldest_row_is_reported(w: &World) {
     let client = w.client();
     let relay = tokio::spawn(Relay::new(NeverReads(RecordingPool::new(&f.db)), client.clone()).run());
     let backlog = eventually("a relay reports", || async { client.relays().await.unwrap().pop()?.backlog }).await;
-    assert!(backlog.waiting == 1 && (AGE..2 * AGE).contains(&backlog.oldest), "{backlog:?}");
+    assert!(backlog.pending == 1 && (AGE..2 * AGE).contains(&backlog.oldest), "{backlog:?}");
     relay.abort();
 }
 
@@ -138,7 +138,7 @@ async fn doctor_shows_slow_reads_and_old_rows() {
     let w = World::redis().await;
     // The report never expires.
     w.server().stop_clock(w.now());
-    let backlog = with!(Backlog::default(), waiting = 10_000, oldest = Duration::from_secs(600));
+    let backlog = with!(Backlog::default(), pending = 10_000, oldest = Duration::from_secs(600));
     let info = with!(RelayInfo::default(), backlog = Some(backlog), slow_read = Some(Duration::from_millis(300)));
     let info = with!(info, delivery_error = Some("queue mail: no reply".into()));
     w.store().heartbeat(Heartbeat::new(Member::Relay(info), RelayInfo::TTL)).await.unwrap();

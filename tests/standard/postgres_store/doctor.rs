@@ -26,6 +26,11 @@ async fn it_reports_durability_connections_snapshots_bloat_and_locks() {
     {
         assert_has(&report, words);
     }
+    for remedy in
+        ["set synchronous_commit = on", "raise the connection limit", "wait for its transaction", "if this lasts"]
+    {
+        assert_has(&report, &format!("-> {remedy}"));
+    }
 }
 
 #[tokio::test]
@@ -38,7 +43,7 @@ async fn it_names_what_stops_the_store() {
         ("BEGIN; LOCK dtq.tasks", "application 'report') locks dtq.tasks"),
         ("ROLLBACK; BEGIN; SELECT FROM dtq.queues FOR UPDATE", "application 'report') holds the lock of queue default"),
         ("ROLLBACK; ALTER TABLE dtq.keys ENABLE ROW LEVEL SECURITY", "dtq.keys DISABLE ROW LEVEL SECURITY"),
-        ("DROP TABLE dtq.keys CASCADE", "dtq.keys is missing; run `migrate`"),
+        ("DROP TABLE dtq.keys CASCADE", "dtq.keys is missing; run `store migrate`"),
     ] {
         admin.run(cause);
         let report = fixture.dtq(&["doctor"]);

@@ -1,4 +1,4 @@
-//! `import` copies a SQLite store. `previous_version/sqlite.rs` checks that the copy behaves like the original.
+//! `store import` copies a SQLite store. `previous_version/sqlite.rs` checks that the copy behaves like the original.
 
 use dtq::Client;
 use dtq_tests::{ProgramFixture, TIMEOUT, World, eventually, temp_dir};
@@ -12,12 +12,12 @@ async fn an_import_needs_a_stopped_source_and_an_empty_target_and_can_be_repeate
     let url = format!("sqlite:{}", folder.path().join("dtq.db").display());
     let source = ProgramFixture::at(url.clone());
     let id = source.quick(5).await.id().clone();
-    assert_has(target.dtq(&["import", &url]).err, "stop all workers");
+    assert_has(target.dtq(&["store", "import", &url]).err, "stop all workers");
     drop(source);
 
     used.quick(1).await;
     eventually("the target is refused", async || {
-        used.dtq(&["import", &url]).err.contains("already has tasks").then_some(())
+        used.dtq(&["store", "import", &url]).err.contains("already has tasks").then_some(())
     })
     .await;
 
@@ -26,19 +26,19 @@ async fn an_import_needs_a_stopped_source_and_an_empty_target_and_can_be_repeate
         w.tables().execute(&format!(
             "ALTER TABLE tasks ADD CONSTRAINT fails FOREIGN KEY (retention_ms) REFERENCES queues {timing}"
         ));
-        let interrupted = target.dtq(&["import", &url]);
+        let interrupted = target.dtq(&["store", "import", &url]);
         w.tables().execute("ALTER TABLE tasks DROP CONSTRAINT fails");
         assert_has(interrupted.err, "violates");
         assert_eq!(target.client.queues().await.unwrap(), []);
         assert_eq!(Client::connect(&url).is_ok(), is_source_usable);
     }
 
-    let imported = target.dtq(&["import", &url]);
+    let imported = target.dtq(&["store", "import", &url]);
     assert_has(imported.err, "(100%)");
     assert_has(imported.out, "imported 1 task,");
     assert_has(Client::connect(&url).unwrap_err(), "was imported into Postgres");
     let _worker = target.worker(&[]).await;
     assert_eq!(target.client.handle::<u64>(id).result(TIMEOUT).await.unwrap(), 5);
-    assert_has(target.stdout(&["import", &url]), "already imported");
-    assert_has(used.dtq(&["import", &url]).err, "would run twice");
+    assert_has(target.stdout(&["store", "import", &url]), "already imported");
+    assert_has(used.dtq(&["store", "import", &url]).err, "would run twice");
 }

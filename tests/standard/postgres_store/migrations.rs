@@ -50,7 +50,7 @@ async fn a_store_works_after_a_restore_and_after_logical_replication() {
     let count = "SELECT count(*) FROM dtq.tasks";
     eventually("the copy is complete", async || (new_admin.run(count) == old_admin.run(count)).then_some(())).await;
     assert_eq!(add_and_run(&new, 2).await, 3 * KINDS.len());
-    assert_has(new.stdout(&["migrate"]), "up to date");
+    assert_has(new.stdout(&["store", "migrate"]), "up to date");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -59,7 +59,7 @@ async fn an_upgrade_fails_no_call_and_migrate_restores_what_was_dropped() {
     admin.run("CREATE USER shop");
     let [owner, shop] =
         ["jobs", "shop"].map(|user| ProgramFixture::at(url_of(&server, user) + "?response_timeout=60s"));
-    owner.stdout(&["migrate", "--grant", "shop"]);
+    owner.stdout(&["store", "migrate", "--grant", "shop"]);
 
     for (number, accident) in
         ["DROP TABLE dtq.turns CASCADE", "DROP TABLE dtq.queues CASCADE", "DELETE FROM dtq.totals"]
@@ -68,11 +68,11 @@ async fn an_upgrade_fails_no_call_and_migrate_restores_what_was_dropped() {
     {
         enqueue_each_kind(&shop, 2 * number).await;
         admin.run(accident);
-        assert_has(owner.stdout(&["migrate"]), "were repaired");
+        assert_has(owner.stdout(&["store", "migrate"]), "were repaired");
         assert_eq!(add_and_run(&shop, 2 * number + 1).await, 2 * KINDS.len(), "{accident}");
     }
 
-    let script = owner.stdout(&["migrate", "--print"]).replace("OR _lacks_functions THEN", "OR true THEN");
+    let script = owner.stdout(&["store", "migrate", "--print"]).replace("OR _lacks_functions THEN", "OR true THEN");
     // It waits neither for a dump nor for a transaction of the application.
     admin.run("BEGIN; SELECT FROM dtq.tasks, dtq.event_batches; LOCK dtq.requests IN ROW EXCLUSIVE MODE");
     let upgrade = tokio::task::spawn_blocking(move || {

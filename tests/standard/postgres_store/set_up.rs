@@ -24,7 +24,7 @@ async fn each_application_creates_its_own_schema() {
 
     admin.run("CREATE SCHEMA taken; CREATE TABLE taken.tasks (a int)");
     assert_has(problem(&url("taken")).await, "tables of another program");
-    let script = ProgramFixture::at(url("taken")).stdout(&["migrate", "--print"]);
+    let script = ProgramFixture::at(url("taken")).stdout(&["store", "migrate", "--print"]);
     assert_has(format!("{:?}", admin.try_run(&script).unwrap_err()), "tables of another program");
     let set_versions = |oldest: u32, newest: u32| {
         let names = admin.run(
@@ -52,12 +52,13 @@ async fn a_user_without_the_right_gets_the_tables_from_a_migration() {
     admin.run("CREATE USER shop");
     let [owner, shop] = ["jobs", "shop"].map(|user| ProgramFixture::at(url_of(&server, user)));
     assert_has(problem(&shop.url).await, "migrate --grant USER");
-    assert_has(owner.stdout(&["migrate"]), "were created");
+    assert_has(owner.stdout(&["store", "migrate"]), "were created");
     assert_has(problem(&shop.url).await, "--grant USER");
-    assert_has(owner.stdout(&["migrate", "--grant", "shop"]), "up to date");
-    assert_has(shop.dtq(&["migrate", "--grant", "app"]).err, "only the owner");
+    assert_has(owner.stdout(&["store", "migrate", "--grant", "shop"]), "up to date");
+    assert_has(shop.dtq(&["store", "migrate", "--grant", "app"]).err, "only the owner");
 
-    let script = ProgramFixture::at("postgres://nowhere/db".into()).stdout(&["migrate", "--print", "--grant", "shop"]);
+    let script =
+        ProgramFixture::at("postgres://nowhere/db".into()).stdout(&["store", "migrate", "--print", "--grant", "shop"]);
     let waiting = shop.quick(2).await;
     admin.run(&script);
     assert!(waiting.record().await.unwrap().is_some());

@@ -46,8 +46,8 @@ fn statements_with_the_search_path_of_the_application_use_no_overload() {
     let (server, admin) = own_server(&[]);
     admin.run(OVERLOADS);
     let fixture = ProgramFixture::at(server.url());
-    admin.run(&fixture.stdout(&["migrate", "--print"]));
-    fixture.stdout(&["migrate", "--grant", "jobs"]);
+    admin.run(&fixture.stdout(&["store", "migrate", "--print"]));
+    fixture.stdout(&["store", "migrate", "--grant", "jobs"]);
 
     admin.run(Dialect::Postgres.schema());
     let all = Dialect::Postgres.statements();
@@ -88,9 +88,9 @@ async fn a_schema_that_would_hide_tables_is_not_created() {
         ("own&options=-csearch_path%3Down,public", "the role jobs (own,public)"),
     ] {
         assert_has(in_schema(schema).client.check().await.unwrap_err(), cause);
-        assert_has(in_schema(schema).dtq(&["migrate"]).err, "schema=NAME");
+        assert_has(in_schema(schema).dtq(&["store", "migrate"]).err, "schema=NAME");
     }
-    let script = in_schema("shop").stdout(&["migrate", "--print"]);
+    let script = in_schema("shop").stdout(&["store", "migrate", "--print"]);
     assert_has(format!("{:?}", admin.try_run(&script).unwrap_err()), "the role shop");
     assert_eq!(admin.run("SELECT count(*) FROM pg_tables WHERE tablename = 'tasks'"), ["0"]);
 
@@ -99,8 +99,8 @@ async fn a_schema_that_would_hide_tables_is_not_created() {
     assert!(last.client.check().await.unwrap().is_empty());
     admin.run("CREATE USER last");
     assert_has(&last.client.check().await.unwrap()[0], "can hide those of the application");
-    assert_has(last.dtq(&["migrate", "--grant", "last"]).err, "the role last");
-    admin.try_run(&last.stdout(&["migrate", "--print", "--grant", "last"])).unwrap_err();
+    assert_has(last.dtq(&["store", "migrate", "--grant", "last"]).err, "the role last");
+    admin.try_run(&last.stdout(&["store", "migrate", "--print", "--grant", "last"])).unwrap_err();
     admin.run("ALTER ROLE last SET search_path = public");
     assert!(last.client.check().await.unwrap().is_empty());
 }

@@ -18,11 +18,14 @@ async fn each_mode_checks_what_it_promises() {
     let migrate = || {
         let variables =
             [("PGPASSWORD", "hunter2"), ("PGSSLMODE", "verify-full"), ("PGSSLROOTCERT", &certificate("ca.pem"))];
-        run(dtq_command(&["migrate", "--url", &url.replace("USER", "jobs")]).envs(variables))
+        run(dtq_command(&["store", "migrate", "--url", &url.replace("USER", "jobs")]).envs(variables))
     };
     assert_has(migrate().err, "enable ssl on the server");
     let with_ca = format!("{}&sslrootcert={}", url.replace("USER", "jobs"), certificate("ca.pem"));
-    assert_has(run(dtq_command(&["migrate", "--url", &with_ca]).env("PGSSLMODE", "disable")).err, "enable ssl");
+    assert_has(
+        run(dtq_command(&["store", "migrate", "--url", &with_ca]).env("PGSSLMODE", "disable")).err,
+        "enable ssl",
+    );
 
     admin.run("ALTER USER jobs PASSWORD 'hunter2'; CREATE USER client IN ROLE jobs");
     server.write_file("pg_hba.conf", b"hostssl all client all cert\nhostssl all jobs all scram-sha-256\n").unwrap();

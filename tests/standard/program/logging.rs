@@ -73,3 +73,29 @@ async fn a_log_in_a_file_has_no_colours_and_may_be_json() {
     let line: serde_json::Value = serde_json::from_str(&program.lines("worker started")[0]).unwrap();
     assert_eq!(line["fields"]["message"], "worker started");
 }
+
+/// Runs the task `works`, and returns its own log and that of the program.
+async fn logs_of_works(arguments: &[&str], rust_log: &str) -> (Vec<String>, String) {
+    let dir = dtq_tests::temp_dir();
+    let client = dtq::Client::connect(&format!("sqlite:{}/dtq.db", dir.path().display())).unwrap();
+    let task = dtq_tests::task("works").payload("{}".to_owned()).build();
+    let handle = client.enqueue_raw(vec![task]).await.unwrap().remove(0).unwrap();
+    let program = Program::start_in(dir, Program::command_of(PROGRAM, arguments).env("RUST_LOG", rust_log));
+    handle.result(dtq_tests::TIMEOUT).await.unwrap();
+    let record = handle.record().await.unwrap().unwrap();
+    (record.log.into_iter().map(|line| line.text).collect(), program.log())
+}
+
+#[tokio::test]
+async fn the_task_log_is_off_by_default_and_independent_of_rust_log() {
+    let (stored, _) = logs_of_works(&[], "info").await;
+    assert!(stored.is_empty(), "{stored:?}");
+
+    let (stored, printed) = logs_of_works(&["--task-log-level", "info"], "off").await;
+    assert_eq!(stored, ["INFO working", "ERROR through the log crate"]);
+    assert!(!printed.contains("working"), "{printed}");
+
+    let (stored, printed) = logs_of_works(&["--task-log-level", "warn"], "info").await;
+    assert_eq!(stored, ["ERROR through the log crate"]);
+    assert!(printed.contains("working") && !printed.contains("has no effect"), "{printed}");
+}

@@ -196,7 +196,7 @@ async fn a_series_is_returned_for_each_span(w: &World) {
     for (query, minutes, count) in [("", 1, 60), ("span=7d", 120, 84), ("task=a", 5, 12)] {
         let series = get(&address, &format!("/api/v1/queues/default/series?{query}")).await;
         let points = series["points"].as_array().unwrap();
-        assert_eq!((&series["step_ms"], points.len()), (&json!(minutes * 60_000), count));
+        assert_eq!((&series["interval_ms"], points.len()), (&json!(minutes * 60_000), count));
         assert_eq!(points.iter().find(|point| point["succeeded"] == 1).unwrap()["duration_p50_ms"], 20_000);
     }
     for query in ["span=900d", "task=", "spam=1h"] {

@@ -107,6 +107,14 @@ fn a_flag_that_collides_with_the_mounted_commands_is_refused() {
 }
 
 #[test]
+fn the_help_adapts_to_the_program() {
+    let help = stdout_of(&mut Program::command_of(SERVICE, &["--help"]));
+    assert!(help.contains("--port") && !help.contains("--lease"), "{help}");
+    let help = stdout_of(Program::command_of(MOUNTED, &["jobs", "--help"]).env("SHOP_URL", "redis://shop-host:1"));
+    assert!(help.contains("Inspect:") && !help.contains("completions"), "{help}");
+}
+
+#[test]
 fn the_help_shows_the_store_of_the_program_without_its_password() {
     for url in [
         "redis://me:hunter2@shop-host:1",

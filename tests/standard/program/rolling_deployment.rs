@@ -404,16 +404,23 @@ async fn a_renamed_task_is_left_to_new_workers_until_the_last_one_stops(w: &Worl
     assert_eq!(renamed.result(3 * TIMEOUT).await.unwrap(), 1);
 }
 
-async fn a_renamed_task_without_a_key_does_not_hide_one_with_a_key(w: &World) {
+async fn after_a_rollback_a_renamed_task_runs_although_no_new_worker_ever_has(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let renamed = enqueue_as::<u64>(&fixture, NEW, &["new_name", r#"{"n": 1}"#]);
+    assert_eq!(run_command(&fixture, OLD, &["tasks", "--check"]).code, Some(0));
+    assert_eq!(run_command(&fixture, OLD, &["--until-idle"]).code, Some(0));
+    assert_eq!(w.status(renamed.id()).await, Status::Succeeded);
+}
+
+async fn a_renamed_task_without_aliases_does_not_hide_one_with_them(w: &World) {
     let fixture = ProgramFixture::new(w);
     let _old = start_version(&fixture, OLD, &[]).await;
-    let plain = enqueue_as::<u64>(&fixture, NEW, &["new_name", r#"{"n": 1}"#]);
-    let is_returned = || async { fixture.events(plain.id()).await.contains(&EventKind::Released).then_some(()) };
+    let raw = w.enqueue(task("new_name")).await;
+    let is_returned = || async { fixture.events(&raw).await.contains(&EventKind::Released).then_some(()) };
     eventually("the old worker returns it", is_returned).await;
 
-    let with_key = enqueue_as::<u64>(&fixture, NEW, &["new_name", r#"{"n": 2}"#, "--idempotency-key", "k"]);
-    assert_eq!(with_key.result(3 * TIMEOUT).await.unwrap(), 2);
-    assert_eq!(plain.result(TIMEOUT).await.unwrap(), 1);
+    let with_aliases = enqueue_as::<u64>(&fixture, NEW, &["new_name", r#"{"n": 2}"#]);
+    assert_eq!(with_aliases.result(3 * TIMEOUT).await.unwrap(), 2);
 }
 
 async fn a_new_variant_waits_for_a_worker_that_can_decode_it(w: &World) {
@@ -444,7 +451,8 @@ on_all_stores! {
     a_renamed_task_is_left_to_new_workers_until_the_last_one_stops,
     the_check_fails_if_a_key_would_change,
     after_a_rollback_a_call_runs_although_it_is_merged_into_a_renamed_task,
-    a_renamed_task_without_a_key_does_not_hide_one_with_a_key,
+    after_a_rollback_a_renamed_task_runs_although_no_new_worker_ever_has,
+    a_renamed_task_without_aliases_does_not_hide_one_with_them,
     a_new_variant_waits_for_a_worker_that_can_decode_it,
     new_tasks_wait_for_the_first_new_worker,
     retries_and_runs_of_new_schedules_wait_for_new_workers,

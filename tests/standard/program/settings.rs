@@ -126,7 +126,7 @@ fn a_wrong_setting_is_named_with_the_place_it_came_from() {
 }
 
 /// An invalid value for each setting.
-const WRONG: [(&str, &str); 11] = [
+const WRONG: [(&str, &str); 12] = [
     ("url", "amqp://host"),
     ("queues", "a b"),
     ("concurrency", "0"),
@@ -138,6 +138,7 @@ const WRONG: [(&str, &str); 11] = [
     ("retention-size", "large"),
     ("ready-file", "no/such/folder/ready"),
     ("log-format", "xml"),
+    ("task-log-level", "loud"),
 ];
 
 #[test]

@@ -3,8 +3,8 @@
 use dtq_tests::{Program, run};
 
 #[test]
-fn help_names_commands_settings_and_variables_and_no_secret() {
-    let ended = run(Program::command(&["--help"]).env("DTQ_URL", "redis://:hunter2@host/"));
+fn the_worker_help_names_settings_and_variables_and_no_secret() {
+    let ended = run(Program::command(&["worker", "--help"]).env("DTQ_URL", "redis://:hunter2@host/"));
     assert_eq!((ended.code, ended.err.as_str()), (Some(0), ""));
     let flags = [
         "--url",
@@ -19,10 +19,7 @@ fn help_names_commands_settings_and_variables_and_no_secret() {
         "--stall-timeout",
         "--retention-size",
     ];
-    for word in ["worker", "tasks", "enqueue", "Worker settings:", "DTQ_URL", "DTQ_READY_FILE", "e2e_worker"]
-        .iter()
-        .chain(&flags)
-    {
+    for word in ["Exit codes:", "Worker settings:", "DTQ_URL", "DTQ_READY_FILE", "e2e_worker"].iter().chain(&flags) {
         assert!(ended.out.contains(word), "{word} is not in {}", ended.out);
     }
     assert!(!ended.out.contains("hunter2"), "{}", ended.out);

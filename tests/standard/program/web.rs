@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 /// Creates an API key, and returns its secret and its entry for the settings.
 fn create_key(arguments: &[&str]) -> (String, String) {
-    let created = run(Program::command(&["key"]).args(arguments));
+    let created = run(Program::command(&["serve", "key"]).args(arguments));
     (created.out.trim().to_owned(), created.err.split("DTQ_KEYS=").nth(1).unwrap().trim().to_owned())
 }
 
@@ -201,7 +201,7 @@ async fn without_keys_only_names_of_this_machine_are_answered() {
 
 #[tokio::test]
 async fn a_key_is_needed_where_keys_are_set() {
-    let created = run(&mut Program::command(&["key", "ann", "--role", "read"]));
+    let created = run(&mut Program::command(&["serve", "key", "ann", "--role", "read"]));
     assert_eq!(created.code, Some(0), "{created:?}");
     let line = created.err.lines().find_map(|line| line.split("dtq.toml as ").nth(1)).unwrap();
     let line = line.split(", or").next().unwrap();
@@ -220,7 +220,8 @@ async fn a_key_is_needed_where_keys_are_set() {
 async fn a_restricted_key_finds_its_task_after_a_restart_and_a_rotation() {
     let dir = temp_dir();
     let start = async || {
-        let created = run(&mut Program::command(&["key", "shop", "--role", "submit", "--task", "a:b", "--task", "c"]));
+        let created =
+            run(&mut Program::command(&["serve", "key", "shop", "--role", "submit", "--task", "a:b", "--task", "c"]));
         assert!(created.err.contains("this program has no task named \"a:b\""), "{created:?}");
         let keys = created.err.split("DTQ_KEYS=").nth(1).unwrap().trim();
         let url = format!("sqlite:{}/dtq.db", dir.path().display());
@@ -299,12 +300,12 @@ async fn open_event_streams_end_when_the_worker_stops() {
 fn a_wrong_address_or_key_is_an_error_at_the_start() {
     for (arguments, keys, words) in [
         (&["--listen", "8420"][..], None, "listen (from --listen): \"8420\" is not an address with a port"),
-        (&["--listen", "0.0.0.0:0"], None, "requires an API key: create one with `key NAME --role read`"),
+        (&["--listen", "0.0.0.0:0"], None, "requires an API key: create one with `serve key NAME --role read`"),
         (&["serve", "--listen", "0.0.0.0:0"], None, "requires an API key"),
         (&["serve"], Some("ann:admin"), "keys (from DTQ_KEYS): entry 1: expected NAME:ROLE:HASH"),
-        (&["key", "ann", "--role", "admin"], None, "\"admin\" is not a role: use read, submit or operate"),
-        (&["key", "ann", "--role", "operate", "--task", "quick"], None, "only a submit key"),
-        (&["key", "a,b", "--role", "read"], None, "invalid key name"),
+        (&["serve", "key", "ann", "--role", "admin"], None, "\"admin\" is not a role: use read, submit or operate"),
+        (&["serve", "key", "ann", "--role", "operate", "--task", "quick"], None, "only a submit key"),
+        (&["serve", "key", "a,b", "--role", "read"], None, "invalid key name"),
     ] {
         let ended = run(Program::command(arguments).envs(keys.map(|keys| ("DTQ_KEYS", keys))));
         assert_eq!(ended.code, Some(2), "{ended:?}");

@@ -31,7 +31,7 @@ async fn raw_keys_a_server_that_evicts_only_what_expires_is_accepted() {
 async fn raw_keys_a_server_without_persistence_is_warned_of() {
     let server = RedisServer::start();
     let warnings = store(&server.url()).probe().await.unwrap();
-    assert!(warnings.iter().any(|warning| warning.message.contains("appendonly")), "{warnings:?}");
+    assert!(warnings.iter().any(|warning| warning.remedy.contains("appendonly")), "{warnings:?}");
 }
 
 #[tokio::test]

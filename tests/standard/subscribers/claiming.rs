@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use dtq_tests::{RedisServer, ServerVersion, lasting};
+use dtq::Client;
+use dtq::store::messages::Disposition;
+use dtq::types::worker::WorkerId;
+use dtq_tests::{RedisServer, ServerVersion, eventually, lasting};
 
 use super::fixture::{claiming, with};
 use super::{GROUP, KEY, SubscriberFixture};
@@ -231,4 +234,28 @@ async fn claiming_snooze_uses_no_attempt() {
     fixture.settled().await;
     assert_eq!(fixture.probe.notes(), ["snooze #1"; 3]);
     assert!(worker.stop().await.drained);
+}
+
+#[tokio::test]
+async fn claiming_redelivers_a_postponed_entry_that_became_due_at_a_failed_renewal() {
+    let fixture = SubscriberFixture::new();
+    let client = Client::connect(&fixture.server.messages_url()).unwrap();
+    let consumer = client.store().broker().unwrap().open(&claiming(LONG), &WorkerId::random());
+    consumer.prepare().await.unwrap();
+    let read = || async { consumer.read(1, Duration::from_millis(1)).await.unwrap().pop() };
+    let id = fixture.append("x");
+    let message = eventually("it is delivered", read).await;
+    // The delay barely exceeds `min_idle`, so the entry is due at the next renewal.
+    let later = Disposition::Later { delay: LONG + Duration::from_nanos(1), counted: true };
+    consumer.settle(&message, &later).await.unwrap();
+
+    fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "-xclaim"]);
+    consumer.renew().await.unwrap_err();
+    fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "+xclaim"]);
+    consumer.renew().await.unwrap();
+
+    fixture.server.advance(LONG * 2);
+    // This renewal must leave the entry idle.
+    consumer.renew().await.unwrap();
+    assert_eq!(eventually("it is delivered again", read).await.id, Some(id));
 }

@@ -53,7 +53,7 @@ impl Subscriber for Scripted {
     const DEF: SubscriberDef = {
         let mut def = SubscriberDef::new("scripted", SubscriptionForm::Stream, KEY);
         def.group = GROUP;
-        // Longer than any step of the clock.
+        // Longer than any change of the clock.
         def.min_idle = Some(Duration::from_secs(30 * 86_400));
         def
     };

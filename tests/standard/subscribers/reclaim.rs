@@ -19,7 +19,7 @@ fn trimming() -> SubscriberDef {
 }
 
 /// Reads an entry as a consumer that does not handle it.
-fn held_by(fixture: &SubscriberFixture, consumer: &str) {
+fn owned_by(fixture: &SubscriberFixture, consumer: &str) {
     let _: redis::Value =
         fixture.server.command(&["XREADGROUP", "GROUP", GROUP, consumer, "COUNT", "1", "STREAMS", KEY, ">"]);
 }
@@ -34,7 +34,7 @@ async fn stream_with_min_idle_reclaims_entries_of_a_dead_consumer_and_acks() {
     let fixture = SubscriberFixture::new();
     let id = fixture.append("ack");
     fixture.server.command::<()>(&["XGROUP", "CREATE", KEY, GROUP, "0"]);
-    held_by(&fixture, "gone");
+    owned_by(&fixture, "gone");
     let worker = fixture.worker(recovering()).await;
     fixture.append("ack 9");
     fixture.handled("ack 9 #1").await;
@@ -52,7 +52,7 @@ async fn stream_with_min_idle_reclaims_entries_after_the_clock_was_set_back() {
     let fixture = SubscriberFixture::new();
     fixture.append("ack");
     fixture.server.command::<()>(&["XGROUP", "CREATE", KEY, GROUP, "0"]);
-    held_by(&fixture, "gone");
+    owned_by(&fixture, "gone");
     fixture.server.set_back(IDLE * 100);
     let worker = fixture.worker(recovering()).await;
     let is_idle = || async {
@@ -83,7 +83,7 @@ async fn stream_reclaims_after_a_minute_by_default() {
     let fixture = SubscriberFixture::new();
     fixture.append("ack");
     fixture.server.command::<()>(&["XGROUP", "CREATE", KEY, GROUP, "0"]);
-    held_by(&fixture, "gone");
+    owned_by(&fixture, "gone");
     let worker = fixture.worker(reading(SubscriptionForm::Stream, KEY)).await;
     fixture.server.advance(Duration::from_secs(61));
     fixture.handled("ack #2").await;
@@ -97,7 +97,7 @@ async fn stream_forgets_consumers_that_are_gone_and_hold_nothing() {
     let fixture = SubscriberFixture::new();
     fixture.append("ack");
     fixture.server.command::<()>(&["XGROUP", "CREATE", KEY, GROUP, "0"]);
-    held_by(&fixture, "dtq-holds");
+    owned_by(&fixture, "dtq-holds");
     for name in ["dtq-gone", "theirs"] {
         fixture.server.command::<()>(&["XGROUP", "CREATECONSUMER", KEY, GROUP, name]);
     }

@@ -1,7 +1,9 @@
-//! The spans that a program with the feature `otel` exports.
+//! The spans that a program with the feature `otel` exports, and the events that reach the logs of tasks.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::sync::{Arc, Mutex};
+mod task_log;
+
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use dtq::{App, Client, Context, Flow, TaskError, Worker, WorkerConfig};
@@ -10,7 +12,7 @@ use opentelemetry::KeyValue;
 use opentelemetry::trace::{SpanId, SpanKind, Status, TracerProvider};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
-use tracing::Instrument;
+use tracing::{Instrument, Level};
 use tracing_subscriber::prelude::*;
 
 #[derive(Debug, Clone, Default)]
@@ -33,6 +35,20 @@ impl Exported {
         })
         .await
     }
+}
+
+/// Installs the subscriber that all tests share, and returns the spans that it exports.
+fn install_subscriber() -> &'static Exported {
+    static EXPORTED: OnceLock<Exported> = OnceLock::new();
+    EXPORTED.get_or_init(|| {
+        let exported = Exported::default();
+        let provider = SdkTracerProvider::builder().with_simple_exporter(exported.clone()).build();
+        tracing_subscriber::registry()
+            .with(tracing_opentelemetry::layer().with_tracer(provider.tracer("shop")))
+            .with(dtq::task_log_layer(Level::DEBUG))
+            .init();
+        exported
+    })
 }
 
 fn linked_to(caller: &SpanData) -> impl Fn(&SpanData) -> bool {
@@ -59,9 +75,7 @@ async fn order(flow: &Flow) -> Result<(), TaskError> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_attempt_is_linked_to_the_span_that_enqueued_its_task() {
-    let exported = Exported::default();
-    let provider = SdkTracerProvider::builder().with_simple_exporter(exported.clone()).build();
-    tracing_subscriber::registry().with(tracing_opentelemetry::layer().with_tracer(provider.tracer("shop"))).init();
+    let exported = install_subscriber();
     for w in [World::sqlite().await, World::redis().await] {
         exported.0.lock().unwrap().clear();
         let client = Client::with_store(w.store());

@@ -17,6 +17,9 @@ async fn mail(_to: String, _n: i8, _is_urgent: bool, _data: Option<Value>) {}
 #[dtq::task(queue = "mail")]
 async fn alert(_failed: FailedTask<mail>) {}
 
+#[dtq::task(aliases = ["shrink"])]
+async fn compress(_file: u32) {}
+
 #[dtq::task(unique)]
 async fn index(_path: String, _depth: Option<u64>) {}
 
@@ -55,6 +58,7 @@ async fn a_call_from_sql_has_the_options_keys_and_hash_of_one_from_rust() {
     f.assert_alike(mail::enqueue(r"a:b\c".into(), -128, true, Some(data)), "").await;
     f.assert_alike(index::enqueue("/é".into(), None), "").await;
     f.assert_alike(index::enqueue("x".repeat(600), Some(u64::MAX)), "").await;
+    f.assert_alike(compress::enqueue(1), "").await;
     f.assert_alike(render::enqueue(7, vec![]), "").await;
     f.assert_alike(resize::enqueue(1.5), ", unique_key => '1.5'").await;
     f.assert_alike(sync::enqueue(7, 1), "").await;

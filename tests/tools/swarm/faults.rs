@@ -13,7 +13,7 @@ use crate::plan::{Durability, Fault, Feature, Kind, Store, WORKERS};
 use crate::run::{Run, eventually};
 use crate::servers::Servers;
 
-pub(crate) const STEP_BACK: Duration = Duration::from_secs(3600);
+pub(crate) const JUMP_BACK: Duration = Duration::from_secs(3600);
 
 /// The queues that get a poison task.
 pub(crate) const POISONED_QUEUES: [&str; 2] = ["main", "other"];
@@ -49,7 +49,7 @@ impl Run {
             Kind::SlotMove => self.on_servers(kind, move |store| store.move_slot(tag, is_back, lasts)).await,
             Kind::ClockBack => {
                 let from = now();
-                self.clock.set_back(STEP_BACK);
+                self.clock.set_back(JUMP_BACK);
                 self.ledger.fault(kind, "", from);
                 Ok(())
             }

@@ -18,9 +18,9 @@ DECLARE
     _text text;
 BEGIN
 SET LOCAL search_path = pg_catalog, pg_temp;
-_shadowing := (
+SELECT message || '; ' || remedy INTO _shadowing FROM (
 @shadowing@
-);
+) AS shadowed;
 
 -- The second attempt finds the store that another process has created meanwhile.
 FOR _attempt IN 1..2 LOOP

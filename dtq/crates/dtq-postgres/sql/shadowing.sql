@@ -1,8 +1,9 @@
 -- Finds a search path in which dtq's tables would hide those of the application: that of this connection, or for each role its most
 -- specific setting or else the default, which begins with the schema that has the role's name.
 SELECT 'the schema @name@ precedes another one in the search path of the role ' || role || ' (' || path || '), '
-    || 'so its tables can hide those of the application; give a new store another schema with schema=NAME in the URL, '
-    || 'or remove this one from the path; for the default path, run ALTER ROLE ' || quote_ident(role) || ' SET search_path = public'
+    || 'so its tables can hide those of the application' AS message,
+    'give a new store another schema with schema=NAME in the URL, '
+    || 'or remove this one from the path; for the default path, run ALTER ROLE ' || quote_ident(role) || ' SET search_path = public' AS remedy
 FROM (
     SELECT current_user::text AS role, reset_val AS path FROM pg_settings WHERE name = 'search_path'
     UNION ALL

@@ -17,7 +17,7 @@ use connection::io_thread::IoThread;
 pub use connection::options::{CallCounts, PostgresOptions};
 use connection::pool::Pool;
 use connection::url::Target;
-use dtq_core::store::{Result, StoreError, StoreLocation};
+use dtq_core::store::{Result, StoreError, StoreKind, StoreLocation};
 use notifications::Notifications;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -47,8 +47,13 @@ impl PostgresStore {
         let io = Arc::new(IoThread::start().map_err(|error| unusable(format!("its thread cannot start: {error}")))?);
         let notifications = Arc::new(Notifications::new(Arc::clone(&pool), io.handle.clone()));
         let address = target.address();
-        let location =
-            StoreLocation { unique_name: address.clone(), address, is_cluster: false, has_remote_locks: true };
+        let location = StoreLocation {
+            kind: StoreKind::Postgres,
+            unique_name: address.clone(),
+            address,
+            is_cluster: false,
+            has_remote_locks: true,
+        };
         Ok(Self {
             location: Arc::new(location),
             target,

@@ -101,7 +101,7 @@ impl PostgresStore {
             Ok(reply) => reply,
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
                 return Err(self.unusable(format!(
-                    "this user may not create or upgrade dtq's tables ({}); run `migrate --grant USER` as their owner \
+                    "this user may not create or upgrade dtq's tables ({}); run `store migrate --grant USER` as their owner \
                      or that of the database, or add `--print` and give the SQL to your migration tool",
                     errors::detail(&error)
                 )));

@@ -19,7 +19,7 @@ macro_rules! functions {
 /// A file may use the types of those before it.
 const FUNCTIONS: &str = functions! {
     basics bounds queues notifications changes gates turns transitions history step_ends order keys enqueue merging schedules
-    outbox clock_steps settle selection suspects claim resumptions cleanup attempts cancellation actions advance overrides manifests
+    outbox clock_changes settle selection suspects claim resumptions cleanup attempts cancellation actions advance overrides manifests
     registry requests transactions arguments interface inspect repair import probe entry_point
 };
 

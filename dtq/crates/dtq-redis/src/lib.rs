@@ -38,7 +38,7 @@ mod task_format;
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
-use dtq_core::store::{StoreError, StoreLocation};
+use dtq_core::store::{StoreError, StoreKind, StoreLocation};
 use dtq_core::types::QueueName;
 use tokio::runtime::Handle;
 
@@ -116,7 +116,13 @@ impl RedisStore {
         let exchanges = transfers::Exchanges::new(router.clone(), keys.clone());
         let address = router.url().address.to_string();
         let unique_name = format!("{address} with the prefix {}", router.options().prefix);
-        let location = StoreLocation { address, unique_name, is_cluster: router.is_cluster(), has_remote_locks: false };
+        let location = StoreLocation {
+            kind: StoreKind::Redis,
+            address,
+            unique_name,
+            is_cluster: router.is_cluster(),
+            has_remote_locks: false,
+        };
         Self {
             router,
             replicated,

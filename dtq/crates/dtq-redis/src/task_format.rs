@@ -300,7 +300,7 @@ impl Options {
         let options = Self::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
         Self {
             payload_hash: if task.has_keys() { Some(payload_hash(&task.payload)) } else { None },
-            aliases: if task.uses_aliases() { task.aliases.clone() } else { Vec::new() },
+            aliases: task.aliases.clone(),
             group: task.group.clone(),
             schedule: task.schedule.clone(),
             step: task.awaited_step().map(Step::of),
@@ -573,17 +573,20 @@ fn failed_attempt(text: &str) -> Attempt {
         ended_at: Timestamp::from_millis(0),
         worker: None,
         failure: Failure::new(ErrorKind::Undecodable, text),
+        superseded_by: None,
         _non_exhaustive: NonExhaustive,
     })
 }
 
-/// Parses `<attempt> <started> <ended> <kind> <length of worker> <worker><message>`.
+/// Parses `<attempt> <started> <ended> <kind>[=<successor>] <length of worker> <worker><message>`.
 fn parse_failed_attempt(text: &str) -> Option<Attempt> {
     let mut words = text.splitn(6, ' ');
     let number = words.next()?.parse().ok()?;
     let started_at = Timestamp::from_millis(words.next()?.parse().ok()?);
     let ended_at = Timestamp::from_millis(words.next()?.parse().ok()?);
-    let kind = ErrorKind::from_name(words.next()?);
+    let mut kind_and_successor = words.next()?.splitn(2, '=');
+    let kind = ErrorKind::from_name(kind_and_successor.next()?);
+    let superseded_by = kind_and_successor.next().and_then(|id| id.parse().ok());
     let worker_len = words.next()?.parse().ok()?;
     let (worker, message) = words.next()?.split_at_checked(worker_len)?;
     Some(Attempt {
@@ -592,6 +595,7 @@ fn parse_failed_attempt(text: &str) -> Option<Attempt> {
         ended_at,
         worker: if worker.is_empty() { None } else { Some(WorkerId::named(worker)) },
         failure: Failure::new(kind, message),
+        superseded_by,
         _non_exhaustive: NonExhaustive,
     })
 }
@@ -646,6 +650,7 @@ impl Description {
             task: self.name,
             status,
             attempt: options.attempt(),
+            crashes: options.crashes,
             priority: options.priority(id),
             policy,
             payload: Bytes::new(),

@@ -33,7 +33,7 @@ pub use crate::task::keys::{ALL_ARGUMENTS, key, key_of_arguments};
 pub use crate::task::outcome::{AttemptOutcome, Storable, TaskReturn, permanent_if, settled};
 pub use crate::task::shared_options::{QueueDef, QueueOption, TaskPolicy, constant_conflict};
 #[cfg(feature = "sqlite")]
-pub use crate::testing::{TestApp, harness::TestReturn, harness::run as test};
+pub use crate::testing::{TestApp, harness::TestReturn, harness::block_on_test, harness::run as test};
 pub use crate::worker::app::App;
 pub use crate::workflow::function::current_flow;
 #[cfg(feature = "test-util")]

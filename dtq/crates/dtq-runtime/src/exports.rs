@@ -13,6 +13,8 @@ pub use crate::client::{
 };
 pub use crate::context::Context;
 pub use crate::context::once::{OnceFuture, OnceValue};
+#[cfg(feature = "task-log")]
+pub use crate::context::task_log::task_log_layer;
 #[cfg(feature = "postgres")]
 pub use crate::environment::connect::PostgresOptions;
 #[cfg(feature = "redis")]

@@ -26,4 +26,6 @@ pub mod testing;
 pub mod worker;
 pub mod workflow;
 
+#[cfg(feature = "task-log")]
+pub use context::task_log::has_task_log_layer;
 pub use exports::*;

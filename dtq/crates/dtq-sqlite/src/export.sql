@@ -36,7 +36,7 @@ WITH derived AS (
            substr(payload, 1, 8) = CAST('"pruned:' AS BLOB) AS is_pruned
     FROM tasks
 ), own_keys AS NOT MATERIALIZED (
-    SELECT task, kind, until, time_ms, substr(key, 1, instr(key, '/') - 1) AS alias, substr(key, instr(key, '/') + 1) AS bare_key
+    SELECT task, kind, until, time_ms, substr(key, instr(key, '/') + 1) AS bare_key
     FROM keys WHERE until <> :MERGED
 )
 SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || priority || '-' || enqueued_at || '-' || seq AS public_id,
@@ -59,9 +59,9 @@ SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || pr
        flags & :CHECKPOINT <> 0 AS has_checkpoint, flags & :RECLAIMED <> 0 AS is_reclaimed, flags & :SUSPECT <> 0 AS is_suspect,
        flags & :STARTED <> 0 AS workflow_started, flags & :RESUMING <> 0 AS is_resumption,
        flags & :STEP <> 0 AS is_step, flags & :SHARED <> 0 AS is_shared, is_pruned,
-       CASE WHEN flags & :MERGES THEN 'merge' WHEN flags & :BLOCKS_GROUP THEN 'hold' WHEN flags & :ORDERED THEN 'release' END AS ordering,
-       (SELECT nullif(json_group_array(alias), '[]') FROM (
-           SELECT alias FROM own_keys WHERE task = derived.seq UNION SELECT rtrim(name, '/') FROM group_order WHERE task = derived.seq)) AS "names:json",
+       CASE WHEN flags & :MERGES THEN 'merge' WHEN flags & :HOLDS_GROUP THEN 'hold' WHEN flags & :ORDERED THEN 'release' END AS ordering,
+       CASE WHEN json_valid(names) THEN (SELECT json_group_array(DISTINCT value) FROM json_each(names))
+            WHEN keyed OR flags & :ORDERED THEN json_array(name) END AS "names:json",
        (SELECT bare_key FROM own_keys WHERE task = derived.seq AND kind = :IDEMPOTENCY) AS idempotency_key,
        (SELECT time_ms FROM own_keys WHERE task = derived.seq AND kind = :IDEMPOTENCY) AS key_retention_ms,
        iif(flags & :MERGES, (SELECT grp FROM group_order WHERE task = derived.seq),
@@ -70,7 +70,7 @@ SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || pr
        meta AS "metadata:json",
        iif(json_valid(on_failure), json_insert(on_failure, '$.name', on_failure ->> 'task', '$.workflow', json('false')), NULL) AS "on_failure:json",
        (SELECT nullif(json_group_array(json_object('number', number, 'kind', kind, 'message', message, 'started_at', started_at,
-                                                   'ended_at', ended_at, 'worker', worker)), '[]')
+                                                   'ended_at', ended_at, 'worker', worker, 'superseded_by', superseded_by)), '[]')
         FROM attempts WHERE task = derived.seq) AS "failures:json",
        payload, payload AS "payload_hash:hash", payload AS "has_secrets:secrets", result
 FROM derived;
@@ -84,11 +84,11 @@ FROM reports;
 -- name: keys
 SELECT queue, CASE WHEN kind = :IDEMPOTENCY THEN 'idempotency' WHEN until = :UNTIL_PERIOD_ENDS THEN 'unique_for_period' ELSE 'unique' END AS kind,
        substr(key, 1, instr(key, '/') - 1) AS name, substr(key, instr(key, '/') + 1) AS key, iif(expires_at < :NEVER, expires_at, NULL) AS expires_at,
-       (SELECT name FROM queues WHERE id = queue) || ':' || priority || '-' || enqueued_at || '-' || task AS holder
-FROM keys WHERE held;
+       (SELECT name FROM queues WHERE id = queue) || ':' || priority || '-' || enqueued_at || '-' || task AS owner
+FROM keys WHERE is_owner;
 
 -- name: keys
-SELECT queue, 'latest_call' AS kind, rtrim(name, '/') AS name, grp AS key, task AS holder,
+SELECT queue, 'latest_call' AS kind, rtrim(name, '/') AS name, grp AS key, task AS owner,
        iif(is_open, NULL, expires_at) AS expires_at, expires_at AS keep_until, called_at AS "origin.called_at_ms",
        row_seq AS "origin.row_number", sender AS "origin.sender", number AS "origin.number", arguments AS "origin.arguments"
 FROM latest_calls;
@@ -118,7 +118,7 @@ SELECT task, parents.queue, workflow, number, check_at, flags & :INHERITS_PROTEC
 FROM parents JOIN tasks ON seq = task;
 
 -- name: limits
-SELECT queue, name, json_array(name) AS "names:json", counted_as, tat / 1000 AS rate_used_to, held_until, held_ms AS held_for,
+SELECT queue, name, json_array(name) AS "names:json", counted_as, tat / 1000 AS rate_used_to, cooldown_until, cooldown_ms AS cooldown_length,
        declared AS "declared.concurrency", declared_rate AS "declared.rate:rate", batch_size AS "declared.batch_size",
        iif(groups IS NULL, NULL, 'true') AS "declared.has_groups:json", nullif(CAST(groups AS INTEGER), 0) AS "declared.group_concurrency",
        nullif(substr(groups, instr(groups, ' ') + 1), '0 0 0') AS "declared.group_rate:rate",
@@ -126,8 +126,8 @@ SELECT queue, name, json_array(name) AS "names:json", counted_as, tat / 1000 AS 
 FROM limits;
 
 -- name: group_states
-SELECT queue, grp AS group_name, name, tat / 1000 AS rate_used_to, held_until, held_ms AS held_for
-FROM group_rates FULL JOIN group_holds USING (queue, grp, name);
+SELECT queue, grp AS group_name, name, tat / 1000 AS rate_used_to, cooldown_until, cooldown_ms AS cooldown_length
+FROM group_rates FULL JOIN group_cooldowns USING (queue, grp, name);
 
 -- name: group_overrides
 SELECT queue, grp AS group_name, json -> 'paused' AS "pause:json",

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use database::job::{Call, Job, Reply, Work};
 use database::{Database, Location};
-use dtq_core::store::{BATCH, Result, StoreError, StoreLocation};
+use dtq_core::store::{BATCH, Result, StoreError, StoreKind, StoreLocation};
 use errors::{JobResult, unusable};
 pub use export::Export;
 pub use options::{SqliteOptions, Synchronous};
@@ -93,8 +93,13 @@ impl SqliteStore {
         let shared = Arc::new(Shared::new(options.event_log_size, options.clock.clone()));
         let database = Database::start(&location, &name, &options, &shared)?;
         let unique_name = if database.is_file() { name.to_string() } else { format!("memory at {shared:p}") };
-        let location =
-            StoreLocation { address: name.to_string(), unique_name, is_cluster: false, has_remote_locks: false };
+        let location = StoreLocation {
+            kind: StoreKind::Sqlite,
+            address: name.to_string(),
+            unique_name,
+            is_cluster: false,
+            has_remote_locks: false,
+        };
         Ok(Self { name, location: Arc::new(location), shared, database: Arc::new(database) })
     }
 

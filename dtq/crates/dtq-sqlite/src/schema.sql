@@ -92,6 +92,7 @@ CREATE TABLE tasks (
     crashes       INTEGER NOT NULL DEFAULT 0, -- how many attempts were lost with their worker
     new_priority  INTEGER,          -- replaces the priority in its id, after a merged call or a change
     schedule      TEXT,             -- the schedule whose later runs supersede its retries
+    names         TEXT,             -- a JSON array of its name and its aliases; NULL if it has no aliases
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue
@@ -119,6 +120,7 @@ CREATE TABLE attempts (
     kind       TEXT    NOT NULL,
     message    TEXT    NOT NULL,
     worker     TEXT,             -- workers.id; NULL if the task was not running
+    superseded_by TEXT,          -- with the kind 'superseded': the id of the task that ran instead
     PRIMARY KEY (task, n)
 ) STRICT, WITHOUT ROWID;
 
@@ -136,7 +138,7 @@ CREATE TABLE keys (
     queue       INTEGER NOT NULL, -- queues.id
     kind        INTEGER NOT NULL, -- idempotency or unique; codes: task_keys.rs
     key         TEXT    NOT NULL, -- '<task name>/<key>'
-    held        INTEGER NOT NULL, -- 1: the task owns the key; at most one row of each key
+    is_owner    INTEGER NOT NULL, -- 1: the task owns the key; at most one row of each key
     task        INTEGER NOT NULL, -- tasks.seq
     orphaned    INTEGER NOT NULL DEFAULT 0, -- 1: the task is deleted
     priority    INTEGER NOT NULL, -- the task's
@@ -145,7 +147,7 @@ CREATE TABLE keys (
     time_ms     INTEGER NOT NULL, -- retention of the key, or its period
     expires_at  INTEGER NOT NULL  -- when the key becomes free; the last possible instant if it does not expire
 ) STRICT;
-CREATE UNIQUE INDEX keys_held ON keys (queue, kind, key) WHERE held = 1;
+CREATE UNIQUE INDEX keys_owned ON keys (queue, kind, key) WHERE is_owner = 1;
 CREATE INDEX keys_by_text ON keys (substr(key, instr(key, '/') + 1));
 CREATE INDEX keys_of_task ON keys (task);
 CREATE INDEX keys_orphaned ON keys (queue, expires_at) WHERE orphaned = 1;
@@ -158,7 +160,7 @@ CREATE TABLE group_order (
     grp        TEXT    NOT NULL,
     queue      INTEGER NOT NULL, -- queues.id
     position   INTEGER,          -- see queue_states.sequence; NULL once the task has left the group
-    held_until INTEGER,          -- of a dead letter that blocks the group: the end of its retention
+    held_until INTEGER,          -- of a dead letter that holds the group: the end of its retention
     PRIMARY KEY (task, name)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX group_order_by_position ON group_order (queue, name, grp, position) WHERE position IS NOT NULL;
@@ -277,7 +279,7 @@ CREATE TABLE once (
     seq        INTEGER PRIMARY KEY,
     queue      INTEGER NOT NULL, -- queues.id
     key        TEXT    NOT NULL,
-    holder     TEXT    NOT NULL, -- the attempt that began it: '<tasks.seq>.<number of the grant>.<number of the run>'
+    owner      TEXT    NOT NULL, -- the attempt that began it: '<tasks.seq>.<number of the grant>.<number of the run>'
     result     BLOB,             -- NULL while it is in progress
     expires_at INTEGER NOT NULL
 ) STRICT;
@@ -308,21 +310,21 @@ CREATE TABLE relays (
 
 -- Limits by task name. A row stays as long as tasks of its name are parked.
 CREATE TABLE limits (
-    queue         INTEGER NOT NULL, -- queues.id
-    name          TEXT    NOT NULL,
-    declared      INTEGER,          -- the concurrency limit that workers declare; NULL: none
-    setting       INTEGER,          -- an operator's override; -1: no limit; NULL: the declared limit applies
-    declared_rate TEXT,             -- the same for the rate: starts, seconds and burst
-    rate          TEXT,             -- the same; '-1': no limit
-    tat           INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
-    groups        TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
-    batch_size    INTEGER,          -- these two: see `DeclaredLimits` in store/manifest.rs
-    counted_as    TEXT,
-    aliases       TEXT,             -- the other names with the same counted_as, separated by spaces
-    priorities    INTEGER NOT NULL DEFAULT 0, -- a bit for each priority at which it may have groups with parked tasks
-    rescore_after TEXT,             -- while claims compute `round_robin.next_start` again: the last group that is done
-    held_until    INTEGER NOT NULL DEFAULT 0, -- until when no task starts, because a service refused a call
-    held_ms       INTEGER NOT NULL DEFAULT 0, -- the length of that hold
+    queue          INTEGER NOT NULL, -- queues.id
+    name           TEXT    NOT NULL,
+    declared       INTEGER,          -- the concurrency limit that workers declare; NULL: none
+    setting        INTEGER,          -- an operator's override; -1: no limit; NULL: the declared limit applies
+    declared_rate  TEXT,             -- the same for the rate: starts, seconds and burst
+    rate           TEXT,             -- the same; '-1': no limit
+    tat            INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
+    groups         TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
+    batch_size     INTEGER,          -- these two: see `DeclaredLimits` in store/manifest.rs
+    counted_as     TEXT,
+    aliases        TEXT,             -- the other names with the same counted_as, separated by spaces
+    priorities     INTEGER NOT NULL DEFAULT 0, -- a bit for each priority at which it may have groups with parked tasks
+    rescore_after  TEXT,             -- while claims compute `round_robin.next_start` again: the last group that is done
+    cooldown_until INTEGER NOT NULL DEFAULT 0, -- until when no task starts, because a service refused a call
+    cooldown_ms    INTEGER NOT NULL DEFAULT 0, -- the length of that cooldown
     PRIMARY KEY (queue, name)
 ) STRICT, WITHOUT ROWID;
 
@@ -364,15 +366,15 @@ CREATE TABLE group_rates (
 CREATE INDEX group_rates_by_tat ON group_rates (queue, tat);
 
 -- The groups that start no task for a while, because a service refused a call.
-CREATE TABLE group_holds (
-    queue      INTEGER NOT NULL, -- queues.id
-    grp        TEXT    NOT NULL,
-    name       TEXT    NOT NULL,
-    held_until INTEGER NOT NULL,
-    held_ms    INTEGER NOT NULL, -- the length of the hold
+CREATE TABLE group_cooldowns (
+    queue          INTEGER NOT NULL, -- queues.id
+    grp            TEXT    NOT NULL,
+    name           TEXT    NOT NULL,
+    cooldown_until INTEGER NOT NULL,
+    cooldown_ms    INTEGER NOT NULL, -- the length of the cooldown
     PRIMARY KEY (queue, grp, name)
 ) STRICT, WITHOUT ROWID;
-CREATE INDEX group_holds_by_end ON group_holds (queue, held_until);
+CREATE INDEX group_cooldowns_by_end ON group_cooldowns (queue, cooldown_until);
 
 -- What operators have set for single groups.
 CREATE TABLE group_overrides (

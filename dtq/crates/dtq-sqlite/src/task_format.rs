@@ -142,8 +142,8 @@ bitflags::bitflags! {
         const CONTINUED = 1 << 13;
         /// The task has rows in `group_order`.
         const ORDERED = 1 << 14;
-        /// The ordered task blocks its group while it is a dead letter.
-        const BLOCKS_GROUP = 1 << 15;
+        /// The ordered task holds its group while it is a dead letter.
+        const HOLDS_GROUP = 1 << 15;
         /// The task has a value in the column `on_failure`.
         const ON_FAILURE = 1 << 16;
         /// Only steps need the task: no other caller has enqueued or requeued it.
@@ -180,7 +180,7 @@ impl TaskFlags {
     /// Returns the bits of a new task.
     pub(crate) fn of(task: &NewTask) -> Self {
         let mut flags = match task.ordered {
-            Some(OnDeadLetter::Hold) => Self::ORDERED | Self::BLOCKS_GROUP,
+            Some(OnDeadLetter::Hold) => Self::ORDERED | Self::HOLDS_GROUP,
             Some(OnDeadLetter::Release) => Self::ORDERED,
             None if task.merge_key().is_some() => Self::ORDERED | Self::MERGES,
             None => Self::empty(),
@@ -246,8 +246,8 @@ impl TaskFlags {
         self.contains(Self::FAILING)
     }
 
-    pub(crate) const fn blocks_group(self) -> bool {
-        self.contains(Self::BLOCKS_GROUP)
+    pub(crate) const fn holds_group(self) -> bool {
+        self.contains(Self::HOLDS_GROUP)
     }
 
     pub(crate) const fn has_failure_handler(self) -> bool {
@@ -564,9 +564,27 @@ impl NewRow<'_> {
             ttl_from: if ttl_began_earlier { Some(now.minus(task.age).as_millis()) } else { None },
             max_crashes: policy.max_crashes,
             schedule: task.schedule,
+            names: stored_names(task),
         })?;
         Ok(conn.raw.last_insert_rowid())
     }
+}
+
+/// Returns the column `names`. It includes the task's own name, so that a rename need not change it.
+fn stored_names(task: &NewTask) -> Option<String> {
+    if task.aliases.is_empty() {
+        return None;
+    }
+    let names: Vec<_> = std::iter::once(&task.task).chain(&task.aliases).collect();
+    Some(json(&names))
+}
+
+/// Reads the aliases of the task with this name from the column `names`. A damaged value has none.
+pub(crate) fn aliases_at(row: &Row<'_>, column: impl Column, name: &str) -> JobResult<Vec<String>> {
+    let Some(text) = row.get::<Option<String>>(column)? else { return Ok(Vec::new()) };
+    let mut names: Vec<String> = serde_json::from_str(&text).unwrap_or_default();
+    names.retain(|other| other != name);
+    Ok(names)
 }
 
 pub(crate) fn stored_metadata(task: &NewTask) -> Option<String> {

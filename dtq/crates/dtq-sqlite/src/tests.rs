@@ -336,7 +336,7 @@ async fn a_requeued_task_owns_its_keys_again() {
     // The key does not lapse any more, and the unique key is taken.
     clock.advance(Duration::from_secs(7 * 24 * 3600));
     assert_eq!(store.find_by_key(&queue(), "k").await.unwrap().idempotent.values().next(), Some(&first));
-    let held = "SELECT count(*) FROM keys WHERE held = 1 AND expires_at = 9223372036854775807";
-    let held = move |txn: &mut Txn<'_>| txn.conn.query_one(held, (), |row| row.get::<i64>(0));
-    assert_eq!(store.write("test", held).await.unwrap(), 2);
+    let owned = "SELECT count(*) FROM keys WHERE is_owner = 1 AND expires_at = 9223372036854775807";
+    let owned = move |txn: &mut Txn<'_>| txn.conn.query_one(owned, (), |row| row.get::<i64>(0));
+    assert_eq!(store.write("test", owned).await.unwrap(), 2);
 }

@@ -165,7 +165,7 @@ impl Field {
             None => (item, 1),
         };
         let (first, last) = match range.split_once('-') {
-            Some((first, last)) => (self.value(first)?, self.end(last)?),
+            Some((first, last)) => self.range(first, last)?,
             None if range == "*" => (self.min, self.last_value()),
             None if item.contains('/') => {
                 let value = self.value(range)?;
@@ -203,9 +203,13 @@ impl Field {
         }
     }
 
-    /// Parses the end of a range. There, `SUN` means 7.
-    fn end(&self, text: &str) -> Result<u32, String> {
-        if self.is_weekday() && text.eq_ignore_ascii_case("SUN") { Ok(7) } else { self.value(text) }
+    /// Parses both ends of a range. `SUN` means 7 in `FRI-SUN`, but not in `SUN-SUN`, which is one day like `MON-MON`.
+    fn range(&self, first: &str, last: &str) -> Result<(u32, u32), String> {
+        let first = self.value(first)?;
+        if self.is_weekday() && first > 0 && last.eq_ignore_ascii_case("SUN") {
+            return Ok((first, 7));
+        }
+        Ok((first, self.value(last)?))
     }
 
     fn value(&self, text: &str) -> Result<u32, String> {

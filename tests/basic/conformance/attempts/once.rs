@@ -141,7 +141,7 @@ async fn an_attempt_that_was_settled_is_at_nothing(w: &World) {
     assert_eq!(begin(w, &second, "k").await, OnceState::Begun);
 }
 
-async fn a_snoozed_attempt_that_continues_is_another_holder(w: &World) {
+async fn a_snoozed_attempt_that_continues_is_another_owner(w: &World) {
     let first = w.running(task("a")).await;
     begin(w, &first, "k").await;
     w.snooze(&first, Duration::ZERO).await;
@@ -236,7 +236,7 @@ on_all_stores! {
     the_next_attempt_takes_it_from_one_that_lost_its_lease,
     an_attempt_that_lost_its_lease_ends_nothing_even_if_it_was_not_reclaimed,
     an_attempt_that_was_settled_is_at_nothing,
-    a_snoozed_attempt_that_continues_is_another_holder,
+    a_snoozed_attempt_that_continues_is_another_owner,
     keys_belong_to_a_queue,
     odd_keys_and_results_are_kept_exactly,
     an_unknown_lease_is_rejected,

@@ -49,7 +49,7 @@ async fn a_pause_stops_all_tasks(w: &World) {
     assert_eq!(may_start(w, &claimed).await, [true; BATCH + 1]);
 }
 
-async fn a_hold_stops_its_name_or_its_group_until_it_ends(w: &World) {
+async fn a_cooldown_stops_its_name_or_its_group_until_it_ends(w: &World) {
     w.declare_limits("grouped", DeclaredLimits { groups: Some(GroupLimits::default()), ..Default::default() }).await;
     let of_name = w.running(task("a")).await;
     let other_name = w.running(task("b")).await;
@@ -77,6 +77,6 @@ on_all_stores! {
     a_task_may_not_start_if_it_is_cancelled_expired_or_settled,
     a_reclaimed_task_may_start_after_its_time_to_live,
     a_pause_stops_all_tasks,
-    a_hold_stops_its_name_or_its_group_until_it_ends,
+    a_cooldown_stops_its_name_or_its_group_until_it_ends,
     a_limit_of_zero_stops_tasks_and_other_limits_have_counted_them,
 }

@@ -38,7 +38,7 @@ async fn the_only_attempt_is_not_lost(w: &World) {
     w.succeed(&again).await;
 }
 
-async fn what_the_worker_holds_is_left_alone(w: &World) {
+async fn what_the_worker_owns_is_left_alone(w: &World) {
     let known = w.running(task("a")).await;
     let lost = w.running(task("b").priority(9)).await;
     let given = ask(w, 10, &[&known]).await;
@@ -49,7 +49,7 @@ async fn what_the_worker_holds_is_left_alone(w: &World) {
     w.succeed(&given[0]).await;
 }
 
-async fn what_others_hold_is_left_alone(w: &World) {
+async fn what_others_own_is_left_alone(w: &World) {
     w.enqueue(task("a")).await;
     let others = w.claim_with(Claim { worker: worker("w2"), ..claim_request(1) }).await.deliveries.remove(0);
     assert!(ask(w, 10, &[]).await.is_empty());
@@ -122,8 +122,8 @@ async fn many_come_in_bounded_steps(w: &World) {
 on_all_stores! {
     a_task_of_a_lost_reply_is_redelivered_with_its_attempt,
     the_only_attempt_is_not_lost,
-    what_the_worker_holds_is_left_alone,
-    what_others_hold_is_left_alone,
+    what_the_worker_owns_is_left_alone,
+    what_others_own_is_left_alone,
     other_queues_are_left_alone,
     it_comes_before_ready_tasks_and_counts_toward_the_limit,
     the_lease_starts_again,

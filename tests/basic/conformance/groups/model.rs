@@ -30,7 +30,7 @@ struct Group {
     running: u32,
     /// The tick until which its starts use up its rate.
     used_until: u32,
-    held_until: u32,
+    cooldown_until: u32,
     /// The step at which it went to the end of the turns.
     turn: u32,
     /// The last step at which it may have lost its place. A store need not keep the place of a group that cannot start.
@@ -55,7 +55,7 @@ impl Model {
         group.refused.len() + group.queued.len() > 0
             && self.limits.of_group.is_none_or(|limit| group.running < limit)
             && (self.limits.burst.is_none() || group.used_until <= self.now + self.ahead())
-            && group.held_until <= self.now
+            && group.cooldown_until <= self.now
     }
 
     /// Returns the groups that all limits permit to start a task.
@@ -107,7 +107,7 @@ impl Model {
         let ahead = self.ahead();
         let group = &mut self.groups[n];
         group.refused.push(id);
-        group.held_until = group.held_until.max(until);
+        group.cooldown_until = group.cooldown_until.max(until);
         group.used_until = group.used_until.max(until + ahead);
     }
 }

@@ -56,7 +56,7 @@ async fn a_pause_stops_claimed_retried_and_reclaimed_tasks(w: &World) {
     assert_eq!(w.claim(10).await.len(), 2);
 }
 
-async fn resuming_a_group_ends_only_its_own_hold(w: &World) {
+async fn resuming_a_group_ends_only_its_own_cooldown(w: &World) {
     let mut groups = HashMap::new();
     enqueue(w, &mut groups, "A", 1).await;
     enqueue(w, &mut groups, "B", 1).await;
@@ -156,7 +156,7 @@ on_all_stores! {
     a_concurrency_limit_leaves_room_for_whole_batches,
     a_paused_group_starts_no_task_of_any_name_or_priority,
     a_pause_stops_claimed_retried_and_reclaimed_tasks,
-    resuming_a_group_ends_only_its_own_hold,
+    resuming_a_group_ends_only_its_own_cooldown,
     a_group_has_its_own_concurrency_until_the_override_is_removed,
     a_new_limit_counts_the_tasks_that_are_running,
     a_group_has_its_own_rate,

@@ -238,7 +238,7 @@ async fn a_refused_call(w: &World, rate: Option<Rate>) {
     }
 }
 
-async fn a_refused_call_holds_its_group_only(w: &World) {
+async fn a_cooldown_stops_its_group_only(w: &World) {
     a_refused_call(w, None).await;
 }
 
@@ -275,7 +275,7 @@ async fn two_tasks_with_groups_share_a_queue(w: &World) {
     assert_eq!((names.len(), names.matches('a').count()), (12, 6), "{names}");
 }
 
-async fn a_held_group_delays_no_other_task(w: &World) {
+async fn a_group_in_a_cooldown_delays_no_other_task(w: &World) {
     declare(w, Some(3), None).await;
     let mut groups = HashMap::new();
     enqueue(w, &mut groups, "A", 5).await;
@@ -406,7 +406,7 @@ async fn only_limited_tasks_are_listed(w: &World) {
     assert_eq!(names, ["a"]);
 }
 
-async fn a_refused_call_holds_a_group_with_a_concurrency_limit(w: &World) {
+async fn a_cooldown_stops_a_group_with_a_concurrency_limit(w: &World) {
     declare(w, Some(2), None).await;
     w.enqueue_many(2, || task("a").group("A")).await;
     let first = w.claim_one().await;
@@ -422,7 +422,7 @@ async fn limits_of_groups_apply_to_tasks_that_waited_before(w: &World) {
     assert_eq!(w.claim(10).await.len(), 0, "one of the group runs");
 }
 
-async fn a_reclaimed_task_waits_while_its_group_is_held(w: &World) {
+async fn a_reclaimed_task_waits_for_the_cooldown_of_its_group(w: &World) {
     declare(w, None, None).await;
     w.enqueue_many(2, || task("a").group("A")).await;
     let held = w.claim(2).await;
@@ -610,7 +610,7 @@ async fn each_worker_gets_a_whole_batch_of_a_group_in_one_turn(w: &World) {
     assert_eq!(orders, ["AAAAACCCC", "BBBBBDDDD"]);
 }
 
-async fn more_groups_than_one_call_visits_continue_when_their_rate_or_hold_ends(w: &World) {
+async fn more_groups_than_one_call_visits_continue_when_their_rate_or_cooldown_ends(w: &World) {
     const GROUPS: usize = 300;
     declare(w, None, Some(Rate::per_day(1))).await;
     w.enqueue_new((0..2 * GROUPS).map(|n| task("a").group((n / 2).to_string()).build()).collect()).await;
@@ -631,18 +631,18 @@ on_all_stores! {
     the_limits_of_a_group_span_its_priorities,
     a_refused_call_keeps_its_priority,
     each_worker_gets_a_whole_batch_of_a_group_in_one_turn,
-    more_groups_than_one_call_visits_continue_when_their_rate_or_hold_ends,
+    more_groups_than_one_call_visits_continue_when_their_rate_or_cooldown_ends,
     only_limited_tasks_are_listed,
     a_new_group_starts_although_many_are_at_their_limit,
-    a_refused_call_holds_a_group_with_a_concurrency_limit,
+    a_cooldown_stops_a_group_with_a_concurrency_limit,
     limits_of_groups_apply_to_tasks_that_waited_before,
-    a_reclaimed_task_waits_while_its_group_is_held,
+    a_reclaimed_task_waits_for_the_cooldown_of_its_group,
     a_group_continues_after_its_consumer_group_was_deleted,
     two_tasks_with_groups_share_a_queue,
-    a_held_group_delays_no_other_task,
+    a_group_in_a_cooldown_delays_no_other_task,
     a_task_of_low_priority_delays_no_other_group,
     nothing_is_left_when_a_new_version_has_no_groups,
-    a_refused_call_holds_its_group_only,
+    a_cooldown_stops_its_group_only,
     a_group_with_a_rate_starts_evenly_after_a_refused_call,
     new_groups_do_not_delay_an_old_one,
     any_sequence_of_calls_keeps_the_limits,

@@ -9,10 +9,10 @@ use dtq_tests::{DEFAULT, World, on_all_stores, queue, task, with};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Moves the clock to the start of a step of every span.
+/// Moves the clock to the start of an interval of every span.
 fn align(w: &World) {
-    let step = SeriesSpan::Week.step().as_millis() as u64;
-    w.advance(Duration::from_millis(step - w.now().as_millis() as u64 % step));
+    let interval = SeriesSpan::Week.interval().as_millis() as u64;
+    w.advance(Duration::from_millis(interval - w.now().as_millis() as u64 % interval));
 }
 
 /// Counts in which all numbers differ. The sum of the waits has more digits than Lua writes.
@@ -35,7 +35,7 @@ async fn read(w: &World, name: &str, span: SeriesSpan) -> Vec<SeriesPoint> {
     Client::with_store(w.store()).queue(name).series(span).await.unwrap()
 }
 
-/// The points with attempts: how many steps ago, and how many succeeded.
+/// The points with attempts: how many intervals ago, and how many succeeded.
 fn active(points: &[SeriesPoint]) -> Vec<(usize, u64)> {
     points.iter().rev().map(|point| point.counts.succeeded).enumerate().filter(|(_, count)| *count > 0).collect()
 }
@@ -46,14 +46,14 @@ async fn a_queue_without_data_has_all_its_points(w: &World) {
     for span in SeriesSpan::ALL {
         let points = read(w, "never", span).await;
         assert_eq!((points.len(), active(&points)), (span.points(), vec![]));
-        assert!(points.windows(2).all(|pair| pair[1].at.since(pair[0].at) == span.step()));
+        assert!(points.windows(2).all(|pair| pair[1].at.since(pair[0].at) == span.interval()));
         let now = w.now().as_millis();
-        let step = span.step().as_millis() as i64;
-        assert_eq!(points.last().unwrap().at.as_millis(), now - now % step);
+        let interval = span.interval().as_millis() as i64;
+        assert_eq!(points.last().unwrap().at.as_millis(), now - now % interval);
     }
 }
 
-async fn counts_add_up_within_the_steps_of_each_span(w: &World) {
+async fn counts_add_up_within_the_intervals_of_each_span(w: &World) {
     align(w);
     add(w, &[("a", 1), ("b", 2)]).await;
     add(w, &[("a", 4)]).await;
@@ -143,7 +143,7 @@ async fn series_do_not_grow_in_a_month(w: &World) {
 
 on_all_stores! {
     a_queue_without_data_has_all_its_points,
-    counts_add_up_within_the_steps_of_each_span,
+    counts_add_up_within_the_intervals_of_each_span,
     a_point_leaves_its_span_and_does_not_return,
     task_names_are_counted_apart,
     queues_with_unfinished_tasks_are_sampled_once_a_minute,

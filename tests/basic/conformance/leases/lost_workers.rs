@@ -16,13 +16,13 @@ async fn look(w: &World, name: &str) -> Vec<Delivery> {
     w.claim_with(sweep_by(name)).await.deliveries
 }
 
-async fn held_by(w: &World, name: &str) -> Delivery {
+async fn owned_by(w: &World, name: &str) -> Delivery {
     w.enqueue(task("a")).await;
     look(w, name).await.remove(0)
 }
 
 async fn tasks_of_a_dead_worker_are_reclaimed_when_their_leases_end(w: &World) {
-    let lost = held_by(w, "w1").await;
+    let lost = owned_by(w, "w1").await;
     w.advance(LEASE + SECOND);
     let taken = look(w, "w2").await.remove(0);
     assert_eq!((&taken.lease.task_id, taken.lease.attempt, taken.reclaimed), (&lost.lease.task_id, 2, true));
@@ -31,7 +31,7 @@ async fn tasks_of_a_dead_worker_are_reclaimed_when_their_leases_end(w: &World) {
 }
 
 async fn the_lost_attempt_names_the_worker(w: &World) {
-    let lost = held_by(w, "w1").await;
+    let lost = owned_by(w, "w1").await;
     w.advance(LEASE + SECOND);
     look(w, "w2").await;
     let failure = w.record(&lost.lease.task_id).await.attempts.remove(0).failure;
@@ -41,7 +41,7 @@ async fn the_lost_attempt_names_the_worker(w: &World) {
 
 /// A worker logs these. The second task has no attempt left, so no worker gets it.
 async fn a_claim_reports_the_lost_attempts(w: &World) {
-    let again = held_by(w, "w1").await;
+    let again = owned_by(w, "w1").await;
     w.enqueue(task("b").max_attempts(1)).await;
     let ended = look(w, "w1").await.remove(0);
     w.advance(LEASE + SECOND);
@@ -57,15 +57,15 @@ async fn a_claim_reports_the_lost_attempts(w: &World) {
 
 async fn missing_heartbeats_end_no_lease(w: &World) {
     w.heartbeat(info("w1"), SECOND).await;
-    let held = held_by(w, "w1").await;
+    let held = owned_by(w, "w1").await;
     w.advance(LEASE * 3 / 4);
     assert_eq!(w.client().workers().await.unwrap(), []);
     assert!(look(w, "w2").await.is_empty());
     w.succeed(&held).await;
 }
 
-async fn a_worker_that_is_back_before_anybody_looked_keeps_what_it_holds(w: &World) {
-    let held = held_by(w, "w1").await;
+async fn a_worker_that_is_back_before_anybody_looked_keeps_what_it_owns(w: &World) {
+    let held = owned_by(w, "w1").await;
     w.advance(LEASE * 2);
     w.store().renew(Renewal { worker: worker("w1"), leases: vec![held.lease.clone()], lease: LEASE }).await.unwrap();
     assert!(look(w, "w2").await.is_empty());
@@ -75,7 +75,7 @@ async fn a_worker_that_is_back_before_anybody_looked_keeps_what_it_holds(w: &Wor
 async fn a_claim_reclaims_nothing_after_the_time_until_which_it_may(w: &World) {
     w.enqueue(task("a")).await;
     w.claim_with(Claim { lease: SECOND, ..claim_request(1) }).await;
-    held_by(w, "w2").await;
+    owned_by(w, "w2").await;
     let until = w.now().plus(LEASE);
     w.advance(LEASE + SECOND);
     let claim = |reclaim_until| Claim { max: 10, reclaim_until, ..sweep_by("w3") };
@@ -98,7 +98,7 @@ async fn every_queue_is_freed(w: &World) {
     w.enqueue(task("a").queue("other")).await;
     let claim = |name| Claim { queue: queue("other"), ..sweep_by(name) };
     let elsewhere = w.claim_with(claim("w1")).await.deliveries.remove(0);
-    let here = held_by(w, "w1").await;
+    let here = owned_by(w, "w1").await;
     w.advance(LEASE + SECOND);
     assert_eq!(look(w, "w2").await[0].lease.task_id, here.lease.task_id);
     assert_eq!(w.claim_with(claim("w2")).await.deliveries[0].lease.task_id, elsewhere.lease.task_id);
@@ -135,7 +135,7 @@ async fn a_full_claim_does_not_end_the_reclaim_of_a_dead_worker(w: &World) {
 }
 
 async fn a_survivor_with_long_leases_notices_it_as_soon(w: &World) {
-    let lost = held_by(w, "w1").await;
+    let lost = owned_by(w, "w1").await;
     let claim = Claim { lease: LEASE * 20, ..sweep_by("w2") };
     let mut taken = Vec::new();
     for _ in 0..8 {
@@ -155,7 +155,7 @@ async fn the_last_attempt_of_a_dead_worker_is_final(w: &World) {
 }
 
 async fn it_is_noticed_without_a_sweep_within_a_second(w: &World) {
-    let lost = held_by(w, "w1").await;
+    let lost = owned_by(w, "w1").await;
     w.advance(LEASE + SECOND);
     let claim = Claim { sweep: false, ..sweep_by("w2") };
     w.claim_with(claim.clone()).await;
@@ -180,7 +180,7 @@ on_all_stores! {
     tasks_of_a_dead_worker_are_reclaimed_when_their_leases_end,
     the_lost_attempt_names_the_worker,
     missing_heartbeats_end_no_lease,
-    a_worker_that_is_back_before_anybody_looked_keeps_what_it_holds,
+    a_worker_that_is_back_before_anybody_looked_keeps_what_it_owns,
     a_claim_reclaims_nothing_after_the_time_until_which_it_may,
     the_lease_is_that_of_the_dead_worker,
     every_queue_is_freed,

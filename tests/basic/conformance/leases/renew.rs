@@ -26,7 +26,7 @@ async fn renewing_changes_nothing_else(w: &World) {
     w.succeed(&held).await;
 }
 
-async fn only_the_holder_can_renew(w: &World) {
+async fn only_the_owner_can_renew(w: &World) {
     let held = w.running(task("a")).await;
     w.advance(LEASE / 2);
     assert_eq!(w.renew_as("w2", &[&held.lease]).await, [RenewOutcome::Lost]);
@@ -38,7 +38,7 @@ async fn another_workers_renewal_does_not_take_the_lease_away(w: &World) {
     w.advance(LEASE - SECOND);
     w.renew_as("w2", &[&held.lease]).await;
     w.advance(SECOND * 2);
-    assert_eq!(w.sweep(1).await.len(), 1, "it was not the holder that renewed");
+    assert_eq!(w.sweep(1).await.len(), 1, "it was not the owner that renewed");
 }
 
 async fn a_finished_task_has_no_lease(w: &World) {
@@ -107,7 +107,7 @@ async fn every_renewal_returns_a_requested_cancellation(w: &World) {
     }
 }
 
-async fn a_task_asked_to_cancel_is_still_held(w: &World) {
+async fn a_task_asked_to_cancel_is_still_owned(w: &World) {
     let held = w.running(task("a")).await;
     w.cancel(&held.lease.task_id).await;
     w.advance(LEASE / 2);
@@ -117,7 +117,7 @@ async fn a_task_asked_to_cancel_is_still_held(w: &World) {
     assert_eq!(w.status(&held.lease.task_id).await, Status::Running);
 }
 
-async fn a_reclaimed_lease_can_be_renewed_by_its_new_holder(w: &World) {
+async fn a_reclaimed_lease_can_be_renewed_by_its_new_owner(w: &World) {
     w.running(task("a")).await;
     w.advance(LEASE + SECOND);
     let taken = w.sweep(1).await.remove(0);
@@ -130,7 +130,7 @@ async fn a_reclaimed_lease_can_be_renewed_by_its_new_holder(w: &World) {
 on_all_stores! {
     a_renewed_lease_lasts_a_full_lease_from_now,
     renewing_changes_nothing_else,
-    only_the_holder_can_renew,
+    only_the_owner_can_renew,
     another_workers_renewal_does_not_take_the_lease_away,
     a_finished_task_has_no_lease,
     a_task_that_waits_again_has_no_lease,
@@ -138,6 +138,6 @@ on_all_stores! {
     answers_stand_in_the_order_of_the_leases_across_queues,
     no_leases_get_no_answers,
     every_renewal_returns_a_requested_cancellation,
-    a_task_asked_to_cancel_is_still_held,
-    a_reclaimed_lease_can_be_renewed_by_its_new_holder,
+    a_task_asked_to_cancel_is_still_owned,
+    a_reclaimed_lease_can_be_renewed_by_its_new_owner,
 }

@@ -232,7 +232,7 @@ async fn a_claim_says_when_the_rate_permits_the_next_suspect(w: &World) {
     }
 }
 
-async fn suspects_wait_while_their_name_is_held(w: &World) {
+async fn suspects_wait_for_the_cooldown_of_their_name(w: &World) {
     suspects(w, vec![task("a"); 2]).await;
     let refused = Transition::RateLimited { delay: MINUTE, failure: failure("too many requests") };
     w.settle_to(&the_next_suspect(w).await, refused, Status::Queued).await;
@@ -305,6 +305,6 @@ on_all_stores! {
     suspects_obey_the_concurrency_limit_of_their_group,
     suspects_use_the_rate_of_their_group,
     a_claim_says_when_the_rate_permits_the_next_suspect,
-    suspects_wait_while_their_name_is_held,
+    suspects_wait_for_the_cooldown_of_their_name,
     a_released_suspect_does_not_wait_for_leases_that_began_after_its_reclaim,
 }

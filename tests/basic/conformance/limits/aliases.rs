@@ -89,23 +89,23 @@ async fn the_override_of_a_group_outlasts_the_rename(w: &World) {
     assert_eq!((w.claim(10).await.len(), group.overrides().await.unwrap()), (1, None));
 }
 
-async fn hold_and_rename(w: &World, new_task: fn(&str) -> TaskBuilder) {
-    let hold = || Transition::RateLimited { delay: HOUR, failure: failure("429") };
-    w.settle(&w.running(new_task("old")).await, hold()).await;
+async fn start_cooldown_and_rename(w: &World, new_task: fn(&str) -> TaskBuilder) {
+    let rate_limited = || Transition::RateLimited { delay: HOUR, failure: failure("429") };
+    w.settle(&w.running(new_task("old")).await, rate_limited()).await;
     stays_stopped(w, &DeclaredLimits::default(), new_task("new")).await;
     w.advance(2 * HOUR);
-    w.settle(&w.claim(1).await[0], hold()).await;
+    w.settle(&w.claim(1).await[0], rate_limited()).await;
     assert!(w.claim(10).await.is_empty());
     w.resume(DEFAULT).await;
     assert_eq!(w.claim(10).await.len(), 2);
 }
 
-async fn they_share_a_hold(w: &World) {
-    hold_and_rename(w, task).await;
+async fn they_share_a_cooldown(w: &World) {
+    start_cooldown_and_rename(w, task).await;
 }
 
-async fn they_share_the_hold_of_a_group(w: &World) {
-    hold_and_rename(w, |name| task(name).group("A")).await;
+async fn they_share_the_cooldown_of_a_group(w: &World) {
+    start_cooldown_and_rename(w, |name| task(name).group("A")).await;
 }
 
 async fn start_and_rename(w: &World, limits: DeclaredLimits) {
@@ -147,8 +147,8 @@ on_all_stores! {
     the_names_stay_linked_until_both_are_tasks_of_their_own,
     an_override_outlasts_the_rename_and_the_alias,
     the_override_of_a_group_outlasts_the_rename,
-    they_share_a_hold,
-    they_share_the_hold_of_a_group,
+    they_share_a_cooldown,
+    they_share_the_cooldown_of_a_group,
     a_start_before_the_rename_counts_towards_the_rate,
     it_counts_towards_the_rate_of_its_group,
     the_strictest_declaration_and_an_override_apply_to_both_names,

@@ -129,7 +129,7 @@ async fn removing_the_groups_releases_their_backlog(w: &World) {
     }
 }
 
-async fn a_hold_outlasts_the_removal_of_a_rate(w: &World) {
+async fn a_cooldown_outlasts_the_removal_of_a_rate(w: &World) {
     for scope in Scope::ALL {
         scope.set(w, None, Some(HOURLY)).await;
         let delivery = w.running(task("a").group("A")).await;
@@ -178,7 +178,7 @@ on_all_stores! {
     a_changed_concurrency_limit_applies_at_once,
     earlier_starts_count_when_a_rate_is_removed_and_set_again,
     removing_the_groups_releases_their_backlog,
-    a_hold_outlasts_the_removal_of_a_rate,
+    a_cooldown_outlasts_the_removal_of_a_rate,
     changes_are_in_the_audit_log_and_no_changes_are_not,
     a_queue_that_is_not_there_yet_can_be_limited,
 }

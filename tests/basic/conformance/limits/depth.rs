@@ -72,7 +72,7 @@ async fn a_task_of_a_known_key_is_never_refused(w: &World) {
     assert!(full(&mixed[1]).is_some() && full(&mixed[3]).is_some());
     w.claim(2).await;
     let taken = enqueue(w, ["new", "new"].map(|key| task("a").unique(key))).await;
-    assert!(taken[0].is_new(), "a refused task holds no key");
+    assert!(taken[0].is_new(), "a refused task owns no key");
     assert_eq!(taken[1], existing(taken[0].id()));
 }
 
@@ -131,7 +131,7 @@ async fn a_full_queue_answers_a_known_key(w: &World) {
     let done = w.running(keyed("done")).await;
     w.succeed(&done).await;
     let waiting = w.enqueue(keyed("waiting")).await;
-    let holder = w.enqueue(unique()).await;
+    let owner = w.enqueue(unique()).await;
     let answers = w
         .enqueue_all(
             [keyed("done"), keyed("waiting"), unique().payload("\"new\""), keyed("new"), task("a")]
@@ -141,7 +141,7 @@ async fn a_full_queue_answers_a_known_key(w: &World) {
         .await;
     assert_eq!(answers[0], existing(&done.lease.task_id));
     assert_eq!(answers[1], in_progress(&waiting));
-    assert_eq!(answers[2], existing(&holder));
+    assert_eq!(answers[2], existing(&owner));
     for answer in &answers[3..] {
         assert!(
             matches!(answer, EnqueueOutcome::Refused(Refusal::Full(QueueFull { depth: 2, limit: 2, .. }))),
@@ -149,7 +149,7 @@ async fn a_full_queue_answers_a_known_key(w: &World) {
         );
     }
     assert_eq!(w.stats().await.unfinished(), 2);
-    assert_eq!(w.find_by_key("new").await, None, "what was refused holds no key");
+    assert_eq!(w.find_by_key("new").await, None, "what was refused owns no key");
     w.cancel(&waiting).await;
     let new = w.enqueue(keyed("new")).await;
     assert_eq!(w.find_by_key("new").await, Some(new));

@@ -78,21 +78,21 @@ pub(super) fn unique() -> TaskBuilder {
 }
 
 async fn a_task_that_was_skipped_gets_new_arguments(w: &World) {
-    let (held, [holder, last]) = held_back(w, [unique().payload("\"old\""), task("a")]).await;
+    let (held, [owner, last]) = held_back(w, [unique().payload("\"old\""), task("a")]).await;
     let again = unique().payload("\"new\"");
-    assert_eq!(w.enqueue_again(again).await, existing(&holder));
-    assert_eq!((w.record(&holder).await.payload, counts(w).await), ("\"new\"".into(), (1, 2)));
+    assert_eq!(w.enqueue_again(again).await, existing(&owner));
+    assert_eq!((w.record(&owner).await.payload, counts(w).await), ("\"new\"".into(), (1, 2)));
     w.succeed(&held).await;
     let next = w.claim_one().await;
-    assert_eq!((&next.lease.task_id, &next.payload[..]), (&holder, &b"\"new\""[..]), "it keeps its place");
+    assert_eq!((&next.lease.task_id, &next.payload[..]), (&owner, &b"\"new\""[..]), "it keeps its place");
     assert_continues(w, &next, &[&last]).await;
 }
 
 async fn a_task_that_was_skipped_is_rescheduled(w: &World) {
-    let (held, [holder, second]) = held_back(w, [unique(), task("a")]).await;
+    let (held, [owner, second]) = held_back(w, [unique(), task("a")]).await;
     let again = task("a").unique_as("k", UniqueMode::debounce(LONG));
-    assert_eq!(w.enqueue_again(again).await, existing(&holder));
-    assert_eq!((w.status(&holder).await, counts(w).await), (Status::Delayed, (1, 1)));
+    assert_eq!(w.enqueue_again(again).await, existing(&owner));
+    assert_eq!((w.status(&owner).await, counts(w).await), (Status::Delayed, (1, 1)));
     w.succeed(&held).await;
     let next = w.claim_one().await;
     assert_eq!(next.lease.task_id, second);
@@ -100,17 +100,17 @@ async fn a_task_that_was_skipped_is_rescheduled(w: &World) {
     // It is due and is skipped again. The other task continues elsewhere.
     let taken = w.sweep(10).await;
     assert_eq!((taken.len(), &taken[0].lease.task_id), (1, &second));
-    assert_eq!((w.status(&holder).await, counts(w).await), (Status::Queued, (1, 1)));
-    assert_continues(w, &taken[0], &[&holder]).await;
+    assert_eq!((w.status(&owner).await, counts(w).await), (Status::Queued, (1, 1)));
+    assert_continues(w, &taken[0], &[&owner]).await;
 }
 
-async fn a_key_until_the_start_is_held_until_a_skipped_task_starts(w: &World) {
+async fn a_key_until_the_start_is_owned_until_a_skipped_task_starts(w: &World) {
     let key = || task("a").latest("k");
-    let (held, [holder]) = held_back(w, [key()]).await;
-    assert_eq!(w.enqueue_again(key()).await, existing(&holder));
+    let (held, [owner]) = held_back(w, [key()]).await;
+    assert_eq!(w.enqueue_again(key()).await, existing(&owner));
     w.succeed(&held).await;
     let next = w.claim_one().await;
-    assert_eq!(next.lease.task_id, holder);
+    assert_eq!(next.lease.task_id, owner);
     let second = w.enqueue(key()).await;
     assert!(w.claim(10).await.is_empty());
     assert_continues(w, &next, &[&second]).await;
@@ -219,7 +219,7 @@ on_all_stores! {
     all_that_were_skipped_are_cancelled_by_a_filter,
     a_task_that_was_skipped_gets_new_arguments,
     a_task_that_was_skipped_is_rescheduled,
-    a_key_until_the_start_is_held_until_a_skipped_task_starts,
+    a_key_until_the_start_is_owned_until_a_skipped_task_starts,
     a_task_that_was_skipped_is_listed_at_its_place,
     a_task_is_listed_once_when_it_is_skipped_between_pages,
     a_task_that_reports_progress_keeps_its_slot_and_frees_it,

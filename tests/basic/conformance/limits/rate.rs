@@ -117,7 +117,7 @@ async fn refuse(w: &World, delivery: &Delivery, delay: Duration) {
     w.settle_to(delivery, Transition::RateLimited { delay, failure }, Status::Queued).await;
 }
 
-async fn a_refused_call_holds_all_tasks_of_its_name(w: &World) {
+async fn a_cooldown_stops_all_tasks_of_its_name(w: &World) {
     let ids = w.enqueue_many(3, || task("a")).await;
     let held = w.claim(2).await;
     refuse(w, &held[0], 20 * MINUTE).await;
@@ -145,7 +145,7 @@ async fn a_refused_call_holds_all_tasks_of_its_name(w: &World) {
     assert_eq!((w.claim(10).await.len(), w.limits().await.tasks), (0, vec![]));
 }
 
-async fn a_resume_releases_the_tasks_that_a_refused_call_holds(w: &World) {
+async fn a_resume_ends_a_cooldown(w: &World) {
     w.set_limits(at_most(Rate::per_hour(1).burst(5)).task_concurrency("a", 1)).await;
     let ids = w.enqueue_many(2, || task("a")).await;
     refuse(w, &w.claim_one().await, 60 * MINUTE).await;
@@ -157,7 +157,7 @@ async fn a_resume_releases_the_tasks_that_a_refused_call_holds(w: &World) {
     assert_eq!(w.claim_one().await.lease.task_id, ids[0]);
 }
 
-async fn a_refused_call_whose_task_is_cancelled_holds_nothing(w: &World) {
+async fn a_refused_call_whose_task_is_cancelled_starts_no_cooldown(w: &World) {
     let held = w.running(task("a")).await;
     w.cancel(&held.lease.task_id).await;
     let failure = Failure::new(ErrorKind::RateLimited, "429");
@@ -208,7 +208,7 @@ async fn a_reclaimed_task_is_another_start(w: &World) {
     assert_eq!(started(w).await, 0, "that was a start");
 }
 
-async fn a_hold_that_ended_leaves_nothing(w: &World) {
+async fn a_cooldown_that_ended_leaves_nothing(w: &World) {
     let brief = || task("a").retention(Duration::ZERO);
     for is_resumed in [false, true] {
         let held = w.running(brief()).await;
@@ -307,11 +307,11 @@ on_all_stores! {
     other_changes_do_not_restart_a_rate,
     tasks_that_run_when_a_limit_is_set_are_no_starts,
     a_reclaimed_task_is_another_start,
-    a_hold_that_ended_leaves_nothing,
+    a_cooldown_that_ended_leaves_nothing,
     the_largest_burst_is_possible,
-    a_refused_call_holds_all_tasks_of_its_name,
-    a_resume_releases_the_tasks_that_a_refused_call_holds,
-    a_refused_call_whose_task_is_cancelled_holds_nothing,
+    a_cooldown_stops_all_tasks_of_its_name,
+    a_resume_ends_a_cooldown,
+    a_refused_call_whose_task_is_cancelled_starts_no_cooldown,
     starts_are_spread_evenly,
     after_a_quiet_time_only_a_burst_starts_at_once,
     waiting_tasks_keep_their_order_and_can_be_cancelled,

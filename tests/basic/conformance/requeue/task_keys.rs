@@ -81,11 +81,11 @@ async fn a_task_is_not_requeued_while_another_has_its_idempotency_key(w: &World)
     let dead = w.running(old().key("k")).await;
     w.fail(&dead).await;
     w.advance(25 * 60 * MINUTE);
-    let holder = w.running(renamed().key("k")).await;
+    let owner = w.running(renamed().key("k")).await;
     let requeue = TaskAction::requeue(RequeueFrom::DeadLetters);
-    let conflict = ActionOutcome::KeyConflict(holder.lease.task_id.clone());
+    let conflict = ActionOutcome::KeyConflict(owner.lease.task_id.clone());
     assert_eq!(w.act_on(&dead.lease.task_id, requeue.clone()).await, conflict);
-    w.succeed(&holder).await;
+    w.succeed(&owner).await;
     assert_eq!(w.act_on(&dead.lease.task_id, requeue).await, conflict);
 }
 

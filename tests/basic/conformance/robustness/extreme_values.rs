@@ -39,7 +39,7 @@ async fn an_endless_retry_or_snooze_waits(w: &World) {
     assert_eq!((w.stats().await.retrying, w.stats().await.delayed), (1, 1));
 }
 
-async fn an_endless_lease_is_held_and_renewed(w: &World) {
+async fn an_endless_lease_is_owned_and_renewed(w: &World) {
     let id = w.enqueue(task("a")).await;
     let claim = Claim { lease: Duration::MAX, sweep: true, ..claim_request(1) };
     let held = w.claim_with(claim.clone()).await.deliveries.remove(0);
@@ -193,7 +193,7 @@ on_all_stores! {
     keys_can_be_kept_forever,
     a_policy_without_ends_is_kept_and_obeyed,
     an_endless_retry_or_snooze_waits,
-    an_endless_lease_is_held_and_renewed,
+    an_endless_lease_is_owned_and_renewed,
     a_claim_may_want_everything,
     a_page_may_be_of_any_size,
     a_page_of_none_is_empty,

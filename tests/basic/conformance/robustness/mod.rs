@@ -1,7 +1,7 @@
-//! What all operations must withstand: races, crashes, lost replies, clock steps and extreme input.
+//! What all operations must withstand: races, crashes, lost replies, clock changes and extreme input.
 
 mod bounded_steps;
-mod clock_steps;
+mod clock_changes;
 mod crashes;
 mod extreme_values;
 mod lost_replies;

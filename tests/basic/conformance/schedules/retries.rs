@@ -24,7 +24,8 @@ async fn failing_since(w: &World) -> Option<Timestamp> {
 async fn assert_superseded(w: &World, run: &Delivery, by: &Delivery) {
     let record = w.record(&run.lease.task_id).await;
     assert_eq!((record.status, record.attempts.len()), (Status::Cancelled, 2));
-    assert_eq!(record.attempts[1].failure, Failure::superseded(&by.lease.task_id));
+    assert_eq!(record.attempts[1].failure.kind, ErrorKind::Superseded);
+    assert_eq!(record.superseded_by().as_ref(), Some(&by.lease.task_id));
 }
 
 async fn a_due_run_supersedes_a_retrying_one(w: &World) {

@@ -110,7 +110,20 @@ async fn a_task_without_keys_can_get_any_name(w: &World) {
     }
 }
 
+async fn a_task_without_keys_keeps_its_aliases(w: &World) {
+    let first = w.running(task("new").alias("old").alias("older")).await;
+    let id = &first.lease.task_id;
+    assert_eq!(w.record(id).await.aliases, ["old", "older"]);
+    w.settle_to(&first, Transition::Rename("old".into()), Status::Queued).await;
+    let listed = w.client().queue(id.queue()).tasks().page(None, 1).await.unwrap().tasks;
+    assert_eq!(listed[0].aliases, ["new", "older"]);
+
+    w.settle_to(&w.claim_one().await, Transition::Succeeded { result: None }, Status::Succeeded).await;
+    assert_eq!(w.record(id).await.aliases, ["new", "older"]);
+}
+
 on_all_stores! {
+    a_task_without_keys_keeps_its_aliases,
     a_task_without_keys_can_get_any_name,
     a_renamed_task_keeps_its_keys_and_its_order,
     a_released_task_is_queued_again_at_once,

@@ -1,4 +1,4 @@
-//! A call that changes the holder of its unique key also gives it the values that belong to the call.
+//! A call that changes the owner of its unique key also gives it the values that belong to the call.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Concurrent calls with one key, and key holders whose worker dies.
+//! Concurrent calls with one key, and key owners whose worker dies.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -113,7 +113,7 @@ async fn a_key_is_submitted_while_its_task_ends(w: &World) {
     }
 }
 
-async fn a_holder_that_is_killed_is_not_stopped_by_its_own_key(w: &World) {
+async fn an_owner_that_is_killed_is_not_stopped_by_its_own_key(w: &World) {
     let keyed = || task("a").key("k").unique("u");
     let id = w.enqueue(keyed()).await;
     let mut child = StoreClient::start(w, Role::Hold);
@@ -137,5 +137,5 @@ on_all_stores! {
     a_unique_key_that_many_submit_at_once_is_one_task,
     arguments_that_many_replace_at_once_are_one_of_theirs,
     a_key_is_submitted_while_its_task_ends,
-    a_holder_that_is_killed_is_not_stopped_by_its_own_key,
+    an_owner_that_is_killed_is_not_stopped_by_its_own_key,
 }

@@ -1,4 +1,4 @@
-//! Unique keys that skip calls: when a task holds its key, and when it releases it.
+//! Unique keys that skip calls: when a task owns its key, and when it releases it.
 
 use std::time::Duration;
 
@@ -9,32 +9,32 @@ use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, in_progress, on_all_
 const MINUTE: Duration = Duration::from_secs(60);
 const PERIOD: UniqueMode = UniqueMode::Period(Duration::from_secs(7200));
 
-fn holds(until: UniqueMode) -> TaskBuilder {
+fn keyed(until: UniqueMode) -> TaskBuilder {
     task("a").unique_as("k", until)
 }
 
-/// The task that holds the key, found by a call that changes nothing.
-async fn assert_held_by(w: &World, holder: &TaskId) {
-    let before = w.snapshot(holder).await;
-    assert_eq!(w.enqueue_again(holds(UniqueMode::UntilFinished)).await, existing(holder));
-    assert_eq!(w.snapshot(holder).await, before);
+/// The task that owns the key, found by a call that changes nothing.
+async fn assert_owned_by(w: &World, owner: &TaskId) {
+    let before = w.snapshot(owner).await;
+    assert_eq!(w.enqueue_again(keyed(UniqueMode::UntilFinished)).await, existing(owner));
+    assert_eq!(w.snapshot(owner).await, before);
     assert_eq!(before.record.and_then(|record| record.unique_key).as_deref(), Some("k"));
 }
 
 /// Asserts that the key is free, and leaves it free.
 async fn assert_free(w: &World) {
-    let id = w.enqueue(holds(UniqueMode::UntilFinished)).await;
+    let id = w.enqueue(keyed(UniqueMode::UntilFinished)).await;
     w.cancel(&id).await;
 }
 
 async fn every_end_frees(w: &World, until: UniqueMode) {
     for status in Status::ALL {
-        let brought = w.create_as(status, holds(until)).await;
+        let brought = w.create_as(status, keyed(until)).await;
         if status.is_terminal() {
             assert_free(w).await;
             continue;
         }
-        assert_held_by(w, &brought.id).await;
+        assert_owned_by(w, &brought.id).await;
         match brought.delivery.filter(|_| status == Status::Running) {
             Some(delivery) => w.succeed(&delivery).await,
             None => drop(w.cancel(&brought.id).await),
@@ -43,7 +43,7 @@ async fn every_end_frees(w: &World, until: UniqueMode) {
     }
 }
 
-async fn a_key_is_held_until_the_task_ends_in_whatever_way(w: &World) {
+async fn a_key_is_owned_until_the_task_ends_in_whatever_way(w: &World) {
     every_end_frees(w, UniqueMode::UntilFinished).await;
 }
 
@@ -54,58 +54,58 @@ async fn a_key_is_free_once_its_task_is_not_kept(w: &World) {
         Transition::Cancelled { reason: "moot".into() },
         Transition::Failed { failure: dtq_tests::failure("x") },
     ] {
-        let held = w.running(holds(UniqueMode::UntilFinished).retention(Duration::ZERO).no_dead_letter()).await;
-        assert_held_by(w, &held.lease.task_id).await;
+        let held = w.running(keyed(UniqueMode::UntilFinished).retention(Duration::ZERO).no_dead_letter()).await;
+        assert_owned_by(w, &held.lease.task_id).await;
         w.settle(&held, transition).await;
         assert_eq!(w.get(&held.lease.task_id).await, None);
         assert_free(w).await;
     }
 }
 
-async fn a_key_is_held_through_retries_snoozes_releases_and_reclaims(w: &World) {
-    let id = w.enqueue(holds(UniqueMode::UntilFinished)).await;
+async fn a_key_is_owned_through_retries_snoozes_releases_and_reclaims(w: &World) {
+    let id = w.enqueue(keyed(UniqueMode::UntilFinished)).await;
     w.retry(&w.claim_one().await, MINUTE).await;
-    assert_held_by(w, &id).await;
+    assert_owned_by(w, &id).await;
     w.advance(MINUTE);
     w.snooze(&w.claim_one().await, MINUTE).await;
-    assert_held_by(w, &id).await;
+    assert_owned_by(w, &id).await;
     w.advance(MINUTE);
     w.release(&w.claim_one().await).await;
-    assert_held_by(w, &id).await;
+    assert_owned_by(w, &id).await;
     let stale = w.claim_one().await;
     w.advance(LEASE + MINUTE);
-    // The redelivered task is not blocked by its own key, and holds it until its end.
+    // The redelivered task is not blocked by its own key, and owns it until its end.
     let taken = w.sweep(1).await.remove(0);
     assert_eq!((&taken.lease.task_id, taken.reclaimed), (&id, true));
-    assert_held_by(w, &id).await;
+    assert_owned_by(w, &id).await;
     assert_eq!(w.settle(&stale, Transition::Succeeded { result: None }).await, SettleOutcome::Stale);
-    assert_held_by(w, &id).await;
+    assert_owned_by(w, &id).await;
     w.succeed(&taken).await;
     assert_free(w).await;
 }
 
 async fn a_stale_worker_cannot_free_the_key_of_another_task(w: &World) {
-    let stale = w.running(holds(UniqueMode::UntilFinished).max_attempts(1)).await;
+    let stale = w.running(keyed(UniqueMode::UntilFinished).max_attempts(1)).await;
     w.advance(LEASE + MINUTE);
     assert!(w.sweep(1).await.is_empty());
-    let second = w.enqueue(holds(UniqueMode::UntilFinished)).await;
+    let second = w.enqueue(keyed(UniqueMode::UntilFinished)).await;
     for transition in
         [Transition::Succeeded { result: None }, Transition::Release, Transition::Snooze { delay: MINUTE }]
     {
         assert_eq!(w.settle(&stale, transition).await, SettleOutcome::Stale);
-        assert_held_by(w, &second).await;
+        assert_owned_by(w, &second).await;
     }
 }
 
 async fn a_task_that_obeys_a_cancellation_frees_its_key(w: &World) {
     for transition in [Transition::Release, Transition::Cancelled { reason: "requested".into() }] {
-        let held = w.running(holds(UniqueMode::UntilFinished)).await;
+        let held = w.running(keyed(UniqueMode::UntilFinished)).await;
         w.cancel(&held.lease.task_id).await;
-        assert_held_by(w, &held.lease.task_id).await;
+        assert_owned_by(w, &held.lease.task_id).await;
         w.settle_to(&held, transition, Status::Cancelled).await;
         assert_free(w).await;
     }
-    let lost = w.running(holds(UniqueMode::UntilFinished)).await;
+    let lost = w.running(keyed(UniqueMode::UntilFinished)).await;
     w.cancel(&lost.lease.task_id).await;
     w.advance(LEASE + MINUTE);
     assert!(w.sweep(1).await.is_empty());
@@ -113,9 +113,9 @@ async fn a_task_that_obeys_a_cancellation_frees_its_key(w: &World) {
 }
 
 async fn a_waiting_retry_that_expires_frees_its_key(w: &World) {
-    let held = w.running(holds(UniqueMode::UntilFinished).ttl(MINUTE * 10)).await;
+    let held = w.running(keyed(UniqueMode::UntilFinished).ttl(MINUTE * 10)).await;
     w.retry(&held, MINUTE * 5).await;
-    assert_held_by(w, &held.lease.task_id).await;
+    assert_owned_by(w, &held.lease.task_id).await;
     w.advance(MINUTE * 10);
     assert!(w.claim(1).await.is_empty());
     assert_eq!(w.status(&held.lease.task_id).await, Status::Expired);
@@ -123,20 +123,20 @@ async fn a_waiting_retry_that_expires_frees_its_key(w: &World) {
 }
 
 async fn for_a_period_a_success_keeps_the_key(w: &World) {
-    let held = w.running(holds(PERIOD)).await;
+    let held = w.running(keyed(PERIOD)).await;
     w.succeed(&held).await;
-    assert_held_by(w, &held.lease.task_id).await;
+    assert_owned_by(w, &held.lease.task_id).await;
     w.advance(MINUTE * 119);
-    assert_eq!(w.enqueue_again(holds(PERIOD)).await, existing(&held.lease.task_id));
+    assert_eq!(w.enqueue_again(keyed(PERIOD)).await, existing(&held.lease.task_id));
     w.advance(MINUTE * 2);
     assert_free(w).await;
 }
 
 async fn for_a_period_a_key_outlives_the_record_of_a_success(w: &World) {
-    let held = w.running(holds(PERIOD).retention(Duration::ZERO)).await;
+    let held = w.running(keyed(PERIOD).retention(Duration::ZERO)).await;
     w.settle(&held, Transition::Succeeded { result: None }).await;
     assert_eq!(w.get(&held.lease.task_id).await, None);
-    assert_eq!(w.enqueue_again(holds(PERIOD)).await, existing(&held.lease.task_id));
+    assert_eq!(w.enqueue_again(keyed(PERIOD)).await, existing(&held.lease.task_id));
     let short = w.running(task("b").unique_as("k", PERIOD).retention(MINUTE)).await;
     w.succeed(&short).await;
     w.advance(MINUTE * 2);
@@ -151,20 +151,20 @@ async fn for_a_period_a_key_outlives_the_record_of_a_success(w: &World) {
 
 async fn for_a_period_an_end_without_success_frees_the_key(w: &World) {
     for status in [Status::Failed, Status::DeadLettered, Status::Cancelled, Status::Expired] {
-        w.create_as(status, holds(PERIOD)).await;
+        w.create_as(status, keyed(PERIOD)).await;
         assert_free(w).await;
     }
 }
 
 async fn for_a_period_an_unfinished_task_loses_its_key_at_its_end(w: &World) {
-    let first = w.running(holds(PERIOD)).await;
+    let first = w.running(keyed(PERIOD)).await;
     w.renew(&[&first.lease]).await;
     w.advance(MINUTE * 121);
-    let second = w.enqueue(holds(PERIOD)).await;
+    let second = w.enqueue(keyed(PERIOD)).await;
     w.settle(&first, Transition::Release).await;
-    assert_held_by(w, &second).await;
+    assert_owned_by(w, &second).await;
     w.cancel(&first.lease.task_id).await;
-    assert_held_by(w, &second).await;
+    assert_owned_by(w, &second).await;
 }
 
 async fn keys_belong_to_a_queue_and_a_task(w: &World) {
@@ -187,9 +187,9 @@ async fn a_taken_idempotency_key_is_the_first_answer(w: &World) {
 }
 
 on_all_stores! {
-    a_key_is_held_until_the_task_ends_in_whatever_way,
+    a_key_is_owned_until_the_task_ends_in_whatever_way,
     a_key_is_free_once_its_task_is_not_kept,
-    a_key_is_held_through_retries_snoozes_releases_and_reclaims,
+    a_key_is_owned_through_retries_snoozes_releases_and_reclaims,
     a_stale_worker_cannot_free_the_key_of_another_task,
     a_task_that_obeys_a_cancellation_frees_its_key,
     a_waiting_retry_that_expires_frees_its_key,

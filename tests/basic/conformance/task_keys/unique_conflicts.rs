@@ -1,4 +1,4 @@
-//! Calls whose unique key is held by another task.
+//! Calls whose unique key is owned by another task.
 
 use std::time::Duration;
 

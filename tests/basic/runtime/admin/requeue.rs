@@ -18,14 +18,14 @@ async fn dead(w: &World, key: &str) -> TaskId {
     delivery.lease.task_id
 }
 
-async fn a_requeue_is_refused_while_another_task_holds_the_key(w: &World) {
+async fn a_requeue_is_refused_while_another_task_owns_the_key(w: &World) {
     let client = Client::with_store(w.store());
     let letter = dead(w, "k").await;
-    let holder = w.enqueue(task("quick").unique("k")).await;
+    let owner = w.enqueue(task("quick").unique("k")).await;
     let refused = async || {
         let before = w.snapshot(&letter).await;
         let refusal = client.requeue([letter.clone()]).send("again").await.unwrap()[0].to_string();
-        assert!(refusal.contains(&holder.to_string()), "{refusal}");
+        assert!(refusal.contains(&owner.to_string()), "{refusal}");
         assert_eq!(w.snapshot(&letter).await, before);
     };
     refused().await;
@@ -34,33 +34,33 @@ async fn a_requeue_is_refused_while_another_task_holds_the_key(w: &World) {
     w.succeed(&running).await;
     w.requeue(&letter).await;
     let again = w.enqueue_again(task("quick").unique("k")).await;
-    assert_eq!(again, existing(&letter), "it holds its key again");
+    assert_eq!(again, existing(&letter), "it owns its key again");
 }
 
-async fn a_key_that_is_held_for_a_period_counts_after_its_task_too(w: &World) {
+async fn a_key_that_is_owned_for_a_period_counts_after_its_task_too(w: &World) {
     let client = Client::with_store(w.store());
     let letter = dead(w, "k").await;
     let hour = Duration::from_secs(3600);
-    let holder = w.running(task("quick").unique_as("k", UniqueMode::Period(hour))).await;
-    w.succeed(&holder).await;
+    let owner = w.running(task("quick").unique_as("k", UniqueMode::Period(hour))).await;
+    w.succeed(&owner).await;
     let refusal = client.requeue([letter.clone()]).send("again").await.unwrap()[0].to_string();
-    assert!(refusal.contains(&holder.lease.task_id.to_string()), "{refusal}");
+    assert!(refusal.contains(&owner.lease.task_id.to_string()), "{refusal}");
     w.advance(hour * 2);
     w.requeue(&letter).await;
 }
 
-async fn many_are_requeued_but_for_those_whose_key_is_held(w: &World) {
+async fn many_are_requeued_but_for_those_whose_key_is_owned(w: &World) {
     let client = Client::with_store(w.store());
     let held = dead(w, "held").await;
     let first = dead(w, "twice").await;
     let second = dead(w, "twice").await;
-    let holder = w.enqueue(task("quick").unique("held")).await;
+    let owner = w.enqueue(task("quick").unique("held")).await;
     let report = client.queue(DEFAULT).dead_letters().requeue("fixed").await.unwrap();
     assert_eq!(report.done, 1);
     assert_eq!(w.status(&held).await, Status::DeadLettered);
     assert_eq!((w.status(&first).await, w.status(&second).await), (Status::Queued, Status::DeadLettered));
-    let conflicts: Vec<_> = report.key_conflicts.into_iter().map(|conflict| (conflict.id, conflict.holder)).collect();
-    assert_eq!(conflicts, [(held, holder), (second, first)]);
+    let conflicts: Vec<_> = report.key_conflicts.into_iter().map(|conflict| (conflict.id, conflict.owner)).collect();
+    assert_eq!(conflicts, [(held, owner), (second, first)]);
 }
 
 async fn only_one_dead_letter_with_an_idempotency_key_is_requeued(w: &World) {
@@ -167,9 +167,9 @@ async fn a_requeue_cannot_change_the_arguments_of_a_key(w: &World) {
 }
 
 on_all_stores! {
-    a_requeue_is_refused_while_another_task_holds_the_key,
-    a_key_that_is_held_for_a_period_counts_after_its_task_too,
-    many_are_requeued_but_for_those_whose_key_is_held,
+    a_requeue_is_refused_while_another_task_owns_the_key,
+    a_key_that_is_owned_for_a_period_counts_after_its_task_too,
+    many_are_requeued_but_for_those_whose_key_is_owned,
     only_one_dead_letter_with_an_idempotency_key_is_requeued,
     all_that_match_are_requeued,
     what_dies_again_meanwhile_is_left_for_the_next_time,

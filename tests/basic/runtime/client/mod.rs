@@ -1,6 +1,7 @@
 //! Typed calls and their handles.
 
 mod calls;
+mod deadlock;
 mod defaults;
 mod metadata;
 pub(crate) mod results;

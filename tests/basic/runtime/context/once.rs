@@ -73,7 +73,7 @@ async fn an_error_inside_keeps_what_it_asks_for(w: &World) {
     worker.stop().await;
 }
 
-/// Holds the key until the test opens the gate.
+/// Owns the key until the test opens the gate.
 #[dtq::task]
 async fn shares(ctx: &Context, #[state] probe: &Probe) -> Result<usize, TaskError> {
     probe.note("asks");

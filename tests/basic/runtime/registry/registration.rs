@@ -7,7 +7,7 @@ use dtq::prelude::*;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::{ErrorKind, Status};
 use dtq::{TaskDef, Worker, WorkerConfig, WorkerError};
-use dtq_tests::{TIMEOUT, WorkerFixture, World, failures, on_all_stores, task};
+use dtq_tests::{TIMEOUT, WorkerFixture, World, failures, info, on_all_stores, task};
 
 #[dtq::task]
 pub(crate) async fn takes_a_number(n: u8) -> u8 {
@@ -105,6 +105,29 @@ async fn a_task_stored_under_an_old_name_is_run_by_the_new_one(w: &World) {
     worker.stop().await;
 }
 
+async fn a_call_without_keys_stores_its_aliases(w: &World) {
+    let handle = renamed_task::enqueue(1).on(&w.client()).await.unwrap();
+    assert_eq!(w.record(handle.id()).await.aliases, ["renamed.once", "renamed:twice"]);
+}
+
+async fn after_a_rollback_a_worker_is_not_idle_until_it_has_run_the_renamed_tasks(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let mut newer = info("newer");
+    newer.tasks = vec!["takes_an_integer".into()];
+    w.heartbeat(newer, Duration::from_secs(3600)).await;
+    let renamed = w.enqueue(task("takes_an_integer").alias("takes_a_number")).await;
+    let unknown = w.enqueue(task("of.another.program").alias("also.unknown")).await;
+    let worker = fixture.worker().await;
+    tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
+    assert_eq!(w.status(&renamed).await, Status::Queued);
+
+    w.store().deregister("newer").await.unwrap();
+    tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
+    assert_eq!(w.status(&renamed).await, Status::Succeeded);
+    assert_eq!(w.status(&unknown).await, Status::Queued);
+    worker.stop().await;
+}
+
 async fn undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate(w: &World) {
     const HOUR: Duration = Duration::from_secs(3600);
     let fixture = WorkerFixture::new(w);
@@ -129,6 +152,8 @@ async fn undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate(w: &World)
 }
 
 on_all_stores! {
+    a_call_without_keys_stores_its_aliases,
+    after_a_rollback_a_worker_is_not_idle_until_it_has_run_the_renamed_tasks,
     undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate,
     arguments_that_no_worker_decodes_are_a_permanent_failure,
     an_unregistered_task_is_a_permanent_failure,

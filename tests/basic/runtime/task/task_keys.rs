@@ -1,5 +1,7 @@
 //! Different arguments make different keys, and a known key with other arguments is reported.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use dtq::types::UniqueMode;
@@ -63,7 +65,7 @@ async fn a_known_idempotency_key_with_other_arguments_is_reported(w: &World) {
     assert_eq!(differs, [false, false, true]);
 }
 
-async fn a_held_unique_key_with_other_arguments_is_reported(w: &World) {
+async fn an_owned_unique_key_with_other_arguments_is_reported(w: &World) {
     let client = Client::with_store(w.store());
     let call = |words: &str| greets_user::enqueue(7, words.into()).on(&client);
     let differs = async |call: dtq::Call<greets_user>| call.await.unwrap().payload_differs();
@@ -97,10 +99,43 @@ async fn a_call_for_a_fixed_time_is_not_merged_into_an_earlier_run(w: &World) {
     assert_eq!(w.record(unmerged.id()).await.due_at, Some(tomorrow));
 }
 
+/// A number that counts how often it is serialized.
+#[derive(Debug, Clone, serde::Deserialize)]
+#[serde(transparent)]
+struct Counted {
+    number: u32,
+    #[serde(skip)]
+    count: Arc<AtomicU32>,
+}
+
+impl serde::Serialize for Counted {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.count.fetch_add(1, Ordering::Relaxed);
+        serializer.serialize_u32(self.number)
+    }
+}
+
+#[dtq::task(unique)]
+async fn indexes_counted_page(page: Counted) {
+    drop(page);
+}
+
+async fn a_key_of_all_arguments_does_not_serialize_them_again(w: &World) {
+    let client = Client::with_store(w.store());
+    let count = Arc::new(AtomicU32::new(0));
+    let page = |number| Counted { number, count: Arc::clone(&count) };
+    let one = indexes_counted_page::enqueue(page(1)).on(&client).await.unwrap();
+    let many = indexes_counted_page::enqueue_many([page(2), page(1)]).on(&client).await.unwrap();
+    assert_eq!(count.load(Ordering::Relaxed), 3);
+    assert_eq!(w.record(many[0].id()).await.unique_key.as_deref(), Some(r#"{"page":2}"#));
+    assert_eq!(many[1].id(), one.id());
+}
+
 on_all_stores! {
+    a_key_of_all_arguments_does_not_serialize_them_again,
     a_call_for_a_fixed_time_is_not_merged_into_an_earlier_run,
     different_arguments_make_different_keys,
     a_key_is_as_readable_as_its_arguments,
     a_known_idempotency_key_with_other_arguments_is_reported,
-    a_held_unique_key_with_other_arguments_is_reported,
+    an_owned_unique_key_with_other_arguments_is_reported,
 }

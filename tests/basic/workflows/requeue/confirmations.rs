@@ -161,17 +161,17 @@ async fn a_later_failure_does_not_hide_a_refund(w: &World) {
 async fn a_task_whose_failure_a_workflow_has_shared_is_not_taken_for_harmless(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
-    let holder = step_pay::enqueue(13).on(&fixture.client).await.unwrap();
-    fixture.reaches(&holder, Status::DeadLettered).await;
+    let owner = step_pay::enqueue(13).on(&fixture.client).await.unwrap();
+    fixture.reaches(&owner, Status::DeadLettered).await;
     let workflow = flow_pay::enqueue(13).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &workflow).await;
     worker.stop().await;
 
-    assert_eq!(unconfirmed(requeue_of(&fixture, &holder)).await, ["shared:step_pay"]);
+    assert_eq!(unconfirmed(requeue_of(&fixture, &owner)).await, ["shared:step_pay"]);
     let refusal = outcome(requeue_of(&fixture, &workflow)).await.to_string();
-    assert!(refusal.contains(&format!("share the failure of task {}", holder.id())), "{refusal}");
+    assert!(refusal.contains(&format!("share the failure of task {}", owner.id())), "{refusal}");
     fixture.client.queue("default").dead_letters().requeue("").await.unwrap();
-    assert_eq!(w.status(holder.id()).await, Status::DeadLettered);
+    assert_eq!(w.status(owner.id()).await, Status::DeadLettered);
 }
 
 async fn a_step_that_another_workflow_has_shared_must_be_confirmed(w: &World) {

@@ -463,7 +463,7 @@ async fn the_failures_of_parallel_branches_are_taken_back_together(w: &World) {
     worker.stop().await;
 }
 
-async fn a_requeue_and_a_restart_repeat_a_failed_step_that_holds_its_key(w: &World) {
+async fn a_requeue_and_a_restart_repeat_a_failed_step_that_owns_its_key(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = flow_pay_all::enqueue(vec![13, 2, 13]).on(&fixture.client).await.unwrap();
@@ -505,5 +505,5 @@ on_all_stores! {
     a_reopened_step_keeps_its_delay,
     a_requeue_repeats_no_detached_task_that_followed_later,
     a_succeeded_workflow_runs_from_the_beginning,
-    a_requeue_and_a_restart_repeat_a_failed_step_that_holds_its_key,
+    a_requeue_and_a_restart_repeat_a_failed_step_that_owns_its_key,
 }

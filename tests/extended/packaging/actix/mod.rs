@@ -81,7 +81,7 @@ async fn the_program_in_the_book_runs_a_task_from_a_diesel_transaction() {
     };
     let db = SqlSession::open(&postgres.url());
     db.run("CREATE TABLE packages (name text PRIMARY KEY, is_indexed boolean NOT NULL DEFAULT false)");
-    db.run(&stdout_of(&mut command(&["jobs", "migrate", "--print"])));
+    db.run(&stdout_of(&mut command(&["jobs", "store", "migrate", "--print"])));
 
     let server = Program::start(&mut command(&["jobs", "worker", "--threads", "8", "--listen", "127.0.0.1:0"]));
     let response = http::send(&address_of(&server).await, "POST /packages/serde", &[], "").await;

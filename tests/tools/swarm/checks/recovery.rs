@@ -8,7 +8,7 @@ use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 use super::evidence::may_be_lost;
-use crate::faults::{POISONED_QUEUES, STEP_BACK};
+use crate::faults::{JUMP_BACK, POISONED_QUEUES};
 use crate::handlers::{SCHEDULES, simple, simple_plain};
 use crate::ledger::{Entry, Event, Promise};
 use crate::plan::{Feature, Kind, Plan, WORKERS};
@@ -35,7 +35,7 @@ pub(super) async fn await_all(run: &Run) -> anyhow::Result<()> {
     if run.plan.injects(Kind::ClockBack) {
         // Only workflows wait for instants, which the step has delayed.
         eventually(async || all_but_workflows_finish(run).await).await?;
-        run.plan.faults.iter().filter(|fault| fault.kind == Kind::ClockBack).for_each(|_| run.advance_clock(STEP_BACK));
+        run.plan.faults.iter().filter(|fault| fault.kind == Kind::ClockBack).for_each(|_| run.advance_clock(JUMP_BACK));
     }
     if run.plan.has(Feature::Outbox) {
         deliver_outbox_again(run).await?;

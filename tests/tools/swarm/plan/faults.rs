@@ -48,9 +48,9 @@ pub(crate) enum Kind {
     LossyFailover,
     /// A slot moves to another node, key by key
     SlotMove,
-    /// The clock steps back by an hour
+    /// The clock jumps back by an hour
     ClockBack,
-    /// The clock steps forward by ten minutes
+    /// The clock jumps forward by ten minutes
     ClockForward,
     /// Not injected: the machine itself has paused a process, the disk or a server.
     #[value(skip)]
@@ -74,7 +74,7 @@ impl Kind {
             Self::PowerLoss => is_single_server && plan.durability != Durability::Full,
             Self::Failover | Self::LossyFailover => matches!(plan.store, Store::Sentinel | Store::Cluster),
             Self::SlotMove => plan.store == Store::Cluster,
-            // Sentinels and nodes detect failures by the clock, so a step would cause failovers of its own. A server that
+            // Sentinels and nodes detect failures by the clock, so a jump would cause failovers of its own. A server that
             // loses writes after a step back can reuse task ids. In a soak test, a step would distort the retention.
             Self::ClockBack | Self::ClockForward => {
                 matches!(plan.store, Store::Sqlite | Store::Redis | Store::Postgres)

@@ -32,8 +32,8 @@ impl Caller<'_> {
             anyhow::Ok(handle)
         })
         .await?;
-        let holder = eventually(async || handle.merged_into().await).await?;
-        Ok(Reply { is_new: holder.is_none(), id: holder.unwrap_or_else(|| handle.id().clone()), sent })
+        let owner = eventually(async || handle.merged_into().await).await?;
+        Ok(Reply { is_new: owner.is_none(), id: owner.unwrap_or_else(|| handle.id().clone()), sent })
     }
 
     pub(super) async fn cancel_in(

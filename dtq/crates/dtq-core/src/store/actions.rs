@@ -271,7 +271,7 @@ impl fmt::Display for ActionOutcome {
             Self::KeyConflict(owner) => {
                 write!(
                     f,
-                    "not requeued: task {owner} holds one of its keys; for a unique key, requeue after that task has finished; \
+                    "not requeued: task {owner} owns one of its keys; for a unique key, requeue after that task has finished; \
                      if it has the same idempotency key, or waits behind this dead letter in an ordered group, it replaces \
                      this task, so discard the dead letter"
                 )

@@ -125,7 +125,7 @@ pub struct OverrideQuery {
 #[derive(Debug, Clone)]
 pub enum QueueChange {
     /// Pauses the queue, or resumes it if false. Resuming notifies the workers that wait for the queue, and releases the tasks
-    /// that [`Transition::RateLimited`] holds.
+    /// in a cooldown after [`Transition::RateLimited`].
     Paused(bool),
     /// Changes limits. Running tasks continue, even if they exceed a lower limit. Skipped tasks start as soon as a new limit
     /// permits them.

@@ -78,7 +78,7 @@ pub struct DeclaredLimits {
     pub batch_size: Option<u32>,
     /// The name under which the task and its aliases are counted together. It is the first of them in alphabetical order, so
     /// that the versions before and after a rename agree. They all get the strictest of their declared limits, and share
-    /// their holds, their recent starts and the overrides of operators, including those from before the rename.
+    /// their cooldowns, their recent starts and the overrides of operators, including those from before the rename.
     pub counted_as: Option<String>,
 }
 

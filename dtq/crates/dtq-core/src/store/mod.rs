@@ -6,7 +6,7 @@
 //!
 //! - Each call is one atomic transition in the store, or one per queue when a batch spans several queues.
 //! - Instants are on the store's clock. No decision compares them with the clock of a caller.
-//! - After the clock was set back, the next claim restarts the delays, leases and holds that began
+//! - After the clock was set back, the next claim restarts the delays, leases and cooldowns that began
 //!   in the future, and returns each active schedule as due.
 //! - The events of a transition are written in the same transition.
 //! - An unfinished task is never removed, trimmed or given an expiry time.
@@ -144,9 +144,22 @@ pub trait Store:
     async fn dedicated(&self) -> Result<Arc<dyn Store>>;
 }
 
+/// The implementation of a store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoreKind {
+    /// SQLite, in a file or in memory.
+    Sqlite,
+    /// Postgres.
+    Postgres,
+    /// Redis or Valkey, in any topology.
+    Redis,
+}
+
 /// Where a store is.
 #[derive(Debug)]
 pub struct StoreLocation {
+    /// The kind of store. It is known even if the store cannot be reached.
+    pub kind: StoreKind,
     /// The address as errors show it, without the password.
     pub address: String,
     /// A text that tells the store apart from others in the process, including those at the same address.
@@ -170,25 +183,27 @@ pub struct StoreInfo {
     pub settings: Vec<(&'static str, String)>,
 }
 
-/// A store setting that can lose tasks or needs attention, reported by [`Client::check`].
+/// A setting or a condition of the store that can lose tasks or delay them, reported by [`Client::check`].
 ///
 /// [`Client::check`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.check
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoreWarning {
-    /// The problem and its solution.
+    /// The problem.
     pub message: String,
+    /// What to do about it.
+    pub remedy: String,
 }
 
 impl StoreWarning {
     #[doc(hidden)]
-    pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into() }
+    pub fn new(message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { message: message.into(), remedy: remedy.into() }
     }
 }
 
 impl fmt::Display for StoreWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+        write!(f, "{}; {}", self.message, self.remedy)
     }
 }

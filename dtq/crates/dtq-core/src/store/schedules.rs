@@ -32,7 +32,7 @@ pub trait ScheduleStore: Send + Sync {
     /// ends as `cancelled`. The new task continues its attempt numbers and its time of failing, and gets at least one attempt.
     /// An earlier task that is still running is superseded when it settles with [`Transition::Retry`](super::Transition::Retry).
     /// A requeued task and a started workflow are never superseded. If such a previous task is `queued` instead, and waits
-    /// for a limit, a hold or a pause, the run is skipped, unless the schedule has changed since that task was enqueued.
+    /// for a limit, a cooldown or a pause, the run is skipped, unless the schedule has changed since that task was enqueued.
     async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome>;
 
     /// Returns a queue's schedules, sorted by name.

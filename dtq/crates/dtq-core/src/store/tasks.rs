@@ -101,7 +101,7 @@ pub trait TaskStore: Send + Sync {
     ///
     ///    A task counts towards the limits from its claim to the end of its attempt. A reclaimed task counts once. The
     ///    number of skipped and dropped tasks is bounded, too: for each priority by [`BATCH`] with a group, and as many without.
-    ///    A task need not be skipped if it had a group, a limit or a hold when it became ready.
+    ///    A task need not be skipped if it had a group, a limit or a cooldown when it became ready.
     /// 5. Removes duplicate entries, whose task is finished, unknown or queued under another entry. They are never
     ///    delivered. Event: `DuplicateAbsorbed`.
     ///
@@ -117,7 +117,7 @@ pub trait TaskStore: Send + Sync {
     /// its claim, such as for its batch. Changes nothing: the worker releases the tasks that may not start.
     ///
     /// A task may not start if its lease is not current, its cancellation was requested, or its time to live has ended.
-    /// The same applies if its queue or group is paused, its name or group is held, or any of them has a concurrency limit
+    /// The same applies if its queue or group is paused, its name or group is in a cooldown, or any of them has a concurrency limit
     /// of zero. Other limits and rates counted the task at its claim.
     async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>>;
 
@@ -429,10 +429,10 @@ pub enum Transition {
         failure: Failure,
     },
     /// `running` to `queued`, with the same attempt number. The record keeps the failure. Until `delay` has passed, no task of
-    /// the same group starts, or no task with this name if the task has no group. If they are held already, the later end counts.
+    /// the same group starts, or no task with this name if the task has no group. If a cooldown has already begun, the later end counts.
     /// Then the task is the first of its group and priority, or the first of all if it has no group. Event: `Released`.
     RateLimited {
-        /// How long they are held.
+        /// The length of the cooldown.
         delay: Duration,
         /// Why the attempt failed.
         failure: Failure,
@@ -457,8 +457,8 @@ pub enum Transition {
     ///
     /// The task waits as a suspect if [`Delivery::suspect`] is set, whether by the claim or by the worker.
     Release,
-    /// Like [`Transition::Release`], and the task gets this name. It stays a suspect if it was claimed as one. If it has a key or an
-    /// ordered group, the name must be one of its [aliases](Record::aliases). The two are then swapped, and it keeps both.
+    /// Like [`Transition::Release`], and the task gets this name. It stays a suspect if it was claimed as one. If it has aliases, a key
+    /// or an ordered group, the name must be one of its [aliases](Record::aliases). The two are then swapped, and it keeps both.
     Rename(String),
 }
 

@@ -27,7 +27,7 @@ pub enum EffectKind {
     /// A step, a detached task or an `on_failure` task was started after a failure, or at any time before a restart.
     /// A requeue does not undo it, and the workflow may run it again.
     Ran,
-    /// A restart does not run the task again while its earlier run holds its key.
+    /// A restart does not run the task again while its earlier run owns its key.
     Skipped,
     /// A workflow of the tree is still running, or a part of its history is gone, so its effects cannot be listed.
     Unknown,
@@ -64,7 +64,7 @@ impl fmt::Display for Effect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let consequence = match self.kind {
             EffectKind::Ran => "has already run and may run again; if it undid earlier steps, they stay undone",
-            EffectKind::Skipped => "will be skipped if its earlier run still holds its key",
+            EffectKind::Skipped => "will be skipped if its earlier run still owns its key",
             EffectKind::Unknown if self.task == Self::PARENT => {
                 return f.write_str("the record of its parent workflow is gone, so any compensation there is unknown");
             }

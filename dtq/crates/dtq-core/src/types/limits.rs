@@ -342,7 +342,7 @@ impl QueuedGroup {
     pub const LISTED: u32 = 20;
 }
 
-/// An ordered group that a dead letter blocks, see [`OnDeadLetter::Hold`](super::OnDeadLetter::Hold).
+/// An ordered group that a dead letter holds, see [`OnDeadLetter::Hold`](super::OnDeadLetter::Hold).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldGroup {
     /// The name of the task.
@@ -425,9 +425,9 @@ pub struct QueueLimits {
     /// The limits by task, ordered by name. A task without a limit is listed while tasks still wait because of its
     /// former limit.
     pub tasks: Vec<TaskLimit>,
-    /// The number of ordered groups that dead letters block.
+    /// The number of ordered groups that dead letters hold.
     pub held_group_count: u64,
-    /// The 20 of these groups that have been blocked longest, oldest first.
+    /// The 20 of these groups that have been held longest, oldest first.
     pub held_groups: Vec<HeldGroup>,
     /// The number of groups with an [override](GroupOverride), including the paused ones.
     pub overridden_group_count: u64,

@@ -68,7 +68,7 @@ impl SeriesSpan {
     }
 
     /// Returns the time that one point covers.
-    pub const fn step(self) -> Duration {
+    pub const fn interval(self) -> Duration {
         let minutes = match self {
             Self::Hour => 1,
             Self::EightHours => 5,
@@ -90,7 +90,7 @@ impl SeriesSpan {
 
     /// Returns the time that all points cover.
     pub const fn length(self) -> Duration {
-        self.step().saturating_mul(self.points() as u32)
+        self.interval().saturating_mul(self.points() as u32)
     }
 
     /// Returns the stored span that covers this one for a single task name. Stores keep fewer series for a name than
@@ -106,7 +106,7 @@ impl SeriesSpan {
     /// Returns the start of the interval that is `back` intervals before the current one.
     #[doc(hidden)]
     pub fn interval_start(self, now: Timestamp, back: usize) -> Timestamp {
-        let interval = self.step().as_millis() as i64;
+        let interval = self.interval().as_millis() as i64;
         Timestamp::from_millis((now.as_millis().div_euclid(interval) - back as i64) * interval)
     }
 }

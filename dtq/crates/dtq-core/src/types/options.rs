@@ -61,6 +61,7 @@ pub struct NewTask {
     /// The name of the task.
     pub task: String,
     /// Other names of the task, such as its former names. Its keys and its order apply to tasks with these names, too.
+    /// After a rollback, a worker runs it under the one that it knows.
     pub aliases: Vec<String>,
     /// The encoded arguments: a JSON object by argument name.
     pub payload: Bytes,
@@ -159,12 +160,6 @@ impl NewTask {
     pub fn expires_before_start(&self, now: Timestamp) -> bool {
         let Delay::At(at) = self.delay else { return false };
         self.policy.ttl.is_some_and(|ttl| at >= now.plus(ttl))
-    }
-
-    /// Returns true if the store needs the task's aliases.
-    #[doc(hidden)]
-    pub fn uses_aliases(&self) -> bool {
-        self.has_keys() || self.ordered.is_some()
     }
 
     /// Returns when the task becomes ready. A debounced task waits although its call has no delay.

@@ -44,7 +44,7 @@ impl RelayInfo {
 #[serde(default)]
 pub struct Backlog {
     /// The number of rows that wait for a relay or for the store.
-    pub waiting: u64,
+    pub pending: u64,
     /// The age of the oldest of these rows.
     pub oldest: Duration,
     /// The number of rows that could not be applied.
@@ -73,7 +73,7 @@ impl DatabaseProblem {
     pub fn new(message: String) -> Self {
         let remedy = table_remedy(&message).unwrap_or(
             "check that the database is reachable; give `app.outbox` its own small pool instead of the \
-             application's, and compare the tables with the output of the `outbox schema` command",
+             application's, and compare the tables with the output of the `store outbox-schema` command",
         );
         Self { message, remedy: remedy.to_owned(), _non_exhaustive: NonExhaustive }
     }
@@ -91,7 +91,7 @@ impl DatabaseProblem {
 /// Returns the remedy if a table is missing or forbidden. Drivers have no error codes in common, but the message then
 /// names the table.
 fn table_remedy(message: &str) -> Option<&'static str> {
-    let remedy = "create the tables that the `outbox schema` command prints, and grant the database user read and write access; \
+    let remedy = "create the tables that the `store outbox-schema` command prints, and grant the database user read and write access; \
                   if the store is in this Postgres database, use `in_transaction` and `complete_in` instead";
     if message.contains("dtq_outbox") || message.contains("dtq_inbox") { Some(remedy) } else { None }
 }
@@ -99,10 +99,10 @@ fn table_remedy(message: &str) -> Option<&'static str> {
 /// The same for the schema of a Postgres store.
 fn store_remedy(message: &str) -> Option<&'static str> {
     if message.contains("permission denied") {
-        Some("run `migrate --grant USER` as the owner of dtq's tables")
+        Some("run `store migrate --grant USER` as the owner of dtq's tables")
     } else if message.contains("does not exist") && !message.contains("prepared statement") {
         Some(
-            "check that DTQ_URL names this database, and run `migrate`; if the store must be elsewhere, enqueue with `via_outbox`",
+            "check that DTQ_URL names this database, and run `store migrate`; if the store must be elsewhere, enqueue with `via_outbox`",
         )
     } else {
         None

@@ -21,12 +21,6 @@ use super::timestamp::Timestamp;
 use super::worker::WorkerId;
 use super::workflow::StepKind;
 
-/// The text before the id in the message of [`ErrorKind::Superseded`].
-///
-/// This is a stored format: [`Record::superseded_by`] reads the successor's id from the message. Postgres
-/// (`transitions.sql`) and Redis (`attempt.lua`) write the same text.
-const SUPERSEDED_BY: &str = "superseded by task ";
-
 /// The kind of a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -186,12 +180,6 @@ impl Failure {
     /// The maximum length of a message in bytes. A truncated message ends with a mark.
     pub const MAX_MESSAGE: usize = 4096;
 
-    /// Returns the end of a task that another one has superseded.
-    #[doc(hidden)]
-    pub fn superseded(by: &TaskId) -> Self {
-        Self::new(ErrorKind::Superseded, format!("{SUPERSEDED_BY}{by}"))
-    }
-
     /// Creates a failure; a message that is too long is truncated.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: cut(message.into(), Self::MAX_MESSAGE), original: None }
@@ -253,6 +241,9 @@ pub struct Attempt {
     /// Why it did not succeed.
     #[serde(flatten)]
     pub failure: Failure,
+    /// The task that ran instead, if the kind is [`ErrorKind::Superseded`].
+    #[serde(skip)]
+    pub superseded_by: Option<TaskId>,
     #[doc(hidden)]
     #[serde(skip)]
     pub _non_exhaustive: NonExhaustive,
@@ -277,6 +268,8 @@ pub struct Record {
     pub status: Status,
     /// The current or last attempt. It is 1 before the task starts.
     pub attempt: u32,
+    /// How many attempts were lost with their worker, and count towards [`Policy::max_crashes`]. A requeue resets it.
+    pub crashes: u32,
     /// The priority.
     pub priority: Priority,
     /// The policy that it was stored with.
@@ -318,7 +311,7 @@ pub struct Record {
     pub idempotency_key: Option<String>,
     /// The unique key, whether the task still owns it or not.
     pub unique_key: Option<String>,
-    /// The other names under which an unfinished task has its keys, or its position in an ordered group.
+    /// The [other names](super::NewTask::aliases) that it was enqueued with.
     pub aliases: Vec<String>,
     /// The group, if the task has one.
     pub group: Option<String>,
@@ -346,6 +339,7 @@ impl fmt::Debug for Record {
             .field("task", &self.task)
             .field("status", &self.status)
             .field("attempt", &self.attempt)
+            .field("crashes", &self.crashes)
             .field("priority", &self.priority)
             .field("policy", &self.policy)
             .field("payload", &redacted_text(&self.payload))
@@ -400,11 +394,11 @@ impl Record {
 
     /// Returns the task that runs instead of this one, because it has a later call with the same unique key.
     pub fn superseded_by(&self) -> Option<TaskId> {
-        let failure = self.last_failure()?;
-        if self.status != Status::Cancelled || failure.kind != ErrorKind::Superseded {
+        // A requeued task keeps its attempts.
+        if self.status != Status::Cancelled {
             return None;
         }
-        failure.message.strip_prefix(SUPERSEDED_BY)?.parse().ok()
+        self.attempts.last()?.superseded_by.clone()
     }
 
     /// Returns the record of a queued task with default options and no arguments, as a test fixture.
@@ -414,6 +408,7 @@ impl Record {
             task: task.into(),
             status: Status::Queued,
             attempt: 1,
+            crashes: 0,
             priority: Priority::default(),
             policy: Policy::DEFAULT,
             payload: Bytes::from_static(b"{}"),

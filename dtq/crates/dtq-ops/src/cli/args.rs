@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use clap::{Arg, ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use dtq_runtime::environment::worker_settings::{SETTINGS, WorkerSetting};
 
-use super::commands::StoreCommand;
-use super::commands::completions::{Completions, named};
-use super::commands::outbox::OutboxCommand;
-use super::commands::schema::SchemaCommand;
+use super::commands::SessionCommand;
+use super::commands::completions::Completions;
+use super::commands::store::StoreCommand;
 use super::commands::tasks::Tasks;
+use super::help;
 use super::settings::variable;
 
 /// The help section for settings that only a worker reads.
@@ -18,26 +18,24 @@ const WORKER: &str = "Worker settings";
 /// The help section for settings that every command reads.
 const STORE: &str = "Store";
 
-/// The end of the help text.
-pub(super) const EXIT_CODES: &str = "\
-Flags override environment variables (DTQ_*), which override dtq.toml, which overrides the defaults.
+/// The end of `worker --help`.
+const WORKER_NOTES: &str = "\
+These flags also work without the word `worker`. They override environment
+variables (DTQ_*), which override dtq.toml, which overrides the defaults.
 The keys that encrypt secrets are read from DTQ_ENCRYPTION_KEYS.
 
 Exit codes:
   0    success
-  1    the store or a service failed, or the requested item does not exist;
-       `doctor` or `tasks --check` found a problem;
-       a confirmation was declined
-  2    an option, a setting or a task is invalid, or a confirmation
-       was needed without a terminal; nothing was done
+  1    the store or a service failed
+  2    an option, a setting or a task is invalid
   3    set-up failed
   4    the worker stopped and released unfinished tasks, or a signal
        stopped it before the end of --until-idle
-  130  a second signal ended the worker's shutdown early";
+  130  a second signal ended the shutdown early";
 
 /// The command line of a program with tasks.
 #[derive(Debug, Parser)]
-#[command(version = None, about = "Runs this program's tasks and manages their queues", after_help = EXIT_CODES)]
+#[command(version = None, mut_args(hide_worker_flag))]
 pub(super) struct ProgramArgs {
     #[command(subcommand)]
     pub(super) command: Option<Command>,
@@ -47,9 +45,14 @@ pub(super) struct ProgramArgs {
     pub(super) worker: WorkerArgs,
 }
 
+/// Hides a flag that only `worker --help` shows. The flags that every command accepts are global.
+fn hide_worker_flag(flag: Arg) -> Arg {
+    if flag.is_global_set() { flag } else { flag.hide(true) }
+}
+
 /// The command line of `dtq`: all commands that do not need the tasks of a program.
 #[derive(Debug, Parser)]
-#[command(name = "dtq", version, about = "Manages a dtq store: its queues, tasks and workers", after_help = EXIT_CODES)]
+#[command(name = "dtq", version)]
 #[command(mut_subcommand("worker", |command| command.hide(true)), mut_subcommand("tasks", |command| command.hide(true)))]
 pub(super) struct ToolArgs {
     #[command(subcommand)]
@@ -61,11 +64,12 @@ pub(super) struct ToolArgs {
 /// Options that select the store.
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct StoreArgs {
-    /// The store: sqlite:FILE, postgres://HOST/DB, redis://HOST:PORT/DB or unix:PATH [env: DTQ_URL] [default: sqlite:dtq.db]
-    #[arg(long, help_heading = STORE, global = true)]
+    /// The store: sqlite:FILE, postgres://... or redis://...
+    /// [env: DTQ_URL] [default: sqlite:dtq.db]
+    #[arg(long, help_heading = STORE, global = true, verbatim_doc_comment)]
     pub(super) url: Option<String>,
 
-    /// The settings file [env: DTQ_CONFIG] [default: dtq.toml, if there is one]
+    /// The settings file [env: DTQ_CONFIG] [default: dtq.toml]
     #[arg(long, value_name = "FILE", help_heading = STORE, global = true)]
     pub(super) config: Option<PathBuf>,
 }
@@ -96,6 +100,10 @@ pub(super) struct WorkerArgs {
     /// The log format, text or json [env: DTQ_LOG_FORMAT] [default: text]; RUST_LOG sets the level [default: info]
     #[arg(long, value_name = "FORMAT")]
     pub(super) log_format: Option<String>,
+
+    /// Copy a task's log lines from this level, such as warn, to its record [env: DTQ_TASK_LOG_LEVEL] [default: off]
+    #[arg(long, value_name = "LEVEL")]
+    pub(super) task_log_level: Option<String>,
 }
 
 impl WorkerArgs {
@@ -109,6 +117,7 @@ impl WorkerArgs {
             listen: self.listen.or(others.listen),
             label: self.label.or(others.label),
             log_format: self.log_format.or(others.log_format),
+            task_log_level: self.task_log_level.or(others.task_log_level),
         }
     }
 }
@@ -141,8 +150,14 @@ impl Args for ConfigArgs {
 
 impl FromArgMatches for ConfigArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let value = |name| Some((name, Vec::from_iter(matches.get_many::<String>(name)?.cloned()).join(",")));
-        Ok(Self(SETTINGS.iter().filter_map(|setting| value(setting.name)).collect()))
+        let mut flags = BTreeMap::new();
+        for setting in SETTINGS {
+            if let Some(values) = matches.get_many::<String>(setting.name) {
+                // A repeated flag becomes a comma-separated list, as in an environment variable.
+                flags.insert(setting.name, Vec::from_iter(values.cloned()).join(","));
+            }
+        }
+        Ok(Self(flags))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -153,6 +168,9 @@ impl FromArgMatches for ConfigArgs {
 /// Options of `serve`.
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct ServeArgs {
+    #[command(subcommand)]
+    pub(super) command: Option<ServeCommand>,
+
     /// The address to listen on [env: DTQ_LISTEN] [default: 127.0.0.1:8420]
     #[arg(long, value_name = "ADDRESS")]
     pub(super) listen: Option<String>,
@@ -160,6 +178,12 @@ pub(super) struct ServeArgs {
     /// A name to show in the dashboard header, such as production [env: DTQ_LABEL]
     #[arg(long, value_name = "TEXT")]
     pub(super) label: Option<String>,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum ServeCommand {
+    /// Create an API key for the dashboard and the HTTP API
+    Key(KeyArgs),
 }
 
 /// The key to create.
@@ -186,29 +210,25 @@ pub(super) struct KeyArgs {
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process has only one")]
 pub(super) enum Command {
-    /// Run the worker; this is the default command
+    /// Run a worker (the default); `worker --help` lists its flags
+    #[command(after_help = WORKER_NOTES)]
     Worker(WorkerArgs),
     /// List the registered tasks with their options
     Tasks(Tasks),
     #[command(flatten)]
-    Store(StoreCommand),
-    /// Serve the dashboard and the HTTP API without a worker
+    Session(SessionCommand),
+    /// Serve the dashboard and the HTTP API, or create an API key
     Serve(ServeArgs),
-    /// Create an API key for the dashboard and the HTTP API
-    Key(KeyArgs),
-    /// Set up an outbox, for transactions in a database that is not the store
+    /// Migrate or import a store, or print the tables of an outbox
     #[command(subcommand)]
-    Outbox(OutboxCommand),
-    #[command(flatten)]
-    Schema(SchemaCommand),
+    Store(StoreCommand),
     /// Print shell completions
     Completions(Completions),
 }
 
-/// Parses the arguments of the process. Prints the help or an error and exits, where necessary.
-pub(super) fn parse_as<A: CommandFactory + FromArgMatches>(program: &'static str) -> A {
-    let matches = named::<A>(program).get_matches();
-    A::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+/// Returns the definition of the command line for a program with this name.
+pub(super) fn command_line<A: CommandFactory>(program: &'static str) -> clap::Command {
+    help::with_sections(A::command().name(program).bin_name(program))
 }
 
 #[cfg(test)]
@@ -217,8 +237,8 @@ mod tests {
 
     #[test]
     fn both_command_lines_are_sound() {
-        named::<ProgramArgs>("app").debug_assert();
-        named::<ToolArgs>("dtq").debug_assert();
+        command_line::<ProgramArgs>("app").debug_assert();
+        command_line::<ToolArgs>("dtq").debug_assert();
     }
 
     #[test]

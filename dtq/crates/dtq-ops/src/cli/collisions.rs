@@ -17,13 +17,15 @@ pub(super) fn find<'a>(own: impl IntoIterator<Item = &'a Arg>, dtq: &Command) ->
 
 /// Returns a flag of `dtq` or of one of its subcommands that occurs in the program's part of a command line.
 pub(super) fn find_in_words(words: &[OsString], dtq: &Command) -> Option<String> {
-    let is_given = |flag: &String| {
-        words.iter().any(|word| match word.to_string_lossy().strip_prefix(flag) {
-            Some(rest) if flag.starts_with("--") => rest.is_empty() || rest.starts_with('='),
-            rest => rest.is_some(),
-        })
-    };
+    let is_given = |flag: &String| words.iter().any(|word| sets_flag(&word.to_string_lossy(), flag));
     all_arguments(dtq).into_iter().flat_map(spellings).find(is_given)
+}
+
+/// Returns true if `word` is the flag, alone or with a value, as in `--url`, `--url=x` or `-qx`.
+fn sets_flag(word: &str, flag: &str) -> bool {
+    let Some(rest) = word.strip_prefix(flag) else { return false };
+    let is_short = !flag.starts_with("--");
+    is_short || rest.is_empty() || rest.starts_with('=')
 }
 
 /// Returns all ways to set an argument, such as `--yes` and `-y`.

@@ -16,23 +16,26 @@ pub(super) struct Confirmation {
 impl Confirmation {
     /// Describes the action and asks for confirmation at a terminal. Without a terminal, `--yes` is required.
     pub(super) fn ask(&self, what: &str) -> CliResult {
+        if self.yes {
+            return Ok(());
+        }
         let stdin = std::io::stdin();
-        match (self.yes, stdin.is_terminal()) {
-            (true, _) => Ok(()),
-            (false, false) => Err(CliError::usage(format!(
+        if !stdin.is_terminal() {
+            return Err(CliError::usage(format!(
                 "{}\nNothing was done: there is no terminal to ask for confirmation. Use --yes to skip it",
                 escape_lines(what)
-            ))),
-            (false, true) => ask(what, &mut stdin.lock(), &mut std::io::stderr()),
+            )));
         }
+        ask(what, &mut stdin.lock(), &mut std::io::stderr())
     }
 }
 
 /// Asks the question. Every answer except yes means no.
-fn ask(what: &str, answers: &mut dyn BufRead, asks: &mut dyn Write) -> CliResult {
+fn ask(what: &str, input: &mut dyn BufRead, output: &mut dyn Write) -> CliResult {
+    write!(output, "{}\nContinue? [y/N] ", escape_lines(what)).map_err(CliError::failure)?;
+    output.flush().map_err(CliError::failure)?;
     let mut answer = String::new();
-    let asked = write!(asks, "{}\nContinue? [y/N] ", escape_lines(what)).and_then(|()| asks.flush());
-    asked.and_then(|()| answers.read_line(&mut answer)).map_err(CliError::failure)?;
+    input.read_line(&mut answer).map_err(CliError::failure)?;
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(CliError::failure("nothing was done")),

@@ -3,7 +3,7 @@
 use dtq_core::store::StoreError;
 use dtq_core::types::task_error::BoxError;
 
-/// Exit codes. They are stable for scripts and supervisors, and [`super::args::EXIT_CODES`] documents them.
+/// Exit codes. They are stable for scripts and supervisors, and docs/reference/configuration.md lists them.
 pub(super) mod exit {
     /// The store or the command failed, or a confirmation was declined.
     pub(in crate::cli) const FAILURE: u8 = 1;

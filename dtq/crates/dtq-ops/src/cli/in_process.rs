@@ -9,7 +9,7 @@ use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::Client;
 use dtq_runtime::worker::app::App;
 
-use super::commands::StoreCommand;
+use super::commands::SessionCommand;
 use super::commands::tasks::Tasks;
 use super::error::CliResult;
 use super::output::Output;
@@ -21,7 +21,7 @@ use super::session::Session;
 enum Command {
     Tasks(Tasks),
     #[command(flatten)]
-    Store(Box<StoreCommand>),
+    Session(Box<SessionCommand>),
 }
 
 /// Runs a command of a program with these tasks, and returns its standard output.
@@ -42,7 +42,7 @@ pub async fn run_command(client: &Client, app: &App, arguments: &[&str]) -> Resu
     let ended: CliResult = match command {
         Command::Tasks(tasks) if tasks.check => tasks.check(&mut session, &registry, &app.outboxes()).await,
         Command::Tasks(tasks) => tasks.list(&registry, &mut session.out),
-        Command::Store(command) => command.run(&mut session).await,
+        Command::Session(command) => command.run(&mut session).await,
     };
     match ended {
         Err(error) if !error.message.is_empty() => Err(error.message),

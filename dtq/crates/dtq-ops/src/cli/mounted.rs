@@ -10,12 +10,12 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use dtq_runtime::client::Client;
 use dtq_runtime::worker::app::App;
 
-use super::args::ProgramArgs;
-use super::commands::completions::named;
+use super::args::{ProgramArgs, command_line};
 use super::error::CliError;
 use super::set_up::{SetUpFn, SetUpResult};
-use super::{DEFAULT_CONNECT, Program, collisions, finish, run_program};
+use super::{DEFAULT_CONNECT, Program, collisions, finish, help, run_program};
 
+/// The argument that collects everything after the subcommand, for dtq to parse later.
 const WORDS: &str = "dtq-command";
 /// A hidden argument whose default is the name of the subcommand.
 const MOUNT: &str = "dtq-mount";
@@ -102,11 +102,11 @@ impl Cli {
                 Err(CliError::usage("`run_blocking` was called inside a Tokio runtime: await `run` instead")),
             );
         }
-        let mut command =
-            named::<ProgramArgs>(name).no_binary_name(true).mut_subcommand("completions", |command| command.hide(true));
+        let command = command_line::<ProgramArgs>(name).no_binary_name(true);
+        let mut command = help::with_sections(command.mut_subcommand("completions", |command| command.hide(true)));
         if let Some(client) = Client::of_process() {
             let store = &client.store().location().unique_name;
-            let help = format!("The store, which this program has set; any other is refused [default: {store}]");
+            let help = format!("The store that this program has set; others are refused\n[default: {store}]");
             command = command.mut_arg("url", |url| url.help(help));
         }
         let args = match command
@@ -143,7 +143,7 @@ impl TypedValueParser for CollisionCheck {
 
     fn parse_ref(&self, command: &Command, _: Option<&Arg>, mount: &OsStr) -> Result<String, clap::Error> {
         let mount = mount.to_string_lossy().into_owned();
-        match collisions::find(command.get_arguments(), &named::<ProgramArgs>("dtq")) {
+        match collisions::find(command.get_arguments(), &command_line::<ProgramArgs>("dtq")) {
             Some(name) => Err(collision(&name, &mount)),
             None => Ok(mount),
         }
@@ -154,9 +154,12 @@ impl TypedValueParser for CollisionCheck {
 /// parents unless they are global, so this reads the command line of the process.
 fn check_earlier_flags(mount: &str, words: &[OsString]) -> Result<(), clap::Error> {
     let all: Vec<_> = std::env::args_os().skip(1).collect();
-    // The program may have parsed another command line.
-    let own = all.strip_suffix(words).filter(|own| !words.is_empty() || own.iter().any(|word| word == mount));
-    match collisions::find_in_words(own.unwrap_or_default(), &named::<ProgramArgs>("dtq")) {
+    // The program may have parsed other arguments than those of the process. Then there is nothing to check.
+    let Some(earlier) = all.strip_suffix(words) else { return Ok(()) };
+    if words.is_empty() && !earlier.iter().any(|word| word == mount) {
+        return Ok(());
+    }
+    match collisions::find_in_words(earlier, &command_line::<ProgramArgs>("dtq")) {
         Some(name) => Err(collision(&name, mount)),
         None => Ok(()),
     }

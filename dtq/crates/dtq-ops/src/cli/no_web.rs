@@ -1,4 +1,4 @@
-//! Stands for `web.rs` in a program without the feature `web`.
+//! Replaces `web.rs` in a program without the `web` feature.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

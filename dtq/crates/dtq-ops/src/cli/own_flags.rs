@@ -26,6 +26,7 @@ pub struct NoFlags {}
 pub(super) struct OwnFlags(pub(super) fn(Command) -> Command);
 
 impl OwnFlags {
+    /// Returns a command that has only these flags.
     fn alone(self) -> Command {
         self.0(Command::new(""))
     }
@@ -33,9 +34,10 @@ impl OwnFlags {
     /// Adds the flags to the program and to its `worker` command. Other commands do not require them.
     pub(super) fn add_to(self, program: Command) -> CliResult<Command> {
         let own = self.alone();
-        if own.get_arguments().next().is_some() {
-            check_names(&own, program.clone())?;
+        if own.get_arguments().next().is_none() {
+            return Ok(program);
         }
+        check_names(&own, program.clone())?;
         let add = |command: Command| command.next_help_heading(None).args(own.get_arguments()).groups(own.get_groups());
         Ok(add(program).subcommand_negates_reqs(true).mut_subcommand("worker", add))
     }

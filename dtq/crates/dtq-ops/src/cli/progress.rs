@@ -78,7 +78,7 @@ mod tests {
         let work = async {
             progress.scanned.store(12_000, Ordering::Relaxed);
             progress.changed.store(300, Ordering::Relaxed);
-            // Each sleep gives the display a turn, however late the timers are.
+            // Each sleep lets the display refresh, however late the timers are.
             for _ in 0..40 {
                 tokio::time::sleep(QUIET_TIME / 20).await;
             }

@@ -18,6 +18,7 @@ pub(super) struct Session {
     pub(super) client: Client,
     pub(super) registry: Option<Registry>,
     pub(super) out: Output,
+    /// The queues that a listing could not read. [`Self::check_complete`] reports them after the output.
     pub(super) unavailable: Unavailable,
 }
 
@@ -27,7 +28,7 @@ impl Session {
         Ok(self.client.store().now().await?)
     }
 
-    /// Returns an error if one of these queues never held a task.
+    /// Returns an error if one of these queues has never had a task.
     pub(super) async fn check_queues_exist(&self, queues: &[QueueName]) -> CliResult {
         if queues.is_empty() {
             return Ok(());
@@ -54,14 +55,12 @@ impl Session {
         if lines.is_empty() { Ok(()) } else { Err(CliError::failure(lines.join("\n"))) }
     }
 
-    /// Prints a warning when a queue never held a task. The command continues, but the name may be misspelled.
+    /// Prints a warning when a queue has never had a task. The command continues, but the name may be misspelled.
     pub(super) async fn warn_about_queues(&self, named: &[QueueName]) -> CliResult {
         let Some(all) = self.client.queues_if_available().await? else { return Ok(()) };
         let known: Vec<_> = all.iter().map(QueueName::as_str).collect();
         for name in named.iter().filter(|name| !all.contains(name)) {
-            let suggestion =
-                suggest::nearest(name.as_str(), &known).map(|nearest| format!("; did you mean {nearest:?}?"));
-            note(&format!("no task has ever been enqueued in queue {name:?}{}", suggestion.unwrap_or_default()));
+            note(&format!("no task has ever been enqueued in queue {name:?}{}", did_you_mean(name.as_str(), &known)));
         }
         Ok(())
     }
@@ -72,8 +71,7 @@ impl Session {
         let own = self.registry.iter().flat_map(Registry::iter).map(|task| task.def.name);
         let known: Vec<_> = workers.iter().flat_map(|worker| &worker.tasks).map(String::as_str).chain(own).collect();
         if !known.is_empty() && !known.contains(&name) {
-            let suggestion = suggest::nearest(name, &known).map(|nearest| format!("; did you mean {nearest:?}?"));
-            note(&format!("no live worker has a task named {name:?}{}", suggestion.unwrap_or_default()));
+            note(&format!("no live worker has a task named {name:?}{}", did_you_mean(name, &known)));
         }
         Ok(())
     }
@@ -104,12 +102,22 @@ impl Session {
 
     /// Returns a client whose name in the audit log is `DTQ_ACTOR` or the user who is logged in.
     pub(super) fn client_with_actor(&self) -> Client {
-        let named = |name| std::env::var(name).ok().filter(|name: &String| !name.trim().is_empty());
-        let user = || ["USER", "LOGNAME", "USERNAME"].into_iter().find_map(named);
-        match named("DTQ_ACTOR").or_else(user) {
-            Some(actor) => self.client.acting_as(actor),
-            None => self.client.clone(),
+        for variable in ["DTQ_ACTOR", "USER", "LOGNAME", "USERNAME"] {
+            if let Ok(actor) = std::env::var(variable)
+                && !actor.trim().is_empty()
+            {
+                return self.client.acting_as(actor);
+            }
         }
+        self.client.clone()
+    }
+}
+
+/// Returns the end of a warning, such as `; did you mean "mail"?`. It is empty if no known name is similar.
+pub(super) fn did_you_mean(name: &str, known: &[&str]) -> String {
+    match suggest::nearest(name, known) {
+        Some(nearest) => format!("; did you mean {nearest:?}?"),
+        None => String::new(),
     }
 }
 

@@ -10,10 +10,12 @@ use dtq_runtime::environment::config_file::ConfigFile;
 use dtq_runtime::environment::connect::{default_url, named_config_file};
 use dtq_runtime::environment::worker_settings::{SETTINGS, WorkerSetting};
 use dtq_runtime::worker::WorkerConfig;
-use tracing::Dispatch;
+use dtq_runtime::{has_task_log_layer, task_log_layer};
 use tracing::level_filters::LevelFilter;
+use tracing::{Dispatch, Level};
 use tracing_log::{AsLog, LogTracer};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::{EnvFilter, Layer, Registry};
 
 use super::args::{StoreArgs, WorkerArgs};
 use super::log_escaping::{EscapedFields, EscapedJson};
@@ -44,33 +46,44 @@ impl Sources {
 
     /// Returns the store's URL. An empty URL counts as not set, so that the next source applies.
     pub(super) fn url(&self, args: &StoreArgs) -> Result<Setting<String>, String> {
-        let given = |url: &String| !url.is_empty();
-        let flag = args.url.clone().filter(given);
-        if flag.is_none()
-            && args.config.is_some()
-            && let Some(in_file) = self.in_file("url").filter(|found| given(&found.value))
-            && flag_or_variable("url", None)?.is_some_and(|other| given(&other.value) && other.value != in_file.value)
-        {
-            return Err(format!("DTQ_URL differs from the URL in {}: unset it, or choose with --url", in_file.source));
+        let is_set = |url: &Setting<String>| !url.value.is_empty();
+        let flag = args.url.clone().filter(|url| !url.is_empty());
+        let has_flag = flag.is_some();
+        let in_file = self.in_file("url").filter(is_set);
+
+        if let Some(url) = flag_or_variable("url", flag)?.filter(is_set) {
+            // With `--config staging.toml`, a forgotten DTQ_URL must not silently select another store.
+            if !has_flag
+                && args.config.is_some()
+                && let Some(in_file) = in_file
+                && in_file.value != url.value
+            {
+                return Err(format!(
+                    "DTQ_URL differs from the URL in {}: unset it, or choose with --url",
+                    in_file.source
+                ));
+            }
+            return Ok(url);
         }
-        let found = self.pick("url", flag)?.filter(|found| given(&found.value));
-        let found = found.or_else(|| self.in_file("url").filter(|found| given(&found.value)));
-        let default = || default_url().map(|value| Setting { value, source: "the default".into() });
-        found.map_or_else(default, Ok).map_err(|error| error.to_string())
+        if let Some(url) = in_file {
+            return Ok(url);
+        }
+        let value = default_url().map_err(|error| error.to_string())?;
+        Ok(Setting { value, source: "the default".into() })
     }
 
     /// Returns the URL of the client that the program has set. A setting with another URL is an error.
     pub(super) fn url_of(&self, client: &Client, args: &StoreArgs) -> Result<Setting<String>, String> {
-        let in_file = args.config.as_ref().and_then(|_| self.in_file("url"));
+        let in_file = if args.config.is_some() { self.in_file("url") } else { None };
         for Setting { value, source } in flag_or_variable("url", args.url.clone())?.into_iter().chain(in_file) {
             client.check_url(&value, &source).map_err(|error| error.to_string())?;
         }
         Ok(Setting { value: client.url().to_owned(), source: "this program".into() })
     }
 
-    /// Returns the settings of the HTTP API. Without an address, it gets the given one.
+    /// Returns the settings of the HTTP API. `default` is the address to use if none is set.
     ///
-    /// The address in the settings file is ignored without the feature, because programs may share the file.
+    /// The address in the settings file is ignored without the `web` feature, because programs may share the file.
     pub(super) fn web(
         &self,
         flag: Option<String>,
@@ -159,7 +172,8 @@ pub(super) struct Settings {
     pub(super) until_idle: bool,
     pub(super) ready_file: Option<Setting<PathBuf>>,
     pub(super) web: Option<WebSettings>,
-    json_logs: bool,
+    log_format: LogFormat,
+    task_log_level: Option<Level>,
 }
 
 impl Settings {
@@ -173,30 +187,57 @@ impl Settings {
         // An empty path counts as not set.
         let ready_file = sources.pick("ready-file", flags.ready_file)?;
         let ready_file = ready_file.filter(|found| !found.value.as_os_str().is_empty());
-        let json_logs = sources.pick("log-format", flags.log_format)?;
-        let json_logs = json_logs.map_or(Ok(false), |found| json("log-format", &found))?;
-        let web = Some(sources.web(flags.listen, flags.label, "")?).filter(|web| !web.listen.value.is_empty());
-        Ok(Self { worker, until_idle: flags.until_idle, ready_file, web, json_logs })
+        let log_format = match sources.pick("log-format", flags.log_format)? {
+            Some(found) => LogFormat::parse(&found)?,
+            None => LogFormat::Text,
+        };
+        let task_log_level = match sources.pick("task-log-level", flags.task_log_level)? {
+            Some(found) => level("task-log-level", &found)?,
+            None => None,
+        };
+        // A worker has no default address, so it serves HTTP only if one is set.
+        let web = sources.web(flags.listen, flags.label, "")?;
+        let web = if web.listen.value.is_empty() { None } else { Some(web) };
+        Ok(Self { worker, until_idle: flags.until_idle, ready_file, web, log_format, task_log_level })
     }
 
     /// Returns the `tracing` subscriber of the worker.
     pub(super) fn logging(&self) -> Dispatch {
-        logging(self.json_logs)
+        logging(self.log_format, self.task_log_level)
+    }
+
+    /// Warns if task logs were requested, but the program has installed a subscriber that does not write them.
+    pub(super) fn warn_if_task_log_is_missing(&self) {
+        if self.task_log_level.is_some() && !tracing::dispatcher::get_default(has_task_log_layer) {
+            tracing::warn!(
+                "task-log-level has no effect on the program's own subscriber: add `dtq::task_log_layer` to it"
+            );
+        }
     }
 }
 
-/// Returns a `tracing` subscriber that writes log lines to standard error, filtered by `RUST_LOG`.
-pub(super) fn logging(json: bool) -> Dispatch {
+/// Returns a `tracing` subscriber that writes log lines to standard error, filtered by `RUST_LOG`. With a
+/// `task_log_level`, it also writes to the logs of tasks.
+pub(super) fn logging(format: LogFormat, task_log_level: Option<Level>) -> Dispatch {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
     // Log lines of handlers show their task, whatever the filter says about dtq.
     let filter = match ATTEMPT_SPANS.parse() {
         Ok(spans) => filter.add_directive(spans),
         Err(_) => filter,
     };
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // Colours are only used on a terminal.
-    let builder = builder.with_ansi(std::io::stderr().is_terminal());
-    if json { builder.json().with_writer(|| EscapedJson).into() } else { builder.fmt_fields(EscapedFields).into() }
+    let output = tracing_subscriber::fmt::layer::<Registry>()
+        .with_ansi(std::io::stderr().is_terminal())
+        .log_internal_errors(true);
+    let output = match format {
+        LogFormat::Text => output.fmt_fields(EscapedFields).with_writer(std::io::stderr).boxed(),
+        LogFormat::Json => output.json().with_writer(|| EscapedJson).boxed(),
+    };
+    match task_log_level {
+        Some(level) => Registry::default().with(output.with_filter(filter)).with(task_log_layer(level)).into(),
+        // A filter on the whole subscriber is cheaper than one on a layer.
+        None => Registry::default().with(output).with(filter).into(),
+    }
 }
 
 /// Makes `logging` the global subscriber, and sends it the records of the `log` crate. A subscriber or a logger that the program
@@ -206,10 +247,29 @@ pub(super) fn install_logging(logging: Dispatch) {
     let _ = LogTracer::init_with_filter(LevelFilter::current().as_log());
 }
 
-fn json(name: &str, found: &Setting<String>) -> Result<bool, String> {
-    match found.value.as_str() {
-        "json" => Ok(true),
-        "text" => Ok(false),
-        other => Err(format!("{name} (from {}): {other:?} is neither text nor json", found.source)),
+#[derive(Debug, Clone, Copy)]
+pub(super) enum LogFormat {
+    Text,
+    Json,
+}
+
+impl LogFormat {
+    fn parse(found: &Setting<String>) -> Result<Self, String> {
+        match found.value.as_str() {
+            "text" => Ok(Self::Text),
+            "json" => Ok(Self::Json),
+            other => Err(format!("log-format (from {}): {other:?} is neither text nor json", found.source)),
+        }
+    }
+}
+
+/// Returns `None` for `off`, and for an empty value.
+fn level(name: &str, Setting { value, source }: &Setting<String>) -> Result<Option<Level>, String> {
+    if value.is_empty() {
+        return Ok(None);
+    }
+    match value.parse::<LevelFilter>() {
+        Ok(filter) => Ok(filter.into_level()),
+        Err(_) => Err(format!("{name} (from {source}): {value:?} is not off, error, warn, info, debug or trace")),
     }
 }

@@ -1,4 +1,4 @@
-//! The HTTP API of a worker, and the commands `serve` and `key`.
+//! The HTTP API of a worker, and the commands `serve` and `serve key`.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, OnceLock};
@@ -38,8 +38,7 @@ impl Web {
             Some(found) => Authenticator::Keys(read_keys(found)?),
             None if address.ip().is_loopback() => Authenticator::Loopback,
             None => {
-                let remedy =
-                    "listening on a non-loopback address requires an API key: create one with `key NAME --role read`";
+                let remedy = "listening on a non-loopback address requires an API key: create one with `serve key NAME --role read`";
                 return Err(invalid(&format!("{address}: {remedy}, and add it to dtq.toml or DTQ_KEYS")));
             }
         };
@@ -54,7 +53,7 @@ impl Web {
         self.address
     }
 
-    /// Starts the server of a worker, which can be observed later.
+    /// Starts the server of a worker. The caller sets `worker` once the worker has started.
     pub(super) fn start(self, client: Client, worker: Arc<OnceLock<Observed>>) -> CliResult<Server> {
         Server::start(
             self.listener,
@@ -102,7 +101,7 @@ fn read_keys(found: &Setting<Vec<String>>) -> CliResult<Vec<Key>> {
     found.value.iter().enumerate().map(read).collect()
 }
 
-/// Runs the command `key`: prints a new key, and the settings that permit it.
+/// Runs the command `serve key`: prints a new key, and the settings that permit it.
 pub(super) fn create_key(args: &KeyArgs) -> CliResult {
     if args.name.is_empty() || args.name.contains([',', '=', '"', '\\', '\n']) {
         return Err(CliError::usage(format!(

@@ -8,7 +8,7 @@ use dtq_core::internal::boxed;
 use dtq_runtime::client::Client;
 use dtq_runtime::environment::signals::Signals;
 use dtq_runtime::worker::app::App;
-use dtq_runtime::worker::{RunningWorker, ShutdownReport, Worker};
+use dtq_runtime::worker::{RunningWorker, Worker};
 use tokio::runtime::{Builder, Runtime};
 
 use super::error::{CliError, CliResult, exit};
@@ -50,12 +50,14 @@ fn work(
     client.set_for_process();
     let observed = Arc::new(OnceLock::new());
     let address = web.as_ref().map(Web::address);
-    // It answers probes from the set-up until the worker has stopped.
+    // The server answers probes during the set-up, and until the worker has stopped.
     let _server = web.map(|web| web.start(client.clone(), observed.clone())).transpose()?;
     let mut app = App::new();
     // What set-up returned, such as an error reporter, is dropped after the worker, and may need the runtime.
     let _runtime = handlers.enter();
-    let _kept = handlers.block_on(set_up::run(set_up(&mut app), settings.logging())).map_err(CliError::set_up)?;
+    let _set_up_value =
+        handlers.block_on(set_up::run(set_up(&mut app), settings.logging())).map_err(CliError::set_up)?;
+    settings.warn_if_task_log_is_missing();
     if let Some(address) = address {
         tracing::info!("dashboard and HTTP API on http://{address}/");
     }
@@ -101,19 +103,23 @@ async fn run_and_stop(running: RunningWorker, mut signals: Signals, until_idle: 
         () = running.idle(), if until_idle => false,
     };
     systemd::stopping();
-    let second = async {
+    let second_signal = async {
         // A signal to a process and its group arrives twice and must count once.
         tokio::time::sleep(SIGNAL_DEBOUNCE).await;
         // A new listener ignores the signals that have arrived by now.
         Signals::listen().unwrap_or(signals).next().await;
     };
     tokio::select! {
-        stopped = boxed(running.stop()) => match stopped {
-            ShutdownReport { service_failed: true, .. } => exit::FAILURE,
-            ShutdownReport { drained: true, .. } if !is_cut_short => 0,
-            ShutdownReport { .. } => exit::NOT_DRAINED,
-        },
-        () = second => {
+        report = boxed(running.stop()) => {
+            if report.service_failed {
+                exit::FAILURE
+            } else if !report.drained || is_cut_short {
+                exit::NOT_DRAINED
+            } else {
+                0
+            }
+        }
+        () = second_signal => {
             tracing::warn!("second signal: exiting at once; other workers reclaim unfinished tasks when their leases expire");
             exit::INTERRUPTED
         }

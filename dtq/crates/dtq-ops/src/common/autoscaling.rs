@@ -29,7 +29,7 @@ pub(crate) fn desired_slots(
     let slots = stats.running + for_ready_tasks(stats.queued, limits, groups, minutes);
     let slots = limits.concurrency.map_or(slots, |limit| slots.min(limit.into())).max(stats.running);
     let needs_worker = stats.queued > groups.stopped() || next_due.is_some_and(|due| due <= LOOKAHEAD);
-    slots.max(needs_worker.into())
+    if needs_worker { slots.max(1) } else { slots }
 }
 
 fn for_ready_tasks(ready: u64, limits: &QueueLimits, groups: &GroupBacklogs, minutes: &[SeriesPoint]) -> u64 {

@@ -22,7 +22,7 @@ pub(crate) async fn page(
     let mut page = queue.group_overrides(after, limit.saturating_add(1)).await?;
     let has_more = page.len() > limit;
     page.truncate(limit);
-    let next = page.last().filter(|_| has_more).map(|last| last.group.clone());
+    let next = if has_more { page.last().map(|last| last.group.clone()) } else { None };
     Ok((page, next))
 }
 
@@ -34,7 +34,10 @@ pub(crate) async fn override_of(queue: &Queue, group: &str) -> Result<GroupOverr
 
 /// Returns true if a task is queued in a paused group.
 pub(crate) async fn is_in_paused_group(client: &Client, task: &Record) -> Result<bool, StoreError> {
-    let Some(group) = task.group.as_ref().filter(|_| task.status == Status::Queued) else { return Ok(false) };
+    if task.status != Status::Queued {
+        return Ok(false);
+    }
+    let Some(group) = &task.group else { return Ok(false) };
     match override_of(&client.queue(task.id.queue()), group).await {
         // A group with such a name cannot be paused.
         Err(StoreError::InvalidGroup { .. }) => Ok(false),
@@ -71,14 +74,19 @@ fn with_reset(mut changes: LimitChanges, own: GroupOverride) -> LimitChanges {
 
 /// Returns the number of queued tasks in a group, or `None` if the lists in `limits` are too short to tell.
 pub(crate) fn queued_in(limits: &QueueLimits, group: &str) -> Option<u64> {
-    let of_task = |task: &TaskLimit| match task.busiest_groups.iter().find(|listed| listed.group == group) {
-        Some(listed) => Some(listed.queued),
-        None => (task.busiest_groups.len() < LISTED).then_some(0),
-    };
-    match limits.paused_groups.iter().find(|paused| paused.group == group) {
-        Some(paused) => Some(paused.queued),
-        None => limits.tasks.iter().map(of_task).sum(),
+    if let Some(paused) = limits.paused_groups.iter().find(|paused| paused.group == group) {
+        return Some(paused.queued);
     }
+    let mut queued = 0;
+    for task in &limits.tasks {
+        if let Some(listed) = task.busiest_groups.iter().find(|listed| listed.group == group) {
+            queued += listed.queued;
+        } else if task.busiest_groups.len() >= LISTED {
+            // The list is full, so the group may have tasks without being in it.
+            return None;
+        }
+    }
+    Some(queued)
 }
 
 /// Returns the 20 groups with the most queued tasks of one name, largest first.
@@ -107,6 +115,7 @@ pub(crate) struct LimitedGroup {
 impl GroupBacklogs {
     pub(crate) async fn read(queue: &Queue, limits: &QueueLimits) -> Result<Self, StoreError> {
         let mut backlogs = Self { paused: limits.paused_groups.clone(), limited: Vec::new() };
+        // If all overridden groups are among the listed paused ones, there is nothing more to read.
         if limits.overridden_group_count == backlogs.paused.len() as u64 {
             return Ok(backlogs);
         }
@@ -144,7 +153,7 @@ impl GroupBacklogs {
     }
 
     /// Returns the number of tasks that an operator has stopped or slowed down.
-    pub(crate) fn held_back(&self) -> u64 {
+    pub(crate) fn restricted(&self) -> u64 {
         self.paused_or(LimitedGroup::is_slowed)
     }
 

@@ -41,7 +41,7 @@ pub(crate) struct Overview {
     pub(crate) latency: Duration,
     /// Sorted by name.
     pub(crate) queues: Vec<QueueState>,
-    /// The queues whose data is damaged. They are not in `queues`.
+    /// The queues whose data is damaged, or whose cluster node is down. They are not in `queues`.
     pub(crate) unreadable: Vec<(QueueName, StoreError)>,
     /// Set if the node with the lists of queues and workers is down. There are then no workers, relays and versions, and the other
     /// queues of that node are missing.
@@ -77,6 +77,7 @@ pub(crate) struct QueueState {
     pub(crate) retrying_workflows: RetryingWorkflows,
 }
 
+/// The time that the counts cover, and the attempts of each task name.
 type TaskCounts = (Duration, BTreeMap<String, AttemptCounts>);
 
 impl QueueState {
@@ -123,13 +124,14 @@ impl Overview {
                 CheckDepth::Light => (200 / names.len().max(1)).clamp(1, 100),
             },
         };
-        // On a cluster, the outage of a queue does not hide the others.
+        // An outage of the whole store becomes the outer error, which ends the reads. Damaged data and the outage of one cluster
+        // node stay in the inner result, so that they do not hide the other queues.
         let is_outage = |error: &StoreError| error.is_transient() && !client.is_node_outage(error);
-        let keep = |state| match state {
+        let split_errors = |state| match state {
             Err(error) if is_outage(&error) => Err(error),
             state => Ok(state),
         };
-        let states = read_each(&names, |name| overview.read_queue(client, name).map(keep)).await;
+        let states = read_each(&names, |name| overview.read_queue(client, name).map(split_errors)).await;
         for (name, state) in names.into_iter().zip(states) {
             match state? {
                 Ok(state) => overview.queues.push(state),
@@ -194,7 +196,7 @@ impl Overview {
     /// relay has counted its rows.
     pub(crate) fn backlog(&self) -> Option<Backlog> {
         let largest = |one: Backlog, other: Backlog| Backlog {
-            waiting: one.waiting.max(other.waiting),
+            pending: one.pending.max(other.pending),
             oldest: one.oldest.max(other.oldest),
             failing: one.failing.max(other.failing),
             last_error: if one.failing >= other.failing { one.last_error } else { other.last_error },
@@ -203,18 +205,20 @@ impl Overview {
         self.relays.iter().filter_map(|relay| relay.backlog.clone()).reduce(largest)
     }
 
-    /// Describes the relays and their backlog, such as `2 relays, 5 rows waiting, 0 failing`.
+    /// Describes the relays and their backlog, such as `2 relays, 5 rows pending, 0 failing`.
     pub(crate) fn outbox_summary(&self) -> String {
         let relays = count(self.relays.len() as u64, "relay");
-        let Some(Backlog { waiting, oldest, failing, .. }) = self.backlog() else { return relays };
-        let oldest = if waiting > 0 { format!(" for up to {}", duration(oldest)) } else { String::new() };
-        format!("{relays}, {} waiting{oldest}, {} failing", count(waiting, "row"), number(failing))
+        let Some(Backlog { pending, oldest, failing, .. }) = self.backlog() else { return relays };
+        let oldest = if pending > 0 { format!(" for up to {}", duration(oldest)) } else { String::new() };
+        format!("{relays}, {} pending{oldest}, {} failing", count(pending, "row"), number(failing))
     }
 
     /// Returns the bytes of memory that the store uses, and its limit, if it has one.
     pub(crate) fn memory(&self) -> Option<(u64, u64)> {
         let setting = |name| self.store.settings.iter().find(|(key, _)| *key == name)?.1.parse::<u64>().ok();
-        setting("used_memory").zip(setting("maxmemory").filter(|limit| *limit > 0))
+        let used = setting("used_memory")?;
+        let limit = setting("maxmemory")?;
+        if limit > 0 { Some((used, limit)) } else { None }
     }
 }
 

@@ -44,7 +44,7 @@ pub(crate) fn waits_for_worker(workers: &[WorkerInfo], task: &TaskSummary) -> bo
     !task.status.is_terminal() && is_unknown(workers, task.id.queue(), &task.task)
 }
 
-/// Returns the unknown tasks among the next `most` tasks of a queue, by name.
+/// Returns the unknown tasks among the next `limit` tasks of a queue, by name.
 pub(crate) async fn find(
     client: &Client,
     queue: &QueueName,
@@ -53,6 +53,7 @@ pub(crate) async fn find(
     limit: usize,
 ) -> Result<Vec<UnknownTasks>, StoreError> {
     // Skips the listing when no worker reads the queue, or when one does not report its task names.
+    // No task has an empty name, so `is_unknown` is false for it only in those two cases.
     if stats.unfinished() == stats.running || !is_unknown(workers, queue, "") {
         return Ok(Vec::new());
     }
@@ -65,7 +66,9 @@ fn by_name(tasks: impl Iterator<Item = TaskSummary>) -> Vec<UnknownTasks> {
     for TaskSummary { task, enqueued_at, is_step, .. } in tasks {
         let tasks = names.entry(task.clone()).or_insert(UnknownTasks { task, count: 0, steps: 0, oldest: enqueued_at });
         tasks.count += 1;
-        tasks.steps += usize::from(is_step);
+        if is_step {
+            tasks.steps += 1;
+        }
         tasks.oldest = tasks.oldest.min(enqueued_at);
     }
     names.into_values().collect()

@@ -48,7 +48,7 @@ impl RetryingWorkflows {
     }
 }
 
-/// Describes the tasks of a step with many, such as `40 of 50 tasks ended, 2 without success`.
+/// Describes the tasks of a step with many, such as `40 of 50 tasks ended, 2 unsuccessful`.
 pub(crate) fn task_counts(event: &HistoryEvent) -> Option<String> {
     if !event.kind.is_step() || event.tasks == 1 {
         return None;

@@ -53,7 +53,7 @@ pub(super) async fn find(
     {
         let evidence = VersionEvidence::read(client, overview, &cause.examples, Some(&cause.error)).await?;
         // The counts may reach further back than the examples. They give the start only to within one point of the chart.
-        let latest_start = start.plus(span_since(start, overview.now()).step());
+        let latest_start = start.plus(span_since(start, overview.now()).interval());
         if let Some(version) = evidence.began_by(latest_start).suspect(client, overview).await? {
             let workers = overview.workers.iter().filter(|worker| worker.version == version.name).count();
             let predicate = if workers == 0 {
@@ -70,7 +70,7 @@ pub(super) async fn find(
         }
     }
 
-    // An action within the first step of an incident is more likely a response.
+    // An action within the first interval of an incident is more likely a response.
     let actions = client.queue(&queue.name).audit(None, MAX_SCAN).await?.into_iter();
     let before = actions.filter(|entry| entry.at < start && start.since(entry.at) <= WINDOW);
     Ok(before.max_by_key(|entry| entry.at).map(|entry| Change {
@@ -168,7 +168,7 @@ async fn has_worked_for_a_minute(
     before: Timestamp,
 ) -> Result<bool, StoreError> {
     let queue = task.id.queue();
-    let minute = SeriesSpan::Hour.step();
+    let minute = SeriesSpan::Hour.interval();
     if before.since(version.since) < minute || overview.workers_of(queue).any(|worker| worker.version != version.name) {
         return Ok(false);
     }

@@ -77,17 +77,13 @@ pub(crate) async fn report(client: &Client, registry: Option<&Registry>, program
         }
         Err(error) => error,
     };
-    match error {
+    let remedy = diagnostics::store::remedy(client.store().location(), &error);
+    let message = match error {
         // The server is loading its data, for example.
-        StoreError::Refused { detail, remedy, .. } => {
-            let message = format!("The store rejects all calls: {detail}");
-            vec![CheckResult::problem("store", message, remedy.trim_start_matches("; "))]
-        }
-        error => {
-            let remedy = "check the server and the URL; all other checks were skipped";
-            vec![CheckResult::problem("store", error.to_string(), remedy)]
-        }
-    }
+        StoreError::Refused { detail, .. } => format!("The store rejects all calls: {detail}"),
+        error => error.to_string(),
+    };
+    vec![CheckResult::problem("store", message, remedy), CheckResult::note("store", "all other checks were skipped")]
 }
 
 async fn check_all(
@@ -107,14 +103,7 @@ async fn check_all(
 
     let failures = Failures::read(client, &overview).await?;
     let findings = diagnostics::find(client, &overview, &failures).await?;
-    results.push(match workers.len() {
-        0 if diagnostics::rejects_all_writes(&findings) => {
-            CheckResult::note("workers", "unknown, because the store rejects worker heartbeats")
-        }
-        0 if overview.fleet_error.is_some() => CheckResult::note("workers", "the list of workers cannot be read"),
-        0 => CheckResult::note("workers", "no live workers"),
-        count => CheckResult::ok("workers", format!("{count} alive")),
-    });
+    results.push(live_workers(&overview, &findings));
     results.extend(workers.iter().filter_map(hanging));
     results.extend(busy_threads(workers, queues));
     // A store that joins the application's transactions rarely has an outbox.
@@ -134,17 +123,30 @@ async fn check_all(
         .iter()
         .filter(|queue| findings.iter().all(|finding| finding.queue.as_ref() != Some(&queue.name)))
         .count();
-    results.extend((healthy > 0).then(|| CheckResult::ok("queues", format!("{healthy} healthy"))));
+    if healthy > 0 {
+        results.push(CheckResult::ok("queues", format!("{healthy} healthy")));
+    }
     results.extend(recovery::find(client, &overview).await.into_iter().map(|text| CheckResult::ok("tasks", text)));
     results.extend(registry.and_then(|registry| undeployed(registry, workers)));
     Ok(results)
 }
 
+fn live_workers(overview: &Overview, findings: &[Finding]) -> CheckResult {
+    if !overview.workers.is_empty() {
+        CheckResult::ok("workers", format!("{} alive", overview.workers.len()))
+    } else if diagnostics::rejects_all_writes(findings) {
+        CheckResult::note("workers", "unknown, because the store rejects worker heartbeats")
+    } else if overview.fleet_error.is_some() {
+        CheckResult::note("workers", "the list of workers cannot be read")
+    } else {
+        CheckResult::note("workers", "no live workers")
+    }
+}
+
 fn problem(finding: &Finding, program: &str) -> CheckResult {
     let check = match finding.kind {
-        Kind::RejectedWrites => "writes",
-        Kind::Unavailable | Kind::Unreadable | Kind::Memory => "store",
-        Kind::Settings => "settings",
+        Kind::RejectedWrites | Kind::DeniedWrites => "writes",
+        Kind::Unavailable | Kind::Unreadable | Kind::Unusable | Kind::Memory | Kind::StoreWarning => "store",
         Kind::NoWorker | Kind::Failing | Kind::Full | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => {
             "queues"
         }
@@ -174,27 +176,27 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
 fn paused_groups(queue: &QueueState, program: &str) -> Option<CheckResult> {
     let QueueState { name, limits, .. } = queue;
     let paused = limits.paused_group_count;
-    (paused > 0).then(|| {
-        let message = format!("{paused} paused in queue {name:?}: run `{program} queue overrides {name}` for details");
-        CheckResult::note("groups", message)
-    })
+    if paused == 0 {
+        return None;
+    }
+    let message = format!("{paused} paused in queue {name:?}: run `{program} queue overrides {name}` for details");
+    Some(CheckResult::note("groups", message))
 }
 
 /// Compares the clocks of the store and of this machine. Only log lines use the clock of this machine.
+///
+/// `store_time` was read up to `elapsed` before `local_time`, so it may be that much behind.
 fn clock(store_time: Timestamp, local_time: Timestamp, elapsed: Duration) -> CheckResult {
     let ahead = store_time.since(local_time);
     let behind = local_time.since(store_time).saturating_sub(elapsed);
-    match ahead.max(behind) {
-        skew if skew <= MAX_CLOCK_SKEW => CheckResult::ok("clock", "the store's clock matches the local clock"),
-        skew => CheckResult::note(
-            "clock",
-            format!(
-                "the store's clock is {} {} the local clock; this only affects log timestamps",
-                span(skew),
-                if ahead > behind { "ahead of" } else { "behind" }
-            ),
-        ),
+    let skew = ahead.max(behind);
+    if skew <= MAX_CLOCK_SKEW {
+        return CheckResult::ok("clock", "the store's clock matches the local clock");
     }
+    let skew = span(skew);
+    let direction = if ahead > behind { "ahead of" } else { "behind" };
+    let message = format!("the store's clock is {skew} {direction} the local clock; this only affects log timestamps");
+    CheckResult::note("clock", message)
 }
 
 fn relays(overview: &Overview, findings: &[Finding]) -> Option<CheckResult> {
@@ -214,18 +216,19 @@ fn relays(overview: &Overview, findings: &[Finding]) -> Option<CheckResult> {
 
 fn settings(store: &StoreInfo) -> Option<CheckResult> {
     let settings: Vec<_> = store.settings.iter().map(|(name, value)| format!("{name} {value}")).collect();
-    (!settings.is_empty()).then(|| CheckResult::ok("settings", settings.join(", ")))
+    if settings.is_empty() { None } else { Some(CheckResult::ok("settings", settings.join(", "))) }
 }
 
-/// Reports a worker with some slots that are blocked by hanging functions.
+/// Reports a worker with some slots that are blocked by hanging functions. If all are blocked, it has a finding instead.
 fn hanging(worker: &WorkerInfo) -> Option<CheckResult> {
     let WorkerInfo { id, hanging, concurrency, .. } = worker;
-    (1..*concurrency).contains(hanging).then(|| {
-        let are = if *hanging == 1 { "is" } else { "are" };
-        let by = "task functions that kept running after their attempt ended; the worker's log names them; \
+    if *hanging == 0 || hanging >= concurrency {
+        return None;
+    }
+    let are = if *hanging == 1 { "is" } else { "are" };
+    let by = "task functions that kept running after their attempt ended; the worker's log names them; \
                   any task that shares a unique key or a concurrency limit of 1 with them must wait";
-        CheckResult::note("workers", format!("{hanging} of {concurrency} slots of worker {id} {are} blocked by {by}"))
-    })
+    Some(CheckResult::note("workers", format!("{hanging} of {concurrency} slots of worker {id} {are} blocked by {by}")))
 }
 
 /// Reports the workers whose queued tasks may be waiting for a thread.
@@ -235,11 +238,12 @@ fn busy_threads(workers: &[WorkerInfo], queues: &[QueueState]) -> Option<CheckRe
         worker.lacks_threads() && queues.iter().filter(has_work).any(|queue| worker.queues.contains(&queue.name))
     };
     let affected = workers.iter().filter(is_affected).count();
-    (affected > 0).then(|| {
-        let workers = count_are(affected as u64, "worker");
-        let advice = "raise --threads if they mostly wait for I/O";
-        CheckResult::note("workers", format!("{workers} out of threads for functions that are not async; {advice}"))
-    })
+    if affected == 0 {
+        return None;
+    }
+    let workers = count_are(affected as u64, "worker");
+    let advice = "raise --threads if they mostly wait for I/O";
+    Some(CheckResult::note("workers", format!("{workers} out of threads for functions that are not async; {advice}")))
 }
 
 /// Reports tasks of this program that no live worker has, if workers report their tasks.
@@ -247,12 +251,13 @@ fn undeployed(registry: &Registry, workers: &[WorkerInfo]) -> Option<CheckResult
     let known: BTreeSet<&str> = workers.iter().flat_map(|worker| &worker.tasks).map(String::as_str).collect();
     let own = registry.iter().map(|task| task.def.name);
     let missing: Vec<_> = own.filter(|name| !known.contains(name)).collect();
-    (!known.is_empty() && !missing.is_empty()).then(|| {
-        CheckResult::note(
-            "tasks",
-            format!("this program has tasks that no live worker can run: {}", missing.join(", ")),
-        )
-    })
+    if known.is_empty() || missing.is_empty() {
+        return None;
+    }
+    Some(CheckResult::note(
+        "tasks",
+        format!("this program has tasks that no live worker can run: {}", missing.join(", ")),
+    ))
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ fn stopped(queue: &QueueState, LimitedGroup { own, task, queued, .. }: &LimitedG
     let headline = format!("The concurrency limit of the group {:?} is 0 for {task} in {}.", own.group, queue.name);
     Finding {
         group: Some(own.group.clone()),
-        task: own.task_concurrency.contains_key(task).then(|| task.clone()),
+        task: if own.task_concurrency.contains_key(task) { Some(task.clone()) } else { None },
         ..Finding::new(Kind::StoppedGroup, headline, still_queued(*queued))
     }
 }

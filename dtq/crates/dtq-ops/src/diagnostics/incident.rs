@@ -1,4 +1,9 @@
 //! Finds out when a queue began to fail, with which error, and what changed before.
+//!
+//! The times come from the queue's time series, in which each point counts the attempts of one interval. The search finds the
+//! latest five minutes with many failures, and walks back through the failing points before them. If it reaches the beginning
+//! of the series, it continues in a longer and coarser one. The series has no error messages, so the cause comes from a sample
+//! of dead letters and retries.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,7 +26,7 @@ const WINDOW: Duration = Duration::from_secs(5 * 60);
 pub(super) const MIN_FAILURES: u64 = 5;
 pub(super) const MIN_FAILURE_PERCENT: u64 = 20;
 
-/// So many successes end an incident early, after a whole minute with few failures.
+/// This many successes end an incident early, after a whole minute with few failures.
 const MIN_RECOVERY_SUCCESSES: u64 = 10;
 
 /// A longer time with few failures ends an incident.
@@ -103,7 +108,7 @@ struct FailedTask {
     pattern: String,
 }
 
-/// Returns the incident that lasts, or one of the last 8 hours that left dead letters, here or among workflows.
+/// Returns the ongoing incident, or one of the last 8 hours that left dead letters, here or among workflows.
 pub(super) async fn find(
     client: &Client,
     overview: &Overview,
@@ -122,7 +127,9 @@ pub(super) async fn find(
         MAX_SCAN => many_dead_letters(&queue, state, from, &counts).await?,
         all => all as u64,
     };
-    letters.retain(|letter| is_ongoing || letter.finished_at <= Some(end.plus(WINDOW)));
+    if !is_ongoing {
+        letters.retain(|letter| letter.finished_at <= Some(end.plus(WINDOW)));
+    }
     let workflows = FailedWorkflows::because_of(failed_workflows, &state.name, None, from);
     if !is_ongoing && letters.is_empty() && workflows.is_none() {
         return Ok(None);
@@ -133,7 +140,7 @@ pub(super) async fn find(
     let is_blocked_workflows = 2 * blocked > failed.len();
     let cause = cause(&failed).or_else(|| workflows.as_ref().map(FailedWorkflows::cause));
     let change = change::find(client, overview, state, start, cause.as_ref()).await?;
-    let end = Some(end.min(overview.now())).filter(|_| !is_ongoing);
+    let end = if is_ongoing { None } else { Some(end.min(overview.now())) };
     let age = overview.now().since(from);
     let failures = counts.failures();
     Ok(Some(Incident {
@@ -150,11 +157,11 @@ pub(super) async fn find(
     }))
 }
 
-/// Returns true if tasks have failed often, and all of those have recovered.
+/// Returns true if all task names with `MIN_FAILURES` have recovered. If no name has that many, checks those with the most.
 async fn is_repaired(client: &Client, state: &QueueState, now: Timestamp) -> Result<bool, StoreError> {
     let (_, tasks) = state.task_counts(client).await?;
-    let often = tasks.values().map(AttemptCounts::failures).max().unwrap_or(0).clamp(1, MIN_FAILURES);
-    let mut failing = tasks.values().filter(|counts| counts.failures() >= often).peekable();
+    let threshold = tasks.values().map(AttemptCounts::failures).max().unwrap_or(0).clamp(1, MIN_FAILURES);
+    let mut failing = tasks.values().filter(|counts| counts.failures() >= threshold).peekable();
     Ok(failing.peek().is_some() && failing.all(|counts| has_recovered(counts, state, now)))
 }
 
@@ -203,16 +210,17 @@ struct Period {
 
 impl Period {
     fn latest(points: &[SeriesPoint], span: SeriesSpan, deployments: &[Timestamp]) -> Option<Self> {
-        let (first, last) = latest_run(points, span.step(), deployments)?.into_inner();
+        let (first, last) = latest_run(points, span.interval(), deployments)?.into_inner();
         let later = &points[last + 1..];
         let has_ended =
             later.len() > 1 && later.iter().map(|point| point.counts.succeeded).sum::<u64>() >= MIN_RECOVERY_SUCCESSES;
+        let is_recent = span == SeriesSpan::Hour && last + intervals(WINDOW, span.interval()) >= points.len();
         Some(Self {
             span,
             start: points[first].at,
-            end: points[last].at.plus(span.step()),
-            is_ongoing: span == SeriesSpan::Hour && last + steps(WINDOW, span.step()) >= points.len() && !has_ended,
-            may_start_earlier: first <= steps(MAX_GAP, span.step()),
+            end: points[last].at.plus(span.interval()),
+            is_ongoing: is_recent && !has_ended,
+            may_start_earlier: first <= intervals(MAX_GAP, span.interval()),
             counts: points[first..=last].iter().map(|point| &point.counts).sum(),
         })
     }
@@ -234,7 +242,7 @@ async fn latest_period(
 async fn extend_start(queue: &Queue, mut period: Period, deployments: &[Timestamp]) -> Result<Period, StoreError> {
     for span in SeriesSpan::ALL {
         if span > period.span && period.may_start_earlier {
-            // Sums over longer steps can hide a short period, and show another one.
+            // Sums over longer intervals can hide a short period, and show another one.
             let longer = Period::latest(&queue.series(span).await?, span, deployments);
             let Some(longer) = longer.filter(|longer| (longer.start..=longer.end).contains(&period.start)) else {
                 break;
@@ -245,24 +253,26 @@ async fn extend_start(queue: &Queue, mut period: Period, deployments: &[Timestam
     Ok(period)
 }
 
-fn steps(time: Duration, step: Duration) -> usize {
-    (time.as_secs() / step.as_secs()) as usize
+fn intervals(time: Duration, interval: Duration) -> usize {
+    (time.as_secs() / interval.as_secs()) as usize
 }
 
 /// Returns the first and the last point of the latest incident.
-fn latest_run(points: &[SeriesPoint], step: Duration, deployments: &[Timestamp]) -> Option<RangeInclusive<usize>> {
+fn latest_run(points: &[SeriesPoint], interval: Duration, deployments: &[Timestamp]) -> Option<RangeInclusive<usize>> {
     let have_failures = |points: &[SeriesPoint], at_least: u64| {
         let failures = points.iter().map(|point| point.counts.failures()).sum();
         failures >= at_least
             && percent(failures, points.iter().map(|point| point.counts.attempts()).sum()) >= MIN_FAILURE_PERCENT
     };
     let is_failing = |at: &usize| have_failures(&points[*at..=*at], 1);
-    let width = steps(WINDOW, step).max(1);
+    let width = intervals(WINDOW, interval).max(1);
     let window = points.windows(width).rposition(|window| have_failures(window, MIN_FAILURES))?;
     let last = (window..window + width).rfind(is_failing)?;
+
+    // Walks back to earlier failing points, across gaps of up to `MAX_GAP`.
     let mut first = last;
-    while let Some(earlier) = (first.saturating_sub(steps(MAX_GAP, step) + 1)..first).rfind(is_failing)
-        && !are_separate(&points[earlier..=first], step, deployments)
+    while let Some(earlier) = (first.saturating_sub(intervals(MAX_GAP, interval) + 1)..first).rfind(is_failing)
+        && !are_separate(&points[earlier..=first], interval, deployments)
     {
         first = earlier;
     }
@@ -270,12 +280,13 @@ fn latest_run(points: &[SeriesPoint], step: Duration, deployments: &[Timestamp])
 }
 
 /// Returns true if the first and the last point belong to different incidents, because a version started or the queue worked in between.
-fn are_separate(points: &[SeriesPoint], step: Duration, deployments: &[Timestamp]) -> bool {
+fn are_separate(points: &[SeriesPoint], interval: Duration, deployments: &[Timestamp]) -> bool {
     let [earlier, gap @ .., later] = points else { return false };
-    let between = earlier.counts.last_failure.unwrap_or(earlier.at)..later.at.plus(step);
+    let between = earlier.counts.last_failure.unwrap_or(earlier.at)..later.at.plus(interval);
     let counts: AttemptCounts = gap.iter().map(|point| &point.counts).sum();
     let has_worked = gap.len() > 1 && counts.failures() == 0 && counts.succeeded >= MIN_RECOVERY_SUCCESSES;
-    has_worked || !gap.is_empty() && deployments.iter().any(|at| between.contains(at))
+    let has_deployment = !gap.is_empty() && deployments.iter().any(|at| between.contains(at));
+    has_worked || has_deployment
 }
 
 /// Returns the most frequent error. `failed` has the latest task first.
@@ -313,7 +324,9 @@ fn describe_tasks(names: &[(&String, u64)], examined: usize) -> String {
 /// Counts equal items. Returns the most frequent first.
 pub(super) fn by_frequency<T: Ord>(items: impl IntoIterator<Item = T>) -> Vec<(T, u64)> {
     let mut counts = BTreeMap::new();
-    items.into_iter().for_each(|item| *counts.entry(item).or_default() += 1);
+    for item in items {
+        *counts.entry(item).or_default() += 1;
+    }
     let mut counts: Vec<_> = counts.into_iter().collect();
     counts.sort_by_key(|(_, count)| Reverse(*count));
     counts
@@ -334,7 +347,7 @@ fn plural(kind: ErrorKind) -> Option<&'static str> {
 pub(crate) fn span_since(at: Timestamp, now: Timestamp) -> SeriesSpan {
     SeriesSpan::ALL
         .into_iter()
-        .find(|span| steps(now.since(at), span.step()) < span.points())
+        .find(|span| intervals(now.since(at), span.interval()) < span.points())
         .unwrap_or(SeriesSpan::Week)
 }
 
@@ -351,7 +364,7 @@ mod tests {
             let counts = AttemptCounts { retried, succeeded: 10 - retried, ..AttemptCounts::default() };
             SeriesPoint { at: Timestamp::default(), counts, sample: None, _non_exhaustive: NonExhaustive }
         };
-        latest_run(&minutes.bytes().map(point).collect::<Vec<_>>(), SeriesSpan::Hour.step(), &[])
+        latest_run(&minutes.bytes().map(point).collect::<Vec<_>>(), SeriesSpan::Hour.interval(), &[])
     }
 
     #[test]

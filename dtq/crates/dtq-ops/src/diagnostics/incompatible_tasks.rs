@@ -1,4 +1,4 @@
-//! Finds what is stored, and names code or an encryption key that a program lacks, for `tasks --check`.
+//! Finds stored data that needs a task function or an encryption key that a program lacks, for `tasks --check`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +47,7 @@ pub(crate) struct IncompatibleTasksView {
 #[derive(Default)]
 pub(crate) struct Groups {
     groups: BTreeMap<(QueueName, String, String), IncompatibleTasksView>,
-    /// A workflow that changes its status during the check is listed twice.
+    /// The workflows counted so far. The store may list one twice if its status changes during the check.
     workflows: BTreeSet<TaskId>,
 }
 
@@ -68,8 +68,12 @@ impl Groups {
     }
 
     fn add_task(&mut self, TaskSummary { id, task, .. }: TaskSummary, is_workflow: bool, reason: String) {
-        if !is_workflow || self.workflows.insert(id.clone()) {
-            self.add(id.queue().clone(), task, reason, id.to_string()).workflows.extend(is_workflow.then_some(id));
+        if is_workflow && !self.workflows.insert(id.clone()) {
+            return;
+        }
+        let group = self.add(id.queue().clone(), task, reason, id.to_string());
+        if is_workflow {
+            group.workflows.push(id);
         }
     }
 
@@ -87,7 +91,8 @@ pub(crate) struct Report {
     pub(crate) warnings: Groups,
 }
 
-enum Verdict {
+/// Why one stored task belongs in the [`Report`].
+enum Issue {
     Problem(String),
     Warning(String),
 }
@@ -119,13 +124,13 @@ impl Checker<'_> {
         loop {
             let mut page = tasks.page(after.as_deref(), PAGE_SIZE).await?;
             page.tasks.retain(|task| task.status != Status::Succeeded || self.reads_result_of(task));
-            let verdicts = stream::iter(&page.tasks).map(|task| self.verdict(&task.id));
-            let verdicts: Vec<_> = verdicts.buffered(CONCURRENT_READS).try_collect().await?;
-            for (task, verdict) in page.tasks.into_iter().zip(verdicts) {
+            let issues = stream::iter(&page.tasks).map(|task| self.check_task(&task.id));
+            let issues: Vec<_> = issues.buffered(CONCURRENT_READS).try_collect().await?;
+            for (task, issue) in page.tasks.into_iter().zip(issues) {
                 let is_workflow = self.is_workflow(&task.task, task.is_workflow);
-                match verdict {
-                    Some(Verdict::Problem(reason)) => report.problems.add_task(task, is_workflow, reason),
-                    Some(Verdict::Warning(reason)) => report.warnings.add_task(task, is_workflow, reason),
+                match issue {
+                    Some(Issue::Problem(reason)) => report.problems.add_task(task, is_workflow, reason),
+                    Some(Issue::Warning(reason)) => report.warnings.add_task(task, is_workflow, reason),
                     None => {}
                 }
             }
@@ -179,47 +184,53 @@ impl Checker<'_> {
         }
     }
 
-    async fn verdict(&self, id: &TaskId) -> Result<Option<Verdict>, StoreError> {
+    async fn check_task(&self, id: &TaskId) -> Result<Option<Issue>, StoreError> {
         let Some(mut task) = self.client.get(id).await? else { return Ok(None) };
         // A worker would run it under an alias that it knows.
         if self.registry.get(&task.task).is_none()
-            && let Some(alias) = self.registry.known_alias(&task, self.deployed(&task))
+            && let Some(alias) = self.registry.known_alias(&TaskSummary::from(&task), self.deployed(&task))
         {
             task.task = alias;
         }
         if task.status == Status::Succeeded {
-            return Ok(self.verdict_on_result(&task));
+            return Ok(self.check_result(&task));
         }
-        let new_handler = self.registry.get(&task.task).and_then(|function| function.def.failure_handler());
         let problem = self.task_problem(&task).await?;
-        Ok(match (problem, task.status) {
-            (Some(reason), Status::DeadLettered) => {
-                Some(Verdict::Warning(format!("this dead letter could not be requeued: {reason}")))
-            }
-            (_, status) if status.is_terminal() => None,
-            (Some(reason), _) => Some(Verdict::Problem(reason)),
-            (None, _) => self.verdict_on_keys(&task).or_else(|| {
-                let handler = new_handler.filter(|_| task.on_failure.is_none())?;
-                Some(Verdict::Warning(format!(
-                    "it was enqueued without `on_failure`, so `{}` will not run if it fails",
-                    handler.task
-                )))
-            }),
-        })
+        if task.status == Status::DeadLettered {
+            return Ok(
+                problem.map(|reason| Issue::Warning(format!("this dead letter could not be requeued: {reason}")))
+            );
+        }
+        if task.status.is_terminal() {
+            return Ok(None);
+        }
+        if let Some(reason) = problem {
+            return Ok(Some(Issue::Problem(reason)));
+        }
+        Ok(self.check_keys(&task).or_else(|| self.check_failure_handler(&task)))
+    }
+
+    fn check_failure_handler(&self, task: &Record) -> Option<Issue> {
+        if task.on_failure.is_some() {
+            return None;
+        }
+        let handler = self.registry.get(&task.task)?.def.failure_handler()?;
+        let reason = format!("it was enqueued without `on_failure`, so `{}` will not run if it fails", handler.task);
+        Some(Issue::Warning(reason))
     }
 
     /// Later calls and steps receive the result of a task with a key. Other results are read only through their handles.
-    fn verdict_on_result(&self, task: &Record) -> Option<Verdict> {
+    fn check_result(&self, task: &Record) -> Option<Issue> {
         let reason = format!("in its result: {}", self.secret_problem(task.result.as_ref()?)?);
         let has_key = task.idempotency_key.is_some() || task.unique_key.is_some();
-        Some(if has_key { Verdict::Problem(reason) } else { Verdict::Warning(reason) })
+        Some(if has_key { Issue::Problem(reason) } else { Issue::Warning(reason) })
     }
 
     fn deployed(&self, task: &Record) -> Option<&Definition> {
         self.deployed.iter().find(|definition| definition.has_name(&task.task))
     }
 
-    fn verdict_on_keys(&self, task: &Record) -> Option<Verdict> {
+    fn check_keys(&self, task: &Record) -> Option<Issue> {
         let signature = self.registry.get(&task.task)?.signature();
         let change = self.client.with_secrets(|| signature.changed_key(task, self.deployed(task)))?;
         let reason = format!(
@@ -228,22 +239,26 @@ impl Checker<'_> {
             change.kind
         );
         Some(if change.is_certain {
-            Verdict::Problem(reason)
+            Issue::Problem(reason)
         } else {
-            Verdict::Warning(format!("unless its caller has set it, {reason}"))
+            Issue::Warning(format!("unless its caller has set it, {reason}"))
         })
     }
 
     async fn task_problem(&self, task: &Record) -> Result<Option<String>, StoreError> {
-        let in_checkpoint = || Some(format!("in its checkpoint: {}", self.secret_problem(task.checkpoint.as_ref()?)?));
-        if let Some(reason) =
-            self.call_problem(&task.task, &task.payload, task.on_failure.as_ref()).or_else(in_checkpoint)
-        {
+        if let Some(reason) = self.call_problem(&task.task, &task.payload, task.on_failure.as_ref()) {
             return Ok(Some(reason));
         }
+        if let Some(checkpoint) = &task.checkpoint
+            && let Some(reason) = self.secret_problem(checkpoint)
+        {
+            return Ok(Some(format!("in its checkpoint: {reason}")));
+        }
 
-        let function = self.registry.get(&task.task).filter(|_| self.is_workflow(&task.task, task.policy.workflow));
-        let Some(function) = function else { return Ok(None) };
+        if !self.is_workflow(&task.task, task.policy.workflow) {
+            return Ok(None);
+        }
+        let Some(function) = self.registry.get(&task.task) else { return Ok(None) };
         let history = if task.status.is_terminal() {
             self.client.requeued_history(task, None, false).await?
         } else {

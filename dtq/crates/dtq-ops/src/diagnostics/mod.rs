@@ -11,7 +11,7 @@ pub(crate) mod incompatible_tasks;
 mod outbox;
 mod queues;
 pub(crate) mod recovery;
-mod store;
+pub(crate) mod store;
 mod workers;
 pub(crate) mod workflows;
 
@@ -28,7 +28,12 @@ use crate::text::shell;
 /// The kinds of problems, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
+    /// The store rejects the writes of all its users, for example because its disk is full.
     RejectedWrites,
+    /// The store's configuration keeps workers from starting.
+    Unusable,
+    /// This process cannot write, although workers with other credentials may be able to.
+    DeniedWrites,
     /// One queue of a cluster has an outage.
     Unavailable,
     Unreadable,
@@ -86,7 +91,8 @@ pub(crate) enum Kind {
     LateSchedule,
     OutboxSlow,
     Memory,
-    Settings,
+    /// A warning from the store's own check.
+    StoreWarning,
     MixedVersions,
 }
 
@@ -165,14 +171,12 @@ impl Finding {
             return self.remedy_for_retries(error, program);
         }
         match self.kind {
-            Kind::RejectedWrites => self
-                .reported_remedy
-                .as_deref()
-                .unwrap_or(
-                    "repair the store: until then, no task can be enqueued \
-                    or run",
-                )
-                .into(),
+            Kind::RejectedWrites
+            | Kind::Unusable
+            | Kind::DeniedWrites
+            | Kind::Unavailable
+            | Kind::Unreadable
+            | Kind::StoreWarning => self.reported_remedy.clone().unwrap_or_default(),
             Kind::OutboxUnusable => {
                 format!("{}; no committed row is lost", self.reported_remedy.as_deref().unwrap_or_default())
             }
@@ -190,12 +194,10 @@ impl Finding {
                  `VACUUM ANALYZE dtq_outbox`"
                     .into()
             }
-            Kind::Unavailable => "check the node with CLUSTER NODES; workers resume when it is back".into(),
-            Kind::Unreadable => "check whether a newer version of dtq or another program wrote this data".into(),
             Kind::NoWorker => format!("start a worker with --queues {queue}"),
             Kind::Stalled => "check the logs of the idle workers for store errors, then restart them".into(),
             Kind::Failing | Kind::FailingVersion | Kind::FailingGroup => {
- let scope = if self.group.is_some() { "group" } else { "queue" };
+                let scope = if self.group.is_some() { "group" } else { "queue" };
                 let change = self.incident.as_ref().and_then(|incident| incident.change.as_ref());
                 let suspect = change.filter(|change| change.is_version);
                 let roll_back = suspect.map(|version| format!("roll back {} or ", version.subject)).unwrap_or_default();
@@ -221,7 +223,7 @@ impl Finding {
             ),
             Kind::UnreadableSignal => format!(
                 "`{program} get {id}` shows the error; deploy a version that has the signal's type or encryption key, or run \
-                 `{program} drop-signals {id}` and send a correct one"
+                 `{program} signal drop {id}` and send a correct one"
             ),
             Kind::UnfinishedSaga => format!(
                 "list them with `{program} dlq list --queue {queue} --error-kind cleanup`; \
@@ -256,8 +258,15 @@ impl Finding {
                 let since = self.incident.as_ref().map(Incident::dead_letters_since).unwrap_or_default();
                 let own = format!("{program} dlq requeue --queue {queue} --finished-since {since}");
                 let elsewhere = self.workflows.as_ref().is_some_and(|workflows| workflows.queue.as_str() != queue);
-                let commands = [Some(own).filter(|_| dead_letters > 0), workflows.filter(|_| elsewhere)];
-                commands.into_iter().flatten().collect::<Vec<_>>().join("; ")
+                let mut commands = Vec::new();
+                if dead_letters > 0 {
+                    commands.push(own);
+                }
+                // The first command already covers the workflows in this queue.
+                if elsewhere {
+                    commands.extend(workflows);
+                }
+                commands.join("; ")
             }
             Kind::UnknownTask => format!(
                 "start a worker that has these task functions; if a task was renamed, add the old name to its \
@@ -282,7 +291,6 @@ impl Finding {
                      `{program} queue purge` deletes a backlog that you do not need"
                 )
             }
-            Kind::Settings => self.reported_remedy.clone().unwrap_or_default(),
             Kind::MixedVersions => "finish the deployment, or roll it back".into(),
         }
     }
@@ -307,7 +315,9 @@ pub(crate) async fn find(
     failures: &Failures,
 ) -> Result<Vec<Finding>, StoreError> {
     let mut found = store::find(client, overview).await?;
-    found.extend(overview.unreadable.iter().chain(&failures.unreadable).map(|(queue, error)| unreadable(queue, error)));
+    for (queue, error) in overview.unreadable.iter().chain(&failures.unreadable) {
+        found.push(store::unreadable_queue(client, queue, error));
+    }
     let failed_workflows = workflows::failed(client, overview).await?;
     let by_queue =
         read_each(&overview.queues, |queue| queues::find(client, overview, queue, failures, &failed_workflows)).await;
@@ -315,7 +325,7 @@ pub(crate) async fn find(
         match findings {
             Ok(findings) => found.extend(findings),
             Err(error) if error.is_transient() => return Err(error),
-            Err(error) => found.push(unreadable(&queue.name, &error)),
+            Err(error) => found.push(store::unreadable_queue(client, &queue.name, &error)),
         }
     }
     found.extend(workers::find(overview));
@@ -331,10 +341,5 @@ pub(crate) async fn find(
 /// Returns true if the store rejects the writes of all its users. Workers can then neither send heartbeats nor claim tasks,
 /// although they may be running.
 fn rejects_all_writes(findings: &[Finding]) -> bool {
-    findings.iter().any(|finding| finding.kind == Kind::RejectedWrites && finding.reported_remedy.is_some())
-}
-
-fn unreadable(queue: &QueueName, error: &StoreError) -> Finding {
-    let kind = if error.is_transient() { Kind::Unavailable } else { Kind::Unreadable };
-    Finding::new(kind, format!("{queue} cannot be read."), error.to_string()).in_queue(queue)
+    findings.iter().any(|finding| finding.kind == Kind::RejectedWrites)
 }

@@ -27,22 +27,24 @@ fn unusable_database(relays: &[RelayInfo]) -> Option<Finding> {
 }
 
 fn failing(backlog: &Backlog) -> Option<Finding> {
-    (backlog.failing > 0).then(|| {
-        let headline = format!("{} in the outbox cannot be applied.", count(backlog.failing, "row"));
-        let detail = backlog.last_error.as_ref().map(|error| format!("Latest error: {error}"));
-        Finding::new(Kind::OutboxFailing, headline, detail.unwrap_or_default())
-    })
+    if backlog.failing == 0 {
+        return None;
+    }
+    let headline = format!("{} in the outbox cannot be applied.", count(backlog.failing, "row"));
+    let detail = backlog.last_error.as_ref().map(|error| format!("Latest error: {error}"));
+    Some(Finding::new(Kind::OutboxFailing, headline, detail.unwrap_or_default()))
 }
 
 fn behind(backlog: &Backlog, relays: &[RelayInfo]) -> Option<Finding> {
-    (backlog.oldest > MAX_WAIT).then(|| {
-        let headline = format!("{} waiting in the outbox.", count_are(backlog.waiting, "row"));
-        let mut detail = format!("The oldest has waited for {}.", duration(backlog.oldest));
-        if let Some(error) = relays.iter().find_map(|relay| relay.delivery_error.as_ref()) {
-            detail += &format!(" Latest error: {error}");
-        }
-        Finding::new(Kind::OutboxBehind, headline, detail)
-    })
+    if backlog.oldest <= MAX_WAIT {
+        return None;
+    }
+    let headline = format!("{} waiting in the outbox.", count_are(backlog.pending, "row"));
+    let mut detail = format!("The oldest has waited for {}.", duration(backlog.oldest));
+    if let Some(error) = relays.iter().find_map(|relay| relay.delivery_error.as_ref()) {
+        detail += &format!(" Latest error: {error}");
+    }
+    Some(Finding::new(Kind::OutboxBehind, headline, detail))
 }
 
 fn slow(relays: &[RelayInfo]) -> Option<Finding> {

@@ -41,7 +41,7 @@ pub(super) async fn find(
 ) -> Result<Vec<Finding>, StoreError> {
     let now = overview.now();
     let by_counts = match incident::find(client, overview, queue, failed_workflows).await? {
-        // They have their own finding if they stay blocked.
+        // Blocked workflows have their own finding if they stay blocked.
         Some(incident) if incident.is_blocked_workflows && incident.dead_letters == 0 => None,
         Some(incident) => Some(failure(queue, incident, now)),
         None => failing_task(client, queue, failed_workflows, now).await?,
@@ -50,10 +50,13 @@ pub(super) async fn find(
     let found = [no_worker(overview, queue), expiring(queue), paused(queue, now), stopped, unknown(queue, now)];
     let mut found: Vec<_> = found.into_iter().flatten().collect();
     found.extend(failures::findings::retries(queue, failures, by_counts, now));
+
+    // A backlog is only a symptom, so it is reported only if no finding above explains it.
     let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
     let explains_backlog = |finding: &Finding| match finding.kind {
         Kind::Failed | Kind::FailingTask | Kind::FailingGroup | Kind::AwaitingRetry => false,
         Kind::Stopped => finding.task.is_none(),
+        // At least half of the sampled tasks are unknown.
         Kind::UnknownTask => 2 * unknown_tasks >= overview.sample_size.min(queue.stats.queued as usize),
         _ => true,
     };
@@ -78,7 +81,9 @@ pub(super) async fn find(
     found.extend(workflows::unfinished_sagas(client, overview, queue).await?);
     found.extend(full(queue));
     found.extend(long_running(client, overview, queue).await?);
-    found.extend(late_schedules(queue, now));
+    if queue.limits.paused.is_none() {
+        found.extend(late_schedules(queue, now));
+    }
     Ok(found.into_iter().map(|finding| finding.in_queue(&queue.name)).collect())
 }
 
@@ -109,16 +114,19 @@ pub(super) fn still_queued(tasks: u64) -> String {
     format!("{} queued.", count_are(tasks, "task"))
 }
 
-fn waiting(tasks: u64) -> String {
+fn describe_backlog(tasks: u64) -> String {
     format!("{} waiting.", count_are(tasks, "task"))
 }
 
 fn no_worker(overview: &Overview, queue: &QueueState) -> Option<Finding> {
     let name = &queue.name;
     let tasks = queue.stats.unfinished().saturating_sub(queue.groups.stopped());
-    let is_unread = overview.fleet_error.is_none() && overview.workers_of(name).next().is_none();
-    (tasks > 0 && is_unread)
-        .then(|| Finding::new(Kind::NoWorker, format!("No worker is serving {name}."), waiting(tasks)))
+    // Without the list of workers, the queue may still have some.
+    let may_have_worker = overview.fleet_error.is_some() || overview.workers_of(name).next().is_some();
+    if tasks == 0 || may_have_worker {
+        return None;
+    }
+    Some(Finding::new(Kind::NoWorker, format!("No worker is serving {name}."), describe_backlog(tasks)))
 }
 
 /// Reports ready tasks that wait beside idle workers, while no task of the queue runs and no limit explains it.
@@ -147,8 +155,11 @@ fn stalled(overview: &Overview, queue: &QueueState) -> Option<Finding> {
 /// Returns true if a limit can keep tasks waiting although none is running.
 fn may_wait_for_limit(limits: &QueueLimits, now: Timestamp) -> bool {
     let is_limited = |task: &TaskLimit| {
-        let is_held = task.rate_limited_until.is_some_and(|until| until > now);
-        is_held || task.concurrency() == Limit::AtMost(0) || task.rate() != Limit::Unlimited || task.groups.is_some()
+        let is_in_cooldown = task.rate_limited_until.is_some_and(|until| until > now);
+        is_in_cooldown
+            || task.concurrency() == Limit::AtMost(0)
+            || task.rate() != Limit::Unlimited
+            || task.groups.is_some()
     };
     limits.rate.is_some() || limits.tasks.iter().any(is_limited)
 }
@@ -161,10 +172,12 @@ fn failure(queue: &QueueState, mut incident: Incident, now: Timestamp) -> Findin
         let left = format!("{} left.", count_are(incident.dead_letters, "dead letter"));
         Finding::new(Kind::Failed, format!("{name} was failing from {start} to {}.", minute(end, now)), left)
     } else {
-        let damage = match (incident.dead_letters, stats.retrying) {
-            (letters @ 1.., _) => count(letters, "dead letter"),
-            (0, 0) => count(incident.failures, "failed attempt"),
-            (0, retrying) => count(retrying, "retrying task"),
+        let damage = if incident.dead_letters > 0 {
+            count(incident.dead_letters, "dead letter")
+        } else if stats.retrying > 0 {
+            count(stats.retrying, "retrying task")
+        } else {
+            count(incident.failures, "failed attempt")
         };
         let share = incident.cause.as_ref().and_then(|cause| cause.main_kind.as_ref());
         let detail = share.map_or_else(|| format!("{damage}."), |share| format!("{damage}, {share}."));
@@ -179,7 +192,8 @@ fn failure(queue: &QueueState, mut incident: Incident, now: Timestamp) -> Findin
     finding.cause = incident.cause.take();
     if let Some(workflows) = incident.workflows.take() {
         // The steps are not dead letters, and their workflows may be the dead letters that the detail counts.
-        if incident.dead_letters == 0 || workflows.queue == *name && workflows.count() >= incident.dead_letters {
+        let are_all_workflows = workflows.queue == *name && workflows.count() >= incident.dead_letters;
+        if incident.dead_letters == 0 || are_all_workflows {
             finding.detail = workflows.summary();
         } else {
             finding.detail += &format!(" {}", workflows.summary());
@@ -210,21 +224,21 @@ async fn failing_task(
         .iter()
         .filter(|(task, counts)| !is_blocked(task) && !has_recovered(counts, queue, now))
         .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && 2 * counts.failures() > counts.attempts());
-    Ok(failing.max_by_key(|(_, counts)| counts.failures()).map(|(task, counts)| {
-        let headline = format!("The task {task} is failing in {}.", queue.name);
-        let failures = number(counts.failures());
-        let attempts = number(counts.attempts());
-        let detail = format!("{failures} of {attempts} attempts failed in the last {}.", duration(time));
-        let mut finding = Finding::new(Kind::FailingTask, headline, detail);
-        let from = now.minus(time);
-        if let Some(workflows) = FailedWorkflows::because_of(failed_workflows, &queue.name, Some(task), from) {
-            finding.detail += &format!(" {}", workflows.summary());
-            finding.cause = Some(workflows.cause());
-            finding.workflows = Some(workflows);
-        }
-        finding.detail += &last_failure(counts.last_failure, now);
-        Finding { task: Some(task.clone()), ..finding }
-    }))
+    let Some((task, counts)) = failing.max_by_key(|(_, counts)| counts.failures()) else { return Ok(None) };
+
+    let headline = format!("The task {task} is failing in {}.", queue.name);
+    let failures = number(counts.failures());
+    let attempts = number(counts.attempts());
+    let detail = format!("{failures} of {attempts} attempts failed in the last {}.", duration(time));
+    let mut finding = Finding::new(Kind::FailingTask, headline, detail);
+    let from = now.minus(time);
+    if let Some(workflows) = FailedWorkflows::because_of(failed_workflows, &queue.name, Some(task), from) {
+        finding.detail += &format!(" {}", workflows.summary());
+        finding.cause = Some(workflows.cause());
+        finding.workflows = Some(workflows);
+    }
+    finding.detail += &last_failure(counts.last_failure, now);
+    Ok(Some(Finding { task: Some(task.clone()), ..finding }))
 }
 
 /// Reports tasks whose retries have become too rare for the other checks.
@@ -240,16 +254,17 @@ fn failing_for_long(queue: &QueueState) -> Option<Finding> {
 
 /// Reports a queue that loses tasks by their time to live. Its wait cannot grow, so it never falls behind.
 fn expiring(queue: &QueueState) -> Option<Finding> {
-    let expired = queue.stats.expired.saturating_sub(recent(queue).iter().find_map(|point| point.sample)?.expired);
+    let earlier = recent(queue).iter().find_map(|point| point.sample)?;
+    let expired = queue.stats.expired.saturating_sub(earlier.expired);
     let others: u64 = recent(queue).iter().map(|point| point.counts.succeeded + point.counts.failed).sum();
-    (expired >= MIN_FAILURES && percent(expired, expired + others) >= MIN_FAILURE_PERCENT).then(|| {
-        let detail = format!("{} did not start in time in the last {RECENT_MINUTES} min.", count(expired, "task"));
-        let of_groups =
-            "if the tasks are in a paused or limited group, lift its override; otherwise start more workers";
-        Finding {
-            reported_remedy: (queue.groups.held_back() > 0).then(|| of_groups.into()),
-            ..Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name), detail)
-        }
+    if expired < MIN_FAILURES || percent(expired, expired + others) < MIN_FAILURE_PERCENT {
+        return None;
+    }
+    let detail = format!("{} did not start in time in the last {RECENT_MINUTES} min.", count(expired, "task"));
+    let of_groups = "if the tasks are in a paused or limited group, lift its override; otherwise start more workers";
+    Some(Finding {
+        reported_remedy: if queue.groups.restricted() > 0 { Some(of_groups.into()) } else { None },
+        ..Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name), detail)
     })
 }
 
@@ -259,7 +274,7 @@ fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     Some(Finding::new(
         Kind::Paused,
         headline,
-        format!("{}. {}", by_actor(&pause.actor), waiting(queue.stats.backlog())),
+        format!("{}. {}", by_actor(&pause.actor), describe_backlog(queue.stats.backlog())),
     ))
 }
 
@@ -292,7 +307,8 @@ fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     let headline = format!("No worker can run the task {task}.");
     let names = queue.unknown.iter().map(|tasks| tasks.line(now)).collect::<Vec<_>>().join(", ");
     let mut detail = format!("Among the next tasks in {}, no live worker can run {names}.", queue.name);
-    if let steps @ 1.. = queue.unknown.iter().map(|tasks| tasks.steps as u64).sum() {
+    let steps: u64 = queue.unknown.iter().map(|tasks| tasks.steps as u64).sum();
+    if steps > 0 {
         let steps = count(steps, "workflow step");
         detail += &format!(" This includes {steps}, which can happen after rolling back a version that added a step.");
     }
@@ -302,19 +318,20 @@ fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {
 /// Reports a queue whose wait has grown, unless its backlog is shrinking: the tasks of one large import get older, too.
 fn behind(queue: &QueueState) -> Option<Finding> {
     let oldest = queue.oldest.filter(|oldest| *oldest > MIN_REPORTED_WAIT)?;
-    // The oldest task may be held back on purpose, so the other tasks must amount to more than a minute of work.
-    let held_back = queue.groups.held_back();
-    if held_back > 0 && queue.stats.queued.saturating_sub(held_back) <= queue.last_minute().attempts() {
+    // The oldest task may be delayed on purpose, so the other tasks must amount to more than a minute of work.
+    let restricted = queue.groups.restricted();
+    if restricted > 0 && queue.stats.queued.saturating_sub(restricted) <= queue.last_minute().attempts() {
         return None;
     }
     // One minute may lack its sample.
     let before = queue.minutes.iter().rev().skip(RECENT_MINUTES).take(2).find_map(|point| point.sample)?;
-    (before.queued > 0 && oldest > before.oldest + MIN_REPORTED_WAIT / 2 && queue.stats.queued >= before.queued).then(
-        || {
-            let detail = format!("The oldest task has waited {}.", duration(oldest));
-            Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name), detail)
-        },
-    )
+    let has_wait_grown = before.queued > 0 && oldest > before.oldest + MIN_REPORTED_WAIT / 2;
+    let is_shrinking = queue.stats.queued < before.queued;
+    if !has_wait_grown || is_shrinking {
+        return None;
+    }
+    let detail = format!("The oldest task has waited {}.", duration(oldest));
+    Some(Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name), detail))
 }
 
 /// Returns true if the minutes that [`behind`] examines include a pause, which explains a growing backlog.
@@ -354,11 +371,14 @@ async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) 
 /// Returns the time within which 95 % of the attempts ended. The mean stands in for times beyond the last bucket.
 fn usual_duration(counts: &AttemptCounts) -> Option<Duration> {
     let times = &counts.durations;
-    times.quantile(0.95).max(times.mean()).filter(|_| times.count() >= MIN_SAMPLE_SIZE)
+    if times.count() < MIN_SAMPLE_SIZE {
+        return None;
+    }
+    times.quantile(0.95).max(times.mean())
 }
 
 fn late_schedules(queue: &QueueState, now: Timestamp) -> impl Iterator<Item = Finding> {
-    queue.schedules.iter().filter(|_| queue.limits.paused.is_none()).filter_map(move |info| {
+    queue.schedules.iter().filter_map(move |info| {
         let due = info.next.filter(|due| now.since(*due) > MissedRunPolicy::GRACE_PERIOD)?;
         let headline = format!("The schedule {} is {} late.", info.schedule.spec.id.name(), duration(now.since(due)));
         Some(Finding::new(Kind::LateSchedule, headline, format!("It was due at {}.", minute(due, now))))

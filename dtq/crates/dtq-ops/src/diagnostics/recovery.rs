@@ -50,7 +50,12 @@ async fn in_queue(client: &Client, state: &QueueState, now: Timestamp) -> Result
     let points = client.queue(&state.name).task_series(task, SeriesSpan::Hour).await?;
     let was_failing =
         points.iter().any(|point| percent(point.counts.failures(), point.counts.attempts()) >= MIN_FAILURE_PERCENT);
-    Ok(was_failing.then(|| {
-        format!("The task {task} is succeeding again in {}.{}", state.name, last_failure(counts.last_failure, now))
-    }))
+    if !was_failing {
+        return Ok(None);
+    }
+    Ok(Some(format!(
+        "The task {task} is succeeding again in {}.{}",
+        state.name,
+        last_failure(counts.last_failure, now)
+    )))
 }

@@ -1,7 +1,7 @@
-//! Problems of the store itself.
+//! Problems of the store itself, and their remedies on each kind of store.
 
-use dtq_core::store::StoreError;
-use dtq_core::types::WorkerId;
+use dtq_core::store::{StoreError, StoreKind, StoreLocation, StoreWarning};
+use dtq_core::types::{QueueName, WorkerId};
 use dtq_runtime::client::Client;
 
 use super::{Finding, Kind};
@@ -15,22 +15,33 @@ pub(super) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
     let mut found = Vec::from_iter(memory(overview));
     match client.check().await {
         Ok(warnings) => {
-            let headline = "A store setting needs attention:";
-            found.extend(warnings.into_iter().map(|warning| Finding::new(Kind::Settings, headline, warning.message)));
-            found.extend(match &overview.fleet_error {
-                Some(error) => Some(Finding::new(
-                    Kind::Unavailable,
-                    "The lists of queues and workers cannot be read.",
-                    error.to_string(),
-                )),
-                None => rejected_writes(client, overview.depth).await?,
-            });
+            found.extend(warnings.into_iter().map(from_warning));
+            if let Some(error) = &overview.fleet_error {
+                let headline = "The lists of queues and workers cannot be read.";
+                found.push(from_error(client, Kind::Unavailable, headline, error));
+            } else {
+                found.extend(rejected_writes(client, overview.depth).await?);
+            }
         }
-        Err(error @ StoreError::Refused { .. }) => found.push(writes_finding(error)),
+        Err(error @ StoreError::Refused { .. }) => found.push(writes_finding(client, &error)),
         Err(error) if error.is_transient() => return Err(error),
-        Err(error) => found.push(Finding::new(Kind::Settings, "No worker can start:", error.to_string())),
+        Err(error) => found.push(from_error(client, Kind::Unusable, "No worker can start:", &error)),
     }
     Ok(found)
+}
+
+pub(super) fn unreadable_queue(client: &Client, queue: &QueueName, error: &StoreError) -> Finding {
+    let kind = if error.is_transient() { Kind::Unavailable } else { Kind::Unreadable };
+    from_error(client, kind, &format!("{queue} cannot be read."), error).in_queue(queue)
+}
+
+fn from_warning(StoreWarning { message, remedy, .. }: StoreWarning) -> Finding {
+    Finding { reported_remedy: Some(remedy), ..Finding::new(Kind::StoreWarning, "The store needs attention:", message) }
+}
+
+fn from_error(client: &Client, kind: Kind, headline: &str, error: &StoreError) -> Finding {
+    let remedy = remedy(client.store().location(), error).to_owned();
+    Finding { reported_remedy: Some(remedy), ..Finding::new(kind, headline, error.to_string()) }
 }
 
 /// Detects a store that replies but rejects writes, because of a full disk, a read-only server or too few replicas.
@@ -38,22 +49,21 @@ pub(super) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
 async fn rejected_writes(client: &Client, depth: CheckDepth) -> Result<Option<Finding>, StoreError> {
     match client.store().deregister(WorkerId::random().as_str()).await {
         Ok(()) => Ok(None),
-        Err(error @ StoreError::Refused { .. }) => Ok(Some(writes_finding(error))),
+        Err(error @ StoreError::Refused { .. }) => Ok(Some(writes_finding(client, &error))),
         Err(error) if error.is_transient() => Err(error),
         // The user of a dashboard may have the right to read only.
         Err(_) if depth == CheckDepth::Light => Ok(None),
-        Err(error) => Ok(Some(writes_finding(error))),
+        Err(error) => Ok(Some(writes_finding(client, &error))),
     }
 }
 
-fn writes_finding(error: StoreError) -> Finding {
-    let (detail, store_remedy) = match error {
-        StoreError::Refused { detail, remedy, .. } => (detail, remedy.strip_prefix("; ")),
-        error => (error.to_string(), None),
-    };
-    Finding {
-        reported_remedy: store_remedy.map(str::to_owned),
-        ..Finding::new(Kind::RejectedWrites, "The store rejects writes:", detail)
+fn writes_finding(client: &Client, error: &StoreError) -> Finding {
+    let headline = "The store rejects writes:";
+    if let StoreError::Refused { detail, .. } = error {
+        // The full error would repeat the remedy.
+        Finding { detail: detail.clone(), ..from_error(client, Kind::RejectedWrites, headline, error) }
+    } else {
+        from_error(client, Kind::DeniedWrites, headline, error)
     }
 }
 
@@ -61,4 +71,69 @@ fn memory(overview: &Overview) -> Option<Finding> {
     let used = overview.memory().map(|(used, limit)| percent(used, limit)).filter(|used| *used > MAX_MEMORY_PERCENT)?;
     let headline = format!("{} is using {used}% of its memory limit.", overview.store.product);
     Some(Finding::new(Kind::Memory, headline, "When it is full, it rejects new tasks."))
+}
+
+/// Returns what to do about an error of this store. The text quotes nothing from the error, so every role may see it.
+pub(crate) fn remedy(store: &StoreLocation, error: &StoreError) -> &'static str {
+    match error {
+        StoreError::PartiallyApplied(error) => remedy(store, error),
+        StoreError::Refused { remedy, .. } if !remedy.is_empty() => remedy.trim_start_matches("; "),
+        StoreError::Unreachable { .. } | StoreError::Timeout { .. } => outage_remedy(store),
+        StoreError::Unusable { .. } => set_up_remedy(store.kind),
+        StoreError::Corrupt { .. } => damaged_data_remedy(store.kind),
+        _ => unknown_cause_remedy(store.kind),
+    }
+}
+
+fn outage_remedy(store: &StoreLocation) -> &'static str {
+    match store.kind {
+        StoreKind::Sqlite => {
+            "check that the file's disk is mounted and has free space, and that this user may write there"
+        }
+        StoreKind::Postgres => "check the host and port in the URL, and run `pg_isready` with them from this machine",
+        StoreKind::Redis if store.is_cluster => "check the node with CLUSTER NODES; workers resume when it is back",
+        StoreKind::Redis => "check the host and port in the URL, and run `redis-cli ping` with them from this machine",
+    }
+}
+
+/// The text of [`StoreError::Unusable`] already names the change to make.
+fn set_up_remedy(kind: StoreKind) -> &'static str {
+    match kind {
+        StoreKind::Sqlite => {
+            "correct the file or its path as the error says; dtq needs its own writable file on a local disk"
+        }
+        StoreKind::Postgres => {
+            "correct the database or the URL as the error says; to restore missing tables or privileges, run \
+             `store migrate --grant USER` as the owner of dtq's tables"
+        }
+        StoreKind::Redis => {
+            "correct the server or the URL as the error says; after CONFIG SET or ACL SETUSER, also update the \
+             server's configuration file"
+        }
+    }
+}
+
+fn damaged_data_remedy(kind: StoreKind) -> &'static str {
+    match kind {
+        StoreKind::Sqlite => {
+            "upgrade this program if a newer dtq wrote the data; otherwise run `PRAGMA integrity_check` on the file, \
+             and restore a backup if it is damaged"
+        }
+        StoreKind::Postgres => {
+            "upgrade this program if a newer dtq wrote the data; otherwise undo any manual change to dtq's tables, \
+             and check them with `pg_amcheck`"
+        }
+        StoreKind::Redis => {
+            "upgrade this program if a newer dtq wrote the data; if another program wrote one of dtq's keys, move \
+             that key away with RENAME"
+        }
+    }
+}
+
+fn unknown_cause_remedy(kind: StoreKind) -> &'static str {
+    match kind {
+        StoreKind::Sqlite => "check the file's permissions and disk, and run `PRAGMA integrity_check` on it",
+        StoreKind::Postgres => "if this lasts, look for the cause in the Postgres log and in `pg_stat_activity`",
+        StoreKind::Redis => "if this lasts, look for the cause in the Redis log and in `INFO errorstats`",
+    }
 }

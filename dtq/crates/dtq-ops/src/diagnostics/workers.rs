@@ -22,10 +22,11 @@ pub(super) fn find(overview: &Overview) -> impl Iterator<Item = Finding> {
 
 /// Reports a worker whose slots are all blocked by hanging functions.
 fn blocked(worker: &WorkerInfo) -> Option<Finding> {
-    (worker.hanging > 0 && worker.hanging >= worker.concurrency).then(|| {
-        let detail = "Task functions kept running after their attempts ended, so the worker cannot start new tasks.";
-        Finding::new(Kind::BlockedWorker, format!("All slots of worker {} are blocked.", worker.id), detail)
-    })
+    if worker.hanging == 0 || worker.hanging < worker.concurrency {
+        return None;
+    }
+    let detail = "Task functions kept running after their attempts ended, so the worker cannot start new tasks.";
+    Some(Finding::new(Kind::BlockedWorker, format!("All slots of worker {} are blocked.", worker.id), detail))
 }
 
 fn stalled(worker: &WorkerInfo) -> Option<Finding> {
@@ -37,13 +38,14 @@ fn stalled(worker: &WorkerInfo) -> Option<Finding> {
 fn mixed_versions(overview: &Overview) -> Option<Finding> {
     let mut oldest = HashMap::new();
     // Workers are sorted by their start.
-    overview.workers.iter().filter(|worker| !worker.version.is_empty()).find_map(|worker| {
+    for worker in overview.workers.iter().filter(|worker| !worker.version.is_empty()) {
         let old = *oldest.entry(&worker.queues).or_insert(&worker.version);
         let new = &worker.version;
-        let both = overview.now().since(worker.started_at);
-        (old != new && both > MAX_DEPLOYMENT_TIME).then(|| {
-            let headline = format!("Versions {old} and {new} have both been running for {}.", duration(both));
-            Finding::new(Kind::MixedVersions, headline, "They serve the same queues.")
-        })
-    })
+        let overlap = overview.now().since(worker.started_at);
+        if old != new && overlap > MAX_DEPLOYMENT_TIME {
+            let headline = format!("Versions {old} and {new} have both been running for {}.", duration(overlap));
+            return Some(Finding::new(Kind::MixedVersions, headline, "They serve the same queues."));
+        }
+    }
+    None
 }

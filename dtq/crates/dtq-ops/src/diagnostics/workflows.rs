@@ -110,19 +110,24 @@ pub(crate) struct FailedWorkflows {
 }
 
 impl FailedWorkflows {
-    /// Returns those that have failed since an instant because of a step in a queue, if there are any.
+    /// Returns the largest set of workflows that have failed since `from` because of a step in `queue`.
     pub(super) fn because_of(all: &[Self], queue: &QueueName, step: Option<&str>, from: Timestamp) -> Option<Self> {
         let is_cause = |error: &StepError| {
             error.id.as_ref().is_some_and(|id| id.queue() == queue) && step.is_none_or(|step| step == error.task)
         };
-        let candidates =
-            all.iter().filter(|workflows| is_cause(&workflows.step)).cloned().filter_map(|mut workflows| {
-                workflows.is_partial &= workflows.failed_at.last().is_some_and(|oldest| *oldest >= from);
-                workflows.since = from;
-                workflows.failed_at.retain(|at| *at >= from);
-                (!workflows.failed_at.is_empty()).then_some(workflows)
-            });
-        candidates.min_by_key(|workflows| Reverse(workflows.count()))
+        let candidates = all.iter().filter(|workflows| is_cause(&workflows.step));
+        let recent = candidates.filter_map(|workflows| workflows.failed_since(from));
+        recent.min_by_key(|workflows| Reverse(workflows.count()))
+    }
+
+    fn failed_since(&self, from: Timestamp) -> Option<Self> {
+        let failed_at: Vec<_> = self.failed_at.iter().copied().filter(|at| *at >= from).collect();
+        if failed_at.is_empty() {
+            return None;
+        }
+        // Unread dead letters are older than all that were read, so they matter only if the sample does not reach back to `from`.
+        let is_partial = self.is_partial && self.failed_at.last().is_some_and(|oldest| *oldest >= from);
+        Some(Self { since: from, failed_at, is_partial, ..self.clone() })
     }
 
     pub(crate) fn count(&self) -> u64 {

@@ -30,7 +30,7 @@ pub(crate) fn declared_limits(limits: &DeclaredQueueLimits) -> Option<String> {
     let mut parts = Vec::from_iter(limits.concurrency.map(|max| format!("concurrency {max}")));
     parts.extend(limits.rate.map(|rate| format!("rate {rate}")));
     parts.extend(limits.max_depth.map(|max| format!("depth {max}")));
-    (!parts.is_empty()).then(|| parts.join(", "))
+    if parts.is_empty() { None } else { Some(parts.join(", ")) }
 }
 
 /// Describes the limits that an operator has set for a group, such as `concurrency 5, rate 1/s for charge`, if there are any.
@@ -39,7 +39,7 @@ pub(crate) fn own_limits(own: &GroupOverride) -> Option<String> {
     parts.extend(own.rate.map(|rate| limit("rate", &rate)));
     parts.extend(own.task_concurrency.iter().map(|(task, max)| format!("{} for {task}", limit("concurrency", max))));
     parts.extend(own.task_rates.iter().map(|(task, rate)| format!("{} for {task}", limit("rate", rate))));
-    (!parts.is_empty()).then(|| parts.join(", "))
+    if parts.is_empty() { None } else { Some(parts.join(", ")) }
 }
 
 fn limit(kind: &str, limit: &Limit<impl Display>) -> String {

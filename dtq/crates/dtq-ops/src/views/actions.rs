@@ -64,7 +64,7 @@ pub(crate) struct BulkReportView {
     superseded: u64,
     /// How many of those were dead letters that are now discarded.
     discarded: u64,
-    /// The tasks that were not requeued because another task holds one of their keys.
+    /// The tasks that were not requeued because another task owns one of their keys.
     key_conflicts: Vec<KeyConflictView>,
     /// The tasks that were not requeued because they have unconfirmed effects or could not continue, and those that
     /// cannot have the options of a change.
@@ -72,14 +72,14 @@ pub(crate) struct BulkReportView {
     refused: Vec<ActionView>,
 }
 
-/// A task that was not requeued because another task holds one of its keys.
+/// A task that was not requeued because another task owns one of its keys.
 #[derive(Serialize)]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = KeyConflict))]
 struct KeyConflictView {
     /// The task that was not requeued.
     id: TaskId,
-    /// The task that holds the key.
-    holder: TaskId,
+    /// The task that owns the key.
+    owner: TaskId,
 }
 
 impl From<BulkReport> for BulkReportView {
@@ -97,7 +97,7 @@ impl From<BulkReport> for BulkReportView {
             ..
         }: BulkReport,
     ) -> Self {
-        let conflicts = key_conflicts.into_iter().map(|task| KeyConflictView { id: task.id, holder: task.holder });
+        let conflicts = key_conflicts.into_iter().map(|task| KeyConflictView { id: task.id, owner: task.owner });
         let refused = refused.iter().map(|refused| ActionView::new(&refused.id, Action::Requeue, &refused.outcome));
         Self {
             done,

@@ -29,8 +29,8 @@ pub(crate) struct OverviewView {
 struct RelayView {
     id: String,
     /// The number of rows waiting for a relay or for the store.
-    waiting: Option<u64>,
-    /// The age of the oldest waiting row.
+    pending: Option<u64>,
+    /// The age of the oldest pending row.
     oldest_ms: Option<u64>,
     /// The number of rows that could not be applied.
     failing: Option<u64>,
@@ -45,7 +45,7 @@ impl RelayView {
         let backlog = relay.backlog.as_ref();
         Self {
             id: relay.id.clone(),
-            waiting: backlog.map(|backlog| backlog.waiting),
+            pending: backlog.map(|backlog| backlog.pending),
             oldest_ms: backlog.map(|backlog| millis(backlog.oldest)),
             failing: backlog.map(|backlog| backlog.failing),
             row_error: backlog.and_then(|backlog| backlog.last_error.clone()),
@@ -132,7 +132,7 @@ pub(crate) struct WorkerView {
     threads: u32,
     /// The number of plain functions that it is running, excluding those that hang.
     busy_threads: u32,
-    /// The number of slots held by blocking functions that kept running after their attempt ended.
+    /// The number of slots used by blocking functions that kept running after their attempt ended.
     hanging: u32,
     /// If the worker is stalled, the operation that is stuck.
     stalled: Option<String>,
@@ -204,7 +204,7 @@ impl EventView {
             at: event.at,
             task_id: event.task.clone(),
             queue: event.task.as_ref().map(|id| id.queue().clone()),
-            attempt: event.task.is_some().then_some(event.attempt),
+            attempt: if event.task.is_some() { Some(event.attempt) } else { None },
             worker: event.worker.as_ref().map(WorkerId::to_string),
         }
     }

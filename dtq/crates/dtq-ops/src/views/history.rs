@@ -54,10 +54,13 @@ impl HistoryView {
     pub(crate) fn new(history: WorkflowHistory, before: Option<usize>, limit: usize) -> Option<Self> {
         let WorkflowHistory { round, events, .. } = history;
         let total = events.len();
+        if total == 0 && round == 0 {
+            return None;
+        }
         let end = before.map_or(total, |before| before.saturating_sub(1).min(total));
         let shown = (1..).zip(events).take(end).skip(end.saturating_sub(limit));
         let events = shown.map(|(number, event)| HistoryEventView::new(number, event)).collect();
-        (total > 0 || round > 0).then_some(Self { round, total, events })
+        Some(Self { round, total, events })
     }
 }
 

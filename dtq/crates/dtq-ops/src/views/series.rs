@@ -15,7 +15,7 @@ pub(crate) struct SeriesView {
     #[schema(value_type = SeriesSpan)]
     span: &'static str,
     /// The interval between points.
-    step_ms: u64,
+    interval_ms: u64,
     /// Oldest first. The last point is incomplete.
     points: Vec<PointView>,
 }
@@ -39,8 +39,8 @@ struct PointView {
 }
 
 impl SeriesView {
-    pub(crate) fn new(span: SeriesSpan, step: Duration, points: &[SeriesPoint]) -> Self {
-        Self { span: span.as_str(), step_ms: millis(step), points: points.iter().map(PointView::new).collect() }
+    pub(crate) fn new(span: SeriesSpan, interval: Duration, points: &[SeriesPoint]) -> Self {
+        Self { span: span.as_str(), interval_ms: millis(interval), points: points.iter().map(PointView::new).collect() }
     }
 }
 

@@ -107,7 +107,7 @@ impl Access {
         if groups.iter().any(|group| !(1..=MAX_KEY_LEN).contains(&group.len())) {
             return Err(format!("a group must be 1 to {MAX_KEY_LEN} bytes long"));
         }
-        let restriction = |names: &[String]| (!names.is_empty()).then(|| names.into());
+        let restriction = |names: &[String]| if names.is_empty() { None } else { Some(names.into()) };
         Ok(Self { tasks: restriction(tasks), groups: restriction(groups), ..Self::new(name, role) })
     }
 
@@ -143,7 +143,7 @@ impl Access {
 
     /// Returns the namespace of a submitter's task keys.
     pub(super) fn namespace(&self) -> Option<Namespace> {
-        (self.role == Role::Submit).then(|| Namespace::of(&self.name))
+        if self.role == Role::Submit { Some(Namespace::of(&self.name)) } else { None }
     }
 
     /// Returns false if the task must seem not to exist. Task ids can be guessed, so knowing one permits nothing.
@@ -215,14 +215,14 @@ impl FromStr for Key {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const FORMAT: &str = "expected NAME:ROLE:HASH, as printed by the `key` command";
+        const FORMAT: &str = "expected NAME:ROLE:HASH, as printed by the `serve key` command";
         let (visitor, hash) = text.trim().rsplit_once(':').ok_or(FORMAT)?;
         // Task names can contain colons, so they are split off first.
         let (visitor, restrictions) = split_off(visitor, '=');
         let (name, role) = visitor.rsplit_once(':').ok_or(FORMAT)?;
         if hash.len() != 64 || !hash.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
             return Err(format!(
-                "the entry for {name:?} does not end in a valid hash: copy it from the output of the `key` command"
+                "the entry for {name:?} does not end in a valid hash: copy it from the output of the `serve key` command"
             ));
         }
 
@@ -266,7 +266,7 @@ impl Authenticator {
 
     /// Returns the key that has this secret.
     pub(super) fn key(&self, secret: &str) -> Option<&Key> {
-        // A difference in time could only reveal hashes.
+        // The comparison need not take constant time: a timing attack could only reveal hashes, not secrets.
         let hash = hash(secret.trim());
         self.keys().iter().find(|key| key.hash == hash)
     }
@@ -281,7 +281,9 @@ impl Authenticator {
             Self::Loopback if !is_loopback_request(request) => return Err(HttpError::misdirected()),
             Self::Loopback => Some(Access::new("", Role::Operate)),
         };
-        access.inspect(|_| protect_connection(request)).ok_or_else(HttpError::unauthorized)
+        let access = access.ok_or_else(HttpError::unauthorized)?;
+        protect_connection(request);
+        Ok(access)
     }
 }
 

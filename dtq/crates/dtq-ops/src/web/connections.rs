@@ -93,8 +93,10 @@ impl Slot {
     pub(super) fn protect(&self) {
         let State { slots, open, .. } = &mut *lock(&self.connections.0);
         let protected = open.values().filter(|entry| entry.is_protected).count();
-        if let Some(entry) = open.get_mut(&self.number) {
-            entry.is_protected |= protected < *slots * 3 / 4;
+        if protected < *slots * 3 / 4
+            && let Some(entry) = open.get_mut(&self.number)
+        {
+            entry.is_protected = true;
         }
     }
 

@@ -57,7 +57,7 @@ struct FieldError {
 /// The fields that only some errors have.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub(super) struct Extensions {
-    /// The task that holds the idempotency key.
+    /// The task that owns the idempotency key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) id: Option<TaskId>,
     /// The task's status, which does not permit the request.
@@ -179,7 +179,7 @@ impl HttpError {
     /// The request is for another host.
     pub(super) fn misdirected() -> Self {
         let detail = "this server has no API keys, so it only accepts direct requests to localhost; to use another \
-                      host name or a proxy, create a key with the `key` command";
+                      host name or a proxy, create a key with the `serve key` command";
         Self::new(StatusCode::MISDIRECTED_REQUEST, detail)
     }
 
@@ -199,7 +199,7 @@ impl From<BulkError> for HttpError {
 }
 
 impl From<StoreError> for HttpError {
-    /// The error may contain an address or a path, so that only the log has it.
+    /// The error may contain an address or a path, so only the log gets its text.
     fn from(error: StoreError) -> Self {
         match error {
             error @ StoreError::InvalidCursor(_) => Self::invalid(format!("after: {error}")).at("after"),

@@ -72,6 +72,7 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
             let mut entries = lock(&self.0);
             entries.retain(|_, entry| match entry.get() {
                 Some((read_at, _)) => read_at.elapsed() < CACHE_TTL,
+                // An empty cell stays only while a caller is still reading its value.
                 None => Arc::strong_count(entry) > 1,
             });
             entries.entry(key).or_default().clone()

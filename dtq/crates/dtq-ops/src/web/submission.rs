@@ -103,8 +103,9 @@ impl Submission {
     /// Returns true if an earlier task has the same idempotency key, but is another call.
     fn reuses_key_of(&self, earlier: &Record) -> bool {
         let NewTask { payload, idempotency, unique, .. } = &self.task;
-        let held = unique.as_ref().filter(|unique| earlier.unique_key.as_ref() == Some(&unique.key));
-        let may_be_replaced = held.is_some_and(|unique| unique.mode.merges_calls());
+        let owned = unique.as_ref().filter(|unique| earlier.unique_key.as_ref() == Some(&unique.key));
+        // If calls are merged, a later one may have changed the stored payload, so a difference proves nothing.
+        let may_be_replaced = owned.is_some_and(|unique| unique.mode.merges_calls());
         let is_same_call = may_be_replaced || payload_hash(&earlier.payload) == payload_hash(payload);
         !is_same_call && earlier.idempotency_key.as_ref() == idempotency.as_ref().map(|idempotency| &idempotency.key)
     }

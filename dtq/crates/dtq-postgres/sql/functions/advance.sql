@@ -51,7 +51,7 @@ RETURN refusal_of_step(_step, _owner, 'has the same key but other arguments: use
 CREATE FUNCTION share_task(_step new_step, _task tasks) RETURNS step_end LANGUAGE plpgsql AS $$
 BEGIN
     IF (SELECT count(*) FROM steps WHERE task = _task.id) >= 10000 THEN
-        RETURN refusal_of_step(_step, _task.public_id, 'holds its key, and 10000 steps already wait for that task');
+        RETURN refusal_of_step(_step, _task.public_id, 'owns its key, and 10000 steps already wait for that task');
     END IF;
     UPDATE tasks SET is_shared = true WHERE id = _task.id AND NOT is_shared AND status <> 'succeeded';
     IF _task.status > 'running' THEN
@@ -84,9 +84,9 @@ BEGIN
         RETURN NULL;
     END IF;
 
-    _owner := lock_record(_outcome ->> 'holder');
+    _owner := lock_record(_outcome ->> 'owner');
     IF _owner.id IS NULL THEN
-        RETURN refusal_of_step(_step, _outcome ->> 'holder', 'holds its unique key, and its record is deleted');
+        RETURN refusal_of_step(_step, _outcome ->> 'owner', 'owns its unique key, and its record is deleted');
     ELSIF gives_up_keys(_owner, _step) THEN
         IF release_idempotency_key(_owner) THEN
             RETURN create_step(_queue, _call, _step, _payload);
@@ -141,7 +141,7 @@ BEGIN
     ELSIF has_steps(_previous.id) THEN
         RETURN refusal_of_step(_step, _previous.public_id, 'has steps that have not ended');
     ELSIF key_conflict(_previous) IS NOT NULL THEN
-        RETURN refusal_of_step(_step, key_conflict(_previous), 'holds one of its keys');
+        RETURN refusal_of_step(_step, key_conflict(_previous), 'owns one of its keys');
     END IF;
 
     _action.mode := 'continue';

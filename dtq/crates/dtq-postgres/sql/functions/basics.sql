@@ -84,7 +84,7 @@ $$;
 -- Returns the id of the task that has absorbed a call, or else the same id.
 CREATE FUNCTION resolve_id(_public_id text) RETURNS text LANGUAGE plpgsql STABLE STRICT AS $$
 BEGIN
-    RETURN coalesce((SELECT task.public_id FROM merged_calls AS call, task_with_id(holder) AS task WHERE call.public_id = _public_id), _public_id);
+    RETURN coalesce((SELECT task.public_id FROM merged_calls AS call, task_with_id(owner) AS task WHERE call.public_id = _public_id), _public_id);
 END $$;
 
 -- Undoes the escapes of src/json.rs, for JSON that becomes part of an attachment.
@@ -96,3 +96,6 @@ CREATE FUNCTION noted(_setting text) RETURNS int[] RETURN coalesce(nullif(curren
 
 CREATE FUNCTION note(_setting text, _queue int) RETURNS text
 RETURN set_config(_setting, (array_remove(noted(_setting), _queue) || _queue)::text, true);
+
+CREATE FUNCTION has_key_or_order(_idempotency_key text, _unique_key text, _ordering text) RETURNS boolean IMMUTABLE
+RETURN _idempotency_key IS NOT NULL OR _unique_key IS NOT NULL OR _ordering IS NOT NULL;

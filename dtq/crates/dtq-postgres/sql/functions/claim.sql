@@ -3,7 +3,7 @@
 -- `claim` takes no queue lock if it only has to start the first tasks, so such claims run in parallel. Anything else goes through
 -- `claim_with_lock`: redeliveries, timers, reclaims, limits, groups and suspects. selection.sql chooses the tasks.
 
--- Returns when a claim must next promote a task, let one expire, return a schedule, or release a group that a dead letter blocks.
+-- Returns when a claim must next promote a task, let one expire, return a schedule, or release a group that a dead letter holds.
 -- If there is nothing before `_until`, returns `_until`, or NULL if that is 'infinity'.
 CREATE FUNCTION first_timer(_queue queues, _until timestamptz) RETURNS timestamptz LANGUAGE plpgsql AS $$
 BEGIN
@@ -86,7 +86,7 @@ END $$;
 CREATE FUNCTION note_restrictions(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     _claim.restricted := _claim.unknown || CASE WHEN _claim.quota < _claim.slots + 1 THEN _claim.quota_names END || ARRAY(
-        SELECT name FROM limits WHERE queue = _claim.queue AND (concurrency IS NOT NULL OR rate IS NOT NULL OR held_until > clock()));
+        SELECT name FROM limits WHERE queue = _claim.queue AND (concurrency IS NOT NULL OR rate IS NOT NULL OR cooldown_until > clock()));
     _claim.by_name := false;
     IF _claim.restricted <> '{}' THEN
         _claim.by_name := EXISTS (SELECT FROM unnest(_claim.restricted) AS own WHERE CASE
@@ -120,7 +120,8 @@ BEGIN
         SELECT json_agg(delivery), array_agg(task.payload) INTO _tasks, _payloads
         FROM unnest(_claim.started) AS own, task_with_id(own) AS task, LATERAL (
             SELECT public_id AS id, name, attempt, priority, crashes, metadata, is_reclaimed, is_suspect, has_checkpoint,
-                   concerns_others(names, is_step, is_shared), is_step AND protects_steps(id) AS protects_steps,
+                   concerns_others(has_key_or_order(idempotency_key, unique_key, ordering), is_step, is_shared),
+                   is_step AND protects_steps(id) AS protects_steps,
                    to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
                    max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery;
     END IF;

@@ -6,7 +6,7 @@ DECLARE
 BEGIN
     DELETE FROM reports WHERE task = ANY (_ids);
     DELETE FROM parents WHERE task = ANY (_ids);
-    DELETE FROM merged_calls WHERE holder = ANY (_ids);
+    DELETE FROM merged_calls WHERE owner = ANY (_ids);
     FOR _workflow IN DELETE FROM workflows WHERE task = ANY (_ids) RETURNING task LOOP
         DELETE FROM history WHERE task = _workflow;
         -- A locked step is just ending in another queue.

@@ -4,7 +4,7 @@
 -- The *outcome* of a call is one of these JSON values:
 --
 --   "default:5-1700000000000-17"                              the id of its new task
---   {"holder": .., "other_arguments": .., "in_progress": ..}  the task that owns its key
+--   {"owner": .., "other_arguments": .., "in_progress": ..}  the task that owns its key
 --   {"depth": .., "limit": ..}                                the queue is full
 
 -- A task to enqueue. Most fields are columns of `tasks`.
@@ -119,7 +119,7 @@ BEGIN
         UPDATE parents SET is_only_for_steps = false WHERE task = _task.id AND kind <> 'undoable';
         UPDATE tasks SET dead_letter = true WHERE id = _task.id AND FOUND AND _call.dead_letter AND NOT dead_letter;
     END IF;
-    RETURN json_build_object('holder', _owner, 'other_arguments', (_task.payload_hash <> _call.payload_hash) IS TRUE,
+    RETURN json_build_object('owner', _owner, 'other_arguments', (_task.payload_hash <> _call.payload_hash) IS TRUE,
                              'in_progress', _is_repeated AND _task.status <= 'running');
 END $$;
 
@@ -128,7 +128,7 @@ CREATE FUNCTION contested_calls(_queue int, _calls call[]) RETURNS int[] LANGUAG
 BEGIN
     RETURN ARRAY(
         SELECT ordinality FROM unnest(_calls) WITH ORDINALITY
-        WHERE names IS NOT NULL AND (
+        WHERE has_key_or_order(idempotency_key, unique_key, ordering) AND (
             is_repeated OR expires_on_arrival
             OR (SELECT true FROM keys WHERE queue = _queue AND key = idempotency_key LIMIT 1)
             OR (SELECT true FROM keys WHERE queue = _queue AND key = unique_key AND kind <> 'latest_call' LIMIT 1)
@@ -176,7 +176,7 @@ END $$;
 CREATE FUNCTION enqueue_calls(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _calls call[] := ARRAY(SELECT jsonb_populate_recordset(NULL::call, _request));
-    _has_keys boolean := _request @? '$[*].names';
+    _has_keys boolean := _request @? '$[*].payload_hash';  -- Only a call with a key or an order has this field.
     _depth bigint;
     _one_by_one int[] := '{}';
 BEGIN

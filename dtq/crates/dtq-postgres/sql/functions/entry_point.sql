@@ -109,7 +109,7 @@ BEGIN
         WHEN 'count' THEN _reply.body := to_json(count_tasks(_queue.id, _request));
         WHEN 'act' THEN _reply.body := act(_queue.id, _request, _attachments[1]);
         WHEN 'change_queue' THEN _reply.body := to_json(change_queue(lock_queue(_queue.id), _request));
-        WHEN 'release_held_groups' THEN _reply.body := to_json(release_held_groups(lock_queue(_queue.id)));
+        WHEN 'end_group_cooldowns' THEN _reply.body := to_json(end_group_cooldowns(lock_queue(_queue.id)));
         WHEN 'limits' THEN _reply.body := describe_limits(_queue.id);
         WHEN 'group_overrides' THEN _reply.body := read_overrides(_queue.id, _request);
         WHEN 'prune' THEN _reply.body := prune(_queue, _request);

@@ -1,4 +1,4 @@
--- Evaluates limits. A *gate* is what the concurrency limit, the rate limit and the hold of one queue, task name or group together
+-- Evaluates limits. A *gate* is what the concurrency limit, the rate limit and the cooldown of one queue, task name or group together
 -- permit at this moment.
 --
 -- Permits are counted, not stored. Only the holder of the queue's lock starts a limited task, and a concurrent settlement can only
@@ -10,8 +10,8 @@
 CREATE TYPE gate AS (
     capacity     bigint,       -- how many tasks may start now; NULL for any number
     has_permit   boolean,      -- the concurrency limit allows another task
-    start_at     timestamptz,  -- from when the rate and the hold permit a start; 'infinity' with a concurrency limit of 0
-    is_stopped   boolean,      -- by a hold, a pause or a concurrency limit of 0
+    start_at     timestamptz,  -- from when the rate and the cooldown permit a start; 'infinity' with a concurrency limit of 0
+    is_stopped   boolean,      -- by a cooldown, a pause or a concurrency limit of 0
     running      bigint,       -- NULL without a concurrency limit
     rate         jsonb,
     rate_used_to timestamptz
@@ -25,7 +25,7 @@ RETURN float8smaller(micros_per_start(_rate)::float8 * _count, 1e17) * interval 
 
 CREATE FUNCTION time_of_burst(_rate jsonb) RETURNS interval IMMUTABLE RETURN time_of_starts(_rate, (_rate -> 'burst')::bigint - 1);
 
-CREATE FUNCTION gate_of(_concurrency bigint, _running bigint, _rate jsonb, _rate_used_to timestamptz, _held_until timestamptz,
+CREATE FUNCTION gate_of(_concurrency bigint, _running bigint, _rate jsonb, _rate_used_to timestamptz, _cooldown_until timestamptz,
                         OUT _gate gate) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -34,7 +34,7 @@ BEGIN
     _gate.running := _running;
     _gate.capacity := int8larger(_concurrency - _running, 0);
     _gate.has_permit := _gate.capacity IS DISTINCT FROM 0;
-    _gate.start_at := CASE _concurrency WHEN 0 THEN 'infinity' ELSE greatest(_now, _held_until) END;
+    _gate.start_at := CASE _concurrency WHEN 0 THEN 'infinity' ELSE greatest(_now, _cooldown_until) END;
     _gate.is_stopped := _gate.start_at > _now;
 
     IF _rate IS NOT NULL THEN
@@ -89,7 +89,7 @@ BEGIN
         SELECT count(*) INTO _running FROM unnest(_limits.names) AS own, LATERAL (
             SELECT FROM running_tasks(_queue) WHERE name = own AND NOT is_resumption OFFSET 0) AS running;
     END IF;
-    RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.held_until);
+    RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.cooldown_until);
 END $$;
 
 -- Returns the override for the first of a task's names that has one, or else that for all tasks.
@@ -120,32 +120,33 @@ BEGIN
         WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group AND name = ANY (_limits.names)
           AND coalesce(lease_until, 'infinity') >= _queue.min_time;
     END IF;
-    SELECT max(rate_used_to) AS rate_used_to, max(held_until) AS held_until INTO _state
+    SELECT max(rate_used_to) AS rate_used_to, max(cooldown_until) AS cooldown_until INTO _state
     FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names);
-    RETURN gate_of(_concurrency, _running, _rate, _state.rate_used_to, _state.held_until);
+    RETURN gate_of(_concurrency, _running, _rate, _state.rate_used_to, _state.cooldown_until);
 END $$;
 
--- Starts and holds are written under all names of a task, so that they outlast the removal of an alias.
-CREATE FUNCTION set_group_state(_limits limits, _group text, _rate_used_to timestamptz, _held_until timestamptz) RETURNS void
+-- Starts and cooldowns are written under all names of a task, so that they outlast the removal of an alias.
+CREATE FUNCTION set_group_state(_limits limits, _group text, _rate_used_to timestamptz, _cooldown_until timestamptz) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO group_states AS old (queue, group_name, name, rate_used_to, held_until, held_for)
-    SELECT _limits.queue, _group, unnest(_limits.names), _rate_used_to, _held_until, _held_until - clock()
+    INSERT INTO group_states AS old (queue, group_name, name, rate_used_to, cooldown_until, cooldown_length)
+    SELECT _limits.queue, _group, unnest(_limits.names), _rate_used_to, _cooldown_until, _cooldown_until - clock()
     ON CONFLICT (queue, group_name, name) DO UPDATE
-    SET rate_used_to = coalesce(_rate_used_to, old.rate_used_to), held_until = greatest(_held_until, old.held_until),
-        held_for = greatest(_held_until, old.held_until) - clock();
+    SET rate_used_to = coalesce(_rate_used_to, old.rate_used_to), cooldown_until = greatest(_cooldown_until, old.cooldown_until),
+        cooldown_length = greatest(_cooldown_until, old.cooldown_until) - clock();
 END $$;
 
 -- Lets no task of the same group start for a while, or none with the same name if the task has no group.
-CREATE FUNCTION hold(_task tasks, _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION start_cooldown(_task tasks, _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _limits limits := limits_of(_task.queue, _task.name);
     _gate gate;
 BEGIN
     IF _task.group_name = '' THEN
-        INSERT INTO limits AS old (queue, name, names, held_until, held_for)
+        INSERT INTO limits AS old (queue, name, names, cooldown_until, cooldown_length)
         SELECT _task.queue, unnest(_limits.names), _limits.names, _until, _until - clock()
-        ON CONFLICT (queue, name) DO UPDATE SET held_until = _until, held_for = excluded.held_for WHERE (old.held_until < _until) IS NOT FALSE;
+        ON CONFLICT (queue, name) DO UPDATE SET cooldown_until = _until, cooldown_length = excluded.cooldown_length
+        WHERE (old.cooldown_until < _until) IS NOT FALSE;
         PERFORM rules_changed(_task.queue);
     ELSE
         -- After that time, its tasks start at the even rate.

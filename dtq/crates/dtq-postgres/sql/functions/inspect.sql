@@ -3,7 +3,7 @@
 CREATE FUNCTION task_json(_task tasks, _failures int) RETURNS json STABLE
 RETURN json_build_object(
     'id', _task.public_id, 'name', _task.name, 'status', _task.status, 'attempt', _task.attempt, 'priority', _task.priority,
-    'max_attempts', _task.max_attempts, 'max_crashes', _task.max_crashes, 'timeout_ms', _task.timeout_ms,
+    'max_attempts', _task.max_attempts, 'crashes', _task.crashes, 'max_crashes', _task.max_crashes, 'timeout_ms', _task.timeout_ms,
     'retention_ms', _task.retention_ms, 'ttl_ms', _task.ttl_ms, 'dead_letter', _task.dead_letter, 'workflow', _task.workflow,
     'group', nullif(_task.group_name, ''), 'idempotency_key', _task.idempotency_key, 'unique_key', _task.unique_key,
     'aliases', array_remove(_task.names, _task.name), 'ordering', _task.ordering, 'metadata', _task.metadata, 'worker', _task.worker,
@@ -171,14 +171,14 @@ BEGIN
         )
         SELECT json_build_object(
             'name', _limits.name, 'declared', coalesce(_limits.declared, '{}'), 'overrides', coalesce(_limits.overrides, '{}'),
-            'held_until', CASE WHEN _limits.held_until > _now THEN to_millis(_limits.held_until) END,
+            'cooldown_until', CASE WHEN _limits.cooldown_until > _now THEN to_millis(_limits.cooldown_until) END,
             'running', coalesce(_gate.running, 0),
             'throttled', (SELECT count(*) FROM (SELECT FROM queued_with_name(_queue.id, _limits.name)
                                                 WHERE _capacity IS NOT NULL OFFSET _capacity LIMIT 100000) AS counted),
             'queued_groups', (SELECT count(*) FROM groups),
             'busiest_groups', ARRAY(
-                SELECT json_build_object('group', group_name, 'queued', queued, 'held_until', (
-                    SELECT CASE WHEN held_until > _now THEN to_millis(held_until) END FROM group_states
+                SELECT json_build_object('group', group_name, 'queued', queued, 'cooldown_until', (
+                    SELECT CASE WHEN cooldown_until > _now THEN to_millis(cooldown_until) END FROM group_states
                     WHERE (queue, group_name, name) = (_limits.queue, busiest.group_name, _limits.name)))
                 FROM (SELECT * FROM groups ORDER BY queued DESC, group_name DESC LIMIT 20) AS busiest)));
 END $$;
@@ -190,11 +190,11 @@ BEGIN
     RETURN (
         WITH names AS (
             SELECT name FROM limits
-            WHERE queue = _queue.id AND ((declared - 'batch_size') || overrides <> '{}' OR held_until > clock())
+            WHERE queue = _queue.id AND ((declared - 'batch_size') || overrides <> '{}' OR cooldown_until > clock())
             UNION SELECT name FROM (SELECT name FROM turns_of(_queue) LIMIT 100000) AS counted
         ), overridden AS (
             SELECT * FROM group_overrides WHERE queue = _queue.id
-        ), blockers AS (
+        ), holds AS (
             SELECT member.*, public_id, finished_at FROM order_members AS member, LATERAL (
                 SELECT * FROM tasks WHERE id = member.task AND name = member.name LIMIT 1) AS dead_letter
             WHERE member.queue = _queue.id AND held_until IS NOT NULL
@@ -208,11 +208,11 @@ BEGIN
                 SELECT json_build_object('group', group_name, 'pause', pause, 'queued', (
                     SELECT coalesce(sum(queued), 0) FROM turns_of(_queue) WHERE group_name = paused.group_name))
                 FROM (SELECT * FROM overridden WHERE pause IS NOT NULL ORDER BY pause -> 'since', group_name LIMIT 20) AS paused),
-            'held_group_count', (SELECT count(*) FROM blockers),
+            'held_group_count', (SELECT count(*) FROM holds),
             'held_groups', ARRAY(
                 SELECT json_build_object('id', public_id, 'name', name, 'group', key, 'since', to_millis(finished_at),
                                          'waiting', (SELECT count(*) - 1 FROM members_of(queue, false, key, name)))
-                FROM (SELECT * FROM blockers ORDER BY held_until, task LIMIT 20) AS oldest))
+                FROM (SELECT * FROM holds ORDER BY held_until, task LIMIT 20) AS oldest))
         WHERE _queue.id IS NOT NULL);
 END $$;
 

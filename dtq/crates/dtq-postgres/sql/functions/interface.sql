@@ -48,7 +48,7 @@ BEGIN
         _call.key_retention_ms := _definition -> 'idempotency_keep_ms';
         _call.retention_ms := greatest(_call.retention_ms, _call.key_retention_ms);
     END IF;
-    IF coalesce(_call.idempotency_key, _call.unique_key, _call.ordering) IS NOT NULL THEN
+    IF has_key_or_order(_call.idempotency_key, _call.unique_key, _call.ordering) THEN
         _call.names := names_of(_call.name, _definition);
         _call.payload_hash := payload_hash(_arguments);
         _call.has_secrets := false;
@@ -97,6 +97,7 @@ DECLARE
     _outcome jsonb;
 BEGIN
     _call.name := task;
+    _call.names := nullif(names_of(task, _definition), ARRAY[task]);
     _call.priority := coalesce(priority, _call.priority);
     _call.metadata := nullif(metadata, '{}');
     _call.on_failure := (_call.on_failure - 'task') || jsonb_build_object('name', _call.on_failure -> 'task');

@@ -8,9 +8,9 @@ $$;
 CREATE FUNCTION owner_of(_queue int, _kinds key_kind[], _key text, _names text[], _except text DEFAULT '', _now timestamptz DEFAULT clock())
 RETURNS text LANGUAGE plpgsql STRICT AS $$
 BEGIN
-    RETURN holder FROM keys_named(_queue, _key, _names)
-    WHERE kind = ANY (_kinds) AND holder <> _except AND coalesce(expires_at, 'infinity') > _now
-      AND (kind IN ('unique_for_period', 'latest_call') OR (SELECT true FROM find_task(holder, _now)))
+    RETURN owner FROM keys_named(_queue, _key, _names)
+    WHERE kind = ANY (_kinds) AND owner <> _except AND coalesce(expires_at, 'infinity') > _now
+      AND (kind IN ('unique_for_period', 'latest_call') OR (SELECT true FROM find_task(owner, _now)))
     ORDER BY array_position(_names, name) LIMIT 1;
 END $$;
 
@@ -23,7 +23,7 @@ END $$;
 -- Gives new or requeued tasks their keys, which are all different.
 CREATE FUNCTION take_keys(_ids bigint[], _with_unique_keys boolean DEFAULT true) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO keys (queue, holder, name, kind, key, expires_at)
+    INSERT INTO keys (queue, owner, name, kind, key, expires_at)
     SELECT queue, public_id, unnest(names), own.*
     FROM tasks, LATERAL (VALUES
         ('idempotency', idempotency_key, NULL),
@@ -31,7 +31,7 @@ BEGIN
          CASE WHEN _with_unique_keys AND ordering IS DISTINCT FROM 'merge' THEN unique_key END,
          CASE WHEN unique_period_ms IS NOT NULL THEN period_start(id) + millis(unique_period_ms) END)) AS own (kind, key, expires_at)
     WHERE id = ANY (_ids) AND key IS NOT NULL
-    ON CONFLICT (queue, key, name, kind) DO UPDATE SET holder = excluded.holder, expires_at = excluded.expires_at;
+    ON CONFLICT (queue, key, name, kind) DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at;
 END $$;
 
 -- Keeps the latest call for a key until a time, and while the key has unfinished tasks.
@@ -56,12 +56,12 @@ BEGIN
     LOOP
         IF _task.idempotency_key IS NOT NULL THEN
             UPDATE keys SET expires_at = _task.key_expires_at
-            WHERE queue = _task.queue AND key = _task.idempotency_key AND kind = 'idempotency' AND holder = _task.public_id;
+            WHERE queue = _task.queue AND key = _task.idempotency_key AND kind = 'idempotency' AND owner = _task.public_id;
         END IF;
         IF _task.ordering = 'merge' THEN
             PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.names, _task.delete_at);
         ELSIF _task.unique_key IS NOT NULL AND NOT _task.keeps_unique_key THEN
-            DELETE FROM keys WHERE queue = _task.queue AND key = _task.unique_key AND kind <> 'idempotency' AND holder = _task.public_id;
+            DELETE FROM keys WHERE queue = _task.queue AND key = _task.unique_key AND kind <> 'idempotency' AND owner = _task.public_id;
         END IF;
     END LOOP;
 END $$;
@@ -69,7 +69,7 @@ END $$;
 -- Returns false if the task did not own its key.
 CREATE FUNCTION release_idempotency_key(_task tasks) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    DELETE FROM keys WHERE queue = _task.queue AND key = _task.idempotency_key AND kind = 'idempotency' AND holder = _task.public_id;
+    DELETE FROM keys WHERE queue = _task.queue AND key = _task.idempotency_key AND kind = 'idempotency' AND owner = _task.public_id;
     RETURN FOUND;
 END $$;
 
@@ -91,7 +91,7 @@ BEGIN
         (SELECT member.name, public_id AS id, true AS is_unique FROM order_members AS member JOIN tasks ON id = task
          WHERE member.queue = _queue AND merges AND key = _key ORDER BY member.position DESC)
         UNION ALL
-        SELECT name, holder, kind <> 'idempotency' FROM keys
+        SELECT name, owner, kind <> 'idempotency' FROM keys
         WHERE queue = _queue AND key = _key AND kind <> 'latest_call' AND coalesce(expires_at, 'infinity') > _now
-          AND (SELECT true FROM find_task(holder, _now))) AS matches;
+          AND (SELECT true FROM find_task(owner, _now))) AS matches;
 END $$;

@@ -28,13 +28,14 @@ CREATE FUNCTION declared_task_limits(_queue text) RETURNS TABLE (name text, decl
     FROM (SELECT key, strictest(value ORDER BY hash) AS own FROM manifests, jsonb_each(task_limits) WHERE queue = _queue GROUP BY key) AS names
 $$;
 
--- Tells each name its aliases. It gets the overrides that it lacks and they have, their recent starts and the longest hold.
+-- Tells each name its aliases. It gets the overrides that it lacks and they have, their recent starts and the longest cooldown.
 CREATE FUNCTION link_aliases(_queue int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE limits AS own
-    SET (names, overrides, rate_used_to, held_until, held_for) = (
+    SET (names, overrides, rate_used_to, cooldown_until, cooldown_length) = (
         SELECT own.name || array_agg(name ORDER BY name), coalesce(strictest(overrides), '{}') || own.overrides,
-               greatest(own.rate_used_to, max(rate_used_to)), greatest(own.held_until, max(held_until)), greatest(own.held_for, max(held_for))
+               greatest(own.rate_used_to, max(rate_used_to)), greatest(own.cooldown_until, max(cooldown_until)),
+               greatest(own.cooldown_length, max(cooldown_length))
         FROM limits WHERE queue = _queue AND counted_as = own.counted_as AND name <> own.name)
     WHERE queue = _queue AND (counted_as IS NOT NULL OR cardinality(names) > 1);
 END $$;

@@ -87,7 +87,7 @@ CREATE FUNCTION set_latest_calls(_queue int, _calls call[], _owners text[]) RETU
 DECLARE
     _now timestamptz := clock();
 BEGIN
-    INSERT INTO keys AS old (queue, kind, key, name, holder, origin, keep_until)
+    INSERT INTO keys AS old (queue, kind, key, name, owner, origin, keep_until)
     SELECT _queue, 'latest_call', unique_key, unnest(names), _owners[ordinality],
            (least((origin).called_at_ms, to_millis(_now)), (origin).row_number, (origin).sender, (origin).number,
             CASE WHEN NOT has_secrets THEN payload_hash END)::origin,
@@ -95,7 +95,7 @@ BEGIN
                        THEN interval '24 hours' ELSE interval '10 min' END
     FROM unnest(_calls) WITH ORDINALITY WHERE ordering = 'merge'
     ON CONFLICT (queue, key, name, kind) DO UPDATE
-    SET holder = excluded.holder, origin = excluded.origin, keep_until = greatest(old.keep_until, excluded.keep_until), expires_at = NULL;
+    SET owner = excluded.owner, origin = excluded.origin, keep_until = greatest(old.keep_until, excluded.keep_until), expires_at = NULL;
 END $$;
 
 -- Merges a call into the tasks that wait with its key. Returns NULL if there are none.
@@ -121,17 +121,17 @@ BEGIN
     END IF;
 
     IF _call.idempotency_key IS NOT NULL THEN
-        INSERT INTO keys (queue, kind, key, name, holder, expires_at)
+        INSERT INTO keys (queue, kind, key, name, owner, expires_at)
         SELECT _queue.id, 'idempotency', _call.idempotency_key, unnest(_call.names), _last.public_id,
                time_of(_call.committed_at) + millis(_call.key_retention_ms)
-        ON CONFLICT (queue, key, name, kind) DO UPDATE SET holder = excluded.holder, expires_at = excluded.expires_at;
+        ON CONFLICT (queue, key, name, kind) DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at;
     END IF;
     PERFORM set_latest_calls(_queue.id, ARRAY[_call], ARRAY[_last.public_id]);
     -- The end of the task starts the retention only under its own names, so start it now under the other names of the call.
     IF NOT _call.names <@ _last.names THEN
         PERFORM keep_latest_call(_queue.id, _call.unique_key, _call.names, clock());
     END IF;
-    RETURN json_build_object('holder', _last.public_id, 'other_arguments', false, 'in_progress', false);
+    RETURN json_build_object('owner', _last.public_id, 'other_arguments', false, 'in_progress', false);
 END $$;
 
 -- Returns the task that takes over from a running one whose attempt has not succeeded, if there is one.

@@ -1,7 +1,7 @@
 -- Tasks that run one after another. Only the first is ready, running or delayed. The others are `waiting`, so no retry, release or
 -- reclaim can change the order.
 --
--- `tasks.ordering` is `release` or `hold` in an ordered group: with `hold`, a dead letter blocks the group. It is `merge` for the
+-- `tasks.ordering` is `release` or `hold` in an ordered group: with `hold`, no task starts after a dead letter. It is `merge` for the
 -- tasks with a unique key that merges calls.
 --
 -- A task is a member under each of its names, so that the order is preserved while it is renamed. It starts when it is the first under all.
@@ -30,7 +30,7 @@ BEGIN
     RETURN NOT EXISTS (SELECT FROM order_members WHERE task = _task AND first_in_order(queue, merges, key, name) <> task);
 END $$;
 
--- Appends tasks, whose order keys are all different. A requeued dead letter that has blocked its group stays at the front.
+-- Appends tasks, whose order keys are all different. A requeued dead letter that has held its group stays at the front.
 CREATE FUNCTION join_order(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO order_members (task, position, queue, merges, key, name)

@@ -22,8 +22,8 @@ DECLARE
     _source tasks;
     _outcome json;
 BEGIN
-    IF _newer.holder IS NOT NULL AND owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names) IS NULL THEN
-        SELECT * INTO _source FROM find_task(_newer.holder, clock())
+    IF _newer.owner IS NOT NULL AND owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names) IS NULL THEN
+        SELECT * INTO _source FROM find_task(_newer.owner, clock())
         WHERE status <> 'cancelled' AND cancel_reason IS NULL AND NOT is_pruned AND (workflow_of(id)).has_continued IS NOT TRUE;
         IF FOUND THEN
             _payload := _source.payload;
@@ -36,15 +36,15 @@ BEGIN
             _call.max_crashes := _source.max_crashes;
             _call.dead_letter := _source.dead_letter;
         ELSIF _call.has_secrets OR (_newer.origin).arguments IS DISTINCT FROM _call.payload_hash THEN
-            RETURN json_build_object('holder', _newer.holder, 'other_arguments', true, 'in_progress', false);
+            RETURN json_build_object('owner', _newer.owner, 'other_arguments', true, 'in_progress', false);
         END IF;
         _call.origin := _newer.origin;
     END IF;
 
     _outcome := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
     IF _call.expires_on_arrival AND is_new_task(_outcome) THEN
-        IF _newer.holder IS NOT NULL THEN
-            PERFORM set_latest_calls(_queue.id, ARRAY[_call], ARRAY[_newer.holder]);
+        IF _newer.owner IS NOT NULL THEN
+            PERFORM set_latest_calls(_queue.id, ARRAY[_call], ARRAY[_newer.owner]);
         END IF;
         PERFORM finish(lock_task(id_of(_outcome #>> '{}')), 'expired');
     END IF;

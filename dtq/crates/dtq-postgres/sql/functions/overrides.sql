@@ -11,16 +11,16 @@ CREATE FUNCTION with_aliases(_queue int, _patch jsonb) RETURNS jsonb STABLE
 RETURN (SELECT coalesce(jsonb_object_agg(alias, value), '{}') || _patch
         FROM jsonb_each(_patch), unnest((limits_of(_queue, key)).names) AS alias);
 
--- Releases a batch of held groups, and returns their number.
-CREATE FUNCTION release_held_groups(_queue queues) RETURNS int LANGUAGE plpgsql AS $$
+-- Ends the cooldowns of a batch of groups, and returns their number.
+CREATE FUNCTION end_group_cooldowns(_queue queues) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _groups text[] := ARRAY(SELECT group_name FROM group_states WHERE queue = _queue.id AND held_until > _now
-                            ORDER BY held_until LIMIT batch_size());
+    _groups text[] := ARRAY(SELECT group_name FROM group_states WHERE queue = _queue.id AND cooldown_until > _now
+                            ORDER BY cooldown_until LIMIT batch_size());
     _group text;
 BEGIN
     FOREACH _group IN ARRAY _groups LOOP
-        UPDATE group_states SET held_until = NULL WHERE queue = _queue.id AND group_name = _group;
+        UPDATE group_states SET cooldown_until = NULL WHERE queue = _queue.id AND group_name = _group;
         PERFORM recheck_turns(_queue.id, _group), note_work(_queue.id);
     END LOOP;
     RETURN cardinality(_groups);
@@ -32,7 +32,7 @@ DECLARE
     _none constant group_overrides := (_queue, _group, NULL, '{}', '{}')::group_overrides;
     _old group_overrides;
     _new group_overrides;
-    _was_held boolean := false;
+    _had_cooldown boolean := false;
 BEGIN
     DELETE FROM group_overrides WHERE queue = _queue AND group_name = _group RETURNING * INTO _old;
     IF NOT FOUND THEN
@@ -45,13 +45,13 @@ BEGIN
         _new.pause := coalesce(_old.pause, _pause);
     ELSIF _request -> 'paused' = 'false' THEN
         _new.pause := NULL;
-        UPDATE group_states SET held_until = NULL WHERE queue = _queue AND group_name = _group AND held_until > clock();
-        _was_held := FOUND;
+        UPDATE group_states SET cooldown_until = NULL WHERE queue = _queue AND group_name = _group AND cooldown_until > clock();
+        _had_cooldown := FOUND;
     END IF;
 
     INSERT INTO group_overrides SELECT _new.* WHERE _new IS DISTINCT FROM _none;
     PERFORM recheck_turns(_queue, _group);
-    RETURN _was_held OR _new IS DISTINCT FROM _old;
+    RETURN _had_cooldown OR _new IS DISTINCT FROM _old;
 END $$;
 
 CREATE FUNCTION change_limits(_queue queues, _request jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
@@ -90,8 +90,8 @@ BEGIN
     ELSIF _request -> 'paused' = 'false' THEN
         UPDATE queues SET pause = NULL WHERE id = _queue.id;
         PERFORM note_work(_queue.id, 'resumptions');
-        UPDATE limits SET held_until = NULL WHERE queue = _queue.id AND held_until > clock();
-        _has_changed := release_held_groups(_queue) > 0 OR FOUND OR _queue.pause IS NOT NULL;
+        UPDATE limits SET cooldown_until = NULL WHERE queue = _queue.id AND cooldown_until > clock();
+        _has_changed := end_group_cooldowns(_queue) > 0 OR FOUND OR _queue.pause IS NOT NULL;
     ELSE
         _has_changed := change_limits(_queue, _request);
     END IF;

@@ -9,13 +9,20 @@ CREATE FUNCTION describe_process(_pid int) RETURNS text
 RETURN coalesce((SELECT format('process %s (user %s, application %L)', pid, usename, application_name) FROM pg_stat_activity WHERE pid = _pid),
                 'a prepared transaction');
 
+-- Returns the remedy for a transaction that is in the way. A prepared transaction has no process.
+CREATE FUNCTION how_to_end(_pid int) RETURNS text
+RETURN CASE WHEN _pid IS NULL THEN 'have its owner finish it with COMMIT PREPARED or ROLLBACK PREPARED'
+            ELSE format('wait for its transaction, or roll it back with SELECT pg_terminate_backend(%s)', _pid) END;
+
 -- Stopping the workers would not uncover the tables, so after the installation this is only a warning.
-CREATE FUNCTION shadowing() RETURNS SETOF text LANGUAGE sql AS $$
+CREATE FUNCTION shadowing() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
 @shadowing@
 $$;
 
-CREATE FUNCTION unsafe_settings() RETURNS SETOF text LANGUAGE sql AS $$
-    SELECT format('%s is off: %s; set it to on', name, consequence) FROM (VALUES
+CREATE FUNCTION unsafe_settings() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
+    SELECT format('%s is off: %s', name, consequence),
+           format('set %s = on for the server, and remove any override for dtq''s user or database', name)
+    FROM (VALUES
         ('fsync', 'a power loss can corrupt the database'),
         ('full_page_writes', 'a power loss can corrupt the database, unless its storage never writes partial pages'),
         ('synchronous_commit', 'a crash of the server can lose the most recent acknowledged tasks'),
@@ -23,15 +30,16 @@ CREATE FUNCTION unsafe_settings() RETURNS SETOF text LANGUAGE sql AS $$
         ('autovacuum', 'dtq''s tables grow without limit')) AS needed (name, consequence)
     WHERE current_setting(name) = 'off'
     UNION ALL
-    SELECT 'synchronous_standby_names is set, and no replica is connected, so commits wait; start a replica, or clear that setting'
+    SELECT 'synchronous_standby_names is set, and no replica is connected, so commits wait',
+           'start a replica, or clear synchronous_standby_names'
     WHERE current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') NOT IN ('off', 'local')
       AND NOT EXISTS (SELECT FROM pg_stat_replication)
 $$;
 
-CREATE FUNCTION scarce_connections(_needed bigint) RETURNS SETOF text LANGUAGE sql AS $$
+CREATE FUNCTION scarce_connections(_needed bigint) RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
     WITH clients AS (SELECT usename, datname FROM pg_stat_activity WHERE datname IS NOT NULL AND usename IS NOT NULL)
-    SELECT format('%s of %s connections are in use, and another worker needs up to %s; raise %s, lower pool_size in the URL, or use a pooler',
-                  used, most, _needed, what)
+    SELECT format('%s of %s connections are in use, and another worker needs up to %s', used, most, _needed),
+           format('raise %s, lower pool_size in the URL, or use a pooler', what)
     FROM (
         SELECT 'max_connections', (SELECT count(*) FROM clients),
                current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
@@ -47,35 +55,39 @@ $$;
 
 -- The age is counted in transactions, because an ordinary user cannot see when those of others began. Every snapshot is as old as the
 -- oldest transaction that has written, so such a transaction gets one more, and is the one that is named.
-CREATE FUNCTION old_snapshots() RETURNS SETOF text LANGUAGE sql AS $$
+CREATE FUNCTION old_snapshots() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
     SELECT format('%s holds a snapshot that is %s transactions old: vacuum cannot remove newer dead rows, so dtq''s tables grow and claims '
-                  'slow down; end its transaction, or let its replica catch up', holder, lag)
+                  'slow down', holder, lag), how_to_release
     FROM (
-        SELECT describe_process(pid), greatest(age(backend_xmin), age(backend_xid) + 1) FROM pg_stat_activity
+        SELECT describe_process(pid), greatest(age(backend_xmin), age(backend_xid) + 1),
+               CASE WHEN datname IS NULL THEN 'end the long queries on its replica' ELSE how_to_end(pid) END
+        FROM pg_stat_activity
         WHERE usename IS NOT NULL AND (coalesce(datname = current_database(), true) OR backend_xid IS NOT NULL)
-        UNION ALL SELECT format('the replication slot %s', slot_name), age(xmin) FROM pg_replication_slots
-        UNION ALL SELECT format('the prepared transaction %L', gid), age(transaction) + 1 FROM pg_prepared_xacts
-    ) AS holders (holder, lag)
+        UNION ALL SELECT format('the replication slot %s', slot_name), age(xmin),
+               'let its replica catch up, or drop the slot if that replica is gone'
+        FROM pg_replication_slots
+        UNION ALL SELECT format('the prepared transaction %L', gid), age(transaction) + 1, how_to_end(NULL) FROM pg_prepared_xacts
+    ) AS holders (holder, lag, how_to_release)
     WHERE lag > 20000 ORDER BY lag DESC LIMIT 1
 $$;
 
 -- A task leaves two dead rows before it finishes. `changes` and `requests` have hardly any live ones, and would always seem bloated.
-CREATE FUNCTION bloat() RETURNS SETOF text LANGUAGE sql AS $$
-    SELECT format('the table %s has %s dead rows and %s live ones; if this lasts for minutes, end old transactions, check that autovacuum '
-                  'keeps up, and run VACUUM %1$s', name, dead, live)
+CREATE FUNCTION bloat() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
+    SELECT format('the table %s has %s dead rows and %s live ones', name, dead, live),
+           format('if this lasts for minutes, end old transactions, check that autovacuum keeps up, and run VACUUM %s', name)
     FROM own_tables(), pg_stat_get_dead_tuples(id) AS dead, pg_stat_get_live_tuples(id) AS live
     WHERE dead > greatest(100000, 5 * live) AND id NOT IN (to_regclass('changes'), to_regclass('requests')) ORDER BY dead DESC LIMIT 1
 $$;
 
-CREATE FUNCTION table_locks(_modes text[], _effect text) RETURNS SETOF text LANGUAGE sql AS $$
-    SELECT format('%s locks %s, so dtq cannot %s it', describe_process(pid), min(name), _effect)
+CREATE FUNCTION table_locks(_modes text[], _effect text) RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
+    SELECT format('%s locks %s, so dtq cannot %s it', describe_process(pid), min(name), _effect), how_to_end(pid)
     FROM pg_locks JOIN own_tables() ON id = relation
     WHERE locktype = 'relation' AND mode = ANY (_modes) AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
     GROUP BY pid
 $$;
 
 -- Finds the transactions that keep the row of a queue locked for half a second. Those of dtq take milliseconds.
-CREATE FUNCTION queue_locks() RETURNS SETOF text LANGUAGE plpgsql AS $$
+CREATE FUNCTION queue_locks() RETURNS TABLE (message text, remedy text) LANGUAGE plpgsql AS $$
 DECLARE
     _holders xid[] := ARRAY(SELECT xmax FROM queues);
 BEGIN
@@ -86,7 +98,7 @@ BEGIN
         PERFORM pg_sleep(0.02);
     END LOOP;
     RETURN QUERY
-    SELECT format('%s holds the lock of queue %s; wait for its transaction, or end it', describe_process(pid), min(name))
+    SELECT format('%s holds the lock of queue %s', describe_process(pid), min(name)), how_to_end(pid)
     FROM queues JOIN pg_locks ON transactionid = queues.xmax WHERE granted AND transactionid = ANY (_holders) GROUP BY pid;
 END $$;
 
@@ -95,11 +107,11 @@ CREATE FUNCTION probe(_request jsonb) RETURNS json LANGUAGE plpgsql SET enable_s
 DECLARE
     _problem text;
 BEGIN
-    FOR _problem IN SELECT table_locks('{AccessExclusiveLock}', 'read') LOOP
+    FOR _problem IN SELECT message FROM table_locks('{AccessExclusiveLock}', 'read') LOOP
         RAISE object_in_use USING MESSAGE = _problem;
     END LOOP;
     FOR _problem IN
-        SELECT format('%I.%I is missing; run `migrate` as the owner of dtq''s tables', current_schema, name)
+        SELECT format('%I.%I is missing; run `store migrate` as the owner of dtq''s tables', current_schema, name)
         FROM unnest('@relations@'::text[]) AS name WHERE to_regclass(name) IS NULL
         UNION ALL
         SELECT format('row-level security hides rows of %s from this user; run ALTER TABLE %1$s DISABLE ROW LEVEL SECURITY', name)
@@ -108,11 +120,15 @@ BEGIN
         RAISE SQLSTATE 'DQ000' USING MESSAGE = _problem;
     END LOOP;
 
-    RETURN to_json(ARRAY(
-        SELECT unsafe_settings() UNION ALL SELECT shadowing()
-        UNION ALL SELECT scarce_connections((_request -> 'connections')::bigint) UNION ALL SELECT old_snapshots() UNION ALL SELECT bloat()
-        UNION ALL SELECT table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock}', 'write to') || '; wait for its transaction, or end it'
-        UNION ALL SELECT queue_locks()));
+    RETURN (SELECT coalesce(json_agg(warnings), '[]') FROM (
+        SELECT * FROM unsafe_settings()
+        UNION ALL SELECT * FROM shadowing()
+        UNION ALL SELECT * FROM scarce_connections((_request -> 'connections')::bigint)
+        UNION ALL SELECT * FROM old_snapshots()
+        UNION ALL SELECT * FROM bloat()
+        UNION ALL SELECT * FROM table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock}', 'write to')
+        UNION ALL SELECT * FROM queue_locks()
+    ) AS warnings);
 END $$;
 
 CREATE FUNCTION describe_server(_settings text[]) RETURNS json SET enable_seqscan = on

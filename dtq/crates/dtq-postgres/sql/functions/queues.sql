@@ -99,7 +99,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- Call this after a pause, a limit or a hold has changed. A claim without the lock then starts nothing under the old rules.
+-- Call this after a pause, a limit or a cooldown has changed. A claim without the lock then starts nothing under the old rules.
 CREATE FUNCTION rules_changed(_queue int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE queues SET revision = revision + 1 WHERE id = _queue;

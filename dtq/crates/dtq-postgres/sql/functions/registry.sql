@@ -76,8 +76,8 @@ DECLARE
 BEGIN
     INSERT INTO series AS old (queue, span, task, at, expires_at, numbers)
     SELECT _queue, span, task, at, at + millis(length_ms), numbers
-    FROM jsonb_to_recordset(_request -> 'points') AS point (span text, task text, step_ms bigint, length_ms bigint, numbers numeric[]),
-         date_bin(millis(step_ms), _now, 'epoch') AS at
+    FROM jsonb_to_recordset(_request -> 'points') AS point (span text, task text, interval_ms bigint, length_ms bigint, numbers numeric[]),
+         date_bin(millis(interval_ms), _now, 'epoch') AS at
     ORDER BY span, task
     ON CONFLICT (queue, span, task, at) DO UPDATE SET numbers = ARRAY(
         SELECT CASE WHEN ordinality <= (_request -> 'maxima')::int THEN greatest(one, other) ELSE coalesce(one + other, one, other) END
@@ -92,14 +92,14 @@ END $$;
 CREATE FUNCTION read_series(_queue text, _request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _interval interval := millis((_request -> 'step_ms')::bigint);
+    _interval interval := millis((_request -> 'interval_ms')::bigint);
 BEGIN
     RETURN json_build_object('now', to_millis(_now), 'points', ARRAY(
         SELECT json_build_object('task', task, 'at', to_millis(at), 'numbers', to_json(numbers)::text) FROM series
         WHERE queue = _queue AND span = _request ->> 'span'
           -- Names are ASCII, so the default range has all of them, but not the empty name of the whole queue.
           AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', chr(127))
-          AND at BETWEEN date_bin(_interval, _now, 'epoch') - _interval * (_request -> 'earlier_steps')::int AND _now));
+          AND at BETWEEN date_bin(_interval, _now, 'epoch') - _interval * (_request -> 'earlier_intervals')::int AND _now));
 END $$;
 
 -- Without `ttl_ms`, this ends the session. An owner has at most `MAX_SESSIONS`.

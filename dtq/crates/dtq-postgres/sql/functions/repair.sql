@@ -46,7 +46,7 @@ BEGIN
     PERFORM join_turns(_queue, ARRAY(SELECT (name, group_name, level, position)::lane FROM tasks
                                      WHERE queue = _queue AND has_group AND level >= 0 AND position IS NOT NULL ORDER BY position));
     PERFORM leave_order(ARRAY(SELECT task FROM order_members WHERE queue = _queue AND is_missing(task)));
-    DELETE FROM keys WHERE queue = _queue AND expires_at IS NULL AND is_missing(id_of(holder));
+    DELETE FROM keys WHERE queue = _queue AND expires_at IS NULL AND is_missing(id_of(owner));
     PERFORM FROM totals WHERE queue = _queue FOR UPDATE;
     UPDATE totals SET counts = counts || (SELECT jsonb_object_agg(name, coalesce((counts -> name)::numeric, 0) + error) FROM count_errors(_queue))
     WHERE queue = _queue;
@@ -98,7 +98,7 @@ BEGIN
         PERFORM rebuild(_queue);
     END LOOP;
     PERFORM delete_details(ARRAY(SELECT task FROM (SELECT task FROM reports UNION SELECT task FROM workflows UNION SELECT task FROM parents
-                                                   UNION SELECT holder FROM merged_calls) AS known
+                                                   UNION SELECT owner FROM merged_calls) AS known
                                  WHERE is_missing(task)));
     FOR _step IN DELETE FROM steps WHERE is_missing(task) RETURNING * LOOP
         PERFORM record_ends(ARRAY[(_step, NULL, 'failed', 'in_doubt', '"its task was deleted from the database"')::step_end]);

@@ -105,9 +105,9 @@ BEGIN
 
     _outcomes := insert_calls(_queue, _calls, _payloads, _contested, _depth => NULL);
     IF _contested <> '{}' THEN
-        INSERT INTO merged_calls (public_id, holder)
+        INSERT INTO merged_calls (public_id, owner)
         SELECT _calls[ordinality].public_id, owner.id
-        FROM json_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(value ->> 'holder')) AS owner;
+        FROM json_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(value ->> 'owner')) AS owner;
     END IF;
 END $$;
 
@@ -248,7 +248,7 @@ BEGIN
         ), related AS (
             SELECT unnest(ARRAY[public_id, group_name, idempotency_key, unique_key]) FROM texts, LATERAL (
                 SELECT * FROM tasks WHERE public_id = text
-                UNION ALL SELECT owner.* FROM keys, task_with_id(id_of(keys.holder)) AS owner WHERE keys.queue = _queue.id AND key = text) AS named
+                UNION ALL SELECT task.* FROM keys, task_with_id(id_of(keys.owner)) AS task WHERE keys.queue = _queue.id AND key = text) AS named
         )
         SELECT FROM (SELECT text FROM texts UNION ALL TABLE related) AS own
         WHERE (SELECT true FROM requests_mentioning(_queue.name, own.text) LIMIT 1));

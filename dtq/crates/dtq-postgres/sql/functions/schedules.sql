@@ -143,7 +143,7 @@ BEGIN
     RETURN finish_as_superseded(_task, _later);
 END $$;
 
--- Returns true if a queued task waits for a limit, a hold or a pause of its group.
+-- Returns true if a queued task waits for a limit, a cooldown or a pause of its group.
 CREATE FUNCTION is_throttled(_queue queues, _task tasks) RETURNS boolean
 RETURN (0 IN ((queue_gate(_queue)).capacity, (name_gate(_queue, limits_of(_queue.id, _task.name))).capacity,
               CASE WHEN _task.group_name <> '' THEN (group_gate(_queue, limits_of(_queue.id, _task.name), _task.group_name)).capacity END)) IS TRUE;

@@ -17,7 +17,7 @@ CREATE TYPE claim AS (
     -- Set by the store:
     queue int, is_for_resumptions boolean, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
     skips_left int,     -- bounds the work that starts nothing: expiring a task, or moving a group to the back
-    restricted text[],  -- the names that have a limit or a hold, or that it may have to skip
+    restricted text[],  -- the names that have a limit or a cooldown, or that it may have to skip
     capacities jsonb,   -- see `measure_capacities`
     counted text[],     -- the `counted_as` of each task that it has started after measuring those
     by_name boolean     -- true if a restricted name has queued tasks without a group
@@ -149,7 +149,7 @@ BEGIN
                 WHERE queue = _queue.id AND NOT has_group AND level = own AND position >= min_position(_queue, own)
                   AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
                 ORDER BY position FOR NO KEY UPDATE SKIP LOCKED) AS of_level
-            -- Start nothing if a pause, a limit or a hold has changed since this claim read the queue.
+            -- Start nothing if a pause, a limit or a cooldown has changed since this claim read the queue.
             WHERE _queue.revision = (SELECT revision FROM queue_with_id(_queue.id))
             LIMIT _count) AS locked) AS sized
     WHERE bytes_before < _claim.bytes_left;
@@ -411,7 +411,7 @@ BEGIN
     END IF;
 END $$;
 
--- Returns when the rates and holds let the queued tasks of each name start. Leaves out tasks that wait for a concurrency permit.
+-- Returns when the rates and cooldowns let the queued tasks of each name start. Leaves out tasks that wait for a concurrency permit.
 CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _start_at timestamptz) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     IF NOT has_ungrouped(_queue) AND NOT has_turns(_queue) THEN

@@ -31,7 +31,7 @@ DECLARE
     _successor tasks := successor_of(_task, _would_run_again => _outcome <> 'failed');
 BEGIN
     IF _outcome = 'rate_limited' THEN
-        PERFORM hold(_task, _due_at);
+        PERFORM start_cooldown(_task, _due_at);
         _due_at := clock();
     ELSIF _outcome = 'retry' AND _task.workflow_started AND (workflow_of(_task.id)).is_interrupted THEN
         _due_at := clock();
@@ -128,8 +128,8 @@ BEGIN
 END $$;
 
 -- Returns true if the end of a task can affect other tasks, through a key, an order or a step. It then needs the queue's lock.
-CREATE FUNCTION concerns_others(_names text[], _is_step boolean, _is_shared boolean) RETURNS boolean IMMUTABLE
-RETURN _names IS NOT NULL OR _is_step OR _is_shared;
+CREATE FUNCTION concerns_others(_has_key_or_order boolean, _is_step boolean, _is_shared boolean) RETURNS boolean IMMUTABLE
+RETURN _has_key_or_order OR _is_step OR _is_shared;
 
 -- Does what `finish` does for many successes at once. Skips locked tasks, kept steps, and without the queue's lock those that concern
 -- other tasks. Returns the positions of the settlements that it has applied.
@@ -150,16 +150,18 @@ BEGIN
         FROM jsonb_populate_recordset(NULL::settlement, _settlements) WITH ORDINALITY AS own, LATERAL (
             SELECT ctid FROM tasks
             WHERE id = id_of(own.id) AND (public_id, lease, attempt) = (own.id, own.lease, own.attempt)
-              AND (_has_lock OR NOT concerns_others(names, is_step, is_shared)) AND NOT (is_step AND requeues > 0)
+              AND (_has_lock OR NOT concerns_others(has_key_or_order(idempotency_key, unique_key, ordering), is_step, is_shared))
+              AND NOT (is_step AND requeues > 0)
             FOR UPDATE SKIP LOCKED) AS locked
         WHERE own.outcome = 'succeeded' AND tasks.ctid = locked.ctid
-        RETURNING ordinality, tasks.id, names, public_id, tasks.attempt, prunable_bytes, is_step OR is_shared AS is_awaited
+        RETURNING ordinality, tasks.id, public_id, tasks.attempt, prunable_bytes, is_step OR is_shared AS is_awaited,
+                  has_key_or_order(idempotency_key, unique_key, ordering)
     ), recorded AS (
         INSERT INTO changes (queue, at, event, was, became, prunable_bytes, subjects, attempts)
         SELECT _queue, _now, 'succeeded', 'running', 'succeeded', sum(prunable_bytes), array_agg(public_id), array_agg(attempt)
         FROM finished HAVING count(*) > 0
     )
-    SELECT array_agg(ordinality), array_agg(id) FILTER (WHERE names IS NOT NULL), array_agg(id) FILTER (WHERE is_awaited)
+    SELECT array_agg(ordinality), array_agg(id) FILTER (WHERE has_key_or_order), array_agg(id) FILTER (WHERE is_awaited)
     INTO _applied, _with_keys, _awaited FROM finished;
     IF _awaited IS NOT NULL THEN
         PERFORM end_steps(_awaited);

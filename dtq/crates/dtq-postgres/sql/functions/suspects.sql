@@ -15,7 +15,7 @@ END $$;
 CREATE FUNCTION awaits_overdue_lease(_claim claim, _queue queues, _reclaimed_at timestamptz) RETURNS boolean
 RETURN EXISTS (SELECT FROM running_tasks(_queue) WHERE lease_until - millis(least(lease_ms, _claim.lease_ms) / 2) <= _reclaimed_at);
 
--- Returns the first suspect that the worker can run and the limits permit, or else when a rate or a hold lets one start. Examines
+-- Returns the first suspect that the worker can run and the limits permit, or else when a rate or a cooldown lets one start. Examines
 -- a batch of them. If none may start, the next claim continues after those.
 CREATE FUNCTION next_suspect(_claim claim, _queue queues, OUT _found candidate[], OUT _start_at timestamptz) LANGUAGE plpgsql AS $$
 DECLARE

@@ -160,7 +160,7 @@ DECLARE
 BEGIN
     IF (_request -> 'version')::int NOT BETWEEN @oldest_version@ AND @version@ THEN
         RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
-            'the store has schema version @version@, and this program needs %s; run `migrate`, or upgrade the program', _request -> 'version');
+            'the store has schema version @version@, and this program needs %s; run `store migrate`, or upgrade the program', _request -> 'version');
     ELSIF EXISTS (SELECT FROM identity WHERE id <> _request ->> 'store') THEN
         RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
             'the database %I has a store other than the client''s, whose workers would not see this call; '

@@ -179,7 +179,9 @@ BEGIN
 END $$;
 
 CREATE FUNCTION finish_as_superseded(_task tasks, _by text) RETURNS status
-RETURN finish(add_failure(_task, failure_of(_task, 'superseded', 'superseded by task ' || _by)), 'cancelled');
+RETURN finish(
+    add_failure(_task, failure_of(_task, 'superseded', 'superseded by task ' || _by) || jsonb_build_object('superseded_by', _by)),
+    'cancelled');
 
 -- Makes a task ready, unless its time to live has ended or it must wait for an earlier task.
 CREATE FUNCTION promote(_task tasks) RETURNS status LANGUAGE plpgsql AS $$

@@ -1,7 +1,7 @@
 -- Serves groups round-robin, so that one group's backlog cannot starve the others.
 --
 -- The groups of one level and task name form a *rotation*, in the order of `start_at` and `position`. A group that joins or has
--- started a task moves to the back: its `start_at` becomes the current time, or a later one if its rate or a hold requires that.
+-- started a task moves to the back: its `start_at` becomes the current time, or a later one if its rate or a cooldown requires that.
 -- That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits.
 
 -- Where a queued task of a group waits.

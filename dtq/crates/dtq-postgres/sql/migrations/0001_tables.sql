@@ -46,7 +46,7 @@ CREATE TABLE IF NOT EXISTS queues (
     max_depth     bigint GENERATED ALWAYS AS (((declared || overrides) ->> 'max_depth')::bigint) STORED,
     concurrency   bigint GENERATED ALWAYS AS (((declared || overrides) ->> 'concurrency')::bigint) STORED,
     rate          jsonb GENERATED ALWAYS AS (nullif((declared || overrides) -> 'rate', 'null')) STORED,
-    revision      bigint NOT NULL DEFAULT 0,  -- increases with each pause, limit and hold
+    revision      bigint NOT NULL DEFAULT 0,  -- increases with each pause, limit and cooldown
     recheck_after text COLLATE "C",           -- while claims compute `turns.start_at` again: the last group that is done
 
     -- See bounds.sql.
@@ -145,7 +145,7 @@ CREATE TABLE IF NOT EXISTS tasks (
     public_id        text COLLATE "C" NOT NULL,  -- such as `default:5-1700000000000-17`, which ends with `id`
     name             text COLLATE "C" NOT NULL,
     group_name       text COLLATE "C" NOT NULL,  -- empty if it has none
-    names            text[] COLLATE "C",         -- its name and its aliases, if it has a key or an order
+    names            text[] COLLATE "C",         -- its name and its aliases, if it has aliases, a key or an order
     idempotency_key  text COLLATE "C",
     unique_key       text COLLATE "C",
     ordering         text,  -- see order.sql
@@ -214,10 +214,10 @@ CREATE INDEX IF NOT EXISTS requests_by_unique_key ON requests (unique_key, kind)
 
 -- Maps the id that a transaction got for its call to the task that already owned the key.
 CREATE TABLE IF NOT EXISTS merged_calls (
-    holder    bigint NOT NULL,
+    owner     bigint NOT NULL,
     public_id text COLLATE "C" PRIMARY KEY
 );
-CREATE INDEX IF NOT EXISTS merged_calls_by_holder ON merged_calls (holder);
+CREATE INDEX IF NOT EXISTS merged_calls_by_owner ON merged_calls (owner);
 
 CREATE TABLE IF NOT EXISTS reports (
     task       bigint PRIMARY KEY,
@@ -312,7 +312,7 @@ CREATE TABLE IF NOT EXISTS keys (
     origin     origin,       -- of a latest call
     key        text COLLATE "C",
     name       text COLLATE "C",
-    holder     text COLLATE "C" NOT NULL,  -- the public id of its owner
+    owner      text COLLATE "C" NOT NULL,  -- the public id of a task
     PRIMARY KEY (queue, key, name, kind)
 );
 CREATE INDEX IF NOT EXISTS keys_by_expiry ON keys (queue, expires_at) WHERE expires_at IS NOT NULL;
@@ -321,7 +321,7 @@ CREATE INDEX IF NOT EXISTS keys_by_expiry ON keys (queue, expires_at) WHERE expi
 CREATE TABLE IF NOT EXISTS order_members (
     task       bigint,
     position   bigint NOT NULL,
-    held_until timestamptz,  -- of a dead letter that blocks its group
+    held_until timestamptz,  -- of a dead letter that holds its group
     queue      int NOT NULL,
     merges     boolean NOT NULL,
     key        text COLLATE "C" NOT NULL,  -- the unique key if it merges calls, and otherwise the group
@@ -333,33 +333,33 @@ CREATE INDEX IF NOT EXISTS order_members_holding ON order_members (queue, held_u
 
 -- The limits of a task name. `declared` may also have `has_groups`, `group_concurrency`, `group_rate` and `batch_size`.
 CREATE TABLE IF NOT EXISTS limits (
-    queue        int,
-    name         text COLLATE "C",
-    counted_as   text COLLATE "C",             -- what its aliases have in common
-    names        text[] COLLATE "C" NOT NULL,  -- this one, and then its aliases
-    declared     jsonb NOT NULL DEFAULT '{}',
-    overrides    jsonb NOT NULL DEFAULT '{}',
-    concurrency  bigint GENERATED ALWAYS AS (((declared || overrides) ->> 'concurrency')::bigint) STORED,
-    rate         jsonb GENERATED ALWAYS AS (nullif((declared || overrides) -> 'rate', 'null')) STORED,
-    rate_used_to timestamptz,
-    held_until   timestamptz,  -- because a service has refused a call
-    held_for     interval,
+    queue           int,
+    name            text COLLATE "C",
+    counted_as      text COLLATE "C",             -- what its aliases have in common
+    names           text[] COLLATE "C" NOT NULL,  -- this one, and then its aliases
+    declared        jsonb NOT NULL DEFAULT '{}',
+    overrides       jsonb NOT NULL DEFAULT '{}',
+    concurrency     bigint GENERATED ALWAYS AS (((declared || overrides) ->> 'concurrency')::bigint) STORED,
+    rate            jsonb GENERATED ALWAYS AS (nullif((declared || overrides) -> 'rate', 'null')) STORED,
+    rate_used_to    timestamptz,
+    cooldown_until  timestamptz,  -- because a service has refused a call
+    cooldown_length interval,
     PRIMARY KEY (queue, name)
 ) WITH (fillfactor = 50);
 
--- The rate state and the hold of a group, as in `limits`.
+-- The rate state and the cooldown of a group, as in `limits`.
 CREATE TABLE IF NOT EXISTS group_states (
-    queue        int,
-    group_name   text COLLATE "C",
-    name         text COLLATE "C",
-    rate_used_to timestamptz,
-    held_until   timestamptz,
-    held_for     interval,
-    expires_at   timestamptz GENERATED ALWAYS AS (greatest(rate_used_to, held_until, '-infinity')) STORED,
+    queue           int,
+    group_name      text COLLATE "C",
+    name            text COLLATE "C",
+    rate_used_to    timestamptz,
+    cooldown_until  timestamptz,
+    cooldown_length interval,
+    expires_at      timestamptz GENERATED ALWAYS AS (greatest(rate_used_to, cooldown_until, '-infinity')) STORED,
     PRIMARY KEY (queue, group_name, name)
 );
 CREATE INDEX IF NOT EXISTS group_states_by_expiry ON group_states (queue, expires_at) WHERE expires_at IS NOT NULL;
-CREATE INDEX IF NOT EXISTS group_states_held ON group_states (queue, held_until) WHERE held_until IS NOT NULL;
+CREATE INDEX IF NOT EXISTS group_states_in_cooldown ON group_states (queue, cooldown_until) WHERE cooldown_until IS NOT NULL;
 
 -- What an operator has set for a group. The limits are by task name, where the empty name stands for all.
 CREATE TABLE IF NOT EXISTS group_overrides (

@@ -61,7 +61,7 @@ FROM (
            kind, position, called_at, body, payload, nullif(kind, 'enqueue')
     FROM requests
     UNION ALL
-    SELECT public_id, split_part(public_id, '-', -1)::bigint, holder, NULL::text COLLATE "C", NULL::text COLLATE "C", NULL::text COLLATE "C",
+    SELECT public_id, split_part(public_id, '-', -1)::bigint, owner, NULL::text COLLATE "C", NULL::text COLLATE "C", NULL::text COLLATE "C",
            NULL::text COLLATE "C", NULL::text, NULL::bigint, NULL::timestamptz, NULL::jsonb, NULL::bytea, NULL::text
     FROM merged_calls
 ) AS calls

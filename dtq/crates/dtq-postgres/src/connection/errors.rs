@@ -70,7 +70,7 @@ pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> St
     }
     match *code {
         SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_FUNCTION | SqlState::UNDEFINED_OBJECT => {
-            unusable("run `migrate` as the owner of dtq's tables, which restores what is missing")
+            unusable("run `store migrate` as the owner of dtq's tables, which restores what is missing")
         }
         SqlState::INSUFFICIENT_PRIVILEGE if detail.contains("row-level security") => {
             unusable("disable row-level security on that table")
@@ -89,7 +89,7 @@ pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> St
         }
         SqlState::INVALID_CATALOG_NAME => unusable("create that database, or correct the URL or PGDATABASE"),
         SqlState::INSUFFICIENT_PRIVILEGE => unusable(
-            "run `migrate --grant USER` as the owner of dtq's tables; if the schema has the tables of another program, choose \
+            "run `store migrate --grant USER` as the owner of dtq's tables; if the schema has the tables of another program, choose \
              another one with schema=NAME in the URL",
         ),
         SqlState::ADMIN_SHUTDOWN | SqlState::CRASH_SHUTDOWN => unreachable(),

@@ -62,8 +62,8 @@ impl AdminStore for PostgresStore {
         let common = object! { "group": group, "audit": audit_json(action, &request.description(), actor) };
         let has_changed = self.call("change_queue", merge(common, change)).in_queue(queue).send().await?;
         if has_changed && group.is_none() && action == AuditAction::Resume {
-            // Resuming a queue also ends the holds of its groups, one batch in each call.
-            let release = || self.call("release_held_groups", ()).in_queue(queue).send::<usize>();
+            // Resuming a queue also ends the cooldowns of its groups, one batch in each call.
+            let release = || self.call("end_group_cooldowns", ()).in_queue(queue).send::<usize>();
             while release().await.map_err(partially_applied)? == BATCH {}
         }
         Ok(has_changed)

@@ -17,7 +17,7 @@ use crate::json::{merge, millis, object};
 #[serde(untagged)]
 pub(super) enum Outcome {
     New(TaskId),
-    Duplicate { holder: TaskId, other_arguments: bool, in_progress: bool },
+    Duplicate { owner: TaskId, other_arguments: bool, in_progress: bool },
     Full { depth: u64, limit: u32 },
 }
 
@@ -44,10 +44,10 @@ impl Outcome {
     pub(super) fn in_queue(self, queue: &QueueName) -> EnqueueOutcome {
         match self {
             Self::New(id) => EnqueueOutcome::New(id),
-            Self::Duplicate { holder: id, other_arguments, in_progress: false } => {
+            Self::Duplicate { owner: id, other_arguments, in_progress: false } => {
                 EnqueueOutcome::Existing { id, other_arguments }
             }
-            Self::Duplicate { holder: id, other_arguments, in_progress: true } => {
+            Self::Duplicate { owner: id, other_arguments, in_progress: true } => {
                 EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
             }
             Self::Full { depth, limit } => {
@@ -83,7 +83,28 @@ pub(super) fn call_json(task: &NewTask) -> Value {
         "age_ms": if task.age.is_zero() { None } else { Some(millis(task.age)) },
     };
     let call = merge(required_fields(&task.task, task.priority, &task.policy), options);
-    if task.uses_aliases() { merge(call, key_fields(task)) } else { call }
+    if has_key_or_order(task) {
+        merge(call, key_fields(task))
+    } else if task.aliases.is_empty() {
+        call
+    } else {
+        merge(call, object! { "names": names_of(task) })
+    }
+}
+
+pub(super) fn has_key_or_order(task: &NewTask) -> bool {
+    keys_of(task).next().is_some()
+}
+
+/// Returns the name and the aliases of a task, each once.
+fn names_of(task: &NewTask) -> Vec<&String> {
+    let mut names = vec![&task.task];
+    for alias in &task.aliases {
+        if !names.contains(&alias) {
+            names.push(alias);
+        }
+    }
+    names
 }
 
 fn required_fields(name: &str, priority: Priority, policy: &Policy) -> Value {
@@ -100,14 +121,8 @@ fn required_fields(name: &str, priority: Priority, policy: &Policy) -> Value {
     }
 }
 
-/// Returns the fields that only a task with a key or an ordered group needs.
+/// Returns the fields that a task with a key or an ordered group needs.
 fn key_fields(task: &NewTask) -> Value {
-    let mut names = vec![&task.task];
-    for alias in &task.aliases {
-        if !names.contains(&alias) {
-            names.push(alias);
-        }
-    }
     let mode = task.unique.as_ref().map(|unique| unique.mode);
     let ordering = match task.ordered {
         Some(OnDeadLetter::Release) => Some("release"),
@@ -115,7 +130,7 @@ fn key_fields(task: &NewTask) -> Value {
         None => task.merge_key().map(|_| "merge"),
     };
     let keys = object! {
-        "names": names,
+        "names": names_of(task),
         "ordering": ordering,
         "expires_on_arrival": task.expires_on_arrival(),
         "idempotency_key": task.idempotency.as_ref().map(|idempotency| &idempotency.key),

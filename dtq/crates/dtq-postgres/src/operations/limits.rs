@@ -143,7 +143,7 @@ struct NameDescription {
     name: String,
     declared: Limits,
     overrides: Overrides,
-    held_until: Option<Time>,
+    cooldown_until: Option<Time>,
     running: u64,
     throttled: u64,
     queued_groups: u64,
@@ -154,17 +154,17 @@ struct NameDescription {
 struct BusyGroup {
     group: String,
     queued: u64,
-    held_until: Option<Time>,
+    cooldown_until: Option<Time>,
 }
 
 impl From<NameDescription> for TaskLimit {
     fn from(name: NameDescription) -> Self {
         let declared = name.declared;
         let groups = GroupLimits::new(declared.group_concurrency, declared.group_rate.map(Rate::from));
-        let busy = |BusyGroup { group, queued, held_until }| QueuedGroup {
+        let busy = |BusyGroup { group, queued, cooldown_until }| QueuedGroup {
             group,
             queued,
-            rate_limited_until: held_until.map(Timestamp::from),
+            rate_limited_until: cooldown_until.map(Timestamp::from),
             _non_exhaustive: NonExhaustive,
         };
         Self {
@@ -176,7 +176,7 @@ impl From<NameDescription> for TaskLimit {
             groups: if declared.has_groups || name.queued_groups > 0 { Some(groups) } else { None },
             queued_groups: name.queued_groups,
             busiest_groups: name.busiest_groups.into_iter().map(busy).collect(),
-            rate_limited_until: name.held_until.map(Timestamp::from),
+            rate_limited_until: name.cooldown_until.map(Timestamp::from),
             running: name.running,
             throttled: name.throttled,
             _non_exhaustive: NonExhaustive,
@@ -196,7 +196,7 @@ pub(super) struct QueueDescription {
     paused_group_count: u64,
     paused_groups: Vec<GroupPause>,
     held_group_count: u64,
-    held_groups: Vec<BlockingTask>,
+    held_groups: Vec<Hold>,
 }
 
 #[derive(Deserialize)]
@@ -207,7 +207,7 @@ struct GroupPause {
 }
 
 #[derive(Deserialize)]
-struct BlockingTask {
+struct Hold {
     id: TaskId,
     name: String,
     group: String,
@@ -225,7 +225,7 @@ impl From<QueueDescription> for QueueLimits {
             queued,
             _non_exhaustive: NonExhaustive,
         };
-        let blocked = |BlockingTask { id, name, group, since, waiting }| HeldGroup {
+        let held = |Hold { id, name, group, since, waiting }| HeldGroup {
             task: name,
             group,
             dead_letter: id,
@@ -248,7 +248,7 @@ impl From<QueueDescription> for QueueLimits {
             running: stats.running,
             tasks: queue.tasks.into_iter().map(TaskLimit::from).collect(),
             held_group_count: queue.held_group_count,
-            held_groups: queue.held_groups.into_iter().map(blocked).collect(),
+            held_groups: queue.held_groups.into_iter().map(held).collect(),
             overridden_group_count: queue.overridden_group_count,
             paused_group_count: queue.paused_group_count,
             paused_groups: queue.paused_groups.into_iter().map(paused).collect(),

@@ -32,6 +32,12 @@ use crate::json::{Time, millis, object};
 const SETTINGS: [&str; 4] = ["fsync", "synchronous_commit", "synchronous_standby_names", "max_connections"];
 
 #[derive(Deserialize)]
+struct Warning {
+    message: String,
+    remedy: String,
+}
+
+#[derive(Deserialize)]
 struct Server {
     now: Time,
     version: String,
@@ -48,7 +54,8 @@ impl Store for PostgresStore {
 
     async fn probe(&self) -> Result<Vec<StoreWarning>> {
         let request = object! { "connections": self.target.options.pool_size + 1 };
-        Ok(self.call("probe", request).send::<Vec<String>>().await?.into_iter().map(StoreWarning::new).collect())
+        let warnings: Vec<Warning> = self.call("probe", request).send().await?;
+        Ok(warnings.into_iter().map(|Warning { message, remedy }| StoreWarning::new(message, remedy)).collect())
     }
 
     async fn describe(&self) -> Result<StoreInfo> {

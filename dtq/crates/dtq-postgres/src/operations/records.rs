@@ -22,6 +22,7 @@ struct Task {
     name: String,
     status: Status,
     attempt: u32,
+    crashes: u32,
     priority: Priority,
     #[serde(flatten)]
     policy: Policy,
@@ -57,6 +58,7 @@ struct FailedAttempt {
     started_at: Time,
     ended_at: Time,
     worker: Option<String>,
+    superseded_by: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -177,6 +179,7 @@ impl From<FailedAttempt> for Attempt {
             ended_at: attempt.ended_at.into(),
             worker: attempt.worker.map(WorkerId::named),
             failure: Failure::new(ErrorKind::from_name(&attempt.kind), attempt.message),
+            superseded_by: attempt.superseded_by.and_then(|id| id.parse().ok()),
             _non_exhaustive: NonExhaustive,
         }
     }
@@ -211,6 +214,7 @@ impl Task {
             waits_for: self.waits_for(),
             id: self.id,
             task: self.name,
+            aliases: self.aliases.unwrap_or_default(),
             status: self.status,
             attempt: self.attempt,
             max_attempts: self.policy.max_attempts,
@@ -254,6 +258,7 @@ impl TaskWithReports {
             task: task.name,
             status: task.status,
             attempt: task.attempt,
+            crashes: task.crashes,
             priority: task.priority,
             policy: task.policy,
             payload: payload.unwrap_or_default(),

@@ -184,7 +184,7 @@ impl TelemetryStore for PostgresStore {
 
     async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
         let point = |Addition { task, span, numbers }| {
-            object! { "span": span.as_str(), "task": task, "step_ms": millis(span.step()), "length_ms": millis(span.length()), "numbers": numbers }
+            object! { "span": span.as_str(), "task": task, "interval_ms": millis(span.interval()), "length_ms": millis(span.length()), "numbers": numbers }
         };
         let points: Value = point_text::additions(&measurement).into_iter().map(point).collect();
         self.call("add_to_series", object! { "points": points, "maxima": point_text::MAXIMA })
@@ -202,8 +202,8 @@ impl TelemetryStore for PostgresStore {
         let request = object! {
             "span": query.span.as_str(),
             "task": task,
-            "step_ms": millis(query.span.step()),
-            "earlier_steps": u16::try_from(query.intervals.saturating_sub(1)).unwrap_or(u16::MAX),
+            "interval_ms": millis(query.span.interval()),
+            "earlier_intervals": u16::try_from(query.intervals.saturating_sub(1)).unwrap_or(u16::MAX),
         };
         let Series { now, points } = self.call("series", request).in_queue(&query.queue).send().await?;
         let read = |point: Point| Some((point.task, point_text::read(point.at.into(), &point.numbers)?));

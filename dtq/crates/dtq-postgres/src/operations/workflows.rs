@@ -15,7 +15,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::claim::lease_json;
-use super::enqueue::{call_json, fingerprint};
+use super::enqueue::{call_json, fingerprint, has_key_or_order};
 use super::settle::cancel_reason;
 use crate::PostgresStore;
 use crate::json::{Time, bigint, merge, object};
@@ -160,7 +160,7 @@ fn lease_with_queues<'a>(lease: &Lease, queues: impl Iterator<Item = &'a QueueNa
 
 /// Returns true for a step that always gets a new task, which follows no other.
 fn is_plain_step(task: &NewTask) -> bool {
-    !task.uses_aliases() && task.awaited_step().is_some_and(|step| step.previous.is_none())
+    !has_key_or_order(task) && task.awaited_step().is_some_and(|step| step.previous.is_none())
 }
 
 fn batch_json(tasks: &[NewTask]) -> Value {

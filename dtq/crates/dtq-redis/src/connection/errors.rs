@@ -22,7 +22,7 @@ const REFUSALS: [(&str, &str); 13] = [
     ("CLUSTERDOWN", "; the cluster does not serve this slot: check CLUSTER INFO and cluster-require-full-coverage"),
     ("TRYAGAIN", "; the slot is being migrated; wait for the migration to finish"),
     ("ASK", "; this queue's slot is being migrated: if the migration does not finish, run redis-cli --cluster fix"),
-    ("MOVED", "; the nodes do not yet agree on which of them serves this queue"),
+    ("MOVED", "; the nodes do not yet agree on which of them serves this queue; wait until they do"),
     (UNCONFIRMED, "; check the replicas with INFO replication, or lower the replicas option in the URL"),
     ("NOREPLICAS", "; too few replicas are connected: start them, or lower min-replicas-to-write"),
     ("MASTERDOWN", "; this replica lost its primary: point the URL at the primary"),
@@ -210,7 +210,12 @@ fn refused_command(operation: &'static str, store: String, detail: String) -> St
         };
     }
     if detail.contains("non local key") {
-        return StoreError::Refused { operation, store, detail, remedy: "; this queue's slot is being migrated" };
+        return StoreError::Refused {
+            operation,
+            store,
+            detail,
+            remedy: "; this queue's slot is being migrated; wait for that to finish",
+        };
     }
     if detail.contains("DB index") {
         return StoreError::Unusable { store, detail: format!("it has no database with that number ({detail})") };

@@ -3,7 +3,7 @@
 -- Request  action (its name in the audit log), audit, dry_run, and targets: each with its id, and with finished_at if the caller
 --          saw it finish
 -- Reply    outcomes: for each target an outcome, which may be `not_found`, `changed` (it finished again meanwhile), or its status
---          if the action does not apply to that; and `holder`, the id of a task that owns a conflicting key
+--          if the action does not apply to that; and `owner`, the id of a task that owns a conflicting key
 
 local dead = require('dead')
 local queue = require('queue')
@@ -42,7 +42,7 @@ function actions.apply(q, action, request)
       dead.discard(q, task)
       discarded = discarded + 1
     end
-    outcomes[i] = { outcome = outcome, holder = key_owner }
+    outcomes[i] = { outcome = outcome, owner = key_owner }
     if task then bytes = bytes + #task.payload end
     if bytes >= ready.BYTES then break end
   end

@@ -105,8 +105,9 @@ end
 
 -- Ends a task because the one with this id runs instead.
 local function supersede(q, task, id)
-  task.record.cancel = 'superseded by task ' .. queue.name(q) .. ':' .. id
-  tasks.add_failure(q, task, 'superseded', task.record.cancel)
+  local full_id = queue.name(q) .. ':' .. id
+  task.record.cancel = 'superseded by task ' .. full_id
+  tasks.add_failure(q, task, 'superseded', task.record.cancel, full_id)
   attempt.finish(q, task, 'cancelled')
   return 'cancelled'
 end
@@ -235,7 +236,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
     return attempt.fail(q, task)
   end
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
-  if outcome == 'rate_limited' then limits.hold(q, task, delay) end
+  if outcome == 'rate_limited' then limits.start_cooldown(q, task, delay) end
   if outcome == 'release' and text == 'suspect' then task.options.suspect = true end
   local new_name = outcome == 'release' and string.match(text, '^as (.+)$')
   if new_name then rename(task, new_name) end

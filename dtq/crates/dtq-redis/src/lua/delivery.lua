@@ -279,7 +279,7 @@ function delivery.start_new(q, claim, priority)
     if fields[1] ~= head then
       head = fields[1]
       name = tasks.split_head(fields[1])
-      is_free_name = priority ~= FRONT and is_free(q, claim, name) -- A task in FRONT may belong to a held group.
+      is_free_name = priority ~= FRONT and is_free(q, claim, name) -- A task in FRONT may belong to a group in a cooldown.
     end
     local has_started = is_free_name and not claim.unknown[name] and start_undecoded(q, claim, entry, entry, name, fields)
     if not has_started then try_start(q, claim, entry, fields) end

@@ -2,7 +2,7 @@
 --
 --   due:<status>   sorted set, by time (ms): the ids of the delayed, retrying or waiting tasks
 --   due:expiry     the same for the ready tasks with a time to live, by its end
---   due            the same for the times of schedules, limits and blocked groups
+--   due            the same for the times of schedules, limits and held groups
 --   next           the first of all these times. A claim reads only this string while nothing is due.
 --   timers         sorted set: the started workflows in these sets that have a time, for the claims of resumptions. The score is
 --                  0 if the workflow is due and its cancellation was requested, because a pause does not stop it.
@@ -22,7 +22,7 @@ local TASK_SETS = { OF_STATUS.delayed, OF_STATUS.retrying, OF_STATUS.waiting }
 local SETS = queue.extend({ OTHERS, EXPIRY }, TASK_SETS)
 
 -- The kinds of members that are not tasks, by their first character.
-local KINDS = { ['@'] = 'schedule', ['~'] = 'limit', ['!'] = 'unblock' }
+local KINDS = { ['@'] = 'schedule', ['~'] = 'limit', ['!'] = 'hold_end' }
 
 -- Returns the member for the next check of a schedule, see schedules.lua.
 function due.schedule(name) return '@' .. name end
@@ -30,8 +30,8 @@ function due.schedule(name) return '@' .. name end
 -- Returns the member for a task name that waits for a time, or without a name for a queue that does. See limits/eligible.lua.
 function due.limit(name) return '~' .. (name or '') end
 
--- Returns the member for the expiry of a dead letter that blocks an ordered group, see order.lua.
-function due.unblock(id) return '!' .. id end
+-- Returns the member for the expiry of a dead letter that holds an ordered group, see order.lua.
+function due.hold_end(id) return '!' .. id end
 
 -- Returns the key of the tasks with a status.
 function due.key(q, status) return q.root .. OF_STATUS[status] end
@@ -98,7 +98,7 @@ local function change(q, set, member, before, time)
   end
 end
 
--- Sets the time of a member from `due.schedule`, `due.limit` or `due.unblock`.
+-- Sets the time of a member from `due.schedule`, `due.limit` or `due.hold_end`.
 function due.set(q, member, time) change(q, OTHERS, member, 0, time) end
 
 -- Removes such a member.

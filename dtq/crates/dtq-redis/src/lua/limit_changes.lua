@@ -4,8 +4,8 @@
 -- For the whole queue, it has `is_declared` if it comes from a worker. An operator's -1 lifts the declared limit.
 
 local config = require('limits/config')
+local cooldowns = require('limits/cooldowns')
 local eligible = require('limits/eligible')
-local holds = require('limits/holds')
 local limits = require('limits')
 local overrides = require('limits/overrides')
 local parked = require('limits/parked')
@@ -107,7 +107,7 @@ function limit_changes.apply(q, changes)
   return true
 end
 
--- Gives each name of a task the overrides that it lacks and another one has, and the longest hold.
+-- Gives each name of a task the overrides that it lacks and another one has, and the longest cooldown.
 function limit_changes.inherit(q)
   local all = config.read(q)
   local changes = {}
@@ -119,8 +119,8 @@ function limit_changes.inherit(q)
           changes[#changes + 1] = { field = field, task = name, limit = set[other] }
         end
       end
-      local held_until = holds.name_until(q, other)
-      if held_until > math.max(q.now, holds.name_until(q, name)) then holds.hold_name(q, name, held_until - q.now) end
+      local cooldown_until = cooldowns.name_until(q, other)
+      if cooldown_until > math.max(q.now, cooldowns.name_until(q, name)) then cooldowns.start_for_name(q, name, cooldown_until - q.now) end
     end
   end
   limit_changes.apply(q, changes)
@@ -176,13 +176,13 @@ function limit_changes.apply_to_group(q, group, changes)
   return has_changed
 end
 
--- Pauses a group. Without a `pause`, resumes it and releases its holds. Returns false if that changes nothing.
+-- Pauses a group. Without a `pause`, resumes it and ends its cooldowns. Returns false if that changes nothing.
 function limit_changes.pause_group(q, group, pause)
   local own = overrides.get(q, group) or {}
   local has_changed = (pause == nil) ~= (own.paused == nil)
   if not pause then
     for name in pairs(config.names(q)) do
-      if holds.release_group(q, name, group) then has_changed = true end
+      if cooldowns.end_for_group(q, name, group) then has_changed = true end
     end
   end
   if not has_changed then return false end

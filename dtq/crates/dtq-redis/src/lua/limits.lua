@@ -9,16 +9,16 @@
 --   config.lua        the configured limits, and the pause
 --   overrides.lua     the pauses and limits of single groups
 --   rate.lua          rate limits (GCRA)
---   holds.lua         lanes that a rate-limited task has stopped for a while
+--   cooldowns.lua     lanes that a rate-limited task has stopped for a while
 --   permits.lua       concurrency limits
 --   parked.lua        the parked tasks of each lane
 --   round_robin.lua   which groups are served next
 --   eligible.lua      which names have parked tasks that may start now
 
 local config = require('limits/config')
+local cooldowns = require('limits/cooldowns')
 local due = require('due')
 local eligible = require('limits/eligible')
-local holds = require('limits/holds')
 local overrides = require('limits/overrides')
 local parked = require('limits/parked')
 local permits = require('limits/permits')
@@ -37,7 +37,7 @@ local limits = {}
 function limits.parks(q, name)
   if not next(config.read(q)) then return false end
   local rules = config.rules(q, name)
-  if rules.parks == nil then rules.parks = rules.concurrency or rules.rate or holds.name_until(q, name) > 0 end
+  if rules.parks == nil then rules.parks = rules.concurrency or rules.rate or cooldowns.name_until(q, name) > 0 end
   return rules.parks
 end
 
@@ -79,7 +79,7 @@ end
 
 -- Returns whether the tasks with a name start without any check, and are not counted.
 function limits.is_free(q, name)
-  return not config.rules(q, name).counts_starts and holds.name_until(q, name) <= q.now
+  return not config.rules(q, name).counts_starts and cooldowns.name_until(q, name) <= q.now
 end
 
 -- Returns whether its limits let a task start that is not parked. It may already have a permit: if a consumer
@@ -133,13 +133,13 @@ function limits.revoke(q, task)
   if permits.release(q, task.entry, name, group) then invalidate_counted(q, name, group) end
 end
 
--- Returns whether a pause, a hold or a concurrency limit of zero stops a task that is already claimed.
+-- Returns whether a pause, a cooldown or a concurrency limit of zero stops a task that is already claimed.
 function limits.is_stopped(q, task)
   local all = config.read(q)
   if all.paused or all.concurrency == 0 or config.concurrency_of(q, task.name) == 0 then return true end
-  if holds.name_until(q, task.name) > q.now then return true end
+  if cooldowns.name_until(q, task.name) > q.now then return true end
   local group = task.options.group
-  return group and (holds.group_until(q, task.name, group) > q.now or overrides.limits_of(q, task.name, group) == 0)
+  return group and (cooldowns.group_until(q, task.name, group) > q.now or overrides.limits_of(q, task.name, group) == 0)
 end
 
 -- Returns when a task that is not parked may start by the limits of its name and its group; nil if it needs a permit first.
@@ -151,11 +151,11 @@ function limits.start_time(q, task)
   if group and round_robin.free_permits(q, name, group) == 0 then return nil end
 
   local by_group = q.now
-  if group then by_group = round_robin.start_time(q, name, group, holds.restart_group(q, name, group)) or q.now end
+  if group then by_group = round_robin.start_time(q, name, group, cooldowns.restart_group(q, name, group)) or q.now end
   return math.max(eligible.name_start_time(q, task.name), by_group)
 end
 
--- Returns whether a ready task waits for a limit, a hold or a pause instead of a worker.
+-- Returns whether a ready task waits for a limit, a cooldown or a pause instead of a worker.
 function limits.is_blocked(q, task)
   local all = config.read(q)
   if all.concurrency then
@@ -172,34 +172,34 @@ function limits.started_out_of_turn(q, task)
   eligible.invalidate(q, task.name)
 end
 
-local function hold_lane(q, name, group, delay)
+local function start_lane_cooldown(q, name, group, delay)
   eligible.invalidate(q, name)
-  if not group then return holds.hold_name(q, name, delay) end
+  if not group then return cooldowns.start_for_name(q, name, delay) end
 
-  if not holds.hold_group(q, name, group, delay) then return end
+  if not cooldowns.start_for_group(q, name, group, delay) then return end
   local _, group_rate = overrides.limits_of(q, name, group)
   rate.defer(q, config.lanes(q, name, group), group_rate, q.now + delay)
   round_robin.rescore(q, name, group)
 end
 
 -- Lets no task of the same lane start for `delay` ms, under any name of the task.
-function limits.hold(q, task, delay)
-  for _, name in ipairs(config.names_of(q, task.name)) do hold_lane(q, name, task.options.group, delay) end
+function limits.start_cooldown(q, task, delay)
+  for _, name in ipairs(config.names_of(q, task.name)) do start_lane_cooldown(q, name, task.options.group, delay) end
 end
 
--- Releases all holds. The caller writes the configuration.
-function limits.release_holds(q)
+-- Ends all cooldowns. The caller writes the configuration.
+function limits.end_cooldowns(q)
   local names = config.names(q)
   for name in pairs(names) do
-    if holds.has_groups(q, name) then round_robin.begin_rescoring(q, name) end
+    if cooldowns.has_groups(q, name) then round_robin.begin_rescoring(q, name) end
   end
-  for name in pairs(names) do holds.release_groups(q, name) end
-  for name in pairs(holds.release_names(q)) do eligible.invalidate(q, name) end
+  for name in pairs(names) do cooldowns.end_for_groups(q, name) end
+  for name in pairs(cooldowns.end_for_names(q)) do eligible.invalidate(q, name) end
 end
 
 -- Called when the time has come for which a task name waited in `due`.
 function limits.name_due(q, name)
-  if holds.expire_name(q, name) then eligible.invalidate(q, name) end
+  if cooldowns.expire_name(q, name) then eligible.invalidate(q, name) end
 end
 
 -- Lets a worker claim again when the rate of the queue permits the next start.
@@ -218,10 +218,10 @@ function limits.catch_up(q)
   end
 end
 
--- Restarts the holds after the clock was set back, and computes again when each name and group may start a task.
+-- Restarts the cooldowns after the clock was set back, and computes again when each name and group may start a task.
 function limits.restart_waits(q)
   for name in pairs(config.names(q)) do round_robin.begin_rescoring(q, name) end
-  holds.restart(q)
+  cooldowns.restart(q)
   eligible.invalidate_all(q)
 end
 

@@ -2,12 +2,12 @@
 -- `waiting` and have no entry, so no retry, release or reclaim can change the order.
 --
 -- The `ordered` option says what follows a dead letter. With `release`, the next task starts. With `hold`, the dead letter stays
--- first and *blocks* the group, until it is requeued or discarded, or until its retention ends (see `due.unblock`).
+-- first and *holds* the group, until it is requeued or discarded, or until its retention ends (see `due.hold_end`).
 --
---   order:<name> <group>   sorted set: the ids of the group's unfinished tasks and of its blocking dead letter, by position
+--   order:<name> <group>   sorted set: the ids of the group's unfinished tasks and of the dead letter that holds it, by position
 --   order:<name>/<key>     the same for the tasks with a unique key that merges calls, see merging.lua
---   held_groups            sorted set: the blocking dead letters, by the time of their failure
---   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
+--   held_groups            sorted set: the dead letters that hold a group, by the time of their failure
+--   holds                  hash, by id: the `name`, `group` and `aliases` of each, because its record expires
 --
 -- A task is in the group of its name and of each of its aliases, so that a rename preserves the order. It starts when it is the
 -- first in all of them. A task is *lost* if it has ended without leaving its group, because its record was damaged or its entry
@@ -109,7 +109,7 @@ end
 local function start_if_first(q, task, group_key, name, options)
   if not task.record.due or math.min(task.record.due, tasks.deadline(task) or math.huge) <= q.now then return end
   if not is_member(q, task, group_key) then
-    -- The record is damaged. It gets the group's options, so that the dead letter that it becomes blocks or leaves this group.
+    -- The record is damaged. It gets the group's options, so that the dead letter that it becomes holds or leaves this group.
     tasks.set_damaged(task)
     task.name = name
     task.options = {
@@ -127,12 +127,12 @@ local function start_if_first(q, task, group_key, name, options)
   q.has_new_tasks = true
 end
 
--- Records that a dead letter blocks its group.
-local function block(q, id, name, options)
-  local blocker = { name = name, group = options.group, aliases = options.aliases }
-  redis.call('HSET', q.root .. 'holders', id, cjson.encode(blocker))
+-- Records that a dead letter holds its group.
+local function start_hold(q, id, name, options)
+  local hold = { name = name, group = options.group, aliases = options.aliases }
+  redis.call('HSET', q.root .. 'holds', id, cjson.encode(hold))
   redis.call('ZADD', q.root .. 'held_groups', q.now, id)
-  due.set(q, due.unblock(id), q.now + tasks.DEAD_LETTER_RETENTION)
+  due.set(q, due.hold_end(id), q.now + tasks.DEAD_LETTER_RETENTION)
 end
 
 -- Returns whether a task waits only for tasks that have ended without leaving its groups.
@@ -141,7 +141,7 @@ function order.is_behind_lost(q, task)
   for _, group_key in ipairs(keys_of(q, task.name, task.options)) do
     for _, id in ipairs(redis.call('ZRANGE', group_key, 0, MAX_LOST)) do
       if id == task.id then break end
-      if tasks.find_unfinished(q, id) or redis.call('HEXISTS', q.root .. 'holders', id) == 1 then return false end
+      if tasks.find_unfinished(q, id) or redis.call('HEXISTS', q.root .. 'holds', id) == 1 then return false end
       has_lost = true
     end
   end
@@ -155,10 +155,10 @@ local function continue_group(q, group_key, name, options)
     if not first then return end
     local task = tasks.find_unfinished(q, first)
     if task then return start_if_first(q, task, group_key, name, options) end
-    if redis.call('HEXISTS', q.root .. 'holders', first) == 1 then return end
+    if redis.call('HEXISTS', q.root .. 'holds', first) == 1 then return end
 
     local finished = options.ordered == 'hold' and tasks.find_finished(q, first)
-    if finished and finished.record.dead then return block(q, first, name, options) end
+    if finished and finished.record.dead then return start_hold(q, first, name, options) end
     redis.call('ZREM', group_key, first)
   end
 end
@@ -182,13 +182,13 @@ local function leave(q, id, name, options)
   for _, group_key in ipairs(group_keys) do continue_group(q, group_key, name, options) end
 end
 
--- Undoes `block`. The dead letter keeps its position. Returns its value in `holders`, or nil if it blocked no group.
-local function unblock(q, id)
-  local text = redis.call('HGET', q.root .. 'holders', id)
+-- Undoes `start_hold`. The dead letter keeps its position. Returns its value in `holds`, or nil if it held no group.
+local function end_hold(q, id)
+  local text = redis.call('HGET', q.root .. 'holds', id)
   if not text then return nil end
-  redis.call('HDEL', q.root .. 'holders', id)
+  redis.call('HDEL', q.root .. 'holds', id)
   redis.call('ZREM', q.root .. 'held_groups', id)
-  due.remove(q, due.unblock(id))
+  due.remove(q, due.hold_end(id))
   return cjson.decode(text)
 end
 
@@ -210,32 +210,32 @@ function order.finish(q, task, status, retention)
   local options = task.options
   if options.merges then return finish_merged(q, task, retention) end
   if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
-  block(q, task.id, task.name, options)
+  start_hold(q, task.id, task.name, options)
 end
 
--- Continues the group that a dead letter blocks, if there is one.
+-- Continues the group that a dead letter holds, if there is one.
 function order.release(q, id)
-  local blocker = unblock(q, id)
-  if blocker then leave(q, id, blocker.name, { group = blocker.group, ordered = 'hold', aliases = blocker.aliases }) end
+  local hold = end_hold(q, id)
+  if hold then leave(q, id, hold.name, { group = hold.group, ordered = 'hold', aliases = hold.aliases }) end
 end
 
--- Returns a requeued task to its group: to the front if it blocked the group, else to the end. Returns whether it may start.
+-- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may start.
 function order.rejoin(q, task)
-  unblock(q, task.id)
+  end_hold(q, task.id)
   if task.options.merges then latest_calls.reopen(q, task) end
   order.join(order.tail(q, task.name, task.options), task.id)
   return order.is_first(q, task.id, task.name, task.options)
 end
 
--- Returns the number of blocked groups, and a list of the `count` that have been blocked longest. See `HeldGroup`.
-function order.blocked_groups(q, count)
+-- Returns the number of held groups, and a list of the `count` that have been held longest. See `HeldGroup`.
+function order.held_groups(q, count)
   local list = {}
   local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')
   for i = 1, #oldest, 2 do
-    local blocker = cjson.decode(redis.call('HGET', q.root .. 'holders', oldest[i]))
-    local waiting = redis.call('ZCARD', key(q, blocker.name, blocker)) - 1
+    local hold = cjson.decode(redis.call('HGET', q.root .. 'holds', oldest[i]))
+    local waiting = redis.call('ZCARD', key(q, hold.name, hold)) - 1
     list[#list + 1] = {
-      dead_letter = oldest[i], since = tonumber(oldest[i + 1]), task = blocker.name, group = blocker.group, waiting = waiting,
+      dead_letter = oldest[i], since = tonumber(oldest[i + 1]), task = hold.name, group = hold.group, waiting = waiting,
     }
   end
   return redis.call('ZCARD', q.root .. 'held_groups'), list

@@ -14,7 +14,7 @@
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
 --   resume     like `wake`, for the claims of resumptions (see resumptions.lua)
 --   audit      stream of manual actions
---   clock      the time of a recent call that may have started a wait: see clock_steps.lua
+--   clock      the time of a recent call that may have started a wait: see clock_changes.lua
 
 -- BATCH: how many tasks a call promotes, reclaims or skips at most. MAX_TTL: the longest time to live of a key in ms.
 local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL = 1e13 }

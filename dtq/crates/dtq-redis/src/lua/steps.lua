@@ -40,7 +40,7 @@ local function share(q, step, task)
     return nil, workflows.step_entry(step, link, task.status, value, workflows.failure_stage(q, task, task.status))
   end
   if workflows.add_waiter(q, task, step) then return link end
-  return refuse(q, step, task.id, 'holds its key, and ' .. workflows.MAX_WAITERS .. ' steps already wait for that task')
+  return refuse(q, step, task.id, 'owns its key, and ' .. workflows.MAX_WAITERS .. ' steps already wait for that task')
 end
 
 local function has_failed(task)
@@ -76,7 +76,7 @@ local function continue_previous(q, call, step, how)
   local obstacle, owner = dead.obstacle(to, task)
   if obstacle == 'pruned' or obstacle == 'damaged' then return end
   if obstacle == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
-  if obstacle then return refuse(to, step, owner, 'holds one of its keys') end
+  if obstacle then return refuse(to, step, owner, 'owns one of its keys') end
 
   local payload -- A workflow that has continued as new keeps its latest arguments.
   if not has_continued then payload = call.payload end
@@ -110,7 +110,7 @@ local function create_step(q, call, step, how)
 
   local word, id = string.match(reply, '^(%S+) (%S+)$')
   local owner = tasks.find(q, id)
-  if not owner then return refuse(q, step, id, 'holds its unique key, and its record is deleted') end
+  if not owner then return refuse(q, step, id, 'owns its unique key, and its record is deleted') end
   local kind = call.options.step_kind
   if gives_up_keys(owner, step, kind, how) and keys.release_idempotency(q, owner) then
     return create_step(q, call, step, how)

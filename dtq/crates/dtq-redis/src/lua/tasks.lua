@@ -42,6 +42,7 @@
 --   priority                               replaces the one in the id, after a merged call or a change
 --   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
+--   aliases                                the other names of the task
 --   group                                  see limits.lua
 --   schedule                               the schedule whose later runs supersede its retries
 --   ordered                                see order.lua
@@ -462,7 +463,7 @@ function tasks.find(q, id)
 end
 
 local function read_failure(text)
-  local kind, length, rest = string.match(text or '', '^%d+ %d+ %d+ (%S+) (%d+) (.*)$')
+  local kind, length, rest = string.match(text or '', '^%d+ %d+ %d+ ([^ =]+)%S* (%d+) (.*)$')
   return kind, kind and string.sub(rest, length + 1)
 end
 
@@ -470,12 +471,14 @@ end
 --
 -- A failure is the text `<attempt> <start> <end> <kind> <length of worker> <worker><message>`. It is not an object, because each
 -- later attempt decodes and encodes it several times, and cjson is much slower with numbers.
-function tasks.add_failure(q, task, kind, message)
+-- `superseded_by` is the full id of a task, or nil. It follows the kind, as in `superseded=default:5-1700000000000-0`.
+function tasks.add_failure(q, task, kind, message, superseded_by)
   local failures = task.record.failures or {}
   local worker = task.worker or ''
   -- Repeated postponements must not displace the other failures.
   local is_repeated = (kind == 'missing_key' or kind == 'undecodable') and tasks.last_failure(task) == kind
   if is_repeated and read_failure(failures[#failures - 1]) == kind then table.remove(failures) end
+  if superseded_by then kind = kind .. '=' .. superseded_by end
   failures[#failures + 1] = queue.digits(task.attempt) .. ' ' .. queue.digits(task.started or q.now) .. ' ' .. q.now_text .. ' '
     .. kind .. ' ' .. queue.integer(#worker) .. ' ' .. worker .. message
   if #failures > tasks.FAILURES then table.remove(failures, 1) end

@@ -81,9 +81,9 @@ fn for_action(store: &RedisStore, request: &ActionRequest) -> Request {
 
 fn outcome(queue: &QueueName, fields: Fields<'_>) -> Option<ActionOutcome> {
     Some(match fields.text("outcome")? {
-        "key_conflict" => ActionOutcome::KeyConflict(fields.task_id(queue, "holder")?),
+        "key_conflict" => ActionOutcome::KeyConflict(fields.task_id(queue, "owner")?),
         word @ ("superseded" | "obsolete") => {
-            ActionOutcome::Superseded { by: fields.task_id(queue, "holder")?, discarded: word == "obsolete" }
+            ActionOutcome::Superseded { by: fields.task_id(queue, "owner")?, discarded: word == "obsolete" }
         }
         "done" => ActionOutcome::Done,
         "requested" | "requested_before" => ActionOutcome::Requested,

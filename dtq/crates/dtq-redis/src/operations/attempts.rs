@@ -37,7 +37,7 @@ pub(super) async fn renew(store: &RedisStore, renewal: &Renewal) -> Result<Vec<R
             store.request(&LIBRARY.renew, call.queue).with(json!({ "consumer": consumer, "attempts": attempts }));
         let reply = request.send(&store.router).await?;
         for (index, attempt) in zip(call.items, reply.fields().objects("attempts")) {
-            if attempt.flag("is_held") {
+            if attempt.flag("is_owned") {
                 answers[index] = attempt.get("cancel").map_or(RenewOutcome::Renewed, RenewOutcome::CancelRequested);
             }
         }
@@ -52,7 +52,7 @@ pub(super) async fn report(store: &RedisStore, reports: &[Report]) -> Result<Vec
         let attempts = Value::from_iter(call.items.iter().map(|&index| attach_report(&mut request, &reports[index])));
         let reply = request.with(json!({ "attempts": attempts })).send(&store.router).await?;
         for (index, attempt) in zip(call.items, reply.fields().objects("attempts")) {
-            answers[index] = attempt.flag("is_held");
+            answers[index] = attempt.flag("is_owned");
         }
     }
     Ok(answers)

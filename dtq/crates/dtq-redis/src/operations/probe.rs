@@ -21,7 +21,7 @@ const MIN_VERSION: (u32, u32) = (6, 2);
 
 pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
     // Each warning with the nodes or sentinels that have it.
-    let mut found: Vec<(String, Vec<String>)> = Vec::new();
+    let mut found: Vec<(StoreWarning, Vec<String>)> = Vec::new();
     for (node, info) in store.router.on_primaries(OPERATION, |server| info(OPERATION, server)).await? {
         let warnings = match info {
             Ok((server, info)) => {
@@ -32,30 +32,33 @@ pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
                 warnings
             }
             // The queues of the other nodes work.
-            Err(error) if node.is_some() && error.is_transient() => vec![StoreWarning::new(error.to_string())],
+            Err(error) if node.is_some() && error.is_transient() => {
+                let remedy = "check the node with CLUSTER NODES; its queues resume when it is back";
+                vec![StoreWarning::new(error.to_string(), remedy)]
+            }
             Err(error) => return Err(error),
         };
-        for StoreWarning { message: text, .. } in warnings {
+        for warning in warnings {
             let node = node.iter().map(Host::to_string);
-            match found.iter_mut().find(|(known, _)| *known == text) {
+            match found.iter_mut().find(|(known, _)| *known == warning) {
                 Some((_, nodes)) => nodes.extend(node),
-                None => found.push((text, node.collect())),
+                None => found.push((warning, node.collect())),
             }
         }
     }
 
-    let with_nodes = |(text, nodes): (String, Vec<String>)| {
-        if nodes.is_empty() {
-            StoreWarning::new(text)
-        } else {
-            StoreWarning::new(format!("{text} (on {})", nodes.join(", ")))
+    let with_nodes = |(mut warning, nodes): (StoreWarning, Vec<String>)| {
+        if !nodes.is_empty() {
+            warning.message += &format!(" (on {})", nodes.join(", "));
         }
+        warning
     };
     if let Servers::Sentinel(sentinels) = &store.router.url().servers {
         let failing = sentinels.failing().await;
-        let danger = "some sentinels do not report a primary. Repair them: a failover needs a majority";
+        let danger = "some sentinels do not report a primary, and a failover needs a majority";
+        let remedy = "start those sentinels, or remove them from the URL if they are gone";
         if !failing.is_empty() {
-            found.push((danger.to_owned(), failing));
+            found.push((StoreWarning::new(danger, remedy), failing));
         }
     }
     let warnings = found.into_iter().map(with_nodes).collect();
@@ -166,9 +169,10 @@ fn fullness(info: &str) -> (u64, u64) {
 
 fn check_settings(url: &Url, server: &Connections, info: &str) -> Result<Vec<StoreWarning>> {
     if info.is_empty() {
-        let unknown = "the server's settings are unknown, because INFO is disabled or denied to the user: allow it, or \
-             make sure that the version is 6.2 or later, that maxmemory-policy is noeviction, and that AOF is on";
-        return Ok(vec![StoreWarning::new(unknown.to_owned())]);
+        let unknown = "the server's settings are unknown, because INFO is disabled or denied to the user";
+        let remedy = "allow INFO, or make sure that the version is 6.2 or later, \
+             that maxmemory-policy is noeviction, and that AOF is on";
+        return Ok(vec![StoreWarning::new(unknown, remedy)]);
     }
     let field = |name| field(info, name);
     check_version(server, field("redis_version"))?;
@@ -198,10 +202,8 @@ fn replication(url: &Url, info: &str) -> Option<StoreWarning> {
     let connected = field(info, "connected_slaves").parse::<u32>().ok()?;
     let wanted = url.replicas;
     if connected < wanted {
-        return Some(StoreWarning::new(format!(
-            "enqueue fails, because the URL has replicas={wanted} and the primary has {connected}: start a replica, or \
-             lower the option"
-        )));
+        let danger = format!("enqueue fails, because the URL has replicas={wanted} and the primary has {connected}");
+        return Some(StoreWarning::new(danger, "start a replica, or lower the replicas option in the URL"));
     }
     if matches!(url.servers, Servers::Single) {
         return None;
@@ -209,21 +211,22 @@ fn replication(url: &Url, info: &str) -> Option<StoreWarning> {
 
     // INFO has this field only if min-replicas-to-write is set.
     let is_unprotected = wanted == 0 && field(info, "min_slaves_good_slaves").is_empty();
-    let danger = if connected == 0 {
-        "no failover is possible, because the primary has no replica: start one"
+    if connected == 0 {
+        Some(StoreWarning::new("no failover is possible, because the primary has no replica", "start a replica"))
     } else if is_unprotected {
-        "a failover can lose enqueued tasks: min-replicas-to-write is 0. Limit the loss with CONFIG SET \
-         min-replicas-to-write 1 on each server, or make enqueue wait for replicas with replicas=N in the URL"
+        let remedy = "limit the loss with CONFIG SET min-replicas-to-write 1 on each server, or make enqueue wait for \
+             replicas with replicas=N in the URL";
+        Some(StoreWarning::new("a failover can lose enqueued tasks: min-replicas-to-write is 0", remedy))
     } else {
-        return None;
-    };
-    Some(StoreWarning::new(danger.to_owned()))
+        None
+    }
 }
 
 async fn coverage(node: &Connections) -> Option<StoreWarning> {
-    let danger = "all queues stop if one hash slot has no primary: set cluster-require-full-coverage no";
+    let danger = "all queues stop if one hash slot has no primary";
+    let remedy = "set cluster-require-full-coverage no on each node";
     let setting = node.config(OPERATION, "cluster-require-full-coverage").await?;
-    if setting == "yes" { Some(StoreWarning::new(danger.to_owned())) } else { None }
+    if setting == "yes" { Some(StoreWarning::new(danger, remedy)) } else { None }
 }
 
 fn check_version(server: &Connections, version: &str) -> Result<()> {
@@ -246,21 +249,21 @@ fn eviction(server: &Connections, policy: &str, limited: bool) -> Result<Option<
     if !policy.starts_with("allkeys-") {
         return Ok(None);
     }
-    let danger = format!(
-        "its maxmemory-policy is {policy}: when its memory is full it deletes unfinished tasks. Set it to noeviction \
-         (CONFIG SET maxmemory-policy noeviction)"
-    );
+    let danger = format!("its maxmemory-policy is {policy}: when its memory is full it deletes unfinished tasks");
+    let remedy = "run CONFIG SET maxmemory-policy noeviction";
     if server.options().allow_eviction {
-        return Ok(Some(StoreWarning::new(danger)));
+        return Ok(Some(StoreWarning::new(danger, remedy)));
     }
     let when = if limited { "" } else { " (maxmemory is not set now, but could be set later)" };
-    Err(server.unusable(format!("{danger}, or accept the loss with RedisOptions::allow_eviction{when}")))
+    Err(server.unusable(format!("{danger}; {remedy}, or accept the loss with RedisOptions::allow_eviction{when}")))
 }
 
 fn durability(aof: bool) -> Option<StoreWarning> {
     let danger = "append-only persistence is off: tasks enqueued since the last snapshot are lost when the server \
-         stops. Set appendonly yes, and appendfsync always if you cannot afford to lose the last second of writes";
-    if aof { None } else { Some(StoreWarning::new(danger.to_owned())) }
+         stops";
+    let remedy = "run CONFIG SET appendonly yes, and then add that to the configuration file; \
+         also set appendfsync always if you cannot afford to lose the last second of writes";
+    if aof { None } else { Some(StoreWarning::new(danger, remedy)) }
 }
 
 #[cfg(test)]

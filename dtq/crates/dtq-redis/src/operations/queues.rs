@@ -90,7 +90,7 @@ fn queue_limits(queue: &QueueName, fields: Fields<'_>) -> Option<QueueLimits> {
         depth: fields.get("depth").unwrap_or(0),
         running: fields.get("running")?,
         held_group_count: fields.get("held_group_count")?,
-        held_groups: fields.objects("held_groups").map(|group| blocked_group(queue, group)).collect::<Option<_>>()?,
+        held_groups: fields.objects("held_groups").map(|group| held_group(queue, group)).collect::<Option<_>>()?,
         overridden_group_count: fields.get("overridden_group_count")?,
         paused_group_count: fields.get("paused_group_count")?,
         paused_groups: fields.objects("paused_groups").filter_map(paused_group).collect(),
@@ -136,7 +136,7 @@ fn task_limit(fields: Fields<'_>) -> Option<TaskLimit> {
     })
 }
 
-fn blocked_group(queue: &QueueName, fields: Fields<'_>) -> Option<HeldGroup> {
+fn held_group(queue: &QueueName, fields: Fields<'_>) -> Option<HeldGroup> {
     Some(HeldGroup {
         dead_letter: fields.task_id(queue, "dead_letter")?,
         since: fields.time("since")?,

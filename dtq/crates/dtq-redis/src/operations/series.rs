@@ -20,7 +20,7 @@ pub(super) async fn add(store: &RedisStore, queue: &QueueName, measurement: &Mea
 }
 
 fn span(span: SeriesSpan) -> Value {
-    json!({ "name": span.as_str(), "step": millis(span.step()), "points": span.points() })
+    json!({ "name": span.as_str(), "interval": millis(span.interval()), "points": span.points() })
 }
 
 pub(super) async fn read(store: &RedisStore, query: &SeriesQuery) -> Result<StoredPoints> {
@@ -29,7 +29,7 @@ pub(super) async fn read(store: &RedisStore, query: &SeriesQuery) -> Result<Stor
         SeriesSelector::Task(name) => Some(name.as_str()),
         SeriesSelector::EachTask => None,
     };
-    let fields = json!({ "span": span(query.span), "steps": query.intervals, "task": task });
+    let fields = json!({ "span": span(query.span), "intervals": query.intervals, "task": task });
     let reply = store.request(&LIBRARY.series, &query.queue).with(fields).send(&store.router).await?;
     reply.read(format_args!("the series of {:?}", query.queue), |reply| points(query, reply))
 }

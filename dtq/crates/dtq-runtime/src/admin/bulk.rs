@@ -48,7 +48,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// Returns the name of its command and of its route.
+    /// Returns its name in routes and messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Cancel => "cancel",
@@ -153,6 +153,8 @@ pub struct BulkReport {
     pub need_force: u64,
     /// The number of tasks that the action no longer applied to, usually because their status had changed.
     pub skipped: u64,
+    /// The `skipped` tasks, counted by their reason, such as `status is running`. The wording may change.
+    pub skip_reasons: BTreeMap<String, u64>,
     /// The number of workflow steps that were not requeued. Requeue their workflows, which repeat the steps that they
     /// need.
     pub skipped_steps: u64,
@@ -184,7 +186,7 @@ pub struct KeyConflict {
     /// The task that was not requeued.
     pub id: TaskId,
     /// The task that owns the key.
-    pub holder: TaskId,
+    pub owner: TaskId,
 }
 
 impl BulkReport {
@@ -200,16 +202,28 @@ impl BulkReport {
                     self.discarded += 1;
                 }
             }
-            ActionOutcome::KeyConflict(owner) => self.key_conflicts.push(KeyConflict { id, holder: owner }),
-            ActionOutcome::Unchangeable(ChangeRefusal::StartedWorkflow) => self.skipped += 1,
+            ActionOutcome::KeyConflict(owner) => self.key_conflicts.push(KeyConflict { id, owner }),
+            ActionOutcome::Unchangeable(ChangeRefusal::StartedWorkflow) => self.skip("workflow has started"),
             ActionOutcome::Unconfirmed(_) | ActionOutcome::CannotContinue(_) | ActionOutcome::Unchangeable(_) => {
                 self.refused.push(RefusedTask { id, outcome });
             }
-            _ => self.skipped += 1,
+            ActionOutcome::InvalidStatus(status) => self.skip(&format!("status is {status}")),
+            ActionOutcome::HasSteps => self.skip("steps have not ended"),
+            ActionOutcome::NoUnreadableSignals => self.skip("no unreadable signals"),
+            ActionOutcome::Pruned => self.skip("arguments were pruned"),
+            ActionOutcome::Damaged => self.skip("damaged record"),
+            ActionOutcome::Discarded => self.skip("discarded"),
+            ActionOutcome::NotFound => self.skip("no longer stored"),
+            _ => self.skip("status has changed"),
         }
     }
 
-    /// Describes the result in one line, such as `309 requeued, 3 skipped`.
+    fn skip(&mut self, reason: &str) {
+        self.skipped += 1;
+        *self.skip_reasons.entry(reason.to_owned()).or_default() += 1;
+    }
+
+    /// Describes the result in one line, such as `309 requeued, 3 skipped (key in use)`.
     #[doc(hidden)]
     pub fn summary(&self, action: Action) -> String {
         let mut parts = vec![format!("{} {}", self.done, action.past_participle())];
@@ -222,8 +236,8 @@ impl BulkReport {
                 self.need_force
             ));
         }
-        if self.skipped > 0 {
-            parts.push(format!("{} skipped", self.skipped));
+        for (reason, tasks) in &self.skip_reasons {
+            parts.push(format!("{tasks} skipped ({reason})"));
         }
         if self.skipped_steps > 0 {
             parts
@@ -342,6 +356,7 @@ impl BulkAction {
             let tasks = self.next_page(&mut scan).await?.unwrap_or_default();
             let need_force_before = report.need_force;
             let skipped_before = report.skipped;
+            let skip_reasons_before = report.skip_reasons.clone();
             let refused_before = report.refused.len();
             let changed = self.apply(tasks, reason, &mut report).await?;
             if changed > 0 && self.needs_repeating() {
@@ -353,6 +368,7 @@ impl BulkAction {
                 report.refused.truncate(refused_before);
                 if !self.action.cancels() {
                     report.skipped = skipped_before;
+                    report.skip_reasons = skip_reasons_before;
                 }
             }
             if scan.cursor().is_none() {

@@ -296,7 +296,7 @@ fn shares_failure(key_owner: &Record) -> String {
     let Record { id, task, parent, .. } = key_owner;
     let or_parent = parent.as_ref().map(|parent| format!(" or its workflow {parent}")).unwrap_or_default();
     format!(
-        "the step `{task}` would again share the failure of task {id}, which holds its key; if that task should run, \
+        "the step `{task}` would again share the failure of task {id}, which owns its key; if that task should run, \
          first requeue it{or_parent}"
     )
 }

@@ -164,7 +164,7 @@ impl<'a> Scan<'a> {
 
     /// Returns the next tasks, about `limit` at most, or `None` at the end. They have the same status and queue, and there may be
     /// none.
-    pub(super) fn next(&mut self, limit: usize) -> BoxFuture<'_, Result<Option<Vec<TaskSummary>>, StoreError>> {
+    pub(crate) fn next(&mut self, limit: usize) -> BoxFuture<'_, Result<Option<Vec<TaskSummary>>, StoreError>> {
         boxed(async move {
             let Some((status, queue)) = self.remaining.front().cloned() else { return Ok(None) };
             let read = self.read(status, &queue, limit).await;

@@ -10,7 +10,7 @@ use crate::client::Queue;
 
 impl Queue {
     /// Returns the attempts and the size of the queue over time: [`SeriesSpan::points`] points, oldest first. Each
-    /// starts at a multiple of [`SeriesSpan::step`]. The last point is the current one, which is incomplete.
+    /// starts at a multiple of [`SeriesSpan::interval`]. The last point is the current one, which is incomplete.
     ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
@@ -26,7 +26,7 @@ impl Queue {
     /// store fails.
     pub async fn task_series(&self, task: &str, span: SeriesSpan) -> Result<Vec<SeriesPoint>, StoreError> {
         check_task_name(task)?;
-        let intervals = span.length().as_secs() / span.of_tasks().step().as_secs();
+        let intervals = span.length().as_secs() / span.of_tasks().interval().as_secs();
         self.points(SeriesSelector::Task(task.to_owned()), span.of_tasks(), intervals as usize).await
     }
 

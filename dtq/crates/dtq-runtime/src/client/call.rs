@@ -49,8 +49,9 @@ impl Options {
     fn new_task(&self, args: &dyn Arguments, limit: usize) -> Result<NewTask, EnqueueError> {
         let template = self.template()?;
         let payload = args.append_to(Vec::with_capacity(Fields::CAPACITY), limit);
-        let payload = payload.map_err(|error| unencodable(self.def, &error, limit))?.into();
-        Ok(self.with_keys(NewTask { payload, ..template }, args.keys()))
+        let payload = payload.map_err(|error| unencodable(self.def, &error, limit))?;
+        let keys = args.keys(Some(payload.as_slice()));
+        Ok(self.with_keys(NewTask { payload: payload.into(), ..template }, keys))
     }
 
     /// Returns the tasks of many calls. They share the options, and their arguments share buffers.
@@ -66,8 +67,8 @@ impl Options {
         for index in 0..count {
             let args = calls.at(index);
             let added = payloads.add(args, limit);
-            added.map_err(|error| unencodable(self.def, &error, limit).of_many(index, count))?;
-            tasks.push(self.with_keys(template.clone(), args.keys()));
+            let payload = added.map_err(|error| unencodable(self.def, &error, limit).of_many(index, count))?;
+            tasks.push(self.with_keys(template.clone(), args.keys(Some(payload))));
             if payloads.is_buffer_full() {
                 payloads.assign_to(&mut tasks);
             }
@@ -79,6 +80,7 @@ impl Options {
     /// Returns the task without its arguments and the keys derived from them.
     fn template(&self) -> Result<NewTask, EnqueueError> {
         let mut task = self.overrides.resolve(self.def.defaults())?;
+        task.aliases = self.def.aliases.iter().map(|&alias| alias.to_owned()).collect();
         if let Some(deadline) = self.deadline {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -90,11 +92,7 @@ impl Options {
     }
 
     fn with_keys(&self, task: NewTask, built: Keys) -> NewTask {
-        let mut task = self.overrides.add_keys(task, built, self.def.unique_mode);
-        if task.uses_aliases() {
-            task.aliases = self.def.aliases.iter().map(|&alias| alias.to_owned()).collect();
-        }
-        task
+        self.overrides.add_keys(task, built, self.def.unique_mode)
     }
 
     fn tasks_of(&self, calls: OneOrMany<'_>, limit: usize) -> Result<Vec<NewTask>, EnqueueError> {

@@ -191,6 +191,19 @@ pub enum ResultError {
         /// The task's last known status.
         status: Option<Status>,
     },
+    /// A task function has awaited its own task, a later task of its ordered group, or the successor with its unique
+    /// key. The awaited task is not cancelled.
+    ///
+    /// A wait in a spawned future is not detected, and neither is a cycle through other tasks.
+    #[error(
+        "waiting for task {id} would deadlock: {reason}; let the current task return, and wait for the result elsewhere"
+    )]
+    Deadlock {
+        /// The awaited task.
+        id: TaskId,
+        /// Why it cannot finish first.
+        reason: &'static str,
+    },
     /// The task never existed, or it is finished and its retention is over.
     #[error(
         "task {id} is unknown: it never existed, its transaction has not committed, or its `retention` period has ended"

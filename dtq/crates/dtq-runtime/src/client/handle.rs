@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::{ActionCall, Client, ResultError};
+use super::{ActionCall, Client, ResultError, deadlock};
 
 /// A handle to an enqueued task whose result type is `T`.
 ///
@@ -152,6 +152,7 @@ impl<T: DeserializeOwned> Handle<T> {
     /// # Errors
     /// - [`ResultError::NotSucceeded`] if the task failed permanently, was cancelled or expired.
     /// - [`ResultError::Timeout`] if the task has not finished in time. The task is not cancelled.
+    /// - [`ResultError::Deadlock`] if the caller is a task that must finish first.
     /// - [`ResultError::NotFound`] or [`ResultError::ResultExpired`] if the store no longer has the result.
     /// - [`ResultError::Undecodable`] if the stored result is not a `T`.
     /// - [`ResultError::Store`] if the store returns a permanent error, or is still failing at the timeout.
@@ -231,6 +232,9 @@ impl Handle<()> {
                             Some(successor) => Ok(ControlFlow::Continue(successor)),
                             None => self.success_of(record).map(ControlFlow::Break),
                         };
+                    }
+                    if let Some(error) = read_by(deadline, deadlock::detect(&self.client, &record)).await.flatten() {
+                        return Err(error);
                     }
                     status = Some(record.status);
                 }

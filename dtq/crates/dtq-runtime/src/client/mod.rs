@@ -9,6 +9,7 @@ mod call;
 pub(crate) mod changes;
 mod completion;
 mod current;
+mod deadlock;
 mod defaults;
 mod encoder;
 mod enqueue_all;
@@ -386,7 +387,7 @@ impl Client {
         self.inner.store.now().await.map(drop)
     }
 
-    /// Connects to the store and returns a warning for each setting that can lose tasks.
+    /// Connects to the store and returns a warning for each setting or condition that can lose or delay tasks.
     ///
     /// # Errors
     /// Returns [`StoreError::Unusable`] if the store's configuration does not work with dtq, or a

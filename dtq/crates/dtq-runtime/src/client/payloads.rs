@@ -19,14 +19,15 @@ pub(super) struct Payloads {
 }
 
 impl Payloads {
-    /// Encodes the arguments of the next task; `limit` is their maximum size in bytes.
-    pub(super) fn add(&mut self, args: &dyn Arguments, limit: usize) -> Result<(), serde_json::Error> {
+    /// Encodes the arguments of the next task, and returns the result. `limit` is their maximum size in bytes.
+    pub(super) fn add(&mut self, args: &dyn Arguments, limit: usize) -> Result<&[u8], serde_json::Error> {
         if self.buffer.is_empty() {
             self.buffer.reserve_exact(self.expected);
         }
+        let begin = self.buffer.len();
         self.buffer = args.append_to(std::mem::take(&mut self.buffer), limit)?;
         self.ends.push(self.buffer.len());
-        Ok(())
+        Ok(&self.buffer[begin..])
     }
 
     /// Returns true when the payloads should be assigned to their tasks.

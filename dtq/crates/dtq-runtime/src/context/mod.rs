@@ -1,9 +1,12 @@
 //! The context of an attempt: its number, deadline, cancellation, progress and checkpoints.
 
 pub(crate) mod completion;
+pub(crate) mod current;
 pub(crate) mod once;
 pub(crate) mod progress;
 pub(crate) mod shared_state;
+#[cfg(feature = "task-log")]
+pub(crate) mod task_log;
 
 use std::fmt;
 use std::future::Future;
@@ -227,7 +230,7 @@ impl Context {
     /// Adds a line to the task's log, which is stored in [`Record::log`](dtq_core::types::Record::log).
     ///
     /// The worker sends the line together with the progress. The log keeps the latest 100 lines, each truncated to 512
-    /// bytes.
+    /// bytes. To store the task's `tracing` events there too, use `--task-log-level` or `dtq::task_log_layer`.
     pub fn log(&self, line: impl Into<String>) {
         let line = line.into();
         #[cfg(feature = "test-util")]

@@ -11,7 +11,7 @@ use super::worker_settings::{SETTINGS, WorkerSetting};
 const FILE: &str = "dtq.toml";
 
 /// The settings that concern the process rather than its worker.
-const OF_PROCESS: [&str; 6] = ["url", "ready-file", "log-format", "listen", "label", "keys"];
+const OF_PROCESS: [&str; 7] = ["url", "ready-file", "log-format", "task-log-level", "listen", "label", "keys"];
 
 /// The settings in dtq.toml, each in the form of its environment variable.
 #[derive(Debug, Default)]

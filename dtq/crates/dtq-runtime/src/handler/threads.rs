@@ -12,6 +12,7 @@ use tracing::Span;
 
 use super::{HandlerFuture, panics};
 use crate::client::Client;
+use crate::context::current;
 use crate::task::outcome::{AttemptOutcome, not_ready};
 
 /// The threads of one worker. They do not belong to the program's runtime, so that hanging functions neither block its
@@ -87,6 +88,7 @@ impl Thread {
         let running = self.running;
         #[cfg(feature = "test-util")]
         let function = crate::hooks::log::propagate(function);
+        let function = current::propagate(function);
         let is_silent = panics::is_silent();
         let function = Client::propagate_scope(move || panics::silent_if(is_silent, || panics::catch_sync(function)));
         let work = move || {

@@ -223,9 +223,9 @@ impl Outbox {
     pub(super) async fn count(&self) -> Result<Backlog, DatabaseError> {
         let line = self.query(|sql| sql.count, "null".into()).await?.concat();
         let line = from_hex(&line).ok_or_else(|| unexpected("the counts are not hexadecimal"))?;
-        let (waiting, oldest, failing, last_error) =
+        let (pending, oldest, failing, last_error) =
             serde_json::from_str(&String::from_utf8_lossy(&line)).map_err(unexpected)?;
-        Ok(Backlog { waiting, oldest: seconds(oldest), failing, last_error, _non_exhaustive: NonExhaustive })
+        Ok(Backlog { pending, oldest: seconds(oldest), failing, last_error, _non_exhaustive: NonExhaustive })
     }
 
     /// Returns true if statements are waiting for a lock on one of the tables.

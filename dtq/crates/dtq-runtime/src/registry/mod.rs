@@ -15,7 +15,8 @@ use std::sync::Arc;
 use dtq_core::schedule::RecurrenceError;
 use dtq_core::store::Strictest;
 use dtq_core::types::{
-    DeclaredQueueLimits, NameError, NewTask, Priority, PriorityError, QueueName, Record, ScheduleSpec, check_task_name,
+    DeclaredQueueLimits, NameError, NewTask, Priority, PriorityError, QueueName, ScheduleSpec, TaskSummary,
+    check_task_name,
 };
 
 use self::definition::Definition;
@@ -63,6 +64,14 @@ pub enum RegistryError {
         first: &'static Location<'static>,
         /// The location of the second task.
         second: &'static Location<'static>,
+    },
+    /// An alias repeats the name or another alias of the same task.
+    #[error("the task at {location} already has the name {alias:?}: remove the repetition from its `aliases`")]
+    RepeatedAlias {
+        /// The location of the task.
+        location: &'static Location<'static>,
+        /// The alias.
+        alias: &'static str,
     },
     /// A declared task has two implementations.
     #[error("task {name:?} has two implementations: one at {first}, one at {second}; remove one of them")]
@@ -192,15 +201,17 @@ impl Registry {
     }
 
     /// Returns an alias under which this program can run a task that another version has renamed. `stored` is the definition of
-    /// that version.
-    pub fn known_alias(&self, task: &Record, stored: Option<&Definition>) -> Option<String> {
-        // The task's keys and its position in an ordered group exist only under the aliases in its own record. So the
-        // aliases of the stored definition are a fallback only for a task that has neither.
-        let has_key = task.idempotency_key.is_some() || task.unique_key.is_some();
-        let aliases = match stored {
-            Some(stored) if !has_key && stored.ordered.is_none() && task.aliases.is_empty() => &stored.aliases,
-            _ => &task.aliases,
-        };
+    /// that version. It serves the tasks that are stored without aliases, such as `on_failure` tasks and the runs of a schedule.
+    pub fn known_alias(&self, task: &TaskSummary, stored: Option<&Definition>) -> Option<String> {
+        let mut aliases = &task.aliases;
+        // A key or a position in an ordered group exists only under the names that the task was enqueued with.
+        if aliases.is_empty()
+            && task.key().is_none()
+            && let Some(stored) = stored
+            && stored.ordered.is_none()
+        {
+            aliases = &stored.aliases;
+        }
         aliases.iter().find(|alias| self.get(alias).is_some()).cloned()
     }
 
@@ -308,6 +319,11 @@ fn check(def: &TaskDef) -> Result<(), RegistryError> {
     let location = def.location;
     let name = |source| RegistryError::Name { location, source };
     def.names().try_for_each(check_task_name).map_err(name)?;
+    for &alias in def.aliases {
+        if def.names().filter(|other| *other == alias).count() > 1 {
+            return Err(RegistryError::RepeatedAlias { location, alias });
+        }
+    }
     QueueName::new(def.queue).map_err(name)?;
     Priority::new(def.priority).map_err(|source| RegistryError::Priority { location, source })?;
     def.recurrence().map_err(|source| RegistryError::Schedule { location, source })?;
@@ -395,6 +411,16 @@ mod tests {
         for other in [task::<u16>("old"), twin] {
             let error = Registry::of([renamed, other]).unwrap_err();
             assert!(matches!(error, RegistryError::Duplicate { name: "old", .. }), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_alias_may_not_repeat_a_name_of_its_own_task() {
+        let mut renamed = task::<u8>("new");
+        let location = renamed.def.location;
+        for (aliases, alias) in [(&["old", "new"], "new"), (&["old", "old"], "old")] {
+            renamed.def.aliases = aliases;
+            assert_eq!(Registry::of([renamed]).unwrap_err(), RegistryError::RepeatedAlias { location, alias });
         }
     }
 

@@ -26,7 +26,7 @@ impl Signature {
 
     /// Decodes a payload like an attempt, and returns the keys that the task's options build. The error may quote a value.
     pub fn keys(&self, payload: &[u8]) -> Result<Keys, String> {
-        Ok((self.decode)(payload).map_err(|error| error.to_string())?.keys())
+        Ok((self.decode)(payload).map_err(|error| error.to_string())?.keys(None))
     }
 
     /// Decodes a payload and encodes it again, which gives plain values of secrets their stored form.

@@ -79,7 +79,7 @@ pub trait Task: Sized + 'static {
 }
 
 /// A task that a [workflow](crate::Flow) can await as a step. `#[dtq::task]` implements it unless the task has
-/// `debounce`, `unique` in its default mode, or an ordered group that a dead letter blocks.
+/// `debounce`, `unique` in its default mode, or an ordered group that a dead letter holds.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be awaited as a step",
     label = "this task must be detached: write `flow.enqueue(..)`",

@@ -10,14 +10,17 @@ use serde_json::Error;
 
 use super::arguments::{Fields, Payload};
 use super::definition::Task;
-use super::keys::Keys;
+use super::keys::{ALL_ARGUMENTS, Keys, key_of_arguments};
 
 /// The arguments of one call of any task.
 pub(crate) trait Arguments: 'static {
     fn write_fields(&self, to: &mut Fields) -> Result<(), Error>;
 
     /// Returns the keys that the task's options build from the arguments.
-    fn keys(&self) -> Keys;
+    ///
+    /// A caller that has just encoded them passes the result, so that a key of all arguments does not encode them again.
+    /// A payload from elsewhere will not do, because it may use aliases or omit defaults.
+    fn keys(&self, encoded: Option<&[u8]>) -> Keys;
 }
 
 impl<T: Task> Arguments for T {
@@ -25,8 +28,12 @@ impl<T: Task> Arguments for T {
         self.write(to)
     }
 
-    fn keys(&self) -> Keys {
-        Keys { idempotency: self.idempotency(), unique: self.unique(), group: self.group() }
+    fn keys(&self, encoded: Option<&[u8]>) -> Keys {
+        let unique = match (T::DEF.unique, encoded) {
+            (Some(ALL_ARGUMENTS), Some(encoded)) => Some(key_of_arguments(encoded)),
+            _ => self.unique(),
+        };
+        Keys { idempotency: self.idempotency(), unique, group: self.group() }
     }
 }
 

@@ -32,7 +32,7 @@ pub enum AttemptOutcome {
     Snooze(Duration),
     /// An external service rate-limited the task. See [`TaskError::rate_limited`].
     RateLimited {
-        /// How long tasks with this name, or of this group, are held back.
+        /// The length of the cooldown for the tasks with this name, or of this group.
         delay: Duration,
         /// The error.
         failure: Failure,

@@ -15,8 +15,16 @@ use super::TestApp;
 /// Panics when the test panics.
 pub fn run(several_threads: bool, test: impl for<'a> FnOnce(&'a TestApp) -> Pin<Box<dyn Future<Output = ()> + 'a>>) {
     let app = TestApp::new();
+    block_on_test(several_threads, app.scope(test(&app)));
+}
+
+/// Runs the future of a test on its own runtime.
+///
+/// # Panics
+/// Panics when the test panics.
+pub fn block_on_test(several_threads: bool, test: impl Future<Output = ()>) {
     let runtime = runtime(several_threads);
-    let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(app.scope(test(&app)))));
+    let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(test)));
     // A plain function that hangs must not delay the result of the test.
     runtime.shutdown_background();
     if let Err(panic) = ended {

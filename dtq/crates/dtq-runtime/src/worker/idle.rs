@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtq_core::store::{BATCH, Result};
-use dtq_core::types::{GroupLimits, QueueLimits, QueueName, QueueStats, Status};
+use dtq_core::types::{GroupLimits, QueueLimits, QueueName, QueueStats, Status, TaskSummary};
 use tokio::time::Instant;
 
 use super::state::WorkerState;
+use super::state::unknown_tasks::OtherVersions;
+use crate::admin::scan::Scan;
 use crate::workflow::relay_progress::RelayProgress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -85,32 +87,41 @@ impl IdleCheck {
         if limits.concurrency == Some(0) {
             return Ok(false);
         }
-        let queue = self.worker.client.queue(name);
-        let ready = queue.tasks().status(Status::Queued);
-        let mut checked = HashSet::new();
-        let mut after = None;
-        loop {
-            let page = ready.page(after.as_deref(), BATCH).await?;
-            for task in page.tasks {
-                let Some(function) = self.worker.registry.get(&task.task) else { continue };
-                let names = Vec::from_iter(function.def.names());
-                if limits.tasks.iter().any(|own| names.contains(&&*own.task) && own.concurrency().bound() == Some(0)) {
+        let worker = &*self.worker;
+        let ready = worker.client.queue(name).tasks().status(Status::Queued);
+        let mut scan = Scan::start(&ready, None).await?;
+        let mut versions = OtherVersions::new(worker.store(), &worker.registry);
+        let mut checked_lanes = HashSet::new();
+        while let Some(tasks) = scan.next(BATCH).await? {
+            for task in tasks {
+                let names: Vec<String> = if let Some(function) = worker.registry.get(&task.task) {
+                    function.def.names().map(str::to_owned).collect()
+                } else if !worker.unknown_tasks.is_unimplemented(&task.task)
+                    && let Some(alias) = versions.name_after_rollback(&task).await?
+                {
+                    vec![task.task.clone(), alias]
+                } else {
                     continue;
+                };
+                let is_first_of_lane = checked_lanes.insert((task.task.clone(), task.group.clone()));
+                if is_first_of_lane && !self.is_stopped(&task, &names, limits).await? {
+                    // After a rollback, claims may still be skipping the name.
+                    worker.unknown_tasks.stop_skipping(&task.task);
+                    return Ok(true);
                 }
-                let Some(group) = task.group else { return Ok(true) };
-                if checked.insert((task.task.clone(), group.clone())) {
-                    let overrides = queue.group(group).overrides().await?;
-                    if overrides.is_none_or(|own| {
-                        own.limits_of_any(&names.iter().copied(), GroupLimits::default()).concurrency != Some(0)
-                    }) {
-                        return Ok(true);
-                    }
-                }
-            }
-            after = page.next;
-            if after.is_none() {
-                return Ok(false);
             }
         }
+        Ok(false)
+    }
+
+    /// Returns true if the task's group is paused, or if a concurrency limit of zero applies to it under one of these names.
+    async fn is_stopped(&self, task: &TaskSummary, names: &[String], limits: &QueueLimits) -> Result<bool> {
+        if limits.tasks.iter().any(|own| names.contains(&own.task) && own.concurrency().bound() == Some(0)) {
+            return Ok(true);
+        }
+        let Some(group) = &task.group else { return Ok(false) };
+        let queue = self.worker.client.queue(task.id.queue());
+        let Some(overrides) = queue.group(group).overrides().await? else { return Ok(false) };
+        Ok(overrides.limits_of_any(&names.iter().map(String::as_str), GroupLimits::default()).concurrency == Some(0))
     }
 }

@@ -155,7 +155,7 @@ impl Worker {
         self.subscriptions.probe().await?;
         match self.client.check().await {
             Ok(warnings) => {
-                warnings.iter().for_each(|warning| tracing::warn!("{}", warning.message));
+                warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
                 Ok(())
             }
             Err(error) if error.is_transient() => {

@@ -15,7 +15,7 @@ pub struct StepError {
     /// The id of the task, whose record has all attempts. `None` if the task was never enqueued.
     pub id: Option<TaskId>,
     /// The status of the task: `failed`, `cancelled` or `expired`. It is `dead_lettered` if the step waited for a dead letter
-    /// that holds its key.
+    /// that owns its key.
     pub status: Status,
     /// The message of its last error, or the reason for its cancellation.
     pub message: String,

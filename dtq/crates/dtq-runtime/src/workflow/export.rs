@@ -114,7 +114,7 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     let skipped = execution.mailbox.skipped.iter().find_map(|position| execution.journal.signals.get(position));
     let skipped = skipped.map(|signal| {
         format!(
-            "the signal {:?} cannot be decoded; give it a type that can, or drop it with `drop-signals`",
+            "the signal {:?} cannot be decoded; give it a type that can, or drop it with `signal drop`",
             signal.name
         )
     });

@@ -64,7 +64,7 @@ pub(crate) fn first_number(history: &History) -> Number {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Progress {
-    #[serde(rename = "turns", skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) activations: Vec<Activation>,
     /// Commands whose tasks are now enqueued up to a count.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -220,7 +220,6 @@ fn unencodable(error: serde_json::Error) -> Stop {
 #[serde(default)]
 pub(super) struct Reopening {
     /// The activations that are removed, by their positions among the activations.
-    #[serde(rename = "turns")]
     pub(super) activations: BTreeSet<usize>,
     /// The commands of other activations that are removed.
     pub(super) commands: BTreeSet<Number>,

@@ -31,7 +31,8 @@ use crate::schema;
 use crate::transaction::{Shared, View};
 
 const DURABILITY_WARNING: &str = "synchronous is NORMAL: a power loss or a crash of the machine can lose the most \
-     recent acknowledged writes; choose Synchronous::Full to keep them";
+     recent acknowledged writes";
+const DURABILITY_REMEDY: &str = "choose Synchronous::Full in the SqliteOptions of this program";
 
 /// The location of the database.
 #[derive(Clone)]
@@ -100,7 +101,7 @@ impl Database {
     pub(crate) fn probe(&self, view: &View<'_>) -> JobResult<Vec<StoreWarning>> {
         schema::check(&view.conn.raw)?;
         let is_risky = self.is_file() && self.synchronous == Synchronous::Normal;
-        Ok(if is_risky { vec![StoreWarning::new(DURABILITY_WARNING)] } else { Vec::new() })
+        Ok(if is_risky { vec![StoreWarning::new(DURABILITY_WARNING, DURABILITY_REMEDY)] } else { Vec::new() })
     }
 
     /// Returns the version and the settings of SQLite.

@@ -109,7 +109,7 @@ fn use_log(conn: &rusqlite::Connection, limit: Duration) -> JobResult<()> {
     };
     if !mode.eq_ignore_ascii_case("wal") {
         return Err(JobError::Unusable(format!(
-            "the file system does not support a write-ahead log (journal mode {mode})"
+            "the file system does not support a write-ahead log (journal mode {mode}); move the file to a local disk"
         )));
     }
     conn.pragma_update(None, "wal_autocheckpoint", CHECKPOINT_PAGES)?;

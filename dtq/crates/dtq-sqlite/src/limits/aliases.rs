@@ -1,4 +1,4 @@
-//! The names of one task. Holds, starts and overrides are written under all of them, and count under any, so that they outlast the
+//! The names of one task. Cooldowns, starts and overrides are written under all of them, and count under any, so that they outlast the
 //! addition and the removal of an alias.
 
 use std::collections::BTreeMap;
@@ -28,16 +28,16 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Gives a name the overrides that it lacks and its alias has, and the longer hold.
+    /// Gives a name the overrides that it lacks and its alias has, and the longer cooldown.
     fn inherit(&self, name: &str, alias: &str) -> JobResult<()> {
-        let sql = "SELECT setting, rate, held_until, held_ms FROM limits WHERE queue = ?1 AND name = ?2";
-        let (setting, rate, held_until, held_ms): (Option<i64>, Option<String>, i64, i64) =
+        let sql = "SELECT setting, rate, cooldown_until, cooldown_ms FROM limits WHERE queue = ?1 AND name = ?2";
+        let (setting, rate, cooldown_until, cooldown_ms): (Option<i64>, Option<String>, i64, i64) =
             self.conn.query_one(sql, params![self.queue.id, alias], |row| {
                 Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?))
             })?;
-        let sql = "UPDATE limits SET setting = coalesce(setting, ?3), rate = coalesce(rate, ?4), held_until = max(held_until, ?5),
-                       held_ms = max(held_ms, ?6) WHERE queue = ?1 AND name = ?2";
-        self.conn.execute(sql, params![self.queue.id, name, setting, rate, held_until, held_ms])
+        let sql = "UPDATE limits SET setting = coalesce(setting, ?3), rate = coalesce(rate, ?4), cooldown_until = max(cooldown_until, ?5),
+                       cooldown_ms = max(cooldown_ms, ?6) WHERE queue = ?1 AND name = ?2";
+        self.conn.execute(sql, params![self.queue.id, name, setting, rate, cooldown_until, cooldown_ms])
     }
 
     /// Returns an operator's changes, with a copy for each other name of their tasks that has no such change itself.

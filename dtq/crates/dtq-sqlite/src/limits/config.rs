@@ -1,6 +1,6 @@
 //! The configured limits of task names, in the table `limits`. Those of the whole queue are in its row.
 //!
-//! `queue_states.by_name` is set while any name has a limit, a hold or parked tasks. Other claims skip all of `limits/`.
+//! `queue_states.by_name` is set while any name has a limit, a cooldown or parked tasks. Other claims skip all of `limits/`.
 
 use std::sync::LazyLock;
 
@@ -24,7 +24,7 @@ pub(super) struct Rules {
     pub(super) aliases: Vec<String>,
     pub(super) concurrency: Option<u32>,
     pub(super) rate: Option<Rate>,
-    pub(super) held_until: Timestamp,
+    pub(super) cooldown_until: Timestamp,
     /// The declared limits of each group.
     pub(super) groups: Option<GroupLimits>,
     pub(super) batch_size: Option<u32>,
@@ -41,7 +41,7 @@ macro_rules! col {
 
 impl Rules {
     pub(super) const COLUMNS: &str = "name, coalesce(counted_as, name) AS counted_name, declared, setting,
-        coalesce(rate, declared_rate) AS effective_rate, held_until, groups, batch_size, priorities,
+        coalesce(rate, declared_rate) AS effective_rate, cooldown_until, groups, batch_size, priorities,
         coalesce(aliases, '') AS other_names";
 
     /// The number of [`Self::COLUMNS`].
@@ -53,7 +53,7 @@ impl Rules {
             counted_as: row.get(col!("counted_name"))?,
             concurrency: effective_limit(row.get(col!("declared"))?, row.get(col!("setting"))?),
             rate: rate_at(row, col!("effective_rate"))?,
-            held_until: Timestamp::from_millis(row.get(col!("held_until"))?),
+            cooldown_until: Timestamp::from_millis(row.get(col!("cooldown_until"))?),
             groups: row.get::<Option<String>>(col!("groups"))?.as_deref().and_then(read_groups),
             batch_size: row.get(col!("batch_size"))?,
             priorities: row.get(col!("priorities"))?,
@@ -77,9 +77,9 @@ impl Rules {
         std::iter::once(&self.name).chain(&self.aliases).map(String::as_str)
     }
 
-    /// Returns true if the name itself has a limit or a hold.
+    /// Returns true if the name itself has a limit or a cooldown.
     pub(super) fn is_limited(&self, now: Timestamp) -> bool {
-        self.concurrency.is_some() || self.rate.is_some() || self.held_until > now
+        self.concurrency.is_some() || self.rate.is_some() || self.cooldown_until > now
     }
 
     pub(super) fn has_priority(&self, priority: Priority) -> bool {
@@ -135,7 +135,7 @@ impl QueueTxn<'_> {
         // An override of -1 lifts the declared limit.
         let sql = "SELECT EXISTS (SELECT 1 FROM limits WHERE queue = ?1
                                AND (coalesce(setting, declared, -1) >= 0 OR coalesce(rate, declared_rate, '-1') <> '-1'
-                                    OR held_until > ?2 OR groups IS NOT NULL OR priorities <> 0))
+                                    OR cooldown_until > ?2 OR groups IS NOT NULL OR priorities <> 0))
                        OR EXISTS (SELECT 1 FROM parked WHERE queue = ?1)";
         self.queue.state.by_name = self.conn.query_one(sql, [self.queue.id, self.now.as_millis()], |row| row.get(0))?;
         Ok(())
@@ -148,11 +148,11 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Deletes the rows of names without limits, aliases, holds and parked tasks. Recent starts keep a row, because they count
+    /// Deletes the rows of names without limits, aliases, cooldowns and parked tasks. Recent starts keep a row, because they count
     /// if the name gets a rate again.
     fn delete_unused_limits(&self) -> JobResult<()> {
         let sql = "DELETE FROM limits WHERE queue = ?1 AND coalesce(declared, setting) IS NULL
-                   AND coalesce(declared_rate, rate, groups, counted_as) IS NULL AND held_until <= ?2 AND tat <= ?2 * 1000
+                   AND coalesce(declared_rate, rate, groups, counted_as) IS NULL AND cooldown_until <= ?2 AND tat <= ?2 * 1000
                    AND priorities = 0 AND NOT EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name)";
         self.conn.execute(sql, [self.queue.id, self.now.as_millis()])
     }

@@ -1,6 +1,6 @@
 //! Combines all limits to find the tasks that may start now.
 //!
-//! A task may start if its name and its group each have a free permit, are within their rate, and are not held. A claim
+//! A task may start if its name and its group each have a free permit, are within their rate, and are not in a cooldown. A claim
 //! loads [`TaskLimits`] once, reads candidates from the lanes, and reports each start to [`TaskLimits::count_start`], so
 //! that the next candidate is checked against the new counts. A *round* is one pass over the next groups in the round-robin.
 
@@ -134,7 +134,7 @@ impl TaskLimits {
         if !self.permits.is_available(&rules.counted_as, rules.concurrency) {
             return None;
         }
-        Some(by_rate.max(rules.held_until))
+        Some(by_rate.max(rules.cooldown_until))
     }
 
     /// Returns how many of `wanted` tasks the limits of a name let start now.
@@ -151,7 +151,7 @@ impl TaskLimits {
     pub(crate) fn running_and_throttled(&self, name: &str, parked: u64) -> (u64, u64) {
         let Some(rules) = self.rules(name) else { return (0, 0) };
         let has_used_rate = rules.rate.is_some() && self.tat(rules) / 1000 > self.now.as_millis();
-        let is_slowed = rules.held_until > self.now || has_used_rate;
+        let is_slowed = rules.cooldown_until > self.now || has_used_rate;
         let may_start = if is_slowed {
             self.allowance(rules, usize::MAX) as u64
         } else {
@@ -340,7 +340,7 @@ impl TaskLimits {
         Ok(times.into_iter().min())
     }
 
-    /// Returns true if no name has a limit, a hold or parked tasks.
+    /// Returns true if no name has a limit, a cooldown or parked tasks.
     pub(crate) fn are_unused(&self) -> bool {
         self.names.iter().all(|NameState { rules, has_parked, .. }| {
             !rules.is_limited(self.now) && rules.groups.is_none() && rules.priorities == 0 && !has_parked
@@ -395,22 +395,22 @@ impl TaskLimits {
     }
 }
 
-/// Returns true if the name or the group of a task is held, paused or limited to zero.
+/// Returns true if the name or the group of a task is in a cooldown, paused or limited to zero.
 pub(crate) fn is_stopped(conn: &Connection, now: Timestamp, head: &Head) -> JobResult<bool> {
     let sql = "SELECT queue, name, grp FROM tasks WHERE seq = ?1";
     let (queue, name, group): (i64, String, Option<String>) =
         conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
     let rules = Rules::load(conn, queue, &name)?;
-    if rules.concurrency == Some(0) || rules.held_until > now {
+    if rules.concurrency == Some(0) || rules.cooldown_until > now {
         return Ok(true);
     }
     let Some(group) = group else { return Ok(false) };
     let state = GroupState::load(conn, queue, &rules, &group)?;
-    Ok(state.limits.concurrency == Some(0) || state.held_until > now)
+    Ok(state.limits.concurrency == Some(0) || state.cooldown_until > now)
 }
 
 impl QueueTxn<'_> {
-    /// Returns true if a ready task waits for a limit, a hold or a pause instead of a worker.
+    /// Returns true if a ready task waits for a limit, a cooldown or a pause instead of a worker.
     pub(crate) fn is_throttled(&self, head: &Head) -> JobResult<bool> {
         if self.queue.free_permits() == Some(0) || self.available_by_rate() == Some(0) {
             return Ok(true);

@@ -6,8 +6,8 @@
 
 mod aliases;
 mod config;
+mod cooldowns;
 pub(super) mod eligible;
-mod holds;
 pub(super) mod overrides;
 pub(super) mod parked;
 mod permits;

@@ -66,7 +66,7 @@ impl QueueTxn<'_> {
         let stored = self.conn.query_optional(sql, params![self.queue.id, group], read)?;
 
         let mut own = stored.clone().unwrap_or_else(|| none.clone());
-        let mut was_held = false;
+        let mut had_cooldown = false;
         match change {
             QueueChange::Paused(true) => {
                 own.paused.get_or_insert(PauseInfo {
@@ -77,7 +77,7 @@ impl QueueTxn<'_> {
             }
             QueueChange::Paused(false) => {
                 own.paused = None;
-                was_held = self.release_held_group(group)?;
+                had_cooldown = self.end_cooldowns_of_group(group)?;
             }
             QueueChange::Limits(changes) => {
                 let changes = self.for_all_names(changes)?;
@@ -88,7 +88,7 @@ impl QueueTxn<'_> {
             }
         }
         let own = if own == none { None } else { Some(own) };
-        if own == stored && !was_held {
+        if own == stored && !had_cooldown {
             return Ok(false);
         }
 

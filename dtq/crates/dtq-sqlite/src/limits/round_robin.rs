@@ -2,7 +2,7 @@
 //!
 //! The table `round_robin` has a *rotation* for each priority, in the order of `next_start` and `sequence`. The first group with a
 //! free permit is served next. A group that joins or has started a task moves to the back: its `next_start` becomes the current
-//! time, or a later one if its rate or a hold requires that.
+//! time, or a later one if its rate or a cooldown requires that.
 //!
 //! That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. If times
 //! may be too late, claims compute them again in batches, which is called *rescoring*.
@@ -29,9 +29,9 @@ macro_rules! group_state {
              (SELECT tat FROM group_rates WHERE queue = ?1 AND name = ?2 AND grp = ",
             $group,
             ") AS group_tat,
-             (SELECT held_until FROM group_holds WHERE queue = ?1 AND name = ?2 AND grp = ",
+             (SELECT cooldown_until FROM group_cooldowns WHERE queue = ?1 AND name = ?2 AND grp = ",
             $group,
-            ") AS hold_end"
+            ") AS cooldown_end"
         )
     };
 }
@@ -67,7 +67,7 @@ pub(super) struct GroupState {
     pub(super) limits: GroupLimits,
     /// The theoretical arrival time, see `rate.rs`.
     pub(super) tat: i64,
-    pub(super) held_until: Timestamp,
+    pub(super) cooldown_until: Timestamp,
 }
 
 impl GroupState {
@@ -81,12 +81,12 @@ impl GroupState {
         })
     }
 
-    /// Adds the starts and the hold under the other names of the task.
+    /// Adds the starts and the cooldown under the other names of the task.
     fn with_aliases(mut self, conn: &Connection, queue: i64, rules: &Rules, group: &str) -> JobResult<Self> {
         for alias in &rules.aliases {
             let other = Self::under_name(conn, queue, rules, alias, group)?;
             self.tat = self.tat.max(other.tat);
-            self.held_until = self.held_until.max(other.held_until);
+            self.cooldown_until = self.cooldown_until.max(other.cooldown_until);
         }
         Ok(self)
     }
@@ -101,16 +101,16 @@ impl GroupState {
                 GroupLimits::new(concurrency.map(|max| max.saturating_mul(rules.batch_size.unwrap_or(1))), rate)
             }),
             tat: row.get::<Option<i64>>(col!("group_tat"))?.unwrap_or(0),
-            held_until: Timestamp::from_millis(row.get::<Option<i64>>(col!("hold_end"))?.unwrap_or(0)),
+            cooldown_until: Timestamp::from_millis(row.get::<Option<i64>>(col!("cooldown_end"))?.unwrap_or(0)),
         })
     }
 
-    /// Returns from when the rate and the hold permit a start, but not before now. A paused group never starts.
+    /// Returns from when the rate and the cooldown permit a start, but not before now. A paused group never starts.
     pub(super) fn start_time(&self, now: Timestamp) -> Timestamp {
         if self.limits.concurrency == Some(0) {
             return Timestamp::NEVER;
         }
-        self.limits.rate.map_or(now, |rate| rate.next_start(self.tat, now)).max(self.held_until).max(now)
+        self.limits.rate.map_or(now, |rate| rate.next_start(self.tat, now)).max(self.cooldown_until).max(now)
     }
 }
 
@@ -219,7 +219,7 @@ impl QueueTxn<'_> {
         let groups: Vec<String> =
             self.conn.query_all(sql, params![self.queue.id, rules.name, after, sql_int(BATCH)], |row| row.get(0))?;
         for name in rules.names() {
-            groups.iter().try_for_each(|group| self.restart_group_hold(name, group))?;
+            groups.iter().try_for_each(|group| self.restart_group_cooldown(name, group))?;
         }
         groups.iter().try_for_each(|group| self.rescore(rules, group))?;
         self.set_limit(&rules.name, "rescore_after", &groups.get(BATCH - 1).cloned()).map(drop)

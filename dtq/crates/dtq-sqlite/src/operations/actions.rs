@@ -309,7 +309,7 @@ fn unlist(txn: &mut QueueTxn<'_>, head: &Head) {
 
 pub(super) fn purge(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     unlist(txn, head);
-    if head.status == Status::DeadLettered && head.flags.blocks_group() {
+    if head.status == Status::DeadLettered && head.flags.holds_group() {
         txn.leave_order(head.seq)?;
     }
     txn.delete(head)

@@ -49,7 +49,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
         expire_ready(&mut queue_txn)?;
         queue_txn = wake_workflows(txn, claim)?;
     }
-    queue_txn.unblock_expired_groups()?;
+    queue_txn.end_expired_holds()?;
     if needs_upkeep {
         promote(&mut queue_txn)?;
     }

@@ -26,7 +26,7 @@ const EXPIRING: [(&str, &str, &str); 7] = [
     ("keys", "seq", "orphaned = 1 AND queue = ?1 AND expires_at <= ?2"),
     ("latest_calls", "queue, name, grp", "is_open = 0 AND queue = ?1 AND expires_at <= ?2"),
     ("group_rates", "queue, name, grp", "queue = ?1 AND tat <= ?2 * 1000"),
-    ("group_holds", "queue, grp, name", "queue = ?1 AND held_until <= ?2"),
+    ("group_cooldowns", "queue, grp, name", "queue = ?1 AND cooldown_until <= ?2"),
     ("outbox_names", "queue, name", "queue = ?1 AND expires_at <= ?2"),
 ];
 

@@ -21,7 +21,7 @@ pub(super) fn recover(txn: &mut QueueTxn<'_>) -> JobResult<()> {
         txn.queue.state.restart_after = Some(0);
         txn.queue.wakes.all();
         restart_leases(txn)?;
-        txn.restart_holds()?;
+        txn.restart_cooldowns()?;
         restart_schedules(txn)?;
     }
     restart_delays(txn)

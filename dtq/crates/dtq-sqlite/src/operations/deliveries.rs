@@ -32,7 +32,7 @@ pub(super) struct Deliveries<'a> {
     /// What is left of [`Claim::quota`].
     quota_left: usize,
     pub(super) over_quota: bool,
-    /// When the next ready task may start that waits for a rate or is held.
+    /// When the next ready task may start that waits for a rate or a cooldown.
     pub(super) next_start: Option<Timestamp>,
 }
 
@@ -60,7 +60,7 @@ impl<'a> Deliveries<'a> {
         if self.bytes < MAX_BYTES { self.max - self.deliveries.len() } else { 0 }
     }
 
-    /// Records when a task that waits for a rate or is held may start.
+    /// Records when a task that waits for a rate or a cooldown may start.
     pub(super) fn record_next_start(&mut self, time: Option<Timestamp>) {
         self.next_start = self.next_start.into_iter().chain(time).min();
     }

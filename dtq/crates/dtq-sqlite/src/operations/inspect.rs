@@ -12,12 +12,15 @@ use super::reports::Reports;
 use super::{failing, reports, steps, task_keys, workers, workflows};
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::task_format::{Body, Head, LocalId, SEQUENCE_MASK, count_at, head_and_body, queue_name, status_code};
+use crate::task_format::{
+    Body, Head, LocalId, SEQUENCE_MASK, aliases_at, count_at, head_and_body, queue_name, status_code,
+};
 use crate::transaction::View;
 use crate::transaction::queue_row::Queue;
 
 /// The columns that only the record of a task needs.
 struct RecordColumns {
+    aliases: Vec<String>,
     payload: Bytes,
     finished_at: Timestamp,
     result: Option<Bytes>,
@@ -32,7 +35,7 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),
-        ", finished_at, result, requeues, earlier, discarded_at, on_failure, payload FROM tasks
+        ", finished_at, result, requeues, earlier, discarded_at, on_failure, names, payload FROM tasks
            WHERE seq = ?1 AND (SELECT name FROM queues WHERE id = queue) = ?2"
     );
     let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?, RecordColumns::read(row)?));
@@ -45,7 +48,6 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
 
     let attempts = attempts(view, head.seq)?;
     let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
-    let aliases = task_keys::aliases(view, &head)?;
     let reports = reports::of_task(view, &head)?;
     let waits_for = workflows::waits_for(view, &head)?;
     let parent = steps::parent(view.conn, &head)?.map(|(workflow, _)| workflow);
@@ -53,13 +55,14 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     let started_at = if has_attempt { Some(head.started_at) } else { None };
     let worker = if has_attempt { workers::id_of(view.conn, head.worker)? } else { None };
     let record = record(id.clone(), head, body, tail, attempts, reports);
-    Ok(Some(Record { idempotency_key, unique_key, aliases, waits_for, parent, started_at, worker, ..record }))
+    Ok(Some(Record { idempotency_key, unique_key, waits_for, parent, started_at, worker, ..record }))
 }
 
 impl RecordColumns {
     fn read(row: &Row<'_>) -> JobResult<Self> {
         let result = row.get("result")?;
         Ok(Self {
+            aliases: aliases_at(row, "names", &row.get::<String>("name")?)?,
             finished_at: Timestamp::from_millis(row.get("finished_at")?),
             result,
             payload: row.get("payload")?,
@@ -86,6 +89,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         task: body.name,
         status: head.status,
         attempt: head.attempt,
+        crashes: head.crashes,
         priority: head.priority,
         policy: head.policy,
         payload: tail.payload,
@@ -105,7 +109,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
         idempotency_key: None,
         unique_key: None,
-        aliases: Vec::new(),
+        aliases: tail.aliases,
         group: body.group,
         progress: reports.progress,
         log: reports.log,
@@ -115,7 +119,8 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
 }
 
 fn attempts(view: &View<'_>, seq: i64) -> JobResult<Vec<Attempt>> {
-    let sql = "SELECT number, started_at, ended_at, kind, message, worker FROM attempts WHERE task = ?1 ORDER BY n";
+    let sql = "SELECT number, started_at, ended_at, kind, message, worker, superseded_by FROM attempts
+               WHERE task = ?1 ORDER BY n";
     let read = |row: &Row<'_>| {
         Ok(Attempt {
             number: count_at(row, 0)?,
@@ -123,6 +128,7 @@ fn attempts(view: &View<'_>, seq: i64) -> JobResult<Vec<Attempt>> {
             ended_at: Timestamp::from_millis(row.get(2)?),
             worker: row.get::<Option<String>>(5)?.map(WorkerId::named),
             failure: read_failure(row, 3)?,
+            superseded_by: row.get::<Option<String>>(6)?.and_then(|id| id.parse().ok()),
             _non_exhaustive: NonExhaustive,
         })
     };

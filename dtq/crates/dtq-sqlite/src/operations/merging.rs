@@ -6,9 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::internal::codec::json;
 use dtq_core::store::{EnqueueOutcome, Transition};
-use dtq_core::types::{
-    ErrorKind, EventKind, Failure, NewTask, Policy, Priority, Status, Timestamp, UniqueMode, stored_secrets,
-};
+use dtq_core::types::{ErrorKind, EventKind, NewTask, Policy, Priority, Status, Timestamp, UniqueMode, stored_secrets};
 use rusqlite::params;
 
 use super::enqueue::{delay, due, has_other_group, insert};
@@ -196,8 +194,8 @@ impl QueueTxn<'_> {
             self.set_due(&successor, Timestamp::NEVER)?;
         }
 
-        let failure = Failure::superseded(&successor.id().in_queue(&self.queue.name));
-        self.finish(&head, &TaskEnd { settled, ..TaskEnd::by_store(&head, Status::Cancelled, Some(failure)) })
+        let successor_id = successor.id().in_queue(&self.queue.name);
+        self.finish_as_superseded(&head, &successor_id, settled)
     }
 
     /// Cuts the backoff of a retrying task if a call changes its arguments. Returns the due time of the task, whatever its expiry.

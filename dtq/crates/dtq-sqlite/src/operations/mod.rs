@@ -329,11 +329,12 @@ impl AdminStore for SqliteStore {
         let queue = request.queue.clone();
         let resumes_queue = request.group.is_none() && matches!(request.change, QueueChange::Paused(false));
         let has_changed = self.write("change_queue", move |txn| queues::change(txn, &request)).await?;
-        let mut may_have_holds = has_changed && resumes_queue;
-        while may_have_holds {
+        let mut may_have_cooldowns = has_changed && resumes_queue;
+        while may_have_cooldowns {
             let name = queue.clone();
-            let released = self.write("release_holds", move |txn| txn.queue_or_create(&name)?.release_held_groups());
-            may_have_holds = released.await? == BATCH;
+            let released =
+                self.write("end_group_cooldowns", move |txn| txn.queue_or_create(&name)?.end_group_cooldowns());
+            may_have_cooldowns = released.await? == BATCH;
         }
         Ok(has_changed)
     }

@@ -102,7 +102,7 @@ fn requester<'t>(txn: &'t mut Txn<'_>, request: &BeginOnceRequest) -> JobResult<
 }
 
 fn read_record(txn: &QueueTxn<'_>, key: &str) -> JobResult<Option<OnceRecord>> {
-    let sql = "SELECT holder, result FROM once WHERE queue = ?1 AND key = ?2 AND expires_at > ?3";
+    let sql = "SELECT owner, result FROM once WHERE queue = ?1 AND key = ?2 AND expires_at > ?3";
     let params = params![txn.queue.id, key, txn.now.as_millis()];
     let read = |row: &Row<'_>| {
         let result = row.get(1)?;
@@ -113,8 +113,8 @@ fn read_record(txn: &QueueTxn<'_>, key: &str) -> JobResult<Option<OnceRecord>> {
 }
 
 fn write(txn: &QueueTxn<'_>, key: &str, owner: Owner, result: Option<&Bytes>, ttl: Duration) -> JobResult<()> {
-    let sql = "INSERT INTO once (queue, key, holder, result, expires_at) VALUES (?1, ?2, ?3, ?4, ?5)
-               ON CONFLICT (queue, key) DO UPDATE SET holder = ?3, result = ?4, expires_at = ?5";
+    let sql = "INSERT INTO once (queue, key, owner, result, expires_at) VALUES (?1, ?2, ?3, ?4, ?5)
+               ON CONFLICT (queue, key) DO UPDATE SET owner = ?3, result = ?4, expires_at = ?5";
     let expires_at = txn.now.as_millis().saturating_add(millis(ttl));
     let result = result.map(AsRef::<[u8]>::as_ref);
     txn.conn.execute(sql, params![txn.queue.id, key, owner.write(), result, expires_at])

@@ -7,7 +7,7 @@
 //! The tasks with a unique key that merges calls form such a group, too. Its `name` is the task name with a trailing
 //! slash, and its `grp` is the key.
 //!
-//! With `OnDeadLetter::Hold`, a dead letter keeps its position and *blocks* the group until it is requeued, discarded or deleted.
+//! With `OnDeadLetter::Hold`, a dead letter keeps its position and *holds* the group until it is requeued, discarded or deleted.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +81,7 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Returns a requeued task to its group: to the front if it blocked the group, else to the end.
+    /// Returns a requeued task to its group: to the front if it held the group, else to the end.
     pub(super) fn rejoin_order(&mut self, seq: i64) -> JobResult<()> {
         let position = self.queue.next_sequence();
         let sql = "UPDATE group_order SET position = coalesce(position, ?2), held_until = NULL WHERE task = ?1";
@@ -104,7 +104,7 @@ impl QueueTxn<'_> {
 
     /// Called when an ordered task finishes. `delete_at` is the end of its retention.
     pub(super) fn finish_in_order(&mut self, head: &Head, status: Status, delete_at: Option<i64>) -> JobResult<()> {
-        if status == Status::DeadLettered && head.flags.blocks_group() {
+        if status == Status::DeadLettered && head.flags.holds_group() {
             return self
                 .conn
                 .execute("UPDATE group_order SET held_until = ?2 WHERE task = ?1", params![head.seq, delete_at]);
@@ -168,11 +168,11 @@ impl QueueTxn<'_> {
     }
 
     /// Releases up to [`BATCH`] groups whose dead letters have reached the end of their retention.
-    pub(super) fn unblock_expired_groups(&mut self) -> JobResult<()> {
-        self.expired_blockers()?.into_iter().try_for_each(|seq| self.leave_order(seq))
+    pub(super) fn end_expired_holds(&mut self) -> JobResult<()> {
+        self.expired_holds()?.into_iter().try_for_each(|seq| self.leave_order(seq))
     }
 
-    fn expired_blockers(&self) -> JobResult<Vec<i64>> {
+    fn expired_holds(&self) -> JobResult<Vec<i64>> {
         if self.queue.waiting() == 0 {
             return Ok(Vec::new());
         }
@@ -215,22 +215,22 @@ pub(super) fn with_merge_key(
     Ok(found)
 }
 
-/// Returns when the retention of the first dead letter that blocks a group ends.
-pub(super) fn next_unblocking(conn: &Connection, queue: i64) -> JobResult<Option<i64>> {
+/// Returns when the retention of the first dead letter that holds a group ends.
+pub(super) fn next_hold_end(conn: &Connection, queue: i64) -> JobResult<Option<i64>> {
     let sql =
         "SELECT held_until FROM group_order WHERE queue = ?1 AND held_until IS NOT NULL ORDER BY held_until LIMIT 1";
     conn.query_optional(sql, [queue], |row| row.get(0))
 }
 
-/// Returns the number of blocked groups, and those that have been blocked longest.
-pub(super) fn blocked_groups(conn: &Connection, queue: i64, name: &QueueName) -> JobResult<(u64, Vec<HeldGroup>)> {
-    let blockers = "FROM group_order own JOIN tasks ON tasks.seq = own.task AND tasks.name = own.name
+/// Returns the number of held groups, and those that have been held longest.
+pub(super) fn held_groups(conn: &Connection, queue: i64, name: &QueueName) -> JobResult<(u64, Vec<HeldGroup>)> {
+    let holds = "FROM group_order own JOIN tasks ON tasks.seq = own.task AND tasks.name = own.name
                    WHERE own.queue = ?1 AND held_until IS NOT NULL";
-    let count = conn.query_one(&format!("SELECT count(*) {blockers}"), [queue], |row| row.get::<u64>(0))?;
+    let count = conn.query_one(&format!("SELECT count(*) {holds}"), [queue], |row| row.get::<u64>(0))?;
 
     let sql = format!(
         "SELECT seq, priority, enqueued_at, own.name, own.grp, finished_at, (SELECT count(*) - 1 FROM {SAME_GROUP})
-         {blockers} ORDER BY held_until LIMIT ?2"
+         {holds} ORDER BY held_until LIMIT ?2"
     );
     let read = |row: &Row<'_>| {
         Ok(HeldGroup {

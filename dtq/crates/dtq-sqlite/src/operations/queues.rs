@@ -37,12 +37,12 @@ pub(super) fn change(txn: &mut Txn<'_>, request: &QueueRequest) -> JobResult<boo
 }
 
 fn set_paused(txn: &mut QueueTxn<'_>, actor: &Actor, pause: bool) -> JobResult<bool> {
-    let mut was_held = false;
+    let mut had_cooldown = false;
     if !pause {
-        was_held |= txn.release_held_names()?;
-        was_held |= txn.release_held_groups()? > 0;
+        had_cooldown |= txn.end_name_cooldowns()?;
+        had_cooldown |= txn.end_group_cooldowns()? > 0;
     }
-    if txn.queue.paused == pause && !was_held {
+    if txn.queue.paused == pause && !had_cooldown {
         return Ok(false);
     }
 
@@ -97,14 +97,14 @@ pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimit
     limits.declared = queue_limits::declared(view.conn, id)?;
     limits.tasks = tasks(view, id, &TaskLimits::load(view.conn, view.now, &row)?)?;
     overrides::summarize(view.conn, id, &mut limits)?;
-    (limits.held_group_count, limits.held_groups) = order::blocked_groups(view.conn, id, queue)?;
+    (limits.held_group_count, limits.held_groups) = order::held_groups(view.conn, id, queue)?;
     Ok(limits)
 }
 
 fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<TaskLimit>> {
     let sql = "SELECT name, declared, setting, declared_rate, rate,
                       (SELECT count(*) FROM parked WHERE queue = limits.queue AND lane = limits.name) AS parked_count,
-                      held_until, groups, priorities <> 0 AS has_parked_groups
+                      cooldown_until, groups, priorities <> 0 AS has_parked_groups
                FROM limits WHERE queue = ?1 ORDER BY name";
     let read = |row: &Row<'_>| {
         let task: String = row.get("name")?;
@@ -118,7 +118,7 @@ fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<Task
             row.get::<Option<String>>("rate")?.map(|text| read_rate(&text).map_or(Limit::Unlimited, Limit::AtMost));
         let declared_rate = rate_at(row, "declared_rate")?;
         let set = manual_limit(setting);
-        let held_until = Some(Timestamp::from_millis(row.get("held_until")?)).filter(|time| *time > view.now);
+        let cooldown_until = Some(Timestamp::from_millis(row.get("cooldown_until")?)).filter(|time| *time > view.now);
         let mut groups = row.get::<Option<String>>("groups")?.as_deref().and_then(read_groups);
         if groups.is_none() && row.get::<bool>("has_parked_groups")? {
             groups = Some(GroupLimits::default());
@@ -127,7 +127,7 @@ fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<Task
             if groups.is_some() { queued_groups(view, queue, &task)? } else { Default::default() };
         // A name keeps its row for a while after a worker has skipped it.
         let is_limited = limited || set.is_some() || declared_rate.is_some() || set_rate.is_some() || groups.is_some();
-        if !is_limited && held_until.is_none() && parked == 0 {
+        if !is_limited && cooldown_until.is_none() && parked == 0 {
             return Ok(None);
         }
         Ok(Some(TaskLimit {
@@ -139,7 +139,7 @@ fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<Task
             groups,
             queued_groups,
             busiest_groups,
-            rate_limited_until: held_until,
+            rate_limited_until: cooldown_until,
             running,
             throttled,
             _non_exhaustive: NonExhaustive,
@@ -156,16 +156,16 @@ fn queued_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec
     // A group has up to ten rows, one for each priority.
     let sql = "SELECT DISTINCT grp,
             (SELECT sum(parked) FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp = largest.grp) AS total,
-            coalesce((SELECT held_until FROM group_holds WHERE queue = ?1 AND name = ?2 AND grp = largest.grp), 0)
+            coalesce((SELECT cooldown_until FROM group_cooldowns WHERE queue = ?1 AND name = ?2 AND grp = largest.grp), 0)
         FROM (SELECT grp FROM round_robin WHERE queue = ?1 AND name = ?2
               ORDER BY parked DESC, grp DESC LIMIT 10 * ?3) AS largest
         ORDER BY total DESC, grp DESC LIMIT ?3";
     let read = |row: &Row<'_>| {
-        let held_until = Some(Timestamp::from_millis(row.get(2)?)).filter(|time| *time > view.now);
+        let cooldown_until = Some(Timestamp::from_millis(row.get(2)?)).filter(|time| *time > view.now);
         Ok(QueuedGroup {
             group: row.get(0)?,
             queued: row.get(1)?,
-            rate_limited_until: held_until,
+            rate_limited_until: cooldown_until,
             _non_exhaustive: NonExhaustive,
         })
     };

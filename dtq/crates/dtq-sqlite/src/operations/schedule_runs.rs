@@ -3,12 +3,11 @@
 use dtq_core::store::{
     BATCH, DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleRun, UNDECLARED_RETENTION, schedule_text,
 };
-use dtq_core::types::{AuditAction, Failure, OverlapPolicy, QueueName, Status, TaskId, Timestamp};
+use dtq_core::types::{AuditAction, OverlapPolicy, QueueName, Status, TaskId, Timestamp};
 use rusqlite::params;
 
 use super::enqueue;
 use super::schedules::StoredSchedule;
-use super::transitions::TaskEnd;
 use crate::errors::JobResult;
 use crate::task_format::{Head, LocalId, TaskFlags, millis};
 use crate::transaction::{QueueTxn, Txn};
@@ -130,6 +129,5 @@ pub(super) fn supersede_run(txn: &mut QueueTxn<'_>, head: &Head, later: &TaskId,
         txn.mark_failing(head, &later)?;
     }
     let head = Head { flags: head.flags | TaskFlags::HAS_FAILURES, ..head.clone() };
-    let end = TaskEnd::by_store(&head, Status::Cancelled, Some(Failure::superseded(later)));
-    txn.finish(&head, &TaskEnd { settled, ..end })
+    txn.finish_as_superseded(&head, later, settled)
 }

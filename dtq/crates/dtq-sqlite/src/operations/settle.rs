@@ -57,7 +57,7 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
         && (matches!(transition, Transition::Failed { .. }) || !txn.continue_before(head, &successor)?)
     {
         if let Transition::RateLimited { delay, .. } = transition {
-            txn.hold(head, *delay)?;
+            txn.start_cooldown(head, *delay)?;
         }
         return txn.supersede(head, successor, transition, settled);
     }
@@ -96,7 +96,7 @@ fn return_to_backlog(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlemen
         }
         Transition::RateLimited { delay, .. } => {
             txn.set_flags(head.seq, TaskFlags::HAS_FAILURES)?;
-            txn.hold(head, *delay)?;
+            txn.start_cooldown(head, *delay)?;
             let may_park = true;
             txn.make_ready_first(head, head.attempt, settled, may_park)?;
             txn.queue.event(EventKind::Released, head.attempt, head.id());

@@ -333,7 +333,7 @@ impl QueueTxn<'_> {
         } else if self.has_steps(head.seq)? {
             self.refuse(step, head.id(), "has steps that have not ended")?;
         } else if let Some(owner) = self.key_conflict(head)? {
-            self.refuse(step, owner, "holds one of its keys")?;
+            self.refuse(step, owner, "owns one of its keys")?;
         } else {
             actions::requeue(self, head, payload, RequeueMode::Continue)?;
             self.own(step, head.seq)?;
@@ -386,7 +386,7 @@ impl QueueTxn<'_> {
         };
 
         let Some(head) = self.find_task(&owner)? else {
-            return self.refuse(step, LocalId::of(&owner), "holds its unique key, and its record is deleted");
+            return self.refuse(step, LocalId::of(&owner), "owns its unique key, and its record is deleted");
         };
         if self.gives_up_keys(&head, step)? && self.release_idempotency(&head)? {
             return self.create_step(call, step);
@@ -417,7 +417,7 @@ impl QueueTxn<'_> {
 
     /// Releases the idempotency key of a finished task. Returns false if the task did not own one.
     pub(super) fn release_idempotency(&self, head: &Head) -> JobResult<bool> {
-        let sql = "UPDATE keys SET held = 0 WHERE task = ?1 AND kind = ?2 AND held = 1";
+        let sql = "UPDATE keys SET is_owner = 0 WHERE task = ?1 AND kind = ?2 AND is_owner = 1";
         Ok(head.keyed && self.conn.count_changes(sql, [head.seq, Kind::Idempotency as i64])? > 0)
     }
 
@@ -460,7 +460,7 @@ impl QueueTxn<'_> {
         let count = "SELECT count(*) FROM steps WHERE task = ?1";
         let links = self.conn.query_one(count, [head.seq], |row| row.get::<u64>(0))?;
         if links >= MAX_STEPS_PER_TASK {
-            let reason = format!("holds its key, and {MAX_STEPS_PER_TASK} steps already wait for that task");
+            let reason = format!("owns its key, and {MAX_STEPS_PER_TASK} steps already wait for that task");
             return self.refuse(step, head.id(), &reason);
         }
         self.link(&link, head.seq, TaskFlags::SHARED)

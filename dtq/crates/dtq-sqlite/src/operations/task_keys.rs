@@ -108,7 +108,7 @@ impl QueueTxn<'_> {
 
     fn owner(&self, kind: Kind, key: &str) -> JobResult<Option<(KeyOwner, Option<Head>)>> {
         let sql = "SELECT task, priority, enqueued_at, until FROM keys
-                   WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND held = 1 AND expires_at > ?4";
+                   WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND is_owner = 1 AND expires_at > ?4";
         let params = params![self.queue.id, kind as i64, key, self.now.as_millis()];
         let Some(owner) = self.conn.query_optional(sql, params, KeyOwner::read)? else { return Ok(None) };
         let head = self.by_row(owner.task.seq)?.filter(|head| !head.is_past_retention(self.now));
@@ -155,7 +155,7 @@ impl QueueTxn<'_> {
                 queue: self.queue.id,
                 kind: kind as i64,
                 key: key,
-                held: is_owner,
+                is_owner: is_owner,
                 task: id.seq,
                 priority: id.priority.level(),
                 enqueued_at: id.enqueued_at.as_millis(),
@@ -168,7 +168,7 @@ impl QueueTxn<'_> {
     }
 
     fn free_key(&self, kind: Kind, key: &str) -> JobResult<()> {
-        let free = "UPDATE keys SET held = 0 WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND held = 1";
+        let free = "UPDATE keys SET is_owner = 0 WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND is_owner = 1";
         self.conn.execute(free, params![self.queue.id, kind as i64, key])
     }
 
@@ -178,11 +178,11 @@ impl QueueTxn<'_> {
             return Ok(());
         }
         let sql =
-            "UPDATE keys SET expires_at = ?3 + time_ms WHERE task = ?1 AND kind = ?2 AND held = 1 AND until <> ?4";
+            "UPDATE keys SET expires_at = ?3 + time_ms WHERE task = ?1 AND kind = ?2 AND is_owner = 1 AND until <> ?4";
         self.conn.execute(sql, params![head.seq, Kind::Idempotency as i64, self.now.as_millis(), MERGED])?;
         // A succeeded task keeps its unique key for the rest of the period.
         let last = if status == Status::Succeeded { UNTIL_FINISHED } else { UNTIL_PERIOD_ENDS };
-        let sql = "UPDATE keys SET held = 0 WHERE task = ?1 AND kind = ?2 AND until <= ?3 AND held = 1";
+        let sql = "UPDATE keys SET is_owner = 0 WHERE task = ?1 AND kind = ?2 AND until <= ?3 AND is_owner = 1";
         self.conn.execute(sql, params![head.seq, Kind::Unique as i64, last])
     }
 
@@ -220,14 +220,14 @@ impl QueueTxn<'_> {
             .query_all(sql, params, |row| Ok((row.get(0)?, Kind::read(row.get(1)?), row.get(2)?, row.get(3)?)))?;
         for (row, kind, key, expires_at) in keys {
             self.free_key(kind, &key)?;
-            self.conn.execute("UPDATE keys SET held = 1, expires_at = ?2 WHERE seq = ?1", [row, expires_at])?;
+            self.conn.execute("UPDATE keys SET is_owner = 1, expires_at = ?2 WHERE seq = ?1", [row, expires_at])?;
         }
         Ok(())
     }
 
     /// Deletes the keys of a deleted task, except a key whose period has not ended.
     pub(super) fn delete_keys(&self, seq: i64) -> JobResult<()> {
-        let sql = "DELETE FROM keys WHERE task = ?1 AND NOT (held = 1 AND until = ?2 AND expires_at > ?3)";
+        let sql = "DELETE FROM keys WHERE task = ?1 AND NOT (is_owner = 1 AND until = ?2 AND expires_at > ?3)";
         self.conn.execute(sql, params![seq, UNTIL_PERIOD_ENDS, self.now.as_millis()])?;
         self.conn.execute("UPDATE keys SET orphaned = 1 WHERE task = ?1", [seq])
     }
@@ -258,7 +258,7 @@ fn owners(view: &View<'_>, queue: &QueueName, kind: Kind, key: &str) -> JobResul
 /// Returns the task name of the first stored key that is not less than `from`.
 fn first_name(view: &View<'_>, queue: &QueueName, kind: Kind, from: &str) -> JobResult<Option<String>> {
     let sql = "SELECT key FROM keys WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND kind = ?2 AND key >= ?3
-               AND held = 1 ORDER BY key LIMIT 1";
+               AND is_owner = 1 ORDER BY key LIMIT 1";
     let params = params![queue.as_str(), kind as i64, from];
     let key: Option<String> = view.conn.query_optional(sql, params, |row| row.get(0))?;
     Ok(key.and_then(|key| Some(key.split_once('/')?.0.to_owned())))
@@ -266,7 +266,7 @@ fn first_name(view: &View<'_>, queue: &QueueName, kind: Kind, from: &str) -> Job
 
 fn find_scoped(view: &View<'_>, queue: &QueueName, kind: Kind, key: &str) -> JobResult<Option<TaskId>> {
     let sql = "SELECT t.seq, t.priority, t.enqueued_at, t.status, t.key FROM keys k JOIN tasks t ON t.seq = k.task
-               WHERE k.queue = (SELECT id FROM queues WHERE name = ?1) AND k.kind = ?2 AND k.key = ?3 AND k.held = 1
+               WHERE k.queue = (SELECT id FROM queues WHERE name = ?1) AND k.kind = ?2 AND k.key = ?3 AND k.is_owner = 1
                      AND k.expires_at > ?4";
     let params = params![queue.as_str(), kind as i64, key, view.now.as_millis()];
     let read = |row: &Row<'_>| {
@@ -297,15 +297,4 @@ pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<(Option<String>
         }
     }
     Ok((idempotency_key, unique_key))
-}
-
-/// Returns `Record::aliases`.
-pub(super) fn aliases(view: &View<'_>, head: &Head) -> JobResult<Vec<String>> {
-    if !head.keyed && !head.flags.is_ordered() {
-        return Ok(Vec::new());
-    }
-    let sql = "SELECT substr(key, 1, instr(key, '/') - 1) FROM keys WHERE task = ?1 AND until <> ?2
-               UNION SELECT rtrim(name, '/') FROM group_order WHERE task = ?1
-               EXCEPT SELECT name FROM tasks WHERE seq = ?1";
-    view.conn.query_all(sql, [head.seq, MERGED], |row| row.get(0))
 }

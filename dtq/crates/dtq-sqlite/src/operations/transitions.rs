@@ -343,6 +343,16 @@ impl QueueTxn<'_> {
         Ok(if head.policy.retention.is_zero() { None } else { Some(own) })
     }
 
+    /// Ends a task as `cancelled`, because another one runs instead.
+    pub(super) fn finish_as_superseded(&mut self, head: &Head, by: &TaskId, settled: i64) -> JobResult<Status> {
+        let failure = Some(Failure::new(ErrorKind::Superseded, format!("superseded by task {by}")));
+        let status = self.finish(head, &TaskEnd { status: Status::Cancelled, failure, result: None, settled })?;
+        let sql = "UPDATE attempts SET superseded_by = ?2
+                   WHERE task = ?1 AND n = (SELECT max(n) FROM attempts WHERE task = ?1)";
+        self.conn.execute(sql, params![head.seq, by.to_string()])?;
+        Ok(status)
+    }
+
     fn keep_finished(&mut self, head: &Head, end: &TaskEnd<'_>, delete_at: i64) -> JobResult<()> {
         if let Some(failure) = &end.failure {
             self.add_attempt(head, failure)?;

@@ -93,7 +93,7 @@ fn time_until_work(view: &View<'_>, queue: &Queue, kind: ClaimKind, unknown: &[S
     Ok(first.map(|first| Timestamp::from_millis(first).since(view.now)))
 }
 
-/// Returns when a task may start, a task or schedule is due, or an ordered group is unblocked.
+/// Returns when a task may start, a task or schedule is due, or an ordered group is no longer held.
 fn next_task_work(view: &View<'_>, queue: &Queue, unknown: &[String]) -> JobResult<Option<i64>> {
     if queue.paused {
         return Ok(None);
@@ -102,10 +102,10 @@ fn next_task_work(view: &View<'_>, queue: &Queue, unknown: &[String]) -> JobResu
         // The clock was set back, so a claim must restart the waits.
         return Ok(Some(0));
     }
-    let unblocking = if queue.waiting() > 0 { order::next_unblocking(view.conn, queue.id)? } else { None };
+    let hold_end = if queue.waiting() > 0 { order::next_hold_end(view.conn, queue.id)? } else { None };
     let start = next_start(view, queue, unknown)?;
     let due = queue.first_due(view.conn)?;
-    Ok([queue.state.schedules_at, start, due, unblocking].into_iter().flatten().min())
+    Ok([queue.state.schedules_at, start, due, hold_end].into_iter().flatten().min())
 }
 
 /// Returns when a ready task may start on a worker that does not know the names `unknown`.

@@ -241,7 +241,7 @@ async fn a_pause_stops_a_batch_that_waits(w: &World) {
     assert_waiting_batch_is_released(w, async || assert!(w.pause(DEFAULT).await)).await;
 }
 
-async fn a_hold_stops_a_batch_that_waits(w: &World) {
+async fn a_cooldown_stops_a_batch_that_waits(w: &World) {
     assert_waiting_batch_is_released(w, async || {
         let refused = w.running(task("pair_on_a_thread")).await;
         w.settle(&refused, Transition::RateLimited { delay: 60 * MINUTE, failure: failure("too many calls") }).await;
@@ -261,5 +261,5 @@ on_all_stores! {
     a_task_expires_while_its_batch_is_collected,
     a_purge_reaches_a_batch_that_is_collected_and_no_running_task,
     a_pause_stops_a_batch_that_waits,
-    a_hold_stops_a_batch_that_waits,
+    a_cooldown_stops_a_batch_that_waits,
 }

@@ -15,7 +15,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// Runs until the gate opens or the attempt is cancelled, and returns its attempt.
 #[dtq::task]
-async fn holds_a_lease(ctx: &Context, #[state] probe: &Probe, fails_if_cancelled: bool) -> Result<u32, TaskError> {
+async fn owns_a_lease(ctx: &Context, #[state] probe: &Probe, fails_if_cancelled: bool) -> Result<u32, TaskError> {
     probe.note(format!("started {}", ctx.attempt()));
     tokio::select! {
         biased;
@@ -28,7 +28,7 @@ async fn holds_a_lease(ctx: &Context, #[state] probe: &Probe, fails_if_cancelled
 
 /// Returns a worker and the task that it runs.
 async fn running(fixture: &WorkerFixture<'_>, fails_if_cancelled: bool) -> (SimulatedProcess, Handle<u32>) {
-    let task = holds_a_lease::enqueue(fails_if_cancelled).on(&fixture.client).await.unwrap();
+    let task = owns_a_lease::enqueue(fails_if_cancelled).on(&fixture.client).await.unwrap();
     let worker = fixture.process().await;
     fixture.probe.wait_for("started 1", 1).await;
     (worker, task)
@@ -54,7 +54,7 @@ async fn an_async_handler_keeps_its_lease(w: &World) {
 
 async fn a_task_is_reclaimed_when_its_lease_ends(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let task = holds_a_lease::enqueue(false).on(&fixture.client).await.unwrap();
+    let task = owns_a_lease::enqueue(false).on(&fixture.client).await.unwrap();
     w.claim_with(dtq_tests::with!(dtq_tests::claim_request(1), lease = MINUTE)).await;
     fixture.process().await;
     lasting(MINUTE - SECOND).await;
@@ -66,7 +66,7 @@ async fn a_task_is_reclaimed_when_its_lease_ends(w: &World) {
 
 async fn a_worker_keeps_its_tasks_through_a_pause_of_two_thirds_of_its_lease(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let task = holds_a_lease::enqueue(false).on(&fixture.client).await.unwrap();
+    let task = owns_a_lease::enqueue(false).on(&fixture.client).await.unwrap();
     let worker = fixture.process_with(WorkerFixture::defaults().lease(5 * MINUTE)).await;
     fixture.probe.wait_for("started 1", 1).await;
     fixture.process().await;
@@ -116,9 +116,9 @@ async fn a_worker_that_starts_after_the_last_one_died_reclaims_its_tasks_within_
 async fn a_killed_workers_task_keeps_its_place_under_a_limit_and_its_end_frees_it(w: &World) {
     let fixture = WorkerFixture::new(w);
     let queue = fixture.client.queue(DEFAULT);
-    queue.set_limits(LimitChanges::new().task_concurrency("holds_a_lease", 1), "to test it").await.unwrap();
+    queue.set_limits(LimitChanges::new().task_concurrency("owns_a_lease", 1), "to test it").await.unwrap();
     let (doomed, first) = running(&fixture, false).await;
-    let second = holds_a_lease::enqueue(false).on(&fixture.client).await.unwrap();
+    let second = owns_a_lease::enqueue(false).on(&fixture.client).await.unwrap();
     fixture.process().await;
     doomed.kill();
 

@@ -76,8 +76,13 @@ async fn check_outboxes(
     }
     for outbox in outboxes {
         let visit = outbox.visit_pending_rows(checker.client, checker.registry, |row| {
-            let problem = row.action.map_or_else(Some, |action| checker.row_problem(&action));
-            if let Some(reason) = problem.filter(|_| queues.contains(&row.queue)) {
+            let problem = match row.action {
+                Ok(action) => checker.row_problem(&action),
+                Err(reason) => Some(reason),
+            };
+            if let Some(reason) = problem
+                && queues.contains(&row.queue)
+            {
                 report.problems.add(row.queue, row.name, format!("in an outbox row: {reason}"), row.token);
             }
         });
@@ -86,8 +91,8 @@ async fn check_outboxes(
     Ok(())
 }
 
-/// Names the queues that hold unfinished tasks and are not checked. Another program may read them, or this one did
-/// before.
+/// Names the queues that have unfinished tasks and are not checked. They may belong to another program, or to an
+/// earlier version of this one.
 async fn note_unchecked(client: &Client, queues: &[QueueName]) -> Result<(), StoreError> {
     for queue in queues {
         let unfinished = client.queue(queue).stats().await?.unfinished();

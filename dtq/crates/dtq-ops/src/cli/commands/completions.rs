@@ -1,6 +1,6 @@
 //! The command `completions`.
 
-use clap::{Args, CommandFactory};
+use clap::Args;
 
 use crate::cli::error::CliResult;
 use crate::cli::output::Output;
@@ -19,9 +19,4 @@ impl Completions {
         clap_complete::generate(self.shell, &mut command_line, program, &mut text);
         Output::standard().write(&String::from_utf8_lossy(&text))
     }
-}
-
-/// Returns the command line of a program with this name.
-pub(in crate::cli) fn named<A: CommandFactory>(program: &'static str) -> clap::Command {
-    A::command().name(program).bin_name(program)
 }

@@ -27,11 +27,8 @@ impl Doctor {
         for result in results.iter().filter(|result| !self.quiet || result.level == Level::Problem) {
             self.print(session, result)?;
         }
-        let found = results.iter().filter(|result| result.level == Level::Problem).count();
-        match found {
-            0 => Ok(()),
-            _ => Err(CliError::silent(exit::FAILURE)),
-        }
+        let has_problem = results.iter().any(|result| result.level == Level::Problem);
+        if has_problem { Err(CliError::silent(exit::FAILURE)) } else { Ok(()) }
     }
 
     fn print(&self, session: &mut Session, result: &CheckResult) -> CliResult {
@@ -41,6 +38,10 @@ impl Doctor {
         let CheckResult { level, check, message, remedy } = result;
         let label = if *level == Level::Problem { "PROBLEM" } else { level.as_str() };
         session.out.line(&format!("{label:<7}  {check:<12}  {message}"))?;
-        remedy.as_ref().map_or(Ok(()), |remedy| session.out.line(&format!("{:23}-> {remedy}", "")))
+        if let Some(remedy) = remedy {
+            // The arrow is aligned with the message.
+            session.out.line(&format!("{:23}-> {remedy}", ""))?;
+        }
+        Ok(())
     }
 }

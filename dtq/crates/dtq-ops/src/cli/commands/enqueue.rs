@@ -93,26 +93,29 @@ impl Enqueue {
 impl CallArgs {
     /// Returns the arguments, from the command line, a file or standard input.
     fn payload(&self) -> CliResult<String> {
-        let (read, index) = match &self.payload_file {
+        let (read, source) = match &self.payload_file {
             Some(path) => (std::fs::read_to_string(path), path.display().to_string()),
             None if self.payload == "-" => (std::io::read_to_string(std::io::stdin()), "standard input".to_owned()),
             None => return Ok(self.payload.clone()),
         };
-        let text = read.map_err(|error| self.refused(format!("its arguments cannot be read from {index}: {error}")))?;
+        let text =
+            read.map_err(|error| self.refused(format!("its arguments cannot be read from {source}: {error}")))?;
         Ok(text.trim().to_owned())
     }
 
-    /// Returns the task of the call.
+    /// Checks the call and returns its task. `resolve` applies the task's definition, for one call or for a schedule.
     pub(super) async fn task(
         &self,
         session: &Session,
         overrides: &Overrides,
         resolve: fn(&Definition, &Client, NamedCall) -> Result<NewTask, CallError>,
     ) -> CliResult<NewTask> {
-        match (Signature::find(session.registry.as_ref(), &self.task), &session.registry) {
-            (Some(task), _) => self.one_object(&payload_check::example(task.def.arguments))?,
-            (None, Some(registry)) => return Err(self.unknown(registry)),
-            (None, None) => self.one_object(EXAMPLE)?,
+        if let Some(task) = Signature::find(session.registry.as_ref(), &self.task) {
+            self.check_one_object(&payload_check::example(task.def.arguments))?;
+        } else if let Some(registry) = &session.registry {
+            return Err(self.unknown(registry));
+        } else {
+            self.check_one_object(EXAMPLE)?;
         }
         let task = &self.task;
         let call = NamedCall { task: task.clone(), payload: self.payload()?, overrides: overrides.clone() };
@@ -131,7 +134,7 @@ impl CallArgs {
     }
 
     /// Returns an error when there are several arguments, because the shell has split an unquoted JSON object.
-    fn one_object(&self, example: &str) -> CliResult {
+    fn check_one_object(&self, example: &str) -> CliResult {
         if self.stray.is_empty() {
             Ok(())
         } else {

@@ -75,7 +75,7 @@ impl Events {
         }
     }
 
-    /// Prints the events that are still kept, oldest first.
+    /// Prints the stored events, oldest first.
     async fn print_stored(&self, session: &mut Session, mut reader: EventReader) -> CliResult {
         loop {
             let events = reader.next_page(Duration::ZERO).await?;
@@ -111,9 +111,14 @@ impl Events {
     }
 
     fn matches(&self, event: &Event) -> bool {
-        let narrowed = self.task_id.is_some() || !self.queue.is_empty();
-        let of_task = self.task_id.is_none() || event.task == self.task_id;
-        (self.kind.is_empty() || self.kind.contains(&event.kind)) && of_task && (!narrowed || event.task.is_some())
+        if !self.kind.is_empty() && !self.kind.contains(&event.kind) {
+            return false;
+        }
+        if self.task_id.is_some() {
+            return event.task == self.task_id;
+        }
+        // The reader has already selected the queues. `--queue` also leaves out worker events, which have no task.
+        self.queue.is_empty() || event.task.is_some()
     }
 }
 

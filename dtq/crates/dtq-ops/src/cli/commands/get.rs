@@ -74,7 +74,9 @@ impl Get {
                 all_succeeded = false;
                 continue;
             };
-            all_succeeded &= self.wait.is_none() || record.status == Status::Succeeded;
+            if self.wait.is_some() && record.status != Status::Succeeded {
+                all_succeeded = false;
+            }
             if self.history {
                 all_succeeded &= export(session, &record).await?;
                 continue;
@@ -87,7 +89,9 @@ impl Get {
             } else {
                 // Read after the wait, so that all times in the record are in the past.
                 let now = session.now().await?;
-                session.out.write(if index > 0 { "\n" } else { "" })?;
+                if index > 0 {
+                    session.out.write("\n")?;
+                }
                 let is_group_paused = is_in_paused_group(&session.client, &record).await?;
                 show(&mut session.out, &record, history.round, is_group_paused, now)?;
                 show_history(&mut session.out, &record, &history.events, self.events.unwrap_or(SHOWN_EVENTS), now)?;
@@ -125,29 +129,38 @@ async fn export(session: &mut Session, record: &Record) -> CliResult<bool> {
     Ok(true)
 }
 
-/// `round`: how often a workflow has continued as new.
+/// A label and its value.
+type Row = (&'static str, Cell);
+
+/// Prints a record. `round` is how often a workflow has continued as new.
 fn show(out: &mut Output, record: &Record, round: u32, is_group_paused: bool, now: Timestamp) -> CliResult {
     let text = |bytes: &[u8]| Cell::from(redacted_text(bytes));
     let at = |at: Timestamp| Cell::from(instant(at, now));
     let cancellation = if record.cancel_requested { ", cancellation requested" } else { "" };
     let pause = if is_group_paused { ", its group is paused" } else { "" };
-    // Only a waiting task can expire.
-    let ttl = record.policy.ttl.filter(|_| record.due_at.is_some() || precedes_attempt(record.status));
-    let mut rows = vec![
+    let mut rows: Vec<Row> = vec![
         ("id", (&record.id).into()),
         ("task", (&record.task).into()),
         ("status", Cell::styled(format!("{}{pause}{cancellation}", record.status), style(record.status))),
         ("attempts", attempts(record).into()),
-        ("priority", record.priority.into()),
-        ("arguments", text(&record.payload)),
     ];
-    rows.extend((!record.metadata.is_empty()).then(|| ("metadata", record.metadata.to_string().into())));
+    if record.crashes > 0 {
+        let max = if record.policy.workflow { None } else { Some(record.policy.max_crashes) };
+        rows.push(("crashes", Cell::styled(attempts_of_max(record.crashes, max), Style::Error)));
+    }
+    rows.push(("priority", record.priority.into()));
+    rows.push(("arguments", text(&record.payload)));
+    if !record.metadata.is_empty() {
+        rows.push(("metadata", record.metadata.to_string().into()));
+    }
     rows.extend(record.idempotency_key.as_ref().map(|key| ("idempotency key", key.into())));
     rows.extend(record.unique_key.as_ref().map(|key| ("unique key", key.into())));
     rows.extend(record.group.as_ref().map(|group| ("group", group_name(group).into())));
     rows.extend(record.parent.as_ref().map(|parent| ("step of", parent.into())));
     rows.push(("enqueued", at(record.enqueued_at)));
-    rows.extend((round > 0).then(|| ("continued as new", count(round.into(), "time").into())));
+    if round > 0 {
+        rows.push(("continued as new", count(round.into(), "time").into()));
+    }
     rows.extend(record.requeued.map(|requeue| ("requeued", requeued(requeue, now))));
     let waits_for = record.waits_for.as_ref().filter(|names| !names.is_empty());
     rows.extend(waits_for.map(|names| ("waiting for", names.into())));
@@ -157,34 +170,52 @@ fn show(out: &mut Output, record: &Record, round: u32, is_group_paused: bool, no
     rows.extend(record.finished_at.map(|finished| ("finished", at(finished))));
     rows.extend(record.discarded_at.map(|discarded| ("discarded", at(discarded))));
     rows.extend(record.policy.timeout.map(|timeout| ("timeout", span(timeout).into())));
-    rows.extend(
-        ttl.map(|ttl| ("expires", at(record.requeued.map_or(record.enqueued_at, |requeue| requeue.at).plus(ttl)))),
-    );
+    rows.extend(expires_at(record).map(|expiry| ("expires", at(expiry))));
     rows.extend(record.progress.as_ref().map(|latest| ("progress", progress(latest, now))));
     rows.extend(record.checkpoint.as_ref().map(|state| ("checkpoint", text(state))));
     rows.extend(record.result.as_ref().map(|result| ("result", text(result))));
     for attempt in &record.attempts {
-        let number = attempt.number;
-        let ended = instant(attempt.ended_at, now);
-        let line = if has_started(attempt) {
-            let duration = span(attempt.ended_at.since(attempt.started_at));
-            format!("attempt {number} ended {ended} after {duration}")
-        } else {
-            format!("{ended}, while waiting")
-        };
-        if attempt.failure.kind.is_cancellation() {
-            let reason = &attempt.failure.message;
-            rows.push(("cancelled", line.into()));
-            rows.extend((!reason.is_empty()).then(|| ("  reason", reason.into())));
-        } else {
-            rows.push(("failed", Cell::styled(line, Style::Error)));
-            rows.push(("  error", (&attempt.failure).into()));
-        }
-        rows.extend(attempt.worker.as_ref().map(|worker| ("  worker", worker.as_str().into())));
+        rows.extend(attempt_rows(attempt, now));
     }
-    let lines = record.log.iter().map(|line| format!("{} attempt {}: {}", line.at, line.attempt, line.text));
-    rows.extend(lines.map(|line| ("log", line.into())));
+    for line in &record.log {
+        rows.push(("log", format!("{} attempt {}: {}", line.at, line.attempt, line.text).into()));
+    }
     out.key_values(&rows)
+}
+
+/// Returns the end of a task's time to live, if the task is pending or has expired.
+fn expires_at(record: &Record) -> Option<Timestamp> {
+    let ttl = record.policy.ttl?;
+    if record.due_at.is_none() && !precedes_attempt(record.status) {
+        return None;
+    }
+    let start = record.requeued.map_or(record.enqueued_at, |requeue| requeue.at);
+    Some(start.plus(ttl))
+}
+
+/// Describes an attempt that failed or was cancelled.
+fn attempt_rows(attempt: &Attempt, now: Timestamp) -> Vec<Row> {
+    let ended = instant(attempt.ended_at, now);
+    let line = if has_started(attempt) {
+        let duration = span(attempt.ended_at.since(attempt.started_at));
+        format!("attempt {} ended {ended} after {duration}", attempt.number)
+    } else {
+        format!("{ended}, while waiting")
+    };
+
+    let mut rows: Vec<Row> = Vec::new();
+    if attempt.failure.kind.is_cancellation() {
+        rows.push(("cancelled", line.into()));
+        let reason = &attempt.failure.message;
+        if !reason.is_empty() {
+            rows.push(("  reason", reason.into()));
+        }
+    } else {
+        rows.push(("failed", Cell::styled(line, Style::Error)));
+        rows.push(("  error", (&attempt.failure).into()));
+    }
+    rows.extend(attempt.worker.as_ref().map(|worker| ("  worker", worker.as_str().into())));
+    rows
 }
 
 /// Prints the latest `limit` events of a workflow's history.
@@ -239,12 +270,22 @@ fn show_history(out: &mut Output, record: &Record, events: &[HistoryEvent], limi
 
 /// Formats the error or the value of an event, or the due time of a timer that has not fired.
 fn outcome(event: &HistoryEvent, now: Timestamp) -> String {
-    let error = event.error.as_ref().map(|error| error.message.clone());
-    let value = event.value.clone().filter(|value| value != "null");
-    let due = event.due_at.filter(|_| event.state == HistoryEventState::Open);
-    let due = due.map(|due| format!("due {}", instant(due, now)));
-    let undoes = event.undoes.as_ref().map(|step| format!("undoes {step}"));
-    let parts: Vec<_> = undoes.into_iter().chain(task_counts(event)).chain(error.or(value).or(due)).collect();
+    let mut parts = Vec::new();
+    if let Some(step) = &event.undoes {
+        parts.push(format!("undoes {step}"));
+    }
+    parts.extend(task_counts(event));
+    if let Some(error) = &event.error {
+        parts.push(error.message.clone());
+    } else if let Some(value) = &event.value
+        && value != "null"
+    {
+        parts.push(value.clone());
+    } else if let Some(due) = event.due_at
+        && event.state == HistoryEventState::Open
+    {
+        parts.push(format!("due {}", instant(due, now)));
+    }
     parts.join(": ")
 }
 
@@ -252,12 +293,12 @@ fn outcome(event: &HistoryEvent, now: Timestamp) -> String {
 /// one.
 fn attempts(record: &Record) -> String {
     let is_started = match record.status {
-        // A workflow waits after it has run, and a task of an ordered group before.
+        // A waiting workflow has started its attempt. Any other waiting task has not.
         Status::Waiting => record.policy.workflow,
         Status::Cancelled => record.attempts.iter().any(|entry| entry.number == record.attempt && has_started(entry)),
         status => !precedes_attempt(status),
     };
-    let count = record.attempt.saturating_sub(u32::from(!is_started));
+    let count = if is_started { record.attempt } else { record.attempt.saturating_sub(1) };
     attempts_of_max(count, record.policy.max_attempts)
 }
 

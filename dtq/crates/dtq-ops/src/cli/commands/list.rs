@@ -12,6 +12,7 @@ use crate::cli::output::{Cell, Table, ago, name_column, note, relative, text_col
 use crate::cli::progress::with_progress;
 use crate::cli::session::Session;
 use crate::common::unknown_tasks::waits_for_worker;
+use crate::text::phrases::group_name;
 use crate::views;
 
 /// The tasks to list.
@@ -55,15 +56,17 @@ impl List {
         tasks.truncate(self.limit);
 
         let workers = session.client.workers_if_available().await?;
-        let unknown = |task: &TaskSummary| waits_for_worker(&workers, task);
+        let lacks_worker = |task: &TaskSummary| waits_for_worker(&workers, task);
         if self.json {
-            tasks.iter().try_for_each(|task| session.out.json(&views::TaskView::new(task, unknown(task))))?;
+            tasks.iter().try_for_each(|task| session.out.json(&views::TaskView::new(task, lacks_worker(task))))?;
         } else {
             let now = session.now().await?;
-            session.out.table(&table(&tasks, now, unknown), if_empty)?;
+            session.out.table(&table(&tasks, now, lacks_worker), if_empty)?;
         }
 
-        if let Some(name) = selected.filter().task.as_ref().filter(|_| tasks.is_empty()) {
+        if tasks.is_empty()
+            && let Some(name) = &selected.filter().task
+        {
             session.warn_about_task(name).await?;
         }
         if more {
@@ -73,56 +76,67 @@ impl List {
     }
 }
 
-fn table(tasks: &[TaskSummary], now: Timestamp, unknown: impl Fn(&TaskSummary) -> bool) -> Table {
+fn table(tasks: &[TaskSummary], now: Timestamp, lacks_worker: impl Fn(&TaskSummary) -> bool) -> Table {
     let headings = [
         name_column("id"),
         name_column("task"),
         text_column("key"),
+        text_column("group"),
         name_column("status"),
         name_column("attempts"),
         name_column("enqueued"),
+        name_column("finished"),
         name_column("next"),
         text_column("error"),
     ];
     let mut table = Table::new(&headings);
     for task in tasks {
-        let waits_for = task.waits_for.as_deref().unwrap_or_default();
-        let next = match (task.due_at, task.finished_at) {
-            _ if unknown(task) => "no live worker can run it".to_owned(),
-            _ if task.cancel_requested => "cancellation requested".to_owned(),
-            (Some(due), _) if waits_for.is_empty() => format!("due {}", relative(due, now)),
-            (Some(due), _) => {
-                let timer = if task.is_workflow { "timer " } else { "" };
-                format!("waiting for {waits_for} ({timer}due {})", relative(due, now))
-            }
-            _ if !waits_for.is_empty() => format!("waiting for {waits_for}"),
-            (None, Some(finished)) => format!("ended {}", ago(finished, now)),
-            (None, None) => String::new(),
-        };
+        let next = if lacks_worker(task) { "no live worker can run it".to_owned() } else { describe_next(task, now) };
         // Errors of earlier attempts are not shown for a task that succeeded, or a workflow that has recovered.
-        let failure =
-            task.last_failure.as_ref().filter(|_| !matches!(task.status, Status::Succeeded | Status::Waiting));
+        let has_recovered = matches!(task.status, Status::Succeeded | Status::Waiting);
+        let failure = if has_recovered { None } else { task.last_failure.as_ref() };
         table.row([
             (&task.id).into(),
             (&task.task).into(),
             task.key().unwrap_or_default().into(),
+            task.group.as_deref().map(group_name).unwrap_or_default().into(),
             Cell::styled(task.status, style(task.status)),
             attempts(task).into(),
             ago(task.enqueued_at, now).into(),
+            task.finished_at.map(|finished| ago(finished, now)).unwrap_or_default().into(),
             next.into(),
             failure.map(ToString::to_string).unwrap_or_default().into(),
         ]);
     }
-    table.hide_if_empty("key");
+    for heading in ["key", "group", "finished", "next"] {
+        table.hide_if_empty(heading);
+    }
     table
+}
+
+/// Describes what a task waits for, if anything.
+fn describe_next(task: &TaskSummary, now: Timestamp) -> String {
+    if task.cancel_requested {
+        return "cancellation requested".to_owned();
+    }
+    let due = task.due_at.map(|due| format!("due {}", relative(due, now)));
+    let waits_for = task.waits_for.as_deref().unwrap_or_default();
+    if waits_for.is_empty() {
+        return due.unwrap_or_default();
+    }
+    let timer = if task.is_workflow { "timer " } else { "" };
+    match due {
+        Some(due) => format!("waiting for {waits_for} ({timer}{due})"),
+        None => format!("waiting for {waits_for}"),
+    }
 }
 
 /// Formats the number of started attempts and the maximum. For a cancelled task, a listing does not show whether the
 /// last attempt started.
 fn attempts(task: &TaskSummary) -> String {
-    let begun = match task.status {
-        Status::Cancelled => return String::new(),
-        status => task.attempt.saturating_sub(u32::from(precedes_attempt(status))),
-    };
-    attempts_of_max(begun, task.max_attempts)
+    if task.status == Status::Cancelled {
+        return String::new();
+    }
+    let started = if precedes_attempt(task.status) { task.attempt.saturating_sub(1) } else { task.attempt };
+    attempts_of_max(started, task.max_attempts)
 }

@@ -12,12 +12,11 @@ mod events;
 mod failures;
 mod get;
 mod list;
-pub(super) mod outbox;
 mod queue;
 mod schedule;
-pub(super) mod schema;
 mod signal;
 mod status;
+pub(super) mod store;
 pub(super) mod tasks;
 mod workers;
 
@@ -28,20 +27,20 @@ use dtq_runtime::admin::bulk::Action;
 use super::error::CliResult;
 use super::session::Session;
 
-/// The commands that use a store.
+/// The commands that run in a [`Session`].
 #[derive(Debug, Subcommand)]
-pub(super) enum StoreCommand {
+pub(super) enum SessionCommand {
     /// Enqueue one task and print its id
     Enqueue(enqueue::Enqueue),
-    /// Show a task's status, arguments, result, failed attempts and workflow history
+    /// Show a task's status, arguments, result, errors and history
     Get(get::Get),
     /// List the tasks that match a filter
     List(list::List),
     /// Cancel tasks by id, by key or by filter
     Cancel(actions::Cancel),
-    /// Queue delayed and retrying tasks now, instead of at their due time
+    /// Queue delayed and retrying tasks before they are due
     RunNow(actions::Selection),
-    /// Change the priority, due time or attempts of tasks that are waiting to run
+    /// Change the priority, due time or attempts of pending tasks
     Change(actions::Change),
     /// Requeue finished tasks; their attempt count restarts at 1
     Requeue(actions::Requeue),
@@ -54,13 +53,9 @@ pub(super) enum StoreCommand {
     /// List and manage schedules
     #[command(subcommand)]
     Schedule(schedule::ScheduleCommand),
-    /// Send a signal to a workflow
-    ///
-    /// The workflow checks the type of the value when it reads the signal, and skips a signal of the wrong type. Run
-    /// `get ID` to see whether the signal was received or skipped.
-    Signal(signal::Signal),
-    /// Drop the signals that workflows could not decode or decrypt, instead of keeping them for another version
-    DropSignals(actions::Selection),
+    /// Send a signal to a workflow, or drop unreadable signals
+    #[command(subcommand)]
+    Signal(signal::SignalCommand),
     /// List the live workers
     Workers(workers::Workers),
     /// Print or follow task and worker events
@@ -72,10 +67,11 @@ pub(super) enum StoreCommand {
     /// Show what is failing now, grouped by error
     Failures(failures::Failures),
     /// Check the store, workers and queues for problems
+    #[command(after_help = "The exit code is 1 if there is a problem.")]
     Doctor(doctor::Doctor),
 }
 
-impl StoreCommand {
+impl SessionCommand {
     /// Returns the name of the task that the command enqueues, if any.
     pub(super) fn task(&self) -> Option<&str> {
         match self {
@@ -106,7 +102,6 @@ impl StoreCommand {
             Self::Queue(command) => boxed_local(command.run(session)).await,
             Self::Schedule(command) => boxed_local(command.run(session)).await,
             Self::Signal(command) => boxed_local(command.run(session)).await,
-            Self::DropSignals(selection) => boxed_local(selection.run(session, Action::DropSignals)).await,
             Self::Workers(command) => boxed_local(command.run(session)).await,
             Self::Events(command) => boxed_local(command.run(session)).await,
             Self::Audit(command) => boxed_local(command.run(session)).await,
@@ -115,4 +110,11 @@ impl StoreCommand {
             Self::Doctor(command) => boxed_local(command.run(session)).await,
         }
     }
+}
+
+/// What to do with a queue, a group or a schedule.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PauseAction {
+    Pause,
+    Resume,
 }

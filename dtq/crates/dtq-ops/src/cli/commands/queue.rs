@@ -8,6 +8,7 @@ mod prune;
 use clap::{Args, Subcommand};
 use dtq_core::types::{Actor, PauseInfo, QueueLimits, QueueName, QueueStats, Status, Timestamp};
 
+use super::PauseAction;
 use crate::cli::error::CliResult;
 use crate::cli::output::{Cell, Style, Table, escape, instant, name_column, number_column, span};
 use crate::cli::session::Session;
@@ -70,8 +71,8 @@ impl QueueCommand {
         match self {
             Self::List(command) => command.run(session).await,
             Self::Stats(command) => command.run(session).await,
-            Self::Pause(command) => command.run(session, true).await,
-            Self::Resume(command) => command.run(session, false).await,
+            Self::Pause(command) => command.run(session, PauseAction::Pause).await,
+            Self::Resume(command) => command.run(session, PauseAction::Resume).await,
             Self::Purge(command) => command.run(session).await,
             Self::Prune(command) => command.run(session).await,
             Self::Limits(command) => command.run(session).await,
@@ -120,9 +121,11 @@ pub(super) fn print_pauses(
 
 /// Says how many groups are paused, if any are.
 fn paused_groups(session: &Session, queue: &QueueName, limits: &QueueLimits) -> Option<String> {
+    if limits.paused_group_count == 0 {
+        return None;
+    }
     let groups = count_are(limits.paused_group_count, "group");
-    (limits.paused_group_count > 0)
-        .then(|| format!("{groups} paused; run `{} queue overrides {queue}` for details", session.program))
+    Some(format!("{groups} paused; run `{} queue overrides {queue}` for details", session.program))
 }
 
 fn print_rate_limited(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> CliResult {
@@ -161,10 +164,12 @@ fn table(counts: &[(QueueName, QueueStats)]) -> Table {
         number_column("retrying"),
         number_column("waiting"),
         number_column("succeeded"),
-        number_column("failed"),
+        number_column("retries"),
+        number_column("failed permanently"),
         number_column("dead letters"),
     ]);
     for (queue, stats) in counts {
+        let failed = stats.failed.saturating_add(stats.dead_lettered);
         table.row([
             queue.into(),
             stats.queued.into(),
@@ -173,7 +178,8 @@ fn table(counts: &[(QueueName, QueueStats)]) -> Table {
             stats.retrying.into(),
             stats.waiting.into(),
             stats.succeeded.into(),
-            Cell::styled(stats.failed, if stats.failed > 0 { Style::Error } else { Style::Plain }),
+            stats.retries.into(),
+            Cell::styled(failed, if failed > 0 { Style::Error } else { Style::Plain }),
             dead_letters(stats),
         ]);
     }
@@ -188,12 +194,14 @@ impl Stats {
             return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::QueueView::new(queue, stats)));
         }
         for (index, (queue, stats)) in counts.iter().enumerate() {
-            session.out.write(if index > 0 { "\n" } else { "" })?;
+            if index > 0 {
+                session.out.write("\n")?;
+            }
             let mut rows = vec![("queue", Cell::from(queue))];
-            rows.extend(
-                Status::ALL.map(|status| (status.as_str(), count(status, stats.of(status), stats.dead_letters).into())),
-            );
-            rows.push(("retries", format!("{} in total", stats.retries).into()));
+            for status in Status::ALL {
+                rows.push((status.as_str(), describe_count(stats, status).into()));
+            }
+            rows.push(("retries", format!("{} in total, after failed attempts", stats.retries).into()));
             session.out.key_values(&rows)?;
         }
         Ok(())
@@ -202,9 +210,11 @@ impl Stats {
 
 /// Formats a count: `3` for tasks with this status now, `24 in total` for all tasks that ended with it since the queue
 /// was created.
-fn count(status: Status, count: u64, dead_letters: u64) -> String {
+fn describe_count(stats: &QueueStats, status: Status) -> String {
+    let count = stats.of(status);
     match status {
-        Status::DeadLettered => format!("{count} in total, {dead_letters} now"),
+        Status::DeadLettered => format!("{count} in total, {} now", stats.dead_letters),
+        Status::Failed => format!("{count} in total, permanently and without a dead letter"),
         status if status.is_terminal() => format!("{count} in total"),
         _ => count.to_string(),
     }

@@ -1,64 +1,112 @@
-//! The `signal` command: sends a signal to a workflow.
+//! The `signal` command: sends signals to workflows, and drops unreadable ones.
 
-use clap::Args;
-use dtq_core::types::{Status, TaskId};
+use clap::{Args, Subcommand};
+use dtq_core::types::{QueueName, Status, TaskId};
+use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::workflow::SignalError;
 use serde_json::value::RawValue;
 
+use super::actions::Selection;
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::output::note;
 use crate::cli::session::Session;
 use crate::common::signals::{self, SendError};
 
-/// The signal to send.
-#[derive(Debug, Clone, Args)]
-pub(in crate::cli) struct Signal {
-    /// The id of the workflow
-    #[arg(value_name = "ID")]
-    id: TaskId,
-
-    /// The name of the signal
-    name: String,
-
-    /// The signal's value as JSON, such as '{"by":"ann"}'
-    #[arg(value_name = "JSON", default_value = "null", value_parser = signals::parse_value)]
-    value: Box<RawValue>,
+/// Commands for signals.
+#[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has only one")]
+pub(in crate::cli) enum SignalCommand {
+    /// Send a signal to a workflow
+    ///
+    /// The workflow checks the type of the value when it reads the signal, and skips a signal of the wrong type. Run
+    /// `get ID` to see whether the signal was received or skipped.
+    Send(SendSignal),
+    /// Drop the signals that workflows could not decode or decrypt, instead of keeping them for another version
+    Drop(Selection),
 }
 
-impl Signal {
+impl SignalCommand {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
-        let id = &self.id;
-        let Some(task) = session.client.get(id).await? else {
-            return Err(CliError::failure(format!("{id} not found, so the signal was not sent; check the id")));
-        };
-        let sent =
-            signals::send(&session.client, session.registry.as_ref(), &task, &self.name, Some(&self.value)).await;
-        sent.map_err(|error| match error {
-            SendError::NotAWorkflow(_) => CliError::failure(format!("{id}: {error}")),
-            SendError::NotSent(SignalError::Invalid { .. }) => CliError::usage(error),
-            SendError::NotSent(_) => CliError::failure(error),
-        })?;
-
-        session.out.line(&format!(
-            "{id}: sent the signal {:?}; the workflow checks its type, and `{} get {id}` shows the outcome",
-            self.name, session.program
-        ))?;
-        if task.status == Status::DeadLettered {
-            note(&format!(
-                "{id} is a dead letter: it will receive the signal after you run `{} requeue {id}`",
-                session.program
-            ));
-        } else if let Some(awaited) = task.waits_for.filter(|awaited| is_for_other_signals(awaited, &self.name)) {
-            note(&format!(
-                "{id} is waiting for {awaited}; the signal {:?} stays unread until the workflow waits for it",
-                self.name
-            ));
+        match self {
+            Self::Send(command) => command.run(session).await,
+            Self::Drop(selection) => selection.run(session, Action::DropSignals).await,
         }
-        Ok(())
     }
 }
 
-/// Returns true if the text of what a workflow waits for has signals, but not this one. Its name may be mistyped.
+/// The signal to send.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct SendSignal {
+    // These are one argument, because `--key` shifts their positions.
+    /// The workflow's id (unless you use --key), the signal's name, and its value, such as '{"by":"ann"}'; the default
+    /// value is null
+    #[arg(value_name = "ID NAME [JSON]", required = true)]
+    signal_words: Vec<String>,
+
+    /// Select the workflow by its idempotency key or unique key
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
+
+    /// Search for the key only in this queue; can be repeated
+    #[arg(long, value_name = "QUEUE", requires = "key")]
+    queue: Vec<QueueName>,
+
+    /// Search for the key only among workflows with this name
+    #[arg(long, value_name = "NAME", requires = "key")]
+    task: Option<String>,
+}
+
+impl SendSignal {
+    async fn run(&self, session: &mut Session) -> CliResult {
+        let usage = || CliError::usage("write `signal send ID NAME [JSON]` or `signal send --key KEY NAME [JSON]`");
+        let mut words = self.signal_words.iter();
+        let id = match &self.key {
+            // If a unique workflow has a successor, the last id is that of the running workflow.
+            Some(key) => session.ids_by_key(key, &self.queue, self.task.as_deref()).await?.pop().ok_or_else(usage)?,
+            None => words.next().ok_or_else(usage)?.parse::<TaskId>().map_err(CliError::usage)?,
+        };
+        let (name, json) = match words.as_slice() {
+            [name] => (name, "null"),
+            [name, json] => (name, json.as_str()),
+            _ => return Err(usage()),
+        };
+        let value = signals::parse_value(json).map_err(|error| CliError::usage(format!("signal {name:?}: {error}")))?;
+        send(session, &id, name, &value).await
+    }
+}
+
+async fn send(session: &mut Session, id: &TaskId, name: &str, value: &RawValue) -> CliResult {
+    let Some(task) = session.client.get(id).await? else {
+        return Err(CliError::failure(format!("{id} not found, so the signal was not sent; check the id")));
+    };
+    let sent = signals::send(&session.client, session.registry.as_ref(), &task, name, Some(value)).await;
+    sent.map_err(|error| match error {
+        SendError::NotAWorkflow(_) => CliError::failure(format!("{id}: {error}")),
+        SendError::NotSent(SignalError::Invalid { .. }) => CliError::usage(error),
+        SendError::NotSent(_) => CliError::failure(error),
+    })?;
+
+    session.out.line(&format!(
+        "{id}: sent the signal {name:?}; the workflow checks its type, and `{} get {id}` shows the outcome",
+        session.program
+    ))?;
+    if task.status == Status::DeadLettered {
+        note(&format!(
+            "{id} is a dead letter: it will receive the signal after you run `{} requeue {id}`",
+            session.program
+        ));
+    } else if let Some(awaited) = task.waits_for
+        && is_for_other_signals(&awaited, name)
+    {
+        note(&format!(
+            "{id} is waiting for {awaited}; the signal {name:?} stays unread until the workflow waits for it"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns true if a workflow waits for signals, but not for this one, whose name may then be mistyped. `waits_for` is a
+/// list such as `charge, signal approved`.
 fn is_for_other_signals(waits_for: &str, name: &str) -> bool {
     waits_for.contains("signal ") && !waits_for.split(", ").any(|awaited| awaited.strip_prefix("signal ") == Some(name))
 }

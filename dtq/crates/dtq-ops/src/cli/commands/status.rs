@@ -73,9 +73,7 @@ impl Status {
     }
 
     fn print(session: &mut Session, overview: &Overview) -> CliResult {
-        let Overview { store, address, queues, workers, .. } = overview;
-        let running = sum(workers, |worker| worker.running);
-        let slots = sum(workers, |worker| worker.concurrency);
+        let Overview { store, address, queues, .. } = overview;
         session.out.line(&format!("{} {} at {address}, {}", store.product, store.version, absolute(store.now)))?;
         session.out.write("\n")?;
         if queues.is_empty() && overview.missing().next().is_none() {
@@ -83,54 +81,66 @@ impl Status {
         } else {
             session.out.table(&queue_table(queues), "")?;
             for state in queues {
-                let QueueState { name: queue, limits, unknown: tasks, retrying_workflows, .. } = state;
-                let program = session.program;
-                if state.reached_depth_limit().is_some() {
-                    session
-                        .out
-                        .line(&format!("{queue} is full and rejects new tasks; run `{program} doctor` to see why"))?;
-                }
-                queue::print_pauses(session, queue, limits, store.now)?;
-                if limits.overridden_group_count > limits.paused_group_count {
-                    let groups = count_are(limits.overridden_group_count, "group");
-                    let hint = format!("run `{program} queue overrides {queue}` for details");
-                    session.out.line(&format!("{queue}: {groups} overridden; {hint}"))?;
-                }
-                if let blocked @ 1.. = retrying_workflows.blocked.len() {
-                    let at_least = if retrying_workflows.is_partial { "at least " } else { "" };
-                    let workflows = count_are(blocked as u64, "workflow");
-                    session
-                        .out
-                        .line(&format!("{queue}: {at_least}{workflows} blocked; run `{program} doctor` to see why"))?;
-                }
-                if limits.held_group_count > 0 {
-                    let groups = count_are(limits.held_group_count, "ordered group");
-                    session.out.line(&format!("{queue}: {groups} held; run `{program} doctor` to see why"))?;
-                }
-                if tasks.is_empty() {
-                    continue;
-                }
-                let names = tasks.iter().map(|tasks| tasks.line(store.now)).collect::<Vec<_>>().join(", ");
-                session.out.line(&format!("{queue}: no live worker can run {names}"))?;
+                print_queue_notes(session, state, store.now)?;
             }
         }
+        let retrying: u64 = queues.iter().map(|queue| queue.stats.retrying).sum();
+        if retrying > 0 {
+            let tasks = count_are(retrying, "task");
+            session.out.line(&format!("{tasks} retrying; run `{} failures` to see why", session.program))?;
+        }
         if !overview.relays.is_empty() {
-            let is_unusable = overview.relays.iter().any(|relay| relay.database_problem.is_some());
-            let problem = if is_unusable {
-                format!("; a relay cannot use its database: run `{} doctor`", session.program)
-            } else {
-                String::new()
-            };
-            session.out.line(&format!("outbox: {}{problem}", overview.outbox_summary()))?;
+            let mut line = format!("outbox: {}", overview.outbox_summary());
+            if overview.relays.iter().any(|relay| relay.database_problem.is_some()) {
+                line += &format!("; a relay cannot use its database: run `{} doctor`", session.program);
+            }
+            session.out.line(&line)?;
         }
         session.out.write("\n")?;
-        if workers.is_empty() {
-            return if overview.fleet_error.is_some() { Ok(()) } else { session.out.line("no live workers") };
-        }
-        let fleet = if workers.len() == 1 { "1 worker".into() } else { format!("{} workers", workers.len()) };
-        session.out.line(&format!("{fleet}, {running} of {slots} slots busy"))?;
-        session.out.table(&table(workers, store.now), "")
+        print_workers(session, overview)
     }
+}
+
+/// Prints a line for each reason why a queue rejects tasks or does not start them.
+fn print_queue_notes(session: &mut Session, state: &QueueState, now: Timestamp) -> CliResult {
+    let QueueState { name: queue, limits, unknown, retrying_workflows, .. } = state;
+    let program = session.program;
+    if state.reached_depth_limit().is_some() {
+        session.out.line(&format!("{queue} is full and rejects new tasks; run `{program} doctor` to see why"))?;
+    }
+    queue::print_pauses(session, queue, limits, now)?;
+    if limits.overridden_group_count > limits.paused_group_count {
+        let groups = count_are(limits.overridden_group_count, "group");
+        let hint = format!("run `{program} queue overrides {queue}` for details");
+        session.out.line(&format!("{queue}: {groups} overridden; {hint}"))?;
+    }
+    if !retrying_workflows.blocked.is_empty() {
+        let at_least = if retrying_workflows.is_partial { "at least " } else { "" };
+        let workflows = count_are(retrying_workflows.blocked.len() as u64, "workflow");
+        session.out.line(&format!("{queue}: {at_least}{workflows} blocked; run `{program} doctor` to see why"))?;
+    }
+    if limits.held_group_count > 0 {
+        let groups = count_are(limits.held_group_count, "ordered group");
+        session.out.line(&format!("{queue}: {groups} held; run `{program} doctor` to see why"))?;
+    }
+    if !unknown.is_empty() {
+        let names = unknown.iter().map(|tasks| tasks.line(now)).collect::<Vec<_>>().join(", ");
+        session.out.line(&format!("{queue}: no live worker can run {names}"))?;
+    }
+    Ok(())
+}
+
+fn print_workers(session: &mut Session, overview: &Overview) -> CliResult {
+    let workers = &overview.workers;
+    if workers.is_empty() {
+        // The list is also empty if it could not be read, which `show` reports.
+        return if overview.fleet_error.is_some() { Ok(()) } else { session.out.line("no live workers") };
+    }
+    let running = sum(workers, |worker| worker.running);
+    let slots = sum(workers, |worker| worker.concurrency);
+    let fleet = if workers.len() == 1 { "1 worker".into() } else { format!("{} workers", workers.len()) };
+    session.out.line(&format!("{fleet}, {running} of {slots} slots busy"))?;
+    session.out.table(&table(workers, overview.store.now), "")
 }
 
 fn queue_table(queues: &[QueueState]) -> Table {

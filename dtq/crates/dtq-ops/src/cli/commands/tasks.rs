@@ -83,8 +83,9 @@ impl Tasks {
 fn attempts(def: &TaskDef) -> String {
     let Some(limit) = def.stored_policy().max_attempts else { return "no limit".to_owned() };
     let attempts = count(limit.into(), "attempt");
-    // A custom function may panic.
-    match catch_unwind(|| backoff::span(&def.backoff, limit, 0.5)) {
+    let average_jitter = 0.5;
+    // A custom backoff function may panic.
+    match catch_unwind(|| backoff::span(&def.backoff, limit, average_jitter)) {
         Ok(Some(span)) if !span.is_zero() => format!("{attempts} over {}", duration(span)),
         _ => attempts,
     }
@@ -102,46 +103,40 @@ fn unique(key: &str, mode: UniqueMode) -> String {
 
 /// Formats the options of a task that have no column.
 fn details(def: &TaskDef) -> String {
-    let workflow = def.workflow.then(|| "workflow".to_owned());
-    let batch = def.batch.map(|batch| format!("batch of up to {}", batch.size));
-    let aliases = (!def.aliases.is_empty()).then(|| format!("alias {}", def.aliases.join(", ")));
-    let limit = def.concurrency.map(|max| format!("concurrency {max}"));
-    let rate = def.rate.map(|rate| format!("rate {rate}"));
-    let group_limit = def.group_concurrency.map(|max| format!("group concurrency {max}"));
-    let group_rate = def.group_rate.map(|rate| format!("group rate {rate}"));
-    let unique = def.unique.map(|key| unique(key, def.unique_mode));
-    let batch_limit = def.batch.and_then(|batch| batch.concurrency).map(|max| format!("batch concurrency {max}"));
-    let queue_limits = def.queue_limits.as_ref().and_then(declared_limits).map(|limits| format!("queue {limits}"));
-    let key = def.idempotency_key.map(|key| format!("idempotency key {key:?}"));
-    let order = def.group.zip(def.ordered).map(|(group, on_dead_letter)| match on_dead_letter {
-        OnDeadLetter::Release => format!("ordered by {group:?}"),
-        OnDeadLetter::Hold => format!("ordered by {group:?}; a dead letter holds its group"),
-    });
-    let on_failure = def.on_failure.map(|handler| format!("on failure {}", handler.name));
-    let timeout = def.policy.timeout.map(|time| format!("timeout {}", duration(time)));
-    let ttl = def.policy.ttl.map(|time| format!("ttl {}", duration(time)));
-    let dead_letter = (!def.policy.dead_letter).then(|| "no dead letter".to_owned());
-    [
-        workflow,
-        batch,
-        batch_limit,
-        definition::recurrence(def),
-        aliases,
-        limit,
-        rate,
-        group_limit,
-        group_rate,
-        unique,
-        key,
-        order,
-        on_failure,
-        timeout,
-        ttl,
-        dead_letter,
-        queue_limits,
-    ]
-    .into_iter()
-    .flatten()
-    .collect::<Vec<_>>()
-    .join("; ")
+    let mut parts = Vec::new();
+    if def.workflow {
+        parts.push("workflow".to_owned());
+    }
+    if let Some(batch) = def.batch {
+        parts.push(format!("batch of up to {}", batch.size));
+        parts.extend(batch.concurrency.map(|max| format!("batch concurrency {max}")));
+    }
+    parts.extend(definition::recurrence(def));
+    if !def.aliases.is_empty() {
+        parts.push(format!("alias {}", def.aliases.join(", ")));
+    }
+    parts.extend(def.concurrency.map(|max| format!("concurrency {max}")));
+    parts.extend(def.rate.map(|rate| format!("rate {rate}")));
+    parts.extend(def.group_concurrency.map(|max| format!("group concurrency {max}")));
+    parts.extend(def.group_rate.map(|rate| format!("group rate {rate}")));
+    parts.extend(def.unique.map(|key| unique(key, def.unique_mode)));
+    parts.extend(def.idempotency_key.map(|key| format!("idempotency key {key:?}")));
+    if let Some(group) = def.group
+        && let Some(on_dead_letter) = def.ordered
+    {
+        parts.push(match on_dead_letter {
+            OnDeadLetter::Release => format!("ordered by {group:?}"),
+            OnDeadLetter::Hold => format!("ordered by {group:?}; a dead letter holds its group"),
+        });
+    }
+    parts.extend(def.on_failure.map(|handler| format!("on failure {}", handler.name)));
+    parts.extend(def.policy.timeout.map(|time| format!("timeout {}", duration(time))));
+    parts.extend(def.policy.ttl.map(|time| format!("ttl {}", duration(time))));
+    if !def.policy.dead_letter {
+        parts.push("no dead letter".to_owned());
+    }
+    if let Some(limits) = def.queue_limits.as_ref().and_then(declared_limits) {
+        parts.push(format!("queue {limits}"));
+    }
+    parts.join("; ")
 }

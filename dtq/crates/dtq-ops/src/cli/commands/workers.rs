@@ -55,8 +55,14 @@ pub(super) fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
 pub(super) fn slots(worker: &WorkerInfo) -> String {
     let WorkerInfo { running, concurrency, busy_threads, threads, hanging, .. } = *worker;
     let mut parts = vec![format!("{running} of {concurrency}")];
-    parts.extend((busy_threads > 0).then(|| format!("{busy_threads} of {threads} threads")));
-    parts.extend((hanging > 0).then(|| format!("{hanging} hanging")));
-    parts.extend(worker.stalled.is_some().then(|| "stalled".to_owned()));
+    if busy_threads > 0 {
+        parts.push(format!("{busy_threads} of {threads} threads"));
+    }
+    if hanging > 0 {
+        parts.push(format!("{hanging} hanging"));
+    }
+    if worker.stalled.is_some() {
+        parts.push("stalled".to_owned());
+    }
     parts.join(", ")
 }

@@ -31,15 +31,10 @@ impl Output {
     /// Creates the output for standard output.
     pub(super) fn standard() -> Self {
         let terminal = std::io::stdout().is_terminal();
-        let size = || terminal_size::terminal_size().map(|(width, _)| width.0);
-        let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-        let plain = set("NO_COLOR") || std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-        Self {
-            sink: Box::new(std::io::stdout()),
-            width: terminal.then(size).flatten(),
-            colours: terminal && !plain,
-            terminal,
-        }
+        let width = if terminal { terminal_size::terminal_size().map(|(width, _)| width.0) } else { None };
+        let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let plain = is_set("NO_COLOR") || std::env::var_os("TERM").is_some_and(|term| term == "dumb");
+        Self { sink: Box::new(std::io::stdout()), width, colours: terminal && !plain, terminal }
     }
 
     /// Returns true when the output is a terminal.
@@ -52,10 +47,10 @@ impl Output {
         self.write(&format!("{}\n", escape(text)))
     }
 
-    /// Prints a table. If the table is empty, prints `nothing` to standard error instead.
-    pub(super) fn table(&mut self, table: &Table, nothing: &str) -> CliResult {
+    /// Prints a table. If the table is empty, prints `if_empty` to standard error instead.
+    pub(super) fn table(&mut self, table: &Table, if_empty: &str) -> CliResult {
         if table.is_empty() {
-            note(nothing);
+            note(if_empty);
         } else {
             self.write(&table.render(self.width, self.colours))?;
         }

@@ -60,7 +60,11 @@ impl Cell {
         if let Some((end, _)) = text.char_indices().nth(max_chars) {
             text.replace_range(end.., "…");
         }
-        self.style.colour().into_iter().fold(comfy_table::Cell::new_owned(text), comfy_table::Cell::fg)
+        let cell = comfy_table::Cell::new_owned(text);
+        match self.style.colour() {
+            Some(colour) => cell.fg(colour),
+            None => cell,
+        }
     }
 }
 
@@ -122,7 +126,9 @@ impl Table {
         let Some(index) = self.columns.iter().position(|column| column.0 == heading) else { return };
         if self.rows.iter().all(|cells| cells[index].text.is_empty()) {
             self.columns.remove(index);
-            self.rows.iter_mut().for_each(|cells| drop(cells.remove(index)));
+            for cells in &mut self.rows {
+                cells.remove(index);
+            }
         }
     }
 
@@ -168,9 +174,14 @@ impl Table {
         let mut row = Row::new();
         row.max_height(1);
         for (cell, Column(_, kind)) in cells.iter().zip(&self.columns) {
-            // comfy-table wraps the whole text before it drops the other lines, in quadratic time.
-            let visible = width.filter(|_| *kind == Kind::Text).map(|width| 2 * usize::from(width.max(MIN_WIDTH)));
-            row.add_cell(cell.escaped(visible.unwrap_or(MAX_CELL_CHARS).min(MAX_CELL_CHARS)));
+            let mut max_chars = MAX_CELL_CHARS;
+            if *kind == Kind::Text
+                && let Some(width) = width
+            {
+                // comfy-table wraps the whole text before it drops all lines but the first, which takes quadratic time.
+                max_chars = max_chars.min(2 * usize::from(width.max(MIN_WIDTH)));
+            }
+            row.add_cell(cell.escaped(max_chars));
         }
         row
     }
@@ -224,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn colours_take_no_room() {
+    fn colours_take_no_space() {
         let mut table = Table::new(&[name_column("status"), name_column("id")]);
         table.row([Cell::styled("failed", Style::Error), "a".into()]);
         assert_eq!(table.render(None, true), "status  id\n\x1b[38;5;1mfailed\x1b[39m  a\n");

@@ -103,7 +103,7 @@ enum BatchItem {
         (status = 200, body = EnqueuedView, description = "The task already exists."),
         (status = 202, body = EnqueuedView, description = "The task was stored."),
         (status = 403, description = "The API key is restricted to other task names or groups, or may not set an option."),
-        (status = 409, description = "Another task holds the idempotency key or unique key. The `id` field \
+        (status = 409, description = "Another task owns the idempotency key or unique key. The `id` field \
                                       identifies it."),
         (status = 413, description = "The payload or the body is too large."),
         (status = 429, description = "The queue has reached its depth limit."),
@@ -280,10 +280,12 @@ impl TaskRequest {
             return Err(HttpError::forbidden(format!("this API key may not enqueue the task {}", call.task)).at("task"));
         }
 
-        let (trust, reason) = match access.role() {
-            _ if access.is_restricted() => (Trust::Restricted, "is restricted"),
-            Role::Operate => return Ok(call),
-            _ => (Trust::Submitter, "lacks the `operate` role"),
+        let (trust, reason) = if access.is_restricted() {
+            (Trust::Restricted, "is restricted")
+        } else if access.role() == Role::Operate {
+            return Ok(call);
+        } else {
+            (Trust::Submitter, "lacks the `operate` role")
         };
         if let Some(NamedOption { name, .. }) = self.options.given.iter().find(|option| option.trust > trust) {
             let detail = format!("this API key {reason}, so it may not override the task's `{name}`");

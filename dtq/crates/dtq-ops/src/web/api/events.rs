@@ -28,7 +28,7 @@ const STREAM: &str = "text/event-stream";
 /// After this time, a stream ends. The client connects again, and its access is checked again.
 const MAX_STREAM_DURATION: Duration = Duration::from_secs(300);
 
-/// How often an idle stream looks for new queues, and writes a line that keeps proxies from closing params.
+/// How often an idle stream looks for new queues, and writes a line that keeps proxies from closing the connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The pause of a stream that has sent all events. It limits the calls to the store.

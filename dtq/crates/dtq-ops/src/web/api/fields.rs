@@ -1,4 +1,7 @@
 //! The fields of a request. An error points to the invalid field, and an unknown field gets a suggestion.
+//!
+//! Several structs can each read their own fields from one [`Fields`], which acts as a serde deserializer and records the names
+//! that they ask for. A field that none of them has asked for is unknown.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Display};

@@ -40,8 +40,8 @@ pub(super) async fn points(
     let queue = site.client.queue(path.name()?);
     let span: SeriesSpan = parse_param("span", params.span.as_ref(), str::parse)?.unwrap_or_default();
     let view = match &params.task {
-        Some(task) => SeriesView::new(span, span.of_tasks().step(), &queue.task_series(task, span).await?),
-        None => SeriesView::new(span, span.step(), &queue.series(span).await?),
+        Some(task) => SeriesView::new(span, span.of_tasks().interval(), &queue.task_series(task, span).await?),
+        None => SeriesView::new(span, span.interval(), &queue.series(span).await?),
     };
     Ok(Json(view).into_response())
 }

@@ -97,7 +97,9 @@ pub(super) async fn result(
     PathParams(path): PathParams<TaskPath>,
     QueryParams(params): QueryParams<WaitParams>,
 ) -> HandlerResult {
-    let (id, wait, began) = (path.id()?, parse_wait(params.wait.as_ref())?, Instant::now());
+    let id = path.id()?;
+    let wait = parse_wait(params.wait.as_ref())?;
+    let began = Instant::now();
     let mut record = find(&site, &access, &id, wait).await?;
     while let Some(successor) = record.superseded_by() {
         record = find(&site, &access, &successor, wait.saturating_sub(began.elapsed())).await?;

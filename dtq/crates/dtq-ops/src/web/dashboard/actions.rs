@@ -41,6 +41,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "limit-group" => {
             let mut changes = changed_limits(fields)?;
             if let Some(task) = fields.optional::<String>("task")? {
+                // The limits then apply only to this task name.
                 changes.tasks.extend(changes.concurrency.take().map(|limit| (task.clone(), limit)));
                 changes.rates.extend(changes.rate.take().map(|rate| (task, rate)));
             }
@@ -95,7 +96,9 @@ fn respond(
         }
         _ => {
             let mut report = BulkReport::default();
-            ids.into_iter().zip(outcomes).for_each(|(id, outcome)| report.add(id, outcome));
+            for (id, outcome) in ids.into_iter().zip(outcomes) {
+                report.add(id, outcome);
+            }
             let mut progress = Progress::so_far(visit, action)?;
             progress.add(&report);
             Ok(progress.finished(visit, "act"))
@@ -134,8 +137,10 @@ async fn send_signal(visit: &Visit) -> Result<(), HttpError> {
 /// Returns the limits that the visitor has edited. Another person may have changed the others meanwhile. An empty field
 /// restores the declared limit.
 fn changed_limits(fields: &Fields) -> Result<LimitChanges, HttpError> {
+    /// As in [`LimitChanges`], `None` keeps the limit, and `Some(None)` restores the declared one.
     fn edited<T>(fields: &Fields, name: &str, value: Option<T>) -> Option<Option<Limit<T>>> {
-        (fields.text(name) != fields.text(&format!("old_{name}"))).then(|| value.map(Limit::AtMost))
+        let is_edited = fields.text(name) != fields.text(&format!("old_{name}"));
+        if is_edited { Some(value.map(Limit::AtMost)) } else { None }
     }
     Ok(LimitChanges {
         concurrency: edited(fields, "concurrency", fields.optional("concurrency")?),

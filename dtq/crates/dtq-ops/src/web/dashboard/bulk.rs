@@ -2,16 +2,17 @@
 //!
 //! The server keeps no state. The page after each part has the form for the next one, and the script sends it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use dtq_core::types::Timestamp;
-use dtq_runtime::admin::BulkReport;
 use dtq_runtime::admin::bulk::{Action, BulkAction};
+use dtq_runtime::admin::{ActionOutcome, BulkReport};
 use maud::html;
 
 use super::confirmation::{self, Unconfirmed};
-use super::fields::parse_filter;
+use super::fields::{parse, parse_filter};
 use super::layout::Page;
 use super::parts::{Severity, next, sentence};
 use super::visit::Visit;
@@ -52,7 +53,8 @@ pub(super) struct Progress {
     done: u64,
     /// Running tasks and workflows, which end later.
     requested: u64,
-    skipped: u64,
+    /// The skipped tasks by reason. The form for the next part has a field such as `skipped=3 not found` for each.
+    skipped: BTreeMap<String, u64>,
     /// Dead letters that a later call has superseded.
     discarded: u64,
     unconfirmed: Unconfirmed,
@@ -71,12 +73,17 @@ impl Progress {
     /// Returns the progress of the earlier parts.
     pub(super) fn so_far(visit: &Visit, action: Action) -> Result<Self, HttpError> {
         let count = |name| visit.fields.optional::<u32>(name).map(|count| u64::from(count.unwrap_or(0)));
+        let mut skipped = BTreeMap::new();
+        for field in visit.fields.all::<String>("skipped")? {
+            let (tasks, reason) = field.split_once(' ').unwrap_or_default();
+            skipped.insert(reason.to_owned(), u64::from(parse::<u32>("skipped", tasks)?));
+        }
         let unconfirmed = Unconfirmed::so_far(visit);
         Ok(Self {
             action,
             done: count("done")?,
             requested: count("requested")?,
-            skipped: count("skipped")?,
+            skipped,
             discarded: count("discarded")?,
             unconfirmed,
             refusal: visit.fields.optional("refusal")?,
@@ -87,35 +94,47 @@ impl Progress {
         self.done += report.done;
         self.requested += report.requested;
         self.discarded += report.discarded;
-        self.skipped += report.skipped
-            + report.need_force
-            + report.superseded.saturating_sub(report.discarded)
-            + report.skipped_steps
-            + (report.key_conflicts.len() + report.refused.len()) as u64;
+        for (reason, tasks) in &report.skip_reasons {
+            self.skip(*tasks, reason);
+        }
+        self.skip(report.need_force, "only a forced cancellation stops cleanups, started pivots and their workflows");
+        self.skip(report.superseded.saturating_sub(report.discarded), "superseded by a later call");
+        self.skip(report.skipped_steps, "step of a workflow; requeue the workflow instead");
+        self.skip(report.key_conflicts.len() as u64, "another task owns the key");
+        for task in &report.refused {
+            match &task.outcome {
+                ActionOutcome::Unconfirmed(_) => self.skip(1, "effects need your confirmation"),
+                ActionOutcome::Unchangeable(reason) => self.skip(1, &reason.to_string()),
+                // These reasons can differ for every task, so only the first is shown.
+                _ => self.skip(1, "could not continue"),
+            }
+        }
         self.unconfirmed.add(report);
         if let Some(task) = report.refused.iter().find(|task| task.outcome.unconfirmed_effects().is_empty()) {
             self.refusal.get_or_insert_with(|| format!("Task {} was {}.", task.id, task.outcome));
         }
     }
 
+    fn skip(&mut self, tasks: u64, reason: &str) {
+        if tasks > 0 {
+            *self.skipped.entry(reason.to_owned()).or_default() += tasks;
+        }
+    }
+
     /// Returns the page with the result. `path` is where the request was sent.
     pub(super) fn finished(&self, visit: &Visit, path: &str) -> Response {
-        let mut detail = match self.skipped {
-            0 => String::new(),
-            tasks if self.unconfirmed.is_empty() => {
-                format!("{} skipped, because the action does not currently apply.", number(tasks))
-            }
-            tasks => format!(
-                "{} skipped. A workflow is requeued only if you confirm that each of its effects is safe.",
-                number(tasks)
-            ),
-        };
-        if let Some(refusal) = &self.refusal {
-            detail += &format!(" {refusal}");
+        let mut sentences = Vec::new();
+        for (reason, tasks) in &self.skipped {
+            sentences.push(format!("{} skipped ({reason}).", number(*tasks)));
         }
+        if !self.unconfirmed.is_empty() {
+            sentences.push("A workflow is requeued only if you confirm that each of its effects is safe.".to_owned());
+        }
+        sentences.extend(self.refusal.clone());
         if self.discarded > 0 {
-            detail += &format!(" {} discarded, because later calls have superseded them.", number(self.discarded));
+            sentences.push(format!("{} discarded, because later calls have superseded them.", number(self.discarded)));
         }
+        let detail = sentences.join(" ");
         let buttons = html! {
             @if !self.unconfirmed.is_empty() { (self.unconfirmed.form(path, request(visit))) }
             a.button.primary href=(visit.here) { "Back" }
@@ -125,13 +144,9 @@ impl Progress {
 
     /// Returns the page with the form for the next part.
     fn continues(&self, visit: &Visit, cursor: &str) -> Response {
-        let counts = [
-            ("done", self.done),
-            ("requested", self.requested),
-            ("skipped", self.skipped),
-            ("discarded", self.discarded),
-        ];
+        let counts = [("done", self.done), ("requested", self.requested), ("discarded", self.discarded)];
         let state = counts.into_iter().map(|(name, count)| (name, count.to_string())).chain(self.unconfirmed.fields());
+        let state = state.chain(self.skipped.iter().map(|(reason, tasks)| ("skipped", format!("{tasks} {reason}"))));
         let state = state.chain(self.refusal.clone().map(|text| ("refusal", text)));
         let buttons = html! {
             form #next-part method="post" action="bulk" {

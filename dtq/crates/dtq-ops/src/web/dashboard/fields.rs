@@ -41,7 +41,7 @@ impl Fields {
 
     /// Parses a field unless it is empty.
     pub(super) fn optional<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, HttpError> {
-        (!self.text(name).is_empty()).then(|| self.required(name)).transpose()
+        if self.text(name).is_empty() { Ok(None) } else { self.required(name).map(Some) }
     }
 
     /// Parses all fields with this name.

@@ -1,4 +1,4 @@
-//! Shows problems with their cause, their start and the next step.
+//! Shows problems with their cause, their start and their remedy.
 
 use dtq_core::types::QueueName;
 use maud::{Markup, html};
@@ -16,6 +16,7 @@ use crate::web::visibility::values;
 pub(super) fn severity(finding: &Finding) -> Severity {
     match finding.kind {
         Kind::RejectedWrites
+        | Kind::Unusable
         | Kind::Unavailable
         | Kind::Unreadable
         | Kind::OutboxUnusable
@@ -49,6 +50,10 @@ pub(super) fn headline(visit: &Visit, finding: &Finding, buttons: Markup) -> Mar
 }
 
 fn remedy(visit: &Visit, finding: &Finding) -> String {
+    // These remedies can name roles and tables of the database.
+    if finding.kind == Kind::StoreWarning && !visit.is_operator() {
+        return "ask someone with the operate role".into();
+    }
     match &finding.error {
         // The buttons replace the commands.
         Some(error) => format!("{}, then retry the tasks; a pause saves their attempts until then", error.repair()),
@@ -63,6 +68,10 @@ pub(super) fn line(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup 
             h2 {
                 b { (finding.headline) } " " (detail(visit, finding))
                 @if let Some(cause) = &finding.cause { " " code { (excerpt(&cause.error)) } }
+                // These have no button that leads to a remedy.
+                @if matches!(finding.kind, Kind::StoreWarning | Kind::Unavailable | Kind::Unreadable | Kind::Memory) {
+                    br; "Remedy: " (remedy(visit, finding))
+                }
             }
             div.actions { (buttons) }
         }
@@ -90,7 +99,7 @@ fn start(visit: &Visit, incident: &Incident) -> Markup {
 }
 
 /// Returns the buttons that lead to the tasks or workers of a problem, or that requeue its dead letters.
-pub(super) fn next_steps(visit: &Visit, finding: &Finding) -> Markup {
+pub(super) fn buttons(visit: &Visit, finding: &Finding) -> Markup {
     // The button for all dead letters of a queue also requeues its workflows.
     let is_covered = |queue: &QueueName| finding.kind == Kind::Failed && finding.queue.as_ref() == Some(queue);
     html! {
@@ -162,7 +171,7 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
 }
 
 /// Returns the button for the queue of a problem, on pages that are not about this queue.
-pub(super) fn queue_step(visit: &Visit, finding: &Finding) -> Markup {
+pub(super) fn queue_button(visit: &Visit, finding: &Finding) -> Markup {
     let Some(queue) = finding.queue.as_ref().and_then(|name| visit.queue(name)) else { return html! {} };
     // The buttons of an error include its pause.
     if finding.error.is_some() {
@@ -182,33 +191,38 @@ pub(super) fn queue_step(visit: &Visit, finding: &Finding) -> Markup {
     }
 }
 
-/// Returns the problem of a queue in a few words, with its shape.
+/// Returns the problem of a queue in a few words, after a status icon. `shape` is the CSS class of the icon.
 pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
     let pause = finding.queue.as_ref().and_then(|name| visit.queue(name)?.limits.paused.as_ref());
-    let (shape, label, since) = match finding.kind {
-        Kind::Failing => ("failing", "failing", finding.incident.as_ref().map(|incident| incident.start)),
-        Kind::Paused => ("paused", "paused", pause.map(|pause| pause.since)),
-        Kind::FailingVersion => ("failing", "failing version", None),
-        Kind::FailingGroup => ("retrying", "failing group", None),
-        Kind::AwaitingRetry => ("retrying", "awaiting retries", None),
-        Kind::NoWorker => ("failing", "no worker", None),
-        Kind::Stalled => ("failing", "stalled", None),
-        Kind::Full => ("failing", "full", None),
-        Kind::Stopped => ("paused", "limit is 0", None),
-        Kind::PausedGroup => ("paused", "paused group", None),
-        Kind::StoppedGroup => ("paused", "stopped group", None),
-        Kind::BlockedWorkflow => ("failing", "blocked workflows", None),
-        Kind::HeldGroup => ("failing", "held groups", None),
-        Kind::MissingKey => ("failing", "missing key", None),
-        Kind::Undecodable => ("failing", "undecodable", None),
-        Kind::FailingTask | Kind::FailingForLong => ("retrying", "failing task", None),
-        Kind::Expiring => ("retrying", "expiring tasks", None),
-        Kind::Behind => ("retrying", "falling behind", None),
-        Kind::Failed => ("retrying", "failed earlier", None),
-        Kind::UnknownTask => ("retrying", "unknown task", None),
-        Kind::LongRunning => ("retrying", "slow tasks", None),
-        Kind::LateSchedule => ("retrying", "late schedule", None),
-        _ => ("retrying", "needs attention", None),
+    let since = match finding.kind {
+        Kind::Failing => finding.incident.as_ref().map(|incident| incident.start),
+        Kind::Paused => pause.map(|pause| pause.since),
+        _ => None,
+    };
+    let (shape, label) = match finding.kind {
+        Kind::Failing => ("failing", "failing"),
+        Kind::Paused => ("paused", "paused"),
+        Kind::FailingVersion => ("failing", "failing version"),
+        Kind::FailingGroup => ("retrying", "failing group"),
+        Kind::AwaitingRetry => ("retrying", "awaiting retries"),
+        Kind::NoWorker => ("failing", "no worker"),
+        Kind::Stalled => ("failing", "stalled"),
+        Kind::Full => ("failing", "full"),
+        Kind::Stopped => ("paused", "limit is 0"),
+        Kind::PausedGroup => ("paused", "paused group"),
+        Kind::StoppedGroup => ("paused", "stopped group"),
+        Kind::BlockedWorkflow => ("failing", "blocked workflows"),
+        Kind::HeldGroup => ("failing", "held groups"),
+        Kind::MissingKey => ("failing", "missing key"),
+        Kind::Undecodable => ("failing", "undecodable"),
+        Kind::FailingTask | Kind::FailingForLong => ("retrying", "failing task"),
+        Kind::Expiring => ("retrying", "expiring tasks"),
+        Kind::Behind => ("retrying", "falling behind"),
+        Kind::Failed => ("retrying", "failed earlier"),
+        Kind::UnknownTask => ("retrying", "unknown task"),
+        Kind::LongRunning => ("retrying", "slow tasks"),
+        Kind::LateSchedule => ("retrying", "late schedule"),
+        _ => ("retrying", "needs attention"),
     };
     html! {
         span.status.(shape) { (label) @if let Some(since) = since { span.wide { " since " (minute(since, visit.now())) } } }

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use dtq_core::store::StoreError;
 use maud::{DOCTYPE, Markup, html};
 
-use super::parts::{Severity, sentence};
+use super::parts::{Severity, fact, sentence};
 use crate::common::overview::{Overview, QueueState};
 use crate::diagnostics::failures::ErrorState;
+use crate::diagnostics::store::remedy;
 use crate::text::phrases::{number, percent, time_of_day};
 use crate::web::errors::HttpError;
 use crate::web::snapshot::Snapshot;
@@ -43,12 +44,22 @@ impl From<HttpError> for Page {
 
 impl Page {
     /// Returns the page for a store whose state cannot be read.
-    pub(super) fn from_store_error(error: &StoreError, role: Role) -> Self {
-        let refuses = matches!(error, StoreError::Refused { .. });
-        let headline = if refuses { "The store is rejecting requests." } else { "The store is not responding." };
+    pub(super) fn from_store_error(site: &Site, error: &StoreError, role: Role) -> Self {
+        let headline = if matches!(error, StoreError::Refused { .. }) {
+            "The store is rejecting requests."
+        } else if error.is_transient() {
+            "The store is not responding."
+        } else {
+            "The store cannot be used."
+        };
         // The error has the address of the store.
-        let detail = if role == Role::Operate { error.to_string() } else { String::new() };
-        let page = Self::new("", headline, sentence(Severity::Bad, headline, &detail, html! {}));
+        let main = if role == Role::Operate {
+            let remedy = fact("Remedy", remedy(site.client.store().location(), error));
+            sentence(Severity::Bad, headline, &error.to_string(), remedy)
+        } else {
+            sentence(Severity::Bad, headline, "", html! {})
+        };
+        let page = Self::new("", headline, main);
         Self { status: StatusCode::SERVICE_UNAVAILABLE, ..page }
     }
 
@@ -77,7 +88,9 @@ impl Page {
                     (header(label, self.section, state.map(|(snapshot, _)| snapshot)))
                     main data-live[self.is_live] {
                         // The overview has these queues among its problems.
-                        @if let Some((snapshot, _)) = state.filter(|_| self.section != "Overview") { (missing_queues(&snapshot.overview)) }
+                        @if self.section != "Overview" {
+                            @if let Some((snapshot, _)) = state { (missing_queues(&snapshot.overview)) }
+                        }
                         (self.main)
                     }
                     footer {

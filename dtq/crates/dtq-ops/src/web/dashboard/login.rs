@@ -41,7 +41,7 @@ pub(super) async fn log_in(State(site): State<Arc<Site>>, headers: HeaderMap, fo
     let session = match site.start_session(key).await {
         Ok(session) => session,
         Err(error) => {
-            let page = Page::from_store_error(&error, key.access.role());
+            let page = Page::from_store_error(&site, &error, key.access.role());
             return Page { is_live: false, ..page }.render(&site, None).into_response();
         }
     };
@@ -76,7 +76,7 @@ fn page(site: &Site, severity: Severity, headline: &str, fields: &Fields) -> Pag
             }
             div.actions { button.primary form="login" { "Log in" } }
             span { "New key" }
-            p { code { (site.program) " key NAME --role operate" } }
+            p { code { (site.program) " serve key NAME --role operate" } }
         }
     };
     Page { is_live: false, ..Page::new("", "Log in", main) }

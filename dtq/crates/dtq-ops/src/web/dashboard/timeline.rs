@@ -26,7 +26,7 @@ const MAX_LABELS: i64 = 7;
 pub(super) struct Timeline {
     start: Timestamp,
     /// The time of one unit of x in milliseconds; at least 1.
-    step: i64,
+    interval: i64,
     /// The number of units.
     width: usize,
     /// Instants that have a dotted line, oldest first. The latest one has a label.
@@ -44,7 +44,7 @@ pub(super) fn chosen_span(visit: &Visit, problem: Option<&Finding>) -> Result<Se
 impl Timeline {
     /// Creates an axis that ends now, with one unit for each bar. It marks new versions.
     pub(super) fn of_span(visit: &Visit, span: SeriesSpan) -> Self {
-        let step = span.step().as_millis() as i64;
+        let interval = span.interval().as_millis() as i64;
         let width = span.points();
         let start = span.interval_start(visit.now(), width - 1);
         let versions = visit.overview().versions.iter().filter(|version| version.since >= start);
@@ -60,29 +60,30 @@ impl Timeline {
                 }
             }
         };
-        Self { start, step, width, events, choice }
+        Self { start, interval, width, events, choice }
     }
 
     /// Creates an axis of any length, for lines. It marks the current time.
     pub(super) fn starting(start: Timestamp, length: Duration, now: Timestamp) -> Self {
         let width = length.as_millis().clamp(1, 600) as usize;
-        let step = (length.as_millis().div_ceil(width as u128) as i64).max(1);
-        let events = Vec::from_iter((now.since(start) < length).then(|| (now, "now".to_owned())));
-        Self { start, step, width, events, choice: html! {} }
+        let interval = (length.as_millis().div_ceil(width as u128) as i64).max(1);
+        let events = if now.since(start) < length { vec![(now, "now".to_owned())] } else { Vec::new() };
+        Self { start, interval, width, events, choice: html! {} }
     }
 
     /// Returns the position of an instant, within the axis.
     pub(super) fn x(&self, at: Timestamp) -> f64 {
-        let units = at.since(self.start).as_millis() as f64 / self.step as f64;
+        let units = at.since(self.start).as_millis() as f64 / self.interval as f64;
         (units.min(self.width as f64) * 100.0).floor() / 100.0
     }
 
     /// Returns the bar that contains an instant.
     pub(super) fn bar(&self, at: Timestamp) -> Option<usize> {
-        Some(self.x(at) as usize).filter(|bar| at >= self.start && *bar < self.width)
+        let bar = self.x(at) as usize;
+        if at >= self.start && bar < self.width { Some(bar) } else { None }
     }
 
-    /// Returns a value for each bar. The points may have been read a step later than the axis ends.
+    /// Returns a value for each bar. The points may have been read an interval later than the axis ends.
     pub(super) fn values<T: Default + Clone>(
         &self,
         points: &[SeriesPoint],
@@ -120,7 +121,7 @@ impl Timeline {
     /// Returns the table. `heads` are the heads of the six columns.
     pub(super) fn table(&self, name: &str, heads: Markup, rows: Markup) -> Markup {
         html! {
-            table.timeline data-start=(self.start.as_millis()) data-step=(self.step) data-bars=(self.width) {
+            table.timeline data-start=(self.start.as_millis()) data-interval=(self.interval) data-bars=(self.width) {
                 thead { tr { th { (self.choice) (name) } th.chart { (self.axis()) } (heads) } }
                 tbody { (rows) }
             }
@@ -149,12 +150,9 @@ impl Timeline {
     /// Returns round times with their text.
     fn labels(&self) -> impl Iterator<Item = (Timestamp, String)> {
         let start = self.start.as_millis();
-        let length = self.step * self.width as i64;
-        let least = length / 1000 / MAX_LABELS;
-        let seconds =
-            LABEL_INTERVALS.into_iter().find(|distance| *distance > least).unwrap_or((least + DAY - 1) / DAY * DAY);
-        let short = SHORT_LABEL_INTERVALS.into_iter().find(|distance| length < 2000 && *distance > length / MAX_LABELS);
-        let distance = short.unwrap_or(seconds * 1000);
+        let length = self.interval * self.width as i64;
+        let distance = label_distance(length);
+        // The first multiple of the distance on the axis.
         let first = start + (-start).rem_euclid(distance);
         (first..start + length).step_by(distance as usize).map(Timestamp::from_millis).map(move |at| {
             match distance / 1000 {
@@ -165,6 +163,19 @@ impl Timeline {
             }
         })
     }
+}
+
+/// Returns the distance between the labels of an axis with this length. Both are in milliseconds.
+fn label_distance(length: i64) -> i64 {
+    if length < 2000
+        && let Some(distance) = SHORT_LABEL_INTERVALS.into_iter().find(|distance| *distance > length / MAX_LABELS)
+    {
+        return distance;
+    }
+    let min_seconds = length / 1000 / MAX_LABELS;
+    let rounded_up_to_days = (min_seconds + DAY - 1) / DAY * DAY;
+    let seconds = LABEL_INTERVALS.into_iter().find(|seconds| *seconds > min_seconds).unwrap_or(rounded_up_to_days);
+    seconds * 1000
 }
 
 /// Returns a row of the table.

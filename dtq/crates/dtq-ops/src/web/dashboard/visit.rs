@@ -46,7 +46,8 @@ impl FromRequest<Arc<Site>> for Visit {
             Ok(access) => access,
             Err(_) if site.authenticator.has_keys() => {
                 // The visitor is still unknown, and so may not see the details of an error.
-                let unchecked = |error| Page::from_store_error(&error, Role::Read).render(site, None).into_response();
+                let unchecked =
+                    |error| Page::from_store_error(site, &error, Role::Read).render(site, None).into_response();
                 let to_login = || Redirect::to(&link("login", [("back", here.as_str())])).into_response();
                 site.session_access(&request).await.map_err(unchecked)?.ok_or_else(to_login)?
             }
@@ -67,7 +68,7 @@ impl FromRequest<Arc<Site>> for Visit {
         };
         let snapshot = if is_form { site.overview().await.map(without_findings) } else { site.snapshot().await };
         let snapshot = snapshot
-            .map_err(|error| Page::from_store_error(&error, access.role()).render(site, None).into_response())?;
+            .map_err(|error| Page::from_store_error(site, &error, access.role()).render(site, None).into_response())?;
         Ok(Self { site: site.clone(), access, snapshot, fields, here })
     }
 }

@@ -22,9 +22,17 @@ use crate::web::extract::SiteState;
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(in crate::web) async fn get(State(site): SiteState) -> Response {
-    let read = tokio::time::timeout(TIMEOUT, read(&site)).await;
-    let read = read.inspect_err(|_| tracing::warn!(timeout = ?TIMEOUT, "metrics could not be read in time")).ok();
-    let read = read.and_then(|read| read.inspect_err(|error| tracing::warn!(%error, "metrics could not be read")).ok());
+    let read = match tokio::time::timeout(TIMEOUT, read(&site)).await {
+        Ok(Ok(metrics)) => Some(metrics),
+        Ok(Err(error)) => {
+            tracing::warn!(%error, "metrics could not be read");
+            None
+        }
+        Err(_) => {
+            tracing::warn!(timeout = ?TIMEOUT, "metrics could not be read in time");
+            None
+        }
+    };
     let is_up = read.is_some();
     let mut metrics = read.unwrap_or_default();
     metrics.gauge("dtq_store_up", "Whether the store is responding (1) or not (0).").value(&[], u8::from(is_up));
@@ -91,11 +99,11 @@ fn outbox(metrics: &mut Metrics, overview: &Overview) {
     // Zeros would look like an empty outbox.
     let Some(backlog) = overview.backlog() else { return };
     metrics
-        .gauge("dtq_outbox_waiting", "Outbox rows waiting for a relay or for the store.")
-        .value(&[], backlog.waiting);
+        .gauge("dtq_outbox_pending", "Outbox rows waiting for a relay or for the store.")
+        .value(&[], backlog.pending);
     metrics.gauge("dtq_outbox_failing", "Outbox rows that could not be applied.").value(&[], backlog.failing);
     metrics
-        .gauge("dtq_outbox_oldest_seconds", "Age of the oldest waiting outbox row.")
+        .gauge("dtq_outbox_oldest_seconds", "Age of the oldest pending outbox row.")
         .value(&[], backlog.oldest.as_secs_f64());
 }
 
@@ -174,9 +182,12 @@ fn schedules(metrics: &mut Metrics, overview: &Overview, labels: &mut Labels) {
     let mut latest = BTreeMap::<_, Duration>::new();
     for queue in &overview.queues {
         for info in &queue.schedules {
-            let next = info.next.filter(|_| queue.limits.paused.is_none());
             let late = latest.entry(labels.schedules.value(&info.schedule.spec.id.to_string()).to_owned()).or_default();
-            *late = next.map(|next| overview.now().since(next)).unwrap_or_default().max(*late);
+            if queue.limits.paused.is_none()
+                && let Some(next) = info.next
+            {
+                *late = overview.now().since(next).max(*late);
+            }
         }
     }
     metrics.gauge("dtq_schedule_late_seconds", "How overdue the schedule's next run is.");

@@ -104,7 +104,7 @@ const POINT: Visible = scalars(&[
     "at succeeded retried failed other queued running oldest_queued_ms",
     "wait_p50_ms wait_p95_ms duration_p50_ms duration_p95_ms",
 ]);
-pub(in crate::web) const SERIES: Visible = Fields(&["span step_ms"], &[("points", POINT)]);
+pub(in crate::web) const SERIES: Visible = Fields(&["span interval_ms"], &[("points", POINT)]);
 pub(in crate::web) const SCALE: Visible = scalars(&["desired_slots queued running"]);
 
 const WORKER: Visible = Fields(
@@ -122,7 +122,7 @@ pub(in crate::web) const STATUS: Visible = Fields(
             Fields(&[COUNTS, "oldest_queued_ms blocked"], &[("unknown_tasks", scalars(&["task count oldest_ms"]))]),
         ),
         ("workers", WORKER),
-        ("relays", scalars(&["id waiting oldest_ms failing"])),
+        ("relays", scalars(&["id pending oldest_ms failing"])),
     ],
 );
 

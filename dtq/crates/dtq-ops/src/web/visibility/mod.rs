@@ -45,7 +45,7 @@ impl Visible {
         match self {
             Self::Everything => Ok(json.to_owned()),
             Self::Nothing if text.starts_with('[') => RawValue::from_string("[]".to_owned()),
-            _ if text.starts_with('[') => {
+            Self::Scalar | Self::Fields(..) if text.starts_with('[') => {
                 let items: Vec<&RawValue> = serde_json::from_str(text)?;
                 to_raw_value(&items.into_iter().map(|item| self.filter(item)).collect::<Result<Vec<_>, _>>()?)
             }
@@ -91,7 +91,7 @@ pub(super) async fn filter_response(
     let response = next.run(request).await;
     let visible = match access.role() {
         Role::Operate => Visible::Everything,
-        _ if !response.status().is_success() => fields::PROBLEM,
+        Role::Read | Role::Submit if !response.status().is_success() => fields::PROBLEM,
         Role::Read => lists.read,
         Role::Submit => lists.submit,
     };

@@ -27,6 +27,7 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
             task: task.task,
             status: task.status,
             attempt: task.attempt,
+            crashes: task.crashes,
             priority: task.priority,
             policy: task.policy,
             metadata: task.metadata,
@@ -71,6 +72,7 @@ pub(in crate::web) fn summaries(tasks: Vec<TaskSummary>, role: Role) -> Vec<Task
     let restricted = |task: TaskSummary| TaskSummary {
         id: task.id,
         task: task.task,
+        aliases: Vec::new(),
         status: task.status,
         attempt: task.attempt,
         max_attempts: task.max_attempts,

@@ -13,7 +13,7 @@
 --              priorities                by task name: a digit for each priority at which it may have groups with parked tasks
 --              has_overrides             see overrides.lua
 --              rescoring                 see round_robin.lua
---              held                      see holds.lua
+--              cooldown_until            see cooldowns.lua
 --              backfill, backfill_blocks see permits.lua
 --              rebuilding                see ../consumer_groups.lua
 --              has_parked                tasks may be parked although their name has no limit: it had one or will get one, or
@@ -23,7 +23,7 @@
 -- State of a call: `q.config`, the decoded JSON, and `q.rules`, the effective limits by task name.
 
 -- BY_NAME: the fields that make claims check a task name.
-local config = { BY_NAME = { 'declared', 'set', 'declared_rate', 'set_rate', 'held', 'groups', 'priorities' } }
+local config = { BY_NAME = { 'declared', 'set', 'declared_rate', 'set_rate', 'cooldown_until', 'groups', 'priorities' } }
 
 -- Decodes the value of `limits`, for a call that has read it together with other keys. Returns the configuration.
 function config.load(q, text)
@@ -47,7 +47,7 @@ function config.write(q)
   redis.call('SET', q.root .. 'limits', cjson.encode(all))
 end
 
--- Returns the set of task names that have a limit, a hold or groups.
+-- Returns the set of task names that have a limit, a cooldown or groups.
 function config.names(q)
   local names = {}
   for _, field in ipairs(config.BY_NAME) do
@@ -59,7 +59,7 @@ end
 -- Returns whether claims must check task names.
 function config.is_by_name(q)
   local all = config.read(q)
-  return all.declared or all.set or all.declared_rate or all.set_rate or all.held or all.groups or all.priorities
+  return all.declared or all.set or all.declared_rate or all.set_rate or all.cooldown_until or all.groups or all.priorities
     or all.has_parked
 end
 
@@ -84,7 +84,7 @@ function config.concurrency_of(q, name)
   return effective(all.set, all.declared, name)
 end
 
--- Returns a task name, followed by the other names of that task. Holds, starts and overrides are written under all of them, and
+-- Returns a task name, followed by the other names of that task. Cooldowns, starts and overrides are written under all of them, and
 -- count under any, so that they outlast the addition and the removal of an alias.
 function config.names_of(q, name)
   local names = { name }

@@ -11,8 +11,8 @@
 --   q.released      by name: the groups that have released a permit since then
 
 local config = require('limits/config')
+local cooldowns = require('limits/cooldowns')
 local due = require('due')
-local holds = require('limits/holds')
 local parked = require('limits/parked')
 local permits = require('limits/permits')
 local queue = require('queue')
@@ -23,10 +23,10 @@ local eligible = {}
 
 local function key(q) return q.root .. 'eligible' end
 
--- Returns the time from which the rate and the hold of a task name permit a start.
+-- Returns the time from which the rate and the cooldown of a task name permit a start.
 function eligible.name_start_time(q, name)
   local rules = config.rules(q, name)
-  return math.ceil(math.max(holds.name_until(q, name), rate.next_start(q, rules.names, rules.rate)))
+  return math.ceil(math.max(cooldowns.name_until(q, name), rate.next_start(q, rules.names, rules.rate)))
 end
 
 local function free_permits(q, name)
@@ -46,7 +46,7 @@ end
 
 -- Returns how many parked tasks without a group wait for a limit instead of a worker. An unused rate delays none.
 function eligible.throttled(q, name)
-  local is_slowed = holds.name_until(q, name) > q.now
+  local is_slowed = cooldowns.name_until(q, name) > q.now
     or rate.is_in_use(q, config.lanes(q, name), config.rules(q, name).rate)
   local count = parked.count(q, name)
   local may_start = is_slowed and eligible.allowance(q, name) or free_permits(q, name)

@@ -8,7 +8,7 @@
 --   fraction                         the time and the fraction of the latest score, for another call in the same ms
 --
 -- Within a priority, the group with the lowest score is served next, whatever its task name is. A group that joins or has
--- started a task moves to the back: its score becomes the current time, or a later one if its rate or a hold requires that. The
+-- started a task moves to the back: its score becomes the current time, or a later one if its rate or a cooldown requires that. The
 -- fraction of a score orders the groups within one ms. A group without a free permit leaves the rotation, and returns when one
 -- of its tasks ends.
 --
@@ -21,7 +21,7 @@
 -- State of a call: `q.fraction`, the last fraction that it has used.
 
 local config = require('limits/config')
-local holds = require('limits/holds')
+local cooldowns = require('limits/cooldowns')
 local overrides = require('limits/overrides')
 local parked = require('limits/parked')
 local permits = require('limits/permits')
@@ -44,12 +44,12 @@ local function open_turn_key(q, rotation, worker) return q.root .. 'open_turn:' 
 -- Returns the bound of the scores that permit a start now.
 local function until_now(q) return '(' .. queue.digits(q.now + 1) end
 
--- Returns from when the rate and the hold of a group permit a start; nil if it is paused. `held_until`: the end of its hold.
-function round_robin.start_time(q, name, group, held_until)
+-- Returns from when the rate and the cooldown of a group permit a start; nil if it is paused. `cooldown_until`: the end of its cooldown.
+function round_robin.start_time(q, name, group, cooldown_until)
   local concurrency, limit = overrides.limits_of(q, name, group)
   if concurrency == 0 then return nil end
-  if not limit then return held_until end
-  return math.max(held_until, math.ceil(rate.next_start(q, config.lanes(q, name, group), limit)))
+  if not limit then return cooldown_until end
+  return math.max(cooldown_until, math.ceil(rate.next_start(q, config.lanes(q, name, group), limit)))
 end
 
 -- Returns the number of free permits of a group.
@@ -76,15 +76,15 @@ end
 local function move_to_back(q, name, rotation, groups, condition, fractions)
   if not groups[1] then return end
   local before = not fractions and reserve_fractions(q, #groups)
-  local has_holds = holds.has_groups(q, name)
-  local may_wait = has_holds or config.rules(q, name).group_rate or config.read(q).has_overrides
+  local has_cooldowns = cooldowns.has_groups(q, name)
+  local may_wait = has_cooldowns or config.rules(q, name).group_rate or config.read(q).has_overrides
 
   local scores = {}
   for i, group in ipairs(groups) do
     local time = 0
     if may_wait then
-      local held_until = has_holds and holds.restart_group(q, name, group) or 0
-      time = round_robin.start_time(q, name, group, held_until)
+      local cooldown_until = has_cooldowns and cooldowns.restart_group(q, name, group) or 0
+      time = round_robin.start_time(q, name, group, cooldown_until)
     end
     if time then
       local fraction = fractions and fractions[i] or before + i * FRACTION_GAP
@@ -243,7 +243,7 @@ local function take(q, turn, count)
     count = math.min(count, turn.permits, by_rate)
   end
   -- The group may have joined the rotation before the store knew that its task has another name.
-  if q.config.counted_as and holds.group_until(q, turn.name, turn.group) > q.now then
+  if q.config.counted_as and cooldowns.group_until(q, turn.name, turn.group) > q.now then
     count = 0
     turn.moves = true
   end
@@ -347,7 +347,7 @@ function round_robin.rejoin(q, name, groups)
   move_queued(q, name, groups, 'NX')
 end
 
--- Computes the scores of a group again, because its TAT, its hold or its override has changed.
+-- Computes the scores of a group again, because its TAT, its cooldown or its override has changed.
 function round_robin.rescore(q, name, group)
   move_queued(q, name, { group }, 'CH')
 end
@@ -380,14 +380,14 @@ function round_robin.continue_rescoring(q)
   config.write(q)
 end
 
--- Forgets the priorities at which a name has no parked groups. A name with held groups must stay known.
+-- Forgets the priorities at which a name has no parked groups. A name with groups in a cooldown must stay known.
 function round_robin.remove_unused(q, name)
   local rules = config.rules(q, name)
   local used = ''
   for _, rotation in ipairs(rules.rotations) do
     if redis.call('EXISTS', sizes_key(q, rotation)) == 1 then used = used .. string.sub(rotation, -1) end
   end
-  if used ~= rules.priorities and not holds.has_groups(q, name) then config.set_priorities(q, name, used) end
+  if used ~= rules.priorities and not cooldowns.has_groups(q, name) then config.set_priorities(q, name, used) end
 end
 
 -- Returns the stored number of groups with parked tasks, summed over the priorities.

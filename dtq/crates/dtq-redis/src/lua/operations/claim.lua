@@ -36,7 +36,7 @@
 
 local attempt = require('attempt')
 local backlog = require('backlog')
-local clock_steps = require('clock_steps')
+local clock_changes = require('clock_changes')
 local config = require('limits/config')
 local consumer_groups = require('consumer_groups')
 local delivery = require('delivery')
@@ -138,7 +138,7 @@ end
 -- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
 local function promote_and_reclaim(q, claim, state)
   local is_sweep = q.now <= claim.reclaims_until and (claim.forces_sweep or q.now >= state.sweep)
-  if clock_steps.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
+  if clock_changes.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
   if state.has_limits then limits.catch_up(q) end
   if is_sweep then consumer_groups.check(q, state.priorities) end
   if config.read(q).rebuilding then consumer_groups.rebuild(q, delivery.page_size(claim)) end
@@ -150,7 +150,7 @@ local function promote_and_reclaim(q, claim, state)
     backlog.promote_due(q, function(task) promote(q, task) end, {
       schedule = function(name) schedules.claim(q, name, claim.schedules) end,
       limit = function(name) limits.name_due(q, name) end,
-      unblock = function(id) order.release(q, id) end,
+      hold_end = function(id) order.release(q, id) end,
     })
   end
 

@@ -3,8 +3,8 @@
 -- Reply    the fields of `QueueLimits`. Limits have the form of ../limits/config.lua.
 
 local config = require('limits/config')
+local cooldowns = require('limits/cooldowns')
 local eligible = require('limits/eligible')
-local holds = require('limits/holds')
 local order = require('order')
 local overrides = require('limits/overrides')
 local permits = require('limits/permits')
@@ -16,8 +16,8 @@ local function largest_groups(q, name, count)
   local list = {}
   for group in pairs(round_robin.largest(q, name, count)) do
     local queued = round_robin.size(q, name, group)
-    local held = holds.group_until(q, name, group)
-    list[#list + 1] = { group = group, queued = queued, rate_limited_until = held > q.now and held or nil }
+    local cooldown_until = cooldowns.group_until(q, name, group)
+    list[#list + 1] = { group = group, queued = queued, rate_limited_until = cooldown_until > q.now and cooldown_until or nil }
   end
   return list
 end
@@ -36,7 +36,7 @@ local function of_task(q, name, groups)
   local function own(field) return (config.read(q)[field] or {})[name] end
   return {
     task = name, declared_concurrency = own('declared'), concurrency_override = own('set'),
-    declared_rate = own('declared_rate'), rate_override = own('set_rate'), rate_limited_until = own('held'),
+    declared_rate = own('declared_rate'), rate_override = own('set_rate'), rate_limited_until = own('cooldown_until'),
     groups = own('groups') or (own('priorities') and { 0, 0, 0, 0 }),
     running = permits.count(q, config.counted_lane(q, name)), throttled = eligible.throttled(q, name),
     queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name, groups),
@@ -44,12 +44,12 @@ local function of_task(q, name, groups)
 end
 
 return protocol.operation(function(q, request)
-  holds.drop_ended(q)
+  cooldowns.drop_ended(q)
   local all = config.read(q)
   local reply = { paused = all.paused, max_depth = all.depth, concurrency = all.concurrency, rate = all.rate, tasks = {} }
   reply.declared = all.queue_declared
   reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')
-  reply.held_group_count, reply.held_groups = order.blocked_groups(q, request.groups)
+  reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
   reply.paused_group_count = 0
   reply.overridden_group_count = 0
   if all.has_overrides then

@@ -32,7 +32,7 @@ local function for_tasks(q, skipped)
   local config_text, streams, next_due, sweep, clock =
     unpack(redis.call('MGET', root .. 'limits', root .. 'priorities', root .. 'next', root .. 'sweep', root .. 'clock'))
   if config.load(q, config_text).paused then return due.NEVER end
-  if clock and tonumber(clock) > q.now then return q.now end -- See clock_steps.lua.
+  if clock and tonumber(clock) > q.now then return q.now end -- See clock_changes.lua.
 
   next_due = tonumber(next_due or due.NEVER)
   if not streams or not has_entries(q, streams) then return next_due end

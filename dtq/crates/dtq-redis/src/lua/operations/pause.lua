@@ -1,9 +1,9 @@
--- pause.lua: pauses or resumes a queue or a group. It then accepts tasks, and delivers none. A resume also releases its holds.
+-- pause.lua: pauses or resumes a queue or a group. It then accepts tasks, and delivers none. A resume also ends its cooldowns.
 -- Request  pause (false to resume), group (unless it is for the queue), audit
 -- Reply    has_changed
 
 local config = require('limits/config')
-local holds = require('limits/holds')
+local cooldowns = require('limits/cooldowns')
 local limit_changes = require('limit_changes')
 local limits = require('limits')
 local protocol = require('protocol')
@@ -20,9 +20,9 @@ end
 
 local function resume_queue(q)
   local all = config.read(q)
-  if not all.paused and not holds.any(q) then return false end
+  if not all.paused and not cooldowns.any(q) then return false end
   all.paused = nil
-  limits.release_holds(q)
+  limits.end_cooldowns(q)
   config.write(q)
   limits.catch_up(q)
   queue.notify(q)

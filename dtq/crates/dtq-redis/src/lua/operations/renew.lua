@@ -1,6 +1,6 @@
 -- renew.lua: renews leases.
 -- Request  consumer (see ../leases.lua), attempts: each with its lease
--- Reply    attempts: each with is_held, and with cancel, the reason of a cancellation request
+-- Reply    attempts: each with is_owned, and with cancel, the reason of a cancellation request
 
 local leases = require('leases')
 local protocol = require('protocol')
@@ -39,7 +39,7 @@ return protocol.operation(function(q, request)
     local lease = request.attempts[i].lease
     local stream, id = ready.locate(q, lease.entry)
     if renewed[stream .. id] then
-      replies[i] = { is_held = true, cancel = tasks.record_start(q, lease.id, lease.entry, text, lease.started) }
+      replies[i] = { is_owned = true, cancel = tasks.record_start(q, lease.id, lease.entry, text, lease.started) }
     else
       replies[i] = {}
     end

@@ -2,7 +2,7 @@
 
 mod fetch;
 mod group;
-mod parked;
+mod postponed;
 mod unfinished;
 
 use std::collections::HashMap;
@@ -18,7 +18,7 @@ use dtq_core::store::{BATCH, Result};
 use dtq_core::types::{Incoming, SubscriberDef, SubscriptionForm, WorkerId, header};
 use tokio::runtime::Handle;
 
-use self::parked::Parked;
+use self::postponed::Postponed;
 use super::commands::{Command, Fence};
 use super::message_format::{Headers, again, released};
 use super::reader::Reader;
@@ -48,7 +48,7 @@ struct StreamState {
     /// The key of the delayed copies.
     delayed: String,
     unsettled: Unsettled,
-    parked: Parked,
+    postponed: Postponed,
     /// Settlements that the server has applied in part, with the number of applied commands, by entry id.
     partly_applied: Mutex<HashMap<String, (Disposition, usize)>>,
     reader: tokio::sync::Mutex<Reader>,
@@ -74,7 +74,7 @@ impl StreamConsumer {
             consumer: message_keys::consumer(worker),
             delayed: message_keys::delayed_of_group(def.source, def.group),
             unsettled: Unsettled::default(),
-            parked: Parked::default(),
+            postponed: Postponed::default(),
             partly_applied: Mutex::default(),
             reader: Default::default(),
             origin: Mutex::default(),
@@ -199,7 +199,7 @@ impl Consumer for StreamConsumer {
         {
             // The entry would be claimed after `idle`, which is too early. So it is renewed until only `idle` is left
             // of the delay.
-            self.shared.parked.park(id, Instant::now() + (*delay - idle).min(MAX_DELAY));
+            self.shared.postponed.insert(id, Instant::now() + (*delay - idle).min(MAX_DELAY));
         } else {
             self.shared.unsettled.remove(id.as_bytes());
         }
@@ -212,9 +212,9 @@ impl Consumer for StreamConsumer {
     }
 
     async fn renew(&self) -> Result<Vec<String>> {
-        let StreamState { def, consumer, unsettled, parked, .. } = &*self.shared;
+        let StreamState { def, consumer, unsettled, postponed, .. } = &*self.shared;
         // Entries whose time is over are renewed once more, so that they are not claimed before their delay ends.
-        let due_entries = parked.due(Instant::now());
+        let due_entries = postponed.due(Instant::now());
         let ids = unsettled.all();
         let mut lost = Vec::new();
         let script = &SCRIPTS.renew;
@@ -228,9 +228,9 @@ impl Consumer for StreamConsumer {
             lost.extend(reply::list(answer).unwrap_or_default().into_iter().filter_map(reply::text));
         }
 
-        // After an error above, these stay parked, so that the next renewal releases them.
+        // After an error above, these stay postponed, so that the next renewal releases them.
         for id in &due_entries {
-            parked.unpark(id);
+            postponed.remove(id);
             unsettled.remove(id.as_bytes());
         }
         // Entries that were settled in the meantime are not pending either, and are not reported as lost.

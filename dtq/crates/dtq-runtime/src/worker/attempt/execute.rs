@@ -32,9 +32,11 @@ use super::batches::{Batches, Member};
 use super::blocking::Handler;
 use super::settle::Finished;
 use super::{policy, run_handler};
-use crate::context::Context;
 use crate::context::completion::Completion;
 use crate::context::progress::Reporting;
+#[cfg(feature = "task-log")]
+use crate::context::task_log::AttemptLogs;
+use crate::context::{Context, current};
 use crate::environment::traces;
 use crate::handler::{ExecutionCall, panics};
 use crate::registry::Registration;
@@ -340,8 +342,13 @@ impl Executor {
 
         let lease = &delivery.lease;
         let span = begin_span(registration.def.name, delivery);
+        #[cfg(feature = "task-log")]
+        let logs = {
+            let context_of = |member: &Member| self.context(&member.delivery, registration, token.clone(), None);
+            AttemptLogs::attach(&span, std::iter::once(ctx.clone()).chain(others.iter().map(context_of)))
+        };
 
-        let handler = || worker.registry.run(registration, call).instrument(span.clone());
+        let handler = || current::scope(ctx.clone(), worker.registry.run(registration, call).instrument(span.clone()));
         let began = Instant::now();
         let identity = Handler {
             function: registration.def.name,
@@ -399,6 +406,10 @@ impl Executor {
         }
         // The store rejects reports of a settled attempt.
         ctx.reports_written().await;
+        #[cfg(feature = "task-log")]
+        if let Some(logs) = logs {
+            logs.written().await;
+        }
         ended
     }
 

@@ -6,7 +6,7 @@ pub(crate) mod leases;
 pub(crate) mod manifest;
 pub(crate) mod postponements;
 pub(crate) mod slots;
-mod unknown_tasks;
+pub(crate) mod unknown_tasks;
 
 use std::io;
 use std::sync::atomic::AtomicBool;

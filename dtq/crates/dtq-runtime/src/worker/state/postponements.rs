@@ -66,6 +66,9 @@ impl WorkerState {
     }
 
     /// Each offer counts as a start. So the workers space their offers to use at most half of a rate, and other tasks still run.
+    ///
+    /// The store cannot give the start back instead. A function may find that a key is missing after it has called the limited
+    /// service, and a start that is returned after the next one has begun would permit two at once.
     async fn delay_for_rates(&self, task: &Record) -> Result<Duration> {
         let rates = self.rates_of(task).await?;
         if rates.is_empty() {
@@ -131,6 +134,7 @@ fn the_wait_begins_again_after_another_failure_or_a_requeue() {
             ended_at: at(time),
             worker: None,
             failure,
+            superseded_by: None,
             _non_exhaustive: NonExhaustive,
         }
     });

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dtq_core::internal::lock;
 use dtq_core::store::{BATCH, Result, Store, Transition};
-use dtq_core::types::{Delivery, ErrorKind, Failure, QueueName, Status, TaskId, WorkerInfo};
+use dtq_core::types::{Delivery, ErrorKind, Failure, QueueName, Status, TaskSummary, WorkerInfo};
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -53,8 +53,6 @@ struct Seen {
     last: Instant,
     queue: QueueName,
     is_skipped: bool,
-    /// The name that this worker knows the task by, once it has found a rollback.
-    alias: Option<String>,
 }
 
 impl UnknownTasks {
@@ -76,24 +74,21 @@ impl UnknownTasks {
 
     /// Returns how to settle a task that this worker has no function for.
     pub(crate) async fn transition(&self, store: &dyn Store, registry: &Registry, delivery: &Delivery) -> Transition {
-        let queue = delivery.lease.task_id.queue();
-        // If the store does not reply, `watch_renamed` checks again.
-        let alias = self.alias_of_task(store, registry, &delivery.lease.task_id).await.unwrap_or_default();
-        if let Some(alias) = alias
-            && !is_known(store, queue, &delivery.task).await.unwrap_or(true)
-        {
-            tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, alias, meta = delivery.metadata.log_field(),
-                "unknown task renamed to an alias that this worker knows");
-            return Transition::Rename(alias);
-        }
-
-        let waited = delivery.claimed_at.since(delivery.ready_at);
+        let id = &delivery.lease.task_id;
+        let mut versions = OtherVersions::new(store, registry);
         // If the store does not reply, assume that a worker has the function, and check again later.
-        if waited >= self.timeout
-            && self.may_give_up(&delivery.task)
-            && !is_known(store, queue, &delivery.task).await.unwrap_or(true)
-        {
-            return Transition::Failed { failure: self.failure(&delivery.task) };
+        if !versions.any_knows(id.queue(), &delivery.task).await.unwrap_or(true) {
+            if let Ok(Some(task)) = store.get(id).await
+                && let Ok(Some(alias)) = versions.name_after_rollback(&TaskSummary::from(&task)).await
+            {
+                tracing::info!(%id, task = %delivery.task, alias, meta = delivery.metadata.log_field(),
+                    "unknown task renamed to an alias that this worker knows");
+                return Transition::Rename(alias);
+            }
+            let waited = delivery.claimed_at.since(delivery.ready_at);
+            if waited >= self.timeout && self.may_give_up(&delivery.task) {
+                return Transition::Failed { failure: self.failure(&delivery.task) };
+            }
         }
         if self.skip(delivery) { Transition::Release } else { Transition::Snooze { delay: SNOOZE_DELAY } }
     }
@@ -109,32 +104,30 @@ impl UnknownTasks {
     }
 
     async fn stop_skipping_renamed(&self, client: &Client, registry: &Registry) -> Result<()> {
-        let mut names = lock(&self.names).clone();
-        if names.is_empty() {
-            return Ok(());
-        }
-        let workers = client.store().fleet().await?.workers;
-        names.retain(|name, seen| seen.is_skipped && !any_knows(&workers, &seen.queue, name));
-        for (name, Seen { queue, .. }) in &names {
-            let aliases = aliases_of_name(client, queue, name).await?;
-            if let Some(alias) = aliases.into_iter().find(|alias| registry.get(alias).is_some())
-                && let Some(seen) = lock(&self.names).get_mut(name)
-            {
-                seen.is_skipped = false;
-                seen.alias = Some(alias);
+        let names = lock(&self.names).clone();
+        let mut versions = OtherVersions::new(client.store().as_ref(), registry);
+        for (name, seen) in &names {
+            if !seen.is_skipped || versions.any_knows(&seen.queue, name).await? {
+                continue;
+            }
+            let aliases = aliases_of_name(client, &seen.queue, name).await?;
+            if aliases.iter().any(|alias| registry.get(alias).is_some()) {
+                self.stop_skipping(name);
             }
         }
         Ok(())
     }
 
-    async fn alias_of_task(&self, store: &dyn Store, registry: &Registry, id: &TaskId) -> Result<Option<String>> {
-        let Some(task) = store.get(id).await? else { return Ok(None) };
-        let stored = Definition::stored_if_readable(store, &task.task).await?;
-        let has_key = task.idempotency_key.is_some() || task.unique_key.is_some();
-        if stored.is_none() && !has_key && task.aliases.is_empty() {
-            return Ok(lock(&self.names).get(&task.task).and_then(|seen| seen.alias.clone()));
+    /// Lets claims deliver the tasks of this name again.
+    pub(crate) fn stop_skipping(&self, name: &str) {
+        if let Some(seen) = lock(&self.names).get_mut(name) {
+            seen.is_skipped = false;
         }
-        Ok(registry.known_alias(&task, stored.as_ref()))
+    }
+
+    /// Returns true if the program declares a task without implementing it. Such a task is never claimed.
+    pub(crate) fn is_unimplemented(&self, name: &str) -> bool {
+        self.unimplemented.iter().any(|other| other == name)
     }
 
     /// Returns false for a while after the first claim of the name: after a deployment, workers that have the
@@ -159,13 +152,7 @@ impl UnknownTasks {
             "unknown task returned to its queue");
         names.insert(
             delivery.task.clone(),
-            Seen {
-                first: now,
-                last: now,
-                queue: delivery.lease.task_id.queue().clone(),
-                is_skipped: true,
-                alias: None,
-            },
+            Seen { first: now, last: now, queue: delivery.lease.task_id.queue().clone(), is_skipped: true },
         );
         true
     }
@@ -181,23 +168,46 @@ impl UnknownTasks {
     }
 }
 
-async fn is_known(store: &dyn Store, queue: &QueueName, name: &str) -> Result<bool> {
-    Ok(any_knows(&store.fleet().await?.workers, queue, name))
+/// What the store knows about other versions of the program. Each part is read once, when it is first needed.
+pub(crate) struct OtherVersions<'a> {
+    store: &'a dyn Store,
+    registry: &'a Registry,
+    workers: Option<Vec<WorkerInfo>>,
+    definitions: HashMap<String, Option<Definition>>,
 }
 
-/// Returns true if a worker of the queue may have the function of a task.
-fn any_knows(workers: &[WorkerInfo], queue: &QueueName, name: &str) -> bool {
-    workers.iter().any(|worker| worker.queues.contains(queue) && worker.may_have_task(name))
+impl<'a> OtherVersions<'a> {
+    pub(crate) fn new(store: &'a dyn Store, registry: &'a Registry) -> Self {
+        Self { store, registry, workers: None, definitions: HashMap::new() }
+    }
+
+    /// Returns true if a live worker of the queue may have the function of a task.
+    async fn any_knows(&mut self, queue: &QueueName, name: &str) -> Result<bool> {
+        if self.workers.is_none() {
+            self.workers = Some(self.store.fleet().await?.workers);
+        }
+        Ok(self.workers.iter().flatten().any(|worker| worker.queues.contains(queue) && worker.may_have_task(name)))
+    }
+
+    /// Returns the name that this worker gives an unknown task when it claims it, if any.
+    pub(crate) async fn name_after_rollback(&mut self, task: &TaskSummary) -> Result<Option<String>> {
+        let name = &task.task;
+        if self.any_knows(task.id.queue(), name).await? {
+            return Ok(None);
+        }
+        if task.aliases.is_empty() && !self.definitions.contains_key(name) {
+            let stored = Definition::stored_if_readable(self.store, name).await?;
+            self.definitions.insert(name.clone(), stored);
+        }
+        Ok(self.registry.known_alias(task, self.definitions.get(name).and_then(Option::as_ref)))
+    }
 }
 
-/// Returns the aliases that a worker has declared for a name. If none has run yet, only the tasks with a key have them.
+/// Returns the aliases that a worker has declared for a name. Only if none has run yet does it search the queue for them.
 async fn aliases_of_name(client: &Client, queue: &QueueName, name: &str) -> Result<Vec<String>> {
     if let Some(stored) = Definition::stored_if_readable(client.store().as_ref(), name).await? {
         return Ok(stored.aliases);
     }
     let ready = client.queue(queue).tasks().task(name).status(Status::Queued).page(None, BATCH).await?.tasks;
-    let Some(with_key) = ready.iter().find(|task| task.idempotency_key.is_some() || task.unique_key.is_some()) else {
-        return Ok(Vec::new());
-    };
-    Ok(client.get(&with_key.id).await?.map(|task| task.aliases).unwrap_or_default())
+    Ok(ready.into_iter().flat_map(|task| task.aliases).collect())
 }

@@ -78,7 +78,7 @@ fn task_limit(text: &str) -> Result<(String, Option<Limit>), String> {
     Ok((name.to_owned(), change(bound)?))
 }
 
-/// Parses a rate and its task name, which is empty for that of the queue.
+/// Parses a rate and its task name. The name is empty for the rate of the whole queue.
 fn task_rate(text: &str) -> Result<(String, Option<Limit<Rate>>), String> {
     let (name, rate) = text.split_once('=').unwrap_or(("", text));
     let rate = match rate {
@@ -198,14 +198,14 @@ fn show_tasks_of_group(session: &mut Session, own: &GroupOverride, limits: &Queu
         let declared = task.groups.unwrap_or_default();
         let effective = own.limits_of(&task.task, declared);
         let listed = task.busiest_groups.iter().find(|listed| listed.group == own.group);
-        let held_until = listed.and_then(|listed| listed.rate_limited_until).max(task.rate_limited_until);
+        let cooldown_until = listed.and_then(|listed| listed.rate_limited_until).max(task.rate_limited_until);
         table.row([
             (&task.task).into(),
             or_no_limit(effective.concurrency).into(),
             or_no_limit(declared.concurrency).into(),
             or_no_limit(effective.rate).into(),
             or_no_limit(declared.rate).into(),
-            held_until.filter(|until| *until > now).map(|until| span(until.since(now))).unwrap_or_default().into(),
+            cooldown_until.filter(|until| *until > now).map(|until| span(until.since(now))).unwrap_or_default().into(),
         ]);
         notes.extend(lower_limits(limits, task, effective));
     }
@@ -221,10 +221,14 @@ fn lower_limits(queue: &QueueLimits, task: &TaskLimit, group: GroupLimits) -> Ve
     let scopes = [("queue", queue.concurrency, queue.rate), ("task", task.concurrency().bound(), task.rate().bound())];
     let mut notes = Vec::new();
     for (scope, concurrency, rate) in scopes {
-        if let Some(max) = concurrency.filter(|max| group.concurrency.is_none_or(|own| *max < own)) {
+        if let Some(max) = concurrency
+            && group.concurrency.is_none_or(|own| max < own)
+        {
             notes.push(format!("{name}: the {scope}'s lower concurrency limit of {max} also applies"));
         }
-        if let Some(rate) = rate.filter(|_| starts_per_second(rate) < starts_per_second(group.rate)) {
+        if let Some(rate) = rate
+            && starts_per_second(Some(rate)) < starts_per_second(group.rate)
+        {
             notes.push(format!("{name}: the {scope}'s lower rate limit of {rate} also applies"));
         }
     }
@@ -250,7 +254,7 @@ fn show_task_limits(session: &mut Session, queue: &QueueName, limits: &QueueLimi
         table.row([
             (&task.task).into(),
             // The store counts the running tasks of a name only for its own concurrency limit.
-            task.concurrency().bound().map(|_| task.running.to_string()).unwrap_or_default().into(),
+            if task.concurrency().bound().is_some() { task.running.into() } else { "".into() },
             task.concurrency().into(),
             task.declared_concurrency.map(|bound| bound.to_string()).unwrap_or_default().into(),
             task.concurrency_override.map(|bound| bound.to_string()).unwrap_or_default().into(),
@@ -302,9 +306,9 @@ fn show_held_groups(session: &mut Session, limits: &QueueLimits, now: Timestamp)
 /// Prints the groups of a task with the most queued tasks.
 fn show_groups(session: &mut Session, task: &TaskLimit, now: Timestamp) -> CliResult {
     let mut table = Table::new(&[name_column("group"), number_column("queued"), name_column("rate limited for")]);
-    for QueuedGroup { group, queued, rate_limited_until: held_until, .. } in &task.busiest_groups {
-        let held = held_until.map(|until| span(until.since(now))).unwrap_or_default();
-        table.row([group_name(group).into(), (*queued).into(), held.into()]);
+    for QueuedGroup { group, queued, rate_limited_until: cooldown_until, .. } in &task.busiest_groups {
+        let cooldown = cooldown_until.map(|until| span(until.since(now))).unwrap_or_default();
+        table.row([group_name(group).into(), (*queued).into(), cooldown.into()]);
     }
     let groups = count(task.queued_groups, "group");
     session.out.write(&format!("\n{} has {groups} with queued tasks\n", escape(&task.task)))?;

@@ -4,6 +4,7 @@ use clap::Args;
 use dtq_core::types::QueueName;
 
 use super::overrides::warn_about_group;
+use crate::cli::commands::PauseAction;
 use crate::cli::error::CliResult;
 use crate::cli::output::note;
 use crate::cli::session::Session;
@@ -33,48 +34,49 @@ pub(in crate::cli) struct Pause {
 
 impl Pause {
     /// Pauses or resumes the queues.
-    pub(super) async fn run(&self, session: &mut Session, pause: bool) -> CliResult {
+    pub(super) async fn run(&self, session: &mut Session, action: PauseAction) -> CliResult {
         session.warn_about_queues(&self.queues).await?;
         for name in &self.queues {
             match &self.group {
-                Some(group) => self.on_group(session, name, group, pause).await?,
-                None => self.on_queue(session, name, pause).await?,
+                Some(group) => self.on_group(session, name, group, action).await?,
+                None => self.on_queue(session, name, action).await?,
             }
         }
         Ok(())
     }
 
-    async fn on_queue(&self, session: &mut Session, name: &QueueName, pause: bool) -> CliResult {
+    async fn on_queue(&self, session: &mut Session, name: &QueueName, action: PauseAction) -> CliResult {
         let queue = session.client_with_actor().queue(name);
-        let changed = if pause { queue.pause(&*self.reason).await? } else { queue.resume(&*self.reason).await? };
+        let paused = action == PauseAction::Pause;
+        let changed = if paused { queue.pause(&*self.reason).await? } else { queue.resume(&*self.reason).await? };
         if self.json {
-            session.out.json(&PauseOutcomeView { queue: name.clone(), paused: pause, changed })?;
+            session.out.json(&PauseOutcomeView { queue: name.clone(), paused, changed })?;
         } else {
-            session.out.line(&format!("{name}: {}", outcome(pause, changed)))?;
+            session.out.line(&format!("{name}: {}", outcome(action, changed)))?;
         }
 
-        if !pause && let Some(groups) = super::paused_groups(session, name, &queue.limits().await?) {
+        if !paused && let Some(groups) = super::paused_groups(session, name, &queue.limits().await?) {
             note(&format!("{name}: this ends the wait of groups after a 429 response, but not their pause: {groups}"));
         }
         Ok(())
     }
 
-    async fn on_group(&self, session: &mut Session, name: &QueueName, group: &str, pause: bool) -> CliResult {
+    async fn on_group(&self, session: &mut Session, name: &QueueName, group: &str, action: PauseAction) -> CliResult {
         let queue = session.client_with_actor().queue(name);
         let handle = queue.group(group);
-        let changed = if pause { handle.pause(&*self.reason).await? } else { handle.resume(&*self.reason).await? };
+        let paused = action == PauseAction::Pause;
+        let changed = if paused { handle.pause(&*self.reason).await? } else { handle.resume(&*self.reason).await? };
         let limits = queue.limits().await?;
         let queued = queued_in(&limits, group);
         if self.json {
-            let view =
-                GroupPauseOutcomeView { queue: name.clone(), group: group.to_owned(), paused: pause, changed, queued };
+            let view = GroupPauseOutcomeView { queue: name.clone(), group: group.to_owned(), paused, changed, queued };
             session.out.json(&view)?;
         } else {
             let tasks = queued.map(|queued| format!(" ({})", count(queued, "queued task"))).unwrap_or_default();
-            session.out.line(&format!("{name}, group {group:?}{tasks}: {}", outcome(pause, changed)))?;
+            session.out.line(&format!("{name}, group {group:?}{tasks}: {}", outcome(action, changed)))?;
         }
 
-        if pause {
+        if paused {
             warn_about_group(name, group, queued);
         } else if limits.paused.is_some() {
             note(&format!("the whole queue is still paused; run `{} queue resume {name}`", session.program));
@@ -83,11 +85,11 @@ impl Pause {
     }
 }
 
-fn outcome(pause: bool, changed: bool) -> &'static str {
-    match (pause, changed) {
-        (true, true) => "paused: running tasks will finish, but no new tasks will start",
-        (true, false) => "nothing to do: it is already paused",
-        (false, true) => "resumed",
-        (false, false) => "nothing to do: it is not paused",
+fn outcome(action: PauseAction, changed: bool) -> &'static str {
+    match action {
+        PauseAction::Pause if changed => "paused: running tasks will finish, but no new tasks will start",
+        PauseAction::Pause => "nothing to do: it is already paused",
+        PauseAction::Resume if changed => "resumed",
+        PauseAction::Resume => "nothing to do: it is not paused",
     }
 }

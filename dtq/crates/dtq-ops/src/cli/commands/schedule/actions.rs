@@ -5,6 +5,7 @@ use dtq_core::types::ScheduleId;
 use dtq_runtime::client::Schedules;
 
 use super::{not_found, print_json, to_cli_error};
+use crate::cli::commands::PauseAction;
 use crate::cli::confirm::Confirmation;
 use crate::cli::error::CliResult;
 use crate::cli::session::Session;
@@ -48,7 +49,8 @@ impl Selection {
     }
 
     /// Pauses or resumes the schedules.
-    pub(super) async fn set_paused(&self, session: &mut Session, pause: bool) -> CliResult {
+    pub(super) async fn set_paused(&self, session: &mut Session, action: PauseAction) -> CliResult {
+        let pause = action == PauseAction::Pause;
         for id in &self.ids {
             let schedules = self.schedules(session);
             let result = if pause { schedules.pause(id).await } else { schedules.resume(id).await };

@@ -18,7 +18,7 @@ use crate::text::times::absolute;
 
 /// The schedule to add or to change.
 #[derive(Debug, Clone, Args)]
-#[command(group = ArgGroup::new("timetable").args(["cron", "every"]).required(true))]
+#[command(group = ArgGroup::new("timing").args(["cron", "every"]).required(true))]
 pub(in crate::cli) struct ScheduleArgs {
     /// The schedule's name, which must be unique in its queue
     #[arg(value_name = "NAME")]
@@ -74,6 +74,12 @@ enum OverlapArg {
     Skip,
 }
 
+/// Whether the schedule is new or replaces an existing one.
+pub(super) enum Mode {
+    Add,
+    Change,
+}
+
 impl ScheduleArgs {
     /// Returns the name of the schedule's task.
     pub(super) fn task(&self) -> &str {
@@ -81,20 +87,24 @@ impl ScheduleArgs {
     }
 
     /// Adds or changes the schedule, and prints its next run.
-    pub(super) async fn run(&self, session: &mut Session, change: bool) -> CliResult {
-        let recurrence = match (&self.cron, self.every) {
-            (Some(expression), _) => Recurrence::cron(expression, &self.tz),
-            (None, every) => Recurrence::every(every.unwrap_or_default()),
+    pub(super) async fn run(&self, session: &mut Session, mode: Mode) -> CliResult {
+        let recurrence = match &self.cron {
+            Some(expression) => Recurrence::cron(expression, &self.tz),
+            // clap requires either `--cron` or `--every`.
+            None => Recurrence::every(self.every.unwrap_or_default()),
         };
         let recurrence = recurrence.map_err(CliError::usage)?;
-        let words = recurrence.to_string();
+        let description = recurrence.to_string();
         let next = recurrence.next_after(session.now().await?);
         let task = self.call.task(session, &self.options.0, Definition::resolve_scheduled).await?;
         let schedule = NewSchedule::from_task(&self.name, recurrence, task).map_err(CliError::usage)?;
         let schedule = schedule.missed(self.missed()).overlap(self.overlap());
         let id = schedule.id().clone();
         let schedules = session.client_with_actor().schedules().reason(&*self.reason);
-        let result = if change { schedules.change(schedule).await } else { schedules.add(schedule).await.map(drop) };
+        let result = match mode {
+            Mode::Add => schedules.add(schedule).await.map(drop),
+            Mode::Change => schedules.change(schedule).await,
+        };
         if let Err(error) = result {
             return Err(to_cli_error(session, error).await);
         }
@@ -102,7 +112,7 @@ impl ScheduleArgs {
             return print_json(session, &id).await;
         }
         let next = next.map(|at| format!("; next run at {}", absolute(at))).unwrap_or_default();
-        session.out.line(&format!("{id}: {words}{next}"))
+        session.out.line(&format!("{id}: {description}{next}"))
     }
 
     fn missed(&self) -> MissedRunPolicy {

@@ -49,11 +49,14 @@ fn table(schedules: &[ScheduleInfo], now: Timestamp) -> Table {
     for info in schedules {
         let schedule = &info.schedule;
         let spec = &info.schedule.spec;
-        let next = match info.next {
-            _ if schedule.paused => Cell::styled("paused", Style::Warning),
-            _ if !schedule.declared => Cell::styled("not declared", Style::Warning),
-            Some(next) => instant(next, now).into(),
-            None => "never".into(),
+        let next = if schedule.paused {
+            Cell::styled("paused", Style::Warning)
+        } else if !schedule.declared {
+            Cell::styled("not declared", Style::Warning)
+        } else if let Some(next) = info.next {
+            instant(next, now).into()
+        } else {
+            "never".into()
         };
         table.row([
             (&spec.id).into(),

@@ -8,6 +8,7 @@ use clap::Subcommand;
 use dtq_core::types::ScheduleId;
 use dtq_runtime::client::ScheduleError;
 
+use crate::cli::commands::PauseAction;
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::session::{Session, unknown};
 use crate::views::ScheduleView;
@@ -44,10 +45,10 @@ impl ScheduleCommand {
         match self {
             Self::List(command) => command.run(session).await,
             Self::Run(command) => command.run_now(session).await,
-            Self::Pause(command) => command.set_paused(session, true).await,
-            Self::Resume(command) => command.set_paused(session, false).await,
-            Self::Add(command) => command.run(session, false).await,
-            Self::Change(command) => command.run(session, true).await,
+            Self::Pause(command) => command.set_paused(session, PauseAction::Pause).await,
+            Self::Resume(command) => command.set_paused(session, PauseAction::Resume).await,
+            Self::Add(command) => command.run(session, add::Mode::Add).await,
+            Self::Change(command) => command.run(session, add::Mode::Change).await,
             Self::Remove(command) => command.run(session).await,
         }
     }

@@ -68,10 +68,10 @@ document.addEventListener("pointermove", event => {
   const chart = event.target.closest?.("td.chart")?.querySelector(".bars");
   if (!chart) return cursor.remove();
   const table = chart.closest("table"), from = table.getBoundingClientRect(), box = chart.getBoundingClientRect();
-  const [start, step, bars] = ["start", "step", "bars"].map(name => Number(table.dataset[name]));
+  const [start, interval, bars] = ["start", "interval", "bars"].map(name => Number(table.dataset[name]));
   const bar = Math.max(0, Math.min(bars - 1, Math.floor((event.clientX - box.left) / box.width * bars)));
-  const [, day, month, , time] = new Date(start + bar * step).toUTCString().split(" ");
-  const parts = [(step * bars > 86400000 ? `${day} ${month} ` : "") + time.slice(0, 5)];
+  const [, day, month, , time] = new Date(start + bar * interval).toUTCString().split(" ");
+  const parts = [(interval * bars > 86400000 ? `${day} ${month} ` : "") + time.slice(0, 5)];
   chart.dataset.names.split(",").forEach((name, side) => {
     const value = Number(chart.dataset[side ? "down" : "up"]?.split(" ")[bar]);
     if (!Number.isNaN(value)) parts.push(`${value.toLocaleString("en")} ${name}`);

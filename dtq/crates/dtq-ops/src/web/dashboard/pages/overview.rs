@@ -44,7 +44,7 @@ fn problems(visit: &Visit) -> Markup {
     let shown = if visit.fields.text("problems") == "all" { all.len() } else { MAX_PROBLEMS.min(all.len()) };
     html! {
         @for (index, finding) in all[..shown].iter().enumerate() {
-            @let buttons = html! { (findings::next_steps(visit, finding)) (findings::queue_step(visit, finding)) };
+            @let buttons = html! { (findings::buttons(visit, finding)) (findings::queue_button(visit, finding)) };
             @if index == 0 { (findings::headline(visit, finding, buttons)) } @else { (findings::line(visit, finding, buttons)) }
         }
         @if shown < all.len() {

@@ -58,22 +58,22 @@ fn head(visit: &Visit, queue: &QueueState) -> Markup {
         return sentence(Severity::Plain, &format!("{} {state}.", queue.name), &detail, next(buttons));
     };
     html! {
-        (findings::headline(visit, first, html! { (findings::next_steps(visit, first)) (buttons) }))
-        @for finding in problems { (findings::line(visit, finding, findings::next_steps(visit, finding))) }
+        (findings::headline(visit, first, html! { (findings::buttons(visit, first)) (buttons) }))
+        @for finding in problems { (findings::line(visit, finding, findings::buttons(visit, finding))) }
     }
 }
 
 /// Describes a queue without problems.
 fn backlog(queue: &QueueState) -> (&'static str, String) {
-    match (queue.oldest.filter(|oldest| *oldest > MINUTE), growth(queue)) {
-        (None, _) => {
-            ("is keeping up", format!("{} in the last minute.", count(queue.last_minute().attempts(), "attempt")))
-        }
-        (Some(_), growth) if growth < 0.0 => {
-            let left = duration(MINUTE.mul_f64(queue.stats.queued as f64 / -growth));
-            ("is catching up", format!("The backlog will clear in about {left}."))
-        }
-        (Some(oldest), _) => ("has a backlog", format!("The oldest task has waited {}.", duration(oldest))),
+    let oldest = queue.oldest.unwrap_or_default();
+    let growth = growth(queue);
+    if oldest <= MINUTE {
+        ("is keeping up", format!("{} in the last minute.", count(queue.last_minute().attempts(), "attempt")))
+    } else if growth < 0.0 {
+        let left = duration(MINUTE.mul_f64(queue.stats.queued as f64 / -growth));
+        ("is catching up", format!("The backlog will clear in about {left}."))
+    } else {
+        ("has a backlog", format!("The oldest task has waited {}.", duration(oldest)))
     }
 }
 
@@ -91,10 +91,11 @@ fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
         ("Rate limit, such as 50/s", "rate", queue.limits.rate.map(|rate| rate.to_string())),
         ("Depth limit", "depth", queue.limits.max_depth.map(|limit| limit.to_string())),
     ];
-    let form = limits.into_iter().fold(Form::new(visit).hidden("queue", &queue.name), |form, (label, name, value)| {
+    let mut form = Form::new(visit).hidden("queue", &queue.name);
+    for (label, name, value) in limits {
         let value = value.unwrap_or_default();
-        form.input(label, name, &value).hidden(&format!("old_{name}"), value)
-    });
+        form = form.input(label, name, &value).hidden(&format!("old_{name}"), value);
+    }
     let help = match declared_limits(&queue.limits.declared) {
         Some(declared) => format!("The workers declare {declared}. Leave a field empty to use what they declare."),
         None => "Leave a field empty for no limit.".to_owned(),
@@ -149,16 +150,19 @@ fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesP
     let stats = &queue.stats;
     let limits = &queue.limits;
     let last = points.iter().nth_back(1).map(|point| point.counts.clone()).unwrap_or_default();
-    let per_step = if span == SeriesSpan::Hour { "per min".into() } else { format!("per {}", duration(span.step())) };
+    let per_interval =
+        if span == SeriesSpan::Hour { "per min".into() } else { format!("per {}", duration(span.interval())) };
     let sampled = |unit, value: fn(QueueSample) -> u64| {
         let up = Series::counts(unit, timeline.values(points, |point| point.sample.map_or(0, value)));
         Bars { up, ..Bars::default() }
     };
+    let failed_attempts = points.iter().map(|point| point.counts.failures()).sum();
     let attempts = Chart {
-        unit: &per_step,
+        unit: &per_interval,
         now: html! { (number(last.attempts())) @if last.failures() > 0 { small { (number(last.failures())) " failed" } } },
         highest: number(points.iter().map(|point| point.counts.attempts()).max().unwrap_or(0)),
         limit: limits.rate.map(|rate| rate.to_string()),
+        note: format!("{} in this chart", count(failed_attempts, "failed attempt")),
         ..Chart::new(Row::BOTH, "Attempts", overview::attempts(&timeline, points), 0)
     };
     let ready = Chart {
@@ -180,20 +184,20 @@ fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesP
     };
     let down = Series::counts("failed permanently", timeline.values(points, |point| point.counts.failed));
     let dead_letters = Chart {
-        unit: &per_step,
+        unit: &per_interval,
         status: Some("dead_lettered"),
         note: format!("{} in total", count(stats.dead_letters, "dead letter")),
         ..Chart::new(Row::DEEP, "Failed permanently", Bars { down, ..Bars::default() }, last.failed)
     };
-    let all = [attempts, waiting_time(&timeline, queue, points, &last), ready, running, dead_letters];
+    let all = [attempts, time_in_queue(&timeline, queue, points, &last), ready, running, dead_letters];
     let rows = html! { @for chart in all { (chart.row(&timeline, &queue.name)) } };
     timeline.table("", html! { (heads(&["Now", "Highest", "Limit"])) th colspan="3" {} }, rows)
 }
 
-/// Returns the chart of how long the tasks had waited when they started. `last` is the last complete step.
+/// Returns the chart of how long the tasks had waited when they started. `last` is the last complete interval.
 ///
 /// It shows the mean, because the buckets are too wide for quantiles of long waits.
-fn waiting_time(
+fn time_in_queue(
     timeline: &Timeline,
     queue: &QueueState,
     points: &[SeriesPoint],
@@ -221,13 +225,12 @@ async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> 
         @if !tasks.is_empty() {
             table {
                 thead { tr {
-                    th { "Task, last " (duration(time)) } (heads(&["Per min", "Failed", "Mean", "p95", "Time share", "Limit"]))
+                    th { "Task, last " (duration(time)) } (heads(&["Attempts per min", "Failed attempts", "Mean", "p95", "Time share", "Limit"]))
                 } }
                 tbody { @for (name, counts) in &tasks { tr {
-                    @let failed = percent(counts.failures(), counts.attempts());
                     th { a href=(tasks_link(&format!("queue:{} task:{name}", queue.name))) { (name) } }
                     (Cell::number((counts.attempts() * 60).div_ceil(time.as_secs().max(60))))
-                    (Cell::text(if failed == 0 { "0".into() } else { format!("{failed}%") }).red_if(failed >= 20))
+                    (failed_share(counts))
                     (Cell::optional(counts.durations.mean().map(duration)))
                     (Cell::optional(counts.durations.quantile(0.95).map(|time| format!("≈ {}", duration(time)))))
                     (Cell::text(format!("{}%", percent(busy(counts), all_busy))))
@@ -236,6 +239,18 @@ async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> 
             }
         }
     })
+}
+
+/// Returns the share of attempts that failed, including those that are retried. It is 0 only if none has failed.
+fn failed_share(counts: &AttemptCounts) -> Cell {
+    let share = percent(counts.failures(), counts.attempts());
+    if counts.failures() == 0 {
+        Cell::number(0)
+    } else if share == 0 {
+        Cell::text("< 1%")
+    } else {
+        Cell::text(format!("{share}%")).red_if(share >= 20)
+    }
 }
 
 /// Returns the table of the ordered groups that dead letters hold.

@@ -64,12 +64,15 @@ fn head(visit: &Visit) -> Markup {
 /// Returns why a schedule does not run.
 fn pause(visit: &Visit, schedule: &Schedule) -> Option<&'static str> {
     let is_queue_paused = visit.queue(schedule.spec.id.queue()).is_some_and(|queue| queue.limits.paused.is_some());
-    let reasons = [
-        (schedule.paused, "paused"),
-        (is_queue_paused, "in a paused queue"),
-        (!schedule.declared, "no longer declared"),
-    ];
-    reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+    if schedule.paused {
+        Some("paused")
+    } else if is_queue_paused {
+        Some("in a paused queue")
+    } else if !schedule.declared {
+        Some("no longer declared")
+    } else {
+        None
+    }
 }
 
 pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, HttpError> {
@@ -149,7 +152,7 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
         td.note colspan="2" title=(info.description) { (info.description) }
         (Cell::time(info.next, now).on_phones("next")) (Cell::time(schedule.last_run_at, now))
         td.note.key {
-            @if let Some((id, result)) = schedule.last_task_id.as_ref().zip(result) {
+            @if let (Some(id), Some(result)) = (&schedule.last_task_id, result) {
                 a href=(task_link(id)) { (status(result)) }
             } @else {
                 span.zero { (NONE) }

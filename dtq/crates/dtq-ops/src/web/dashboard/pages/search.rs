@@ -35,7 +35,7 @@ fn link_by_name(visit: &Visit, text: &str) -> Option<String> {
         return Some(queue_link(&queue.name));
     }
     let is_task_name = overview.workers.iter().flat_map(|worker| &worker.tasks).any(|name| name == text);
-    is_task_name.then(|| tasks_link(&format!("task:{text}")))
+    if is_task_name { Some(tasks_link(&format!("task:{text}"))) } else { None }
 }
 
 /// Returns the tasks of all queues that have this text as their key.

@@ -10,7 +10,7 @@ use dtq_runtime::admin::{TaskFilter, TaskPage};
 use maud::{Markup, html};
 
 use crate::common::overview::QueueState;
-use crate::text::phrases::{count, minute, number, time_of_day};
+use crate::text::phrases::{count, group_name, minute, number, time_of_day};
 use crate::web::dashboard::fields::{parse_filter, queue_link, task_link, tasks_link};
 use crate::web::dashboard::forms::{Form, change, requeue_or_discard};
 use crate::web::dashboard::layout::Page;
@@ -136,7 +136,7 @@ fn bulk_button(visit: &Visit, filter: &TaskFilter, action: Action) -> Markup {
         Action::Cancel => ("Cancel all", effect("unfinished task")),
         Action::RunNow => ("Run all now", effect("delayed or retrying task")),
         Action::Change(_) => return change(form, "Change all", &effect("backlog task")),
-        _ if is_dead_letters => return requeue_or_discard(form, "all", &effect("dead letter")),
+        Action::Requeue if is_dead_letters => return requeue_or_discard(form, "all", &effect("dead letter")),
         _ => (
             "Requeue all",
             format!("Applies to all matching tasks in {names} that had finished by {}.", time_of_day(visit.now())),
@@ -160,11 +160,16 @@ fn counts(visit: &Visit, filter: &TaskFilter) -> Markup {
 }
 
 pub(super) fn table(visit: &Visit, tasks: &[TaskSummary]) -> Markup {
+    let has_groups = tasks.iter().any(|task| task.group.is_some());
     html! {
         @if !tasks.is_empty() {
             table.tasks {
-                thead { tr { th { "Task" } th { "Status" } th { "Queue" } (heads(&["Attempt", "Age"])) th { "Key, and error or payload" } } }
-                tbody { @for task in tasks { (task_row(visit, task)) } }
+                thead { tr {
+                    th { "Task" } th { "Status" } th { "Queue" }
+                    @if has_groups { th.group { "Group" } }
+                    (heads(&["Attempt", "Age"])) th { "Key, and error or payload" }
+                } }
+                tbody { @for task in tasks { (task_row(visit, task, has_groups)) } }
             }
         }
     }
@@ -187,10 +192,13 @@ fn footer(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
     }
 }
 
-fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
+fn task_row(visit: &Visit, task: &TaskSummary, has_groups: bool) -> Markup {
     let has_started = task.attempt > 1
         || !matches!(task.status, Status::Queued | Status::Delayed | Status::Waiting | Status::Expired);
     let limit = task.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
+    let attempt = if has_started { Some(format!("{}{limit}", task.attempt)) } else { None };
+    let current_failure =
+        if matches!(task.status, Status::Succeeded | Status::Waiting) { None } else { task.last_failure.as_ref() };
     html! {
         tr {
             th {
@@ -199,7 +207,8 @@ fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
             }
             td.key { (status(task.status)) }
             td { a href=(queue_link(task.id.queue())) { (task.id.queue()) } }
-            (Cell::optional(has_started.then(|| format!("{}{limit}", task.attempt))))
+            @if has_groups { td.key title=[&task.group] { @if let Some(group) = &task.group { (group_name(group)) } } }
+            (Cell::optional(attempt))
             (Cell::age(task.enqueued_at, visit.now()).on_phones("old"))
             td.detail {
                 @if let Some(key) = task.key() { code.task-key title="Key" { (excerpt(key)) } " " }
@@ -207,7 +216,7 @@ fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
                     "cancellation requested"
                 } @else if let Some(waits) = task.waits_for.as_ref().filter(|waits| !waits.is_empty()) {
                     "waiting for " (excerpt(waits))
-                } @else if let Some(failure) = task.last_failure.as_ref().filter(|_| !matches!(task.status, Status::Succeeded | Status::Waiting)) {
+                } @else if let Some(failure) = current_failure {
                     @if let Some(due) = task.due_at { "due at " (minute(due, visit.now())) " " }
                     code { (excerpt(&failure.message)) }
                 } @else {

@@ -107,32 +107,35 @@ async fn errors_of<'a>(visit: &Visit, queue: &'a QueueState, most: usize) -> Res
             unread,
         });
         error.times.push(at);
-        error.last_hour += u64::from(visit.now().since(at) <= HOUR);
+        if visit.now().since(at) <= HOUR {
+            error.last_hour += 1;
+        }
     }
     Ok(errors.into_values().collect())
 }
 
 fn head(visit: &Visit, errors: &[SameError<'_>], total: u64) -> Markup {
+    let plain = |headline: &str, detail: &str| sentence(Severity::Plain, headline, detail, html! {});
+    let Some(first) = errors.first() else {
+        if total == 0 {
+            return plain("No dead letters.", "They are kept for 30 days.");
+        }
+        return plain(&format!("{}.", count(total, "dead letter")), "");
+    };
+
     let recent: u64 = errors.iter().map(|error| error.last_hour).sum();
-    let (severity, headline, detail) =
-        match errors.first().zip(errors.iter().filter_map(|error| error.latest.finished_at).max()) {
-            None if total == 0 => (Severity::Plain, "No dead letters.".into(), "They are kept for 30 days.".into()),
-            None => (Severity::Plain, format!("{}.", count(total, "dead letter")), String::new()),
-            Some((_, latest)) if recent == 0 => {
-                let older = format!("{} in total, most recently at {}.", number(total), minute(latest, visit.now()));
-                (Severity::Plain, "No dead letters in the last hour.".into(), older)
-            }
-            Some((first, _)) => {
-                let alike = errors
-                    .iter()
-                    .filter(|error| error.pattern == first.pattern && error.queue.name == first.queue.name);
-                let share = percent(alike.map(|error| error.last_hour).sum(), recent);
-                let at_least = if errors.iter().any(SameError::may_have_more_recent) { "At least " } else { "" };
-                let headline = format!("{at_least}{} in the last hour.", count(recent, "dead letter"));
-                (Severity::Bad, headline, format!("{share}% are in {} and have the same error.", first.queue.name))
-            }
-        };
-    sentence(severity, &headline, &detail, html! {})
+    if recent == 0 {
+        let latest = errors.iter().filter_map(|error| error.latest.finished_at).max().unwrap_or_default();
+        let older = format!("{} in total, most recently at {}.", number(total), minute(latest, visit.now()));
+        return plain("No dead letters in the last hour.", &older);
+    }
+
+    let alike = errors.iter().filter(|error| error.pattern == first.pattern && error.queue.name == first.queue.name);
+    let share = percent(alike.map(|error| error.last_hour).sum(), recent);
+    let at_least = if errors.iter().any(SameError::may_have_more_recent) { "At least " } else { "" };
+    let headline = format!("{at_least}{} in the last hour.", count(recent, "dead letter"));
+    let detail = format!("{share}% are in {} and have the same error.", first.queue.name);
+    sentence(Severity::Bad, &headline, &detail, html! {})
 }
 
 fn table(visit: &Visit, span: SeriesSpan, errors: &[SameError<'_>]) -> Markup {
@@ -161,10 +164,11 @@ impl SameError<'_> {
         let at_least = |letters, has_more| format!("{}{}", number(letters), if has_more { "+" } else { "" });
         let link = task_link(&self.latest.id);
         let letters = at_least(self.times.len() as u64, self.unread > 0);
+        let first_at = if self.unread == 0 { self.times.last().copied() } else { None };
         let cells = html! {
             (Cell::text(&letters).on_phones(""))
             (Cell::text(at_least(self.last_hour, self.may_have_more_recent())))
-            (Cell::time(self.times.last().copied().filter(|_| self.unread == 0), visit.now()))
+            (Cell::time(first_at, visit.now()))
             (Cell::time(self.latest.finished_at, visit.now()))
             td.n.key colspan="2" { (self.form(visit, &letters)) }
         };

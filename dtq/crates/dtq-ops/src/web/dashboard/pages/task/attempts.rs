@@ -11,6 +11,11 @@ use crate::web::dashboard::parts::{Cell, NONE, excerpt, heads, status};
 use crate::web::dashboard::timeline::{Timeline, row};
 use crate::web::dashboard::visit::Visit;
 
+/// The vertical positions of the lines in a row, in pixels from its top.
+const RUN_Y: f64 = 25.5;
+const WAIT_Y: f64 = 29.0;
+const FAILURE_Y: f64 = 39.0;
+
 pub(super) fn table(visit: &Visit, task: &Record) -> Markup {
     let end = task.finished_at.unwrap_or(task.due_at.unwrap_or_default().max(visit.now()));
     let length = end.since(task.enqueued_at).mul_f64(1.05).max(Duration::from_secs(2));
@@ -37,8 +42,10 @@ pub(super) fn table(visit: &Visit, task: &Record) -> Markup {
 
 fn failed(timeline: &Timeline, attempt: &Attempt, waits_from: Timestamp) -> Markup {
     let Attempt { number, started_at, ended_at, worker, failure, .. } = attempt;
-    let lines =
-        [("wait", timeline.line(waits_from, *started_at, 29.0)), ("down", timeline.line(*started_at, *ended_at, 39.0))];
+    let lines = [
+        ("wait", timeline.line(waits_from, *started_at, WAIT_Y)),
+        ("down", timeline.line(*started_at, *ended_at, FAILURE_Y)),
+    ];
     let shape = if failure.kind.is_cancellation() { "cancelled" } else { "failed" };
     let name =
         html! { "Attempt " (number) small { span.status.(shape) { (failure.kind.as_str().replace('_', " ")) } } };
@@ -54,9 +61,9 @@ fn failed(timeline: &Timeline, attempt: &Attempt, waits_from: Timestamp) -> Mark
 
 /// Returns the attempt that succeeded, runs, or comes next.
 fn latest(timeline: &Timeline, task: &Record, waits_from: Timestamp, end: Timestamp) -> Markup {
-    let mut lines = vec![("wait", timeline.line(waits_from, task.started_at.unwrap_or(end), 29.0))];
-    lines.extend(task.started_at.map(|start| ("task", timeline.line(start, end, 25.5))));
-    let number = task.attempt.saturating_add((task.status == Status::Retrying).into());
+    let mut lines = vec![("wait", timeline.line(waits_from, task.started_at.unwrap_or(end), WAIT_Y))];
+    lines.extend(task.started_at.map(|start| ("task", timeline.line(start, end, RUN_Y))));
+    let number = if task.status == Status::Retrying { task.attempt.saturating_add(1) } else { task.attempt };
     let cells = html! {
         @if let Some(start) = task.started_at {
             (times(waits_from, start, end))

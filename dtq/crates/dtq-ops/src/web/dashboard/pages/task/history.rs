@@ -146,12 +146,11 @@ impl Waterfall<'_> {
             }
         };
         let end = event.ended_at.unwrap_or(self.now);
-        let has_duration = (event.kind.is_step()
-            || matches!(event.kind, HistoryEventKind::Timer | HistoryEventKind::Signal))
-            && !matches!(
-                event.state,
-                HistoryEventState::Pending | HistoryEventState::Unread | HistoryEventState::Skipped
-            );
+        let takes_time =
+            event.kind.is_step() || matches!(event.kind, HistoryEventKind::Timer | HistoryEventKind::Signal);
+        let is_unstarted =
+            matches!(event.state, HistoryEventState::Pending | HistoryEventState::Unread | HistoryEventState::Skipped);
+        let has_duration = takes_time && !is_unstarted;
         let cells = html! {
             @if event.state == HistoryEventState::Pending { (Cell::text(NONE)) } @else { (self.started(event.started_at)) }
             @if has_duration { (Cell::text(duration(end.since(event.started_at))).on_phones("")) } @else { (Cell::text(NONE)) }
@@ -186,8 +185,11 @@ impl Waterfall<'_> {
             (HistoryEventKind::Timer | HistoryEventKind::Signal, _) => ("wait", line(LINE_Y)),
             _ => ("step", line(BAR_Y)),
         }];
-        let due = event.due_at.filter(|_| event.state == HistoryEventState::Open);
-        paths.extend(due.map(|due| ("wait next", self.timeline.line(end, due, LINE_Y))));
+        if event.state == HistoryEventState::Open
+            && let Some(due) = event.due_at
+        {
+            paths.push(("wait next", self.timeline.line(end, due, LINE_Y)));
+        }
         paths
     }
 
@@ -196,6 +198,7 @@ impl Waterfall<'_> {
         let counts = task_counts(event);
         let error = event.error.as_ref().filter(|error| !error.message.is_empty());
         let value = event.value.as_ref().filter(|value| *value != "null");
+        // A result or an error already shows whether the step has succeeded.
         let is_obvious = event.kind == HistoryEventKind::Step
             && matches!(event.state_name(), "succeeded" | "failed")
             && (error.is_some() || value.is_some());
@@ -206,8 +209,8 @@ impl Waterfall<'_> {
             } @else if !is_obvious {
                 span {
                     (event.state_name())
-                    @if let Some(due) = event.due_at.filter(|_| event.state == HistoryEventState::Open) {
-                        " until " (minute(due, self.visit.now()))
+                    @if event.state == HistoryEventState::Open {
+                        @if let Some(due) = event.due_at { " until " (minute(due, self.visit.now())) }
                     }
                 }
                 " "
@@ -263,6 +266,8 @@ fn names(events: &[HistoryEvent]) -> String {
     }
     let mut parts: Vec<_> =
         names.iter().map(|(name, events)| format!("{} {}", number(*events), excerpt(name))).collect();
-    parts.extend((others > 0).then(|| count(others, "other")));
+    if others > 0 {
+        parts.push(count(others, "other"));
+    }
     parts.join(", ")
 }

@@ -12,7 +12,7 @@ pub(super) fn indent(json: &[u8]) -> String {
         return text.into_owned();
     }
     let mut out = String::new();
-    let mut depth = 0;
+    let mut depth: usize = 0;
     let mut in_string = false;
     let mut is_escaped = false;
     for char in text.chars() {
@@ -23,9 +23,13 @@ pub(super) fn indent(json: &[u8]) -> String {
         } else if !char.is_whitespace() {
             let is_first = out.ends_with(['{', '[']);
             let closes = matches!(char, '}' | ']');
-            depth -= usize::from(closes);
+            if closes {
+                depth -= 1;
+            }
             // An empty object or array stays on its line.
-            if is_first != closes || out.ends_with(',') {
+            let is_empty = is_first && closes;
+            let starts_line = is_first || closes || out.ends_with(',');
+            if starts_line && !is_empty {
                 out.push('\n');
                 out.push_str(&"  ".repeat(depth.min(MAX_INDENT)));
             }

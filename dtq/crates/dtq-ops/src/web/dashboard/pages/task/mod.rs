@@ -97,13 +97,16 @@ fn head(
     history: &WorkflowHistory,
     is_group_paused: bool,
 ) -> Markup {
-    let (severity, state, detail) = state(task, is_group_paused, visit.now());
+    let Description { severity, state, detail } = describe_status(task, is_group_paused, visit.now());
     let queue = task.id.queue();
+    let current_failure =
+        if matches!(task.status, Status::Succeeded | Status::Waiting) { None } else { task.last_failure() };
     let facts = html! {
-        @if let Some(failure) = task.last_failure().filter(|_| !matches!(task.status, Status::Succeeded | Status::Waiting)) {
+        @if let Some(failure) = current_failure {
             @let label = if task.status == Status::Cancelled { "Reason" } else { "Error" };
             (fact(label, html! { code { (failure.message) } }))
         }
+        @if let Some(crashes) = describe_crashes(task) { (fact("Crashes", crashes)) }
         @if let Some(progress) = &task.progress { (fact("Progress", format!("{} {}", progress.done, progress.message))) }
         @if let Some(id) = &task.parent {
             (fact("Step of", html! {
@@ -123,24 +126,50 @@ fn head(
     sentence(severity, &format!("{} {state}.", task.task), &detail, facts)
 }
 
-/// Returns the status in words, and a second sentence.
-fn state(task: &Record, is_group_paused: bool, now: Timestamp) -> (Severity, String, String) {
+/// Says how many attempts were lost with their worker, if any were. A requeue resets the count.
+fn describe_crashes(task: &Record) -> Option<String> {
+    if task.crashes == 0 {
+        return None;
+    }
+    let mut text = format!("{} lost with a worker.", count(task.crashes.into(), "attempt"));
+    if !task.policy.workflow {
+        text += &format!(" The limit is {}.", task.policy.max_crashes);
+    }
+    Some(text)
+}
+
+/// The status of a task in words.
+struct Description {
+    severity: Severity,
+    /// The words after the task's name, such as `is queued`.
+    state: String,
+    /// A second sentence, which may be empty.
+    detail: String,
+}
+
+fn describe_status(task: &Record, is_group_paused: bool, now: Timestamp) -> Description {
+    // Appends the seconds: `02:41:07`, or `14 Dec 02:41:07`.
     let time = |at: Option<Timestamp>| at.map(|at| minute(at, now) + &time_of_day(at)[5..]).unwrap_or_default();
     let due = time(task.due_at);
     let finished = time(task.finished_at);
     let limit = task.policy.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
     let attempts = count(task.total_attempts(), "attempt");
-    let plain = |state: &str, detail: &str| (Severity::Plain, state.to_owned(), detail.to_owned());
+    let plain = |state: &str, detail: &str| Description {
+        severity: Severity::Plain,
+        state: state.to_owned(),
+        detail: detail.to_owned(),
+    };
     let is_blocked = task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Blocked);
+    if task.status == Status::Retrying && is_blocked {
+        let cancellation = if task.cancel_requested { " Its cancellation was requested." } else { "" };
+        let detail = format!("A worker will retry it at {due}.{cancellation}");
+        return Description { severity: Severity::Bad, state: "is blocked".into(), detail };
+    }
+    if task.cancel_requested && task.policy.workflow {
+        let detail = "It will end once its steps and compensations have finished, unless its pivot succeeds.";
+        return plain("is being cancelled", detail);
+    }
     match (task.status, task.waits_for.as_deref()) {
-        (Status::Retrying, _) if is_blocked => {
-            let cancellation = if task.cancel_requested { " Its cancellation was requested." } else { "" };
-            (Severity::Bad, "is blocked".into(), format!("A worker will retry it at {due}.{cancellation}"))
-        }
-        _ if task.cancel_requested && task.policy.workflow => plain(
-            "is being cancelled",
-            "It will end once its steps and compensations have finished, unless its pivot succeeds.",
-        ),
         (Status::Delayed, _) => plain("is delayed", &format!("It starts at {due}.")),
         (Status::Waiting, None | Some("")) => plain("is waiting", &format!("It continues at {due}.")),
         (Status::Waiting, Some(waits)) => plain(&format!("is waiting for {waits}"), ""),
@@ -150,12 +179,13 @@ fn state(task: &Record, is_group_paused: bool, now: Timestamp) -> (Severity, Str
         (Status::Running, _) => plain("is running", &format!("This is attempt {}{limit}.", task.attempt)),
         (Status::Retrying, _) => {
             let detail = format!("Attempt {}{limit} starts at {due}.", task.attempt.saturating_add(1));
-            (Severity::Warning, "is retrying".into(), detail)
+            Description { severity: Severity::Warning, state: "is retrying".into(), detail }
         }
         (Status::Succeeded, _) => plain(&format!("succeeded at {finished}"), &format!("It took {attempts}.")),
         (Status::Failed | Status::DeadLettered, _) => {
             let discarded = if task.discarded_at.is_some() { " Its dead letter was discarded." } else { "" };
-            (Severity::Bad, format!("failed permanently at {finished}"), format!("It made {attempts}.{discarded}"))
+            let detail = format!("It made {attempts}.{discarded}");
+            Description { severity: Severity::Bad, state: format!("failed permanently at {finished}"), detail }
         }
         (Status::Cancelled, _) => plain(&format!("was cancelled at {finished}"), ""),
         (Status::Expired, _) => plain(&format!("expired at {finished}"), "It did not start within its time to live."),
@@ -163,65 +193,82 @@ fn state(task: &Record, is_group_paused: bool, now: Timestamp) -> (Severity, Str
 }
 
 fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
+    if !task.status.is_terminal() {
+        buttons_for_unfinished(visit, task, history)
+    } else if task.status == Status::Succeeded {
+        html! {}
+    } else {
+        buttons_for_unsuccessful(visit, task, history)
+    }
+}
+
+fn buttons_for_unfinished(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
+    let form = || Form::new(visit).hidden("id", &task.id);
+    let is_workflow = task.policy.workflow || !history.events.is_empty();
+    html! {
+        @if Action::RunNow.statuses().contains(&task.status) { (form().button("run-now", "Run now")) }
+        @if task.status != Status::Running && history.events.is_empty() {
+            (change(form(), "Change", "The task keeps its id. If it is queued, it goes to the end of its priority."))
+        }
+        @if is_workflow {
+            (signal_form(form(), task, history))
+            @if history.events.iter().any(|event| event.kind == HistoryEventKind::Signal && event.state == HistoryEventState::Skipped) {
+                @let effect = "No later version of the workflow will receive the signals that it could not read.";
+                (form().ask("Drop unreadable signals", effect, &[("drop-signals", "Drop signals")]))
+            }
+            @if history.has_passed_pivot {
+                @let effect = "It has passed its pivot, so only force stops it. Nothing is undone, and no final step runs.";
+                (form().ask("Cancel", effect, &[("force-cancel", "Force cancellation")]))
+            } @else {
+                @let effect = "Its steps are cancelled, and its compensations run. \
+                               A forced cancellation neither compensates nor waits for the steps.";
+                (form().ask("Cancel", effect, &[("cancel", "Cancel workflow"), ("force-cancel", "Force cancellation")]))
+            }
+        } @else {
+            (form().ask("Cancel", "The task will not start again. If it is running, its cancellation is requested.", &[("cancel", "Cancel task")]))
+        }
+    }
+}
+
+fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
     let form = || Form::new(visit).hidden("id", &task.id);
     let is_workflow = task.policy.workflow || !history.events.is_empty();
     let is_dead_letter = task.status == Status::DeadLettered && task.discarded_at.is_none();
     let has_cleanup_error = task.status == Status::DeadLettered
         && task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Cleanup);
+    if let Some(parent) = &task.parent
+        && !has_cleanup_error
+    {
+        // A requeue of the workflow repeats the step. A step that runs by itself returns its result to nobody.
+        return html! { a.button.primary href=(task_link(parent)) { "Open workflow" } };
+    }
     html! {
-        @if !task.status.is_terminal() {
-            @if Action::RunNow.statuses().contains(&task.status) { (form().button("run-now", "Run now")) }
-            @if task.status != Status::Running && history.events.is_empty() {
-                (change(form(), "Change", "The task keeps its id. If it is queued, it goes to the end of its priority."))
-            }
-            @if is_workflow {
+        @if !history.has_compensated || history.events.iter().any(is_unfinished_cleanup) { (form().button("requeue", "Requeue")) }
+        @if has_cleanup_error {
+            @let effect = "Do this only if its failed compensations and final steps are no longer needed, and its steps in doubt \
+                           have left no effect. The remaining compensations then run.";
+            (form().ask("Skip", effect, &[("skip-failed", "Skip failed steps")]))
+        }
+        @if task.payload.len() <= SHOWN_BYTES && !history.has_compensated {
+            @let payload = html! { label { "Payload" textarea name="payload" rows="8" { (json::indent(&redact(&task.payload))) } } };
+            @let effect = "The task runs again with these arguments.";
+            (form().with(payload).ask("Edit and requeue", effect, &[("requeue-changed", "Requeue with this payload")]))
+        }
+        @if is_workflow && (!history.steps().any(|step| step.state == HistoryEventState::InDoubt) || !has_cleanup_error) {
+            @let effect = "The workflow discards its history and runs from the beginning. Steps that have succeeded run again, \
+                           unless they still own a key.";
+            (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
+            @if is_dead_letter {
+                @let effect = "The workflow runs its pending compensations, and ends as cancelled.";
+                @if !history.has_passed_pivot { (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")])) }
                 (signal_form(form(), task, history))
-                @if history.events.iter().any(|event| event.kind == HistoryEventKind::Signal && event.state == HistoryEventState::Skipped) {
-                    @let effect = "No later version of the workflow will receive the signals that it could not read.";
-                    (form().ask("Drop unreadable signals", effect, &[("drop-signals", "Drop signals")]))
-                }
-                @if history.has_passed_pivot {
-                    @let effect = "It has passed its pivot, so only force stops it. Nothing is undone, and no final step runs.";
-                    (form().ask("Cancel", effect, &[("force-cancel", "Force cancellation")]))
-                } @else {
-                    @let effect = "Its steps are cancelled, and its compensations run. \
-                                   A forced cancellation neither compensates nor waits for the steps.";
-                    (form().ask("Cancel", effect, &[("cancel", "Cancel workflow"), ("force-cancel", "Force cancellation")]))
-                }
-            } @else {
-                (form().ask("Cancel", "The task will not start again. If it is running, its cancellation is requested.", &[("cancel", "Cancel task")]))
             }
-        } @else if let Some(parent) = task.parent.as_ref().filter(|_| task.status != Status::Succeeded && !has_cleanup_error) {
-            // A requeue of the workflow repeats the step. A step that runs by itself returns its result to nobody.
-            a.button.primary href=(task_link(parent)) { "Open workflow" }
-        } @else if task.status != Status::Succeeded {
-            @if !history.has_compensated || history.events.iter().any(is_unfinished_cleanup) { (form().button("requeue", "Requeue")) }
-            @if has_cleanup_error {
-                @let effect = "Do this only if its failed compensations and final steps are no longer needed, and its steps in doubt \
-                               have left no effect. The remaining compensations then run.";
-                (form().ask("Skip", effect, &[("skip-failed", "Skip failed steps")]))
-            }
-            @if task.payload.len() <= SHOWN_BYTES && !history.has_compensated {
-                @let payload = html! { label { "Payload" textarea name="payload" rows="8" { (json::indent(&redact(&task.payload))) } } };
-                @let effect = "The task runs again with these arguments.";
-                (form().with(payload).ask("Edit and requeue", effect, &[("requeue-changed", "Requeue with this payload")]))
-            }
-            @if is_workflow && (!history.steps().any(|step| step.state == HistoryEventState::InDoubt) || !has_cleanup_error) {
-                @let effect = "The workflow discards its history and runs from the beginning. Steps that have succeeded run again, \
-                               unless they still hold a key.";
-                (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
-                @if is_dead_letter {
-                    @let effect = "The workflow runs its pending compensations, and ends as cancelled.";
-                    @if !history.has_passed_pivot { (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")])) }
-                    (signal_form(form(), task, history))
-                }
-            }
-            @if is_dead_letter && task.group.is_some() {
-                @let effect = "If this dead letter holds an ordered group, the later tasks of the group run without it.";
-                (form().ask("Discard", effect, &[("discard", "Discard dead letter")]))
-            } @else if is_dead_letter {
-                (form().button("discard", "Discard"))
-            }
+        }
+        @if is_dead_letter && task.group.is_some() {
+            @let effect = "If this dead letter holds an ordered group, the later tasks of the group run without it.";
+            (form().ask("Discard", effect, &[("discard", "Discard dead letter")]))
+        } @else if is_dead_letter {
+            (form().button("discard", "Discard"))
         }
     }
 }
@@ -237,7 +284,7 @@ fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Mark
     let waits = waits.filter(|event| event.state == HistoryEventState::Open);
     let awaited: BTreeSet<_> = waits.map(|event| &event.name).take(MAX_SUGGESTIONS).collect();
     // With a default among several, a hasty visitor could approve what they meant to reject.
-    let only = awaited.first().filter(|_| awaited.len() == 1);
+    let only = if awaited.len() == 1 { awaited.first() } else { None };
     let inputs = html! {
         label { "Signal" input name="signal" value=[only] list="signals" required autocomplete="off" autocapitalize="off"; }
         datalist #signals { @for name in &awaited { option value=(name) {} } }

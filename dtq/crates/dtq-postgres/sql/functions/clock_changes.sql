@@ -1,6 +1,6 @@
 -- After the clock was set back, a wait that began in the future begins again. This never shortens a wait.
 
--- Restarts the leases, holds, schedules and a batch of the delays of a queue. Returns false if delays are left.
+-- Restarts the leases, cooldowns, schedules and a batch of the delays of a queue. Returns false if delays are left.
 CREATE FUNCTION restart_waits(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _max_delays constant int := 10000;
@@ -8,8 +8,8 @@ DECLARE
     _delays int;
 BEGIN
     UPDATE tasks SET lease_until = _now + millis(lease_ms) WHERE queue = _queue AND lease_until > _now + millis(lease_ms);
-    UPDATE limits SET held_until = _now + held_for WHERE queue = _queue AND held_until > _now + held_for;
-    UPDATE group_states SET held_until = _now + held_for WHERE queue = _queue AND held_until > _now + held_for;
+    UPDATE limits SET cooldown_until = _now + cooldown_length WHERE queue = _queue AND cooldown_until > _now + cooldown_length;
+    UPDATE group_states SET cooldown_until = _now + cooldown_length WHERE queue = _queue AND cooldown_until > _now + cooldown_length;
     UPDATE queues SET recheck_after = '' WHERE id = _queue;
 
     -- The new revision rejects a run that was computed before the clock was set back.

@@ -1,4 +1,4 @@
--- clock_steps.lua: restarts waits after the clock was set back.
+-- clock_changes.lua: restarts waits after the clock was set back.
 --
 -- The store keeps the length of each wait beside its end. A wait with more time left than its length began in the future,
 -- so it begins again now. This never shortens a wait, however often and in whichever direction the clock changes.
@@ -15,7 +15,7 @@ local ready = require('ready')
 local schedules = require('schedules')
 local tasks = require('tasks')
 
-local clock_steps = {}
+local clock_changes = {}
 
 -- Keys that only space out periodic work. Without them, that work is due.
 local TIMERS = { 'sweep', 'expiry', 'cleanup', 'watch', 'alerted', 'exchanged', 'reclaimed' }
@@ -86,7 +86,7 @@ end
 
 -- Restarts waits if the clock was set back, or continues to do so. `cursor`: the value of `restarting`. Returns whether
 -- anything changed.
-function clock_steps.recover(q, priorities, cursor)
+function clock_changes.recover(q, priorities, cursor)
   if q.now < q.clock then
     q.clock = q.now
     redis.call('SET', q.root .. 'clock', q.now)
@@ -109,4 +109,4 @@ function clock_steps.recover(q, priorities, cursor)
   return true
 end
 
-return clock_steps
+return clock_changes

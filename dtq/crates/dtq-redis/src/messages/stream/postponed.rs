@@ -1,5 +1,5 @@
-//! Entries of a claiming subscription whose delay is longer than `min_idle`. They are renewed for the rest of the
-//! delay.
+//! An entry of a claiming subscription is *postponed* if its retry delay is longer than `min_idle`. The consumer renews
+//! it until only `min_idle` is left of the delay.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -9,16 +9,16 @@ use dtq_core::internal::lock;
 
 /// Entry ids, each with the time until which it is renewed.
 #[derive(Debug, Default)]
-pub(super) struct Parked {
+pub(super) struct Postponed {
     until: Mutex<HashMap<String, Instant>>,
 }
 
-impl Parked {
-    pub(super) fn park(&self, id: &str, until: Instant) {
+impl Postponed {
+    pub(super) fn insert(&self, id: &str, until: Instant) {
         lock(&self.until).insert(id.to_owned(), until);
     }
 
-    pub(super) fn unpark(&self, id: &str) {
+    pub(super) fn remove(&self, id: &str) {
         lock(&self.until).remove(id);
     }
 

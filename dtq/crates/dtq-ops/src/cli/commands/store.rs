@@ -1,0 +1,121 @@
+//! The `store` command: sets up the tables of a store or of an outbox.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use clap::{Subcommand, ValueEnum};
+use dtq_core::store::{ImportOutcome, ImportProgress, MigrationOutcome};
+use dtq_runtime::client::Client;
+use dtq_runtime::environment::connect;
+use dtq_runtime::outbox::Dialect;
+
+use crate::cli::error::{CliError, CliResult};
+use crate::cli::output::{Output, note};
+use crate::cli::store_settings::StoreSettings;
+use crate::text::phrases::{count, number, percent};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum StoreCommand {
+    /// Create, upgrade or repair the tables of a Postgres store, or print their SQL
+    Migrate {
+        /// Print the SQL for your own migration tool, and do not connect
+        #[arg(long)]
+        print: bool,
+        /// Grant this database user the rights that dtq needs; can be repeated
+        #[arg(long, value_name = "USER")]
+        grant: Vec<String>,
+    },
+    /// Copy a stopped SQLite store into an empty Postgres store, and retire its file
+    Import {
+        /// The SQLite file, such as dtq.db
+        #[arg(value_parser = file_of)]
+        file: PathBuf,
+    },
+    /// Print the SQL of the outbox and inbox tables, for transactions in a database that is not the store
+    OutboxSchema {
+        /// The application's database
+        database: DatabaseKind,
+    },
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(in crate::cli) enum DatabaseKind {
+    Postgres,
+    Sqlite,
+}
+
+/// Parses the path of a SQLite file, or its URL.
+fn file_of(text: &str) -> Result<PathBuf, std::convert::Infallible> {
+    let path = text.strip_prefix("sqlite://").or_else(|| text.strip_prefix("sqlite:")).unwrap_or(text);
+    Ok(path.into())
+}
+
+impl StoreCommand {
+    /// Runs the command. Invalid settings are an error only if the command needs the store.
+    pub(in crate::cli) fn run(self, store: CliResult<StoreSettings>) -> CliResult {
+        let mut out = Output::standard();
+        match self {
+            Self::Migrate { print, grant } => {
+                let client = store?.postgres_client()?.ok_or_else(needs_postgres)?;
+                if print {
+                    let schema = client.store().schema().ok_or_else(needs_postgres)?;
+                    return out.write(&schema.script(&grant));
+                }
+                migrate(&client, &grant, &mut out)
+            }
+            Self::Import { file } => {
+                let client = store?.postgres_client()?.ok_or_else(needs_postgres)?;
+                import(&client, &file, &mut out)
+            }
+            Self::OutboxSchema { database: DatabaseKind::Postgres } => out.write(Dialect::Postgres.schema()),
+            Self::OutboxSchema { database: DatabaseKind::Sqlite } => out.write(Dialect::Sqlite.schema()),
+        }
+    }
+}
+
+fn needs_postgres() -> CliError {
+    CliError::usage("this command is for a Postgres store: select one with --url postgres://HOST/DATABASE or DTQ_URL")
+}
+
+fn migrate(client: &Client, users: &[String], out: &mut Output) -> CliResult {
+    let schema = client.store().schema().ok_or_else(needs_postgres)?;
+    let state = match schema.migrate(users)? {
+        MigrationOutcome::Created => "were created",
+        MigrationOutcome::Upgraded => "were upgraded",
+        MigrationOutcome::Repaired => "were repaired",
+        MigrationOutcome::UpToDate => "are up to date",
+    };
+    out.line(&format!("the tables at {} {state}", client.store().location().address))?;
+    users.iter().try_for_each(|user| out.line(&format!("the user {user} may use them")))
+}
+
+fn import(client: &Client, file: &Path, out: &mut Output) -> CliResult {
+    let schema = client.store().schema().ok_or_else(needs_postgres)?;
+    let store = &client.store().location().address;
+    let name = file.display();
+    match schema.import(&*connect::import_source(file)?, &mut progress_notes())? {
+        ImportOutcome::AlreadyCopied => {
+            out.line(&format!("{name} was already imported into {store}; nothing has changed"))
+        }
+        ImportOutcome::Copied(rows) => {
+            let rows_in = |table: &str| rows.get(table).copied().unwrap_or(0);
+            let tasks = count(rows_in("tasks"), "task");
+            let keys = count(rows_in("keys"), "key");
+            let schedules = count(rows_in("schedules"), "schedule");
+            out.line(&format!("imported {tasks}, {keys} and {schedules} into {store}"))?;
+            out.line(&format!("{name} is retired: start your programs with the new URL"))
+        }
+    }
+}
+
+fn progress_notes() -> impl FnMut(ImportProgress) {
+    let mut shown_at = None::<Instant>;
+    move |ImportProgress { copied, total }| {
+        if copied == total || shown_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+            shown_at = Some(Instant::now());
+            note(&format!("copied {} of {} ({}%)", number(copied), count(total, "row"), percent(copied, total)));
+        }
+    }
+}

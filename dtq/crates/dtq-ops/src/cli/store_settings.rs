@@ -1,0 +1,71 @@
+//! Finds the store that a command uses, and connects to it.
+
+use dtq_core::store::{SchemaState, ServerSchema};
+use dtq_runtime::client::Client;
+use dtq_runtime::environment::connect;
+
+use super::Connect;
+use super::args::StoreArgs;
+use super::error::{CliError, CliResult};
+use super::settings::{Setting, Sources};
+
+/// The URL of the store, with the settings that it comes from.
+pub(super) struct StoreSettings {
+    pub(super) sources: Sources,
+    url: Setting<String>,
+    connect: Connect,
+}
+
+impl StoreSettings {
+    pub(super) fn read(args: &StoreArgs, connect: Connect) -> CliResult<Self> {
+        let sources = Sources::read(args).map_err(CliError::usage)?;
+        let url = match Client::of_process() {
+            Some(client) => sources.url_of(&client, args),
+            None => sources.url(args),
+        };
+        let url = url.map_err(CliError::usage)?;
+        Ok(Self { sources, url, connect })
+    }
+
+    /// Returns `None` if the store is not on Postgres.
+    pub(super) fn postgres_client(&self) -> CliResult<Option<Client>> {
+        if connect::is_postgres(&self.url.value) { Ok(Some(self.client()?)) } else { Ok(None) }
+    }
+
+    /// Returns an error if the file or the tables of the store do not exist, so that a mistyped URL creates none.
+    pub(super) fn check_exists(&self) -> CliResult {
+        let no_store = |place: &str, other_remedy: &str| {
+            CliError::failure(format!(
+                "there is no store at {place} (from {}): no task has been enqueued there yet. Select another store \
+                 with --url{other_remedy}",
+                self.url.source
+            ))
+        };
+        let Some(client) = self.postgres_client()? else {
+            return match connect::missing_file(&self.url.value) {
+                Some(file) => Err(no_store(&file.display().to_string(), "")),
+                None => Ok(()),
+            };
+        };
+        match client.store().schema().map(ServerSchema::state) {
+            Some(Ok(SchemaState::Missing)) => {
+                Err(no_store(&client.store().location().address, ", or create its tables with `store migrate`"))
+            }
+            Some(Ok(SchemaState::Outdated)) => Err(CliError::failure(
+                "the store is older than this program: use the version that your workers run, or upgrade it with \
+                 `store migrate`",
+            )),
+            // The command itself reports a database that cannot be used.
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the client that the program has set, or else a new one.
+    pub(super) fn client(&self) -> CliResult<Client> {
+        if let Some(client) = Client::of_process() {
+            return Ok(client);
+        }
+        let source = &self.url.source;
+        (self.connect)(&self.url.value).map_err(|error| CliError::usage(format!("url (from {source}): {error}")))
+    }
+}
