@@ -75,6 +75,7 @@ pub(super) async fn find(
     found.extend(workflows::unreadable_signals(client, overview, queue).await?);
     found.extend(workflows::stuck(queue));
     found.extend(groups::find(queue, now));
+    failures::findings::explain_pauses(&mut found, queue, failures);
     if found.is_empty() {
         found.extend(failing_for_long(queue));
     }

@@ -293,10 +293,8 @@ fn outcome(event: &HistoryEvent, now: Timestamp) -> String {
 /// one.
 fn attempts(record: &Record) -> String {
     let is_started = match record.status {
-        // A waiting workflow has started its attempt. Any other waiting task has not.
-        Status::Waiting => record.policy.workflow,
         Status::Cancelled => record.attempts.iter().any(|entry| entry.number == record.attempt && has_started(entry)),
-        status => !precedes_attempt(status),
+        status => is_attempt_started(status, record.policy.workflow),
     };
     let count = if is_started { record.attempt } else { record.attempt.saturating_sub(1) };
     attempts_of_max(count, record.policy.max_attempts)
@@ -307,8 +305,13 @@ pub(super) fn attempts_of_max(count: u32, max: Option<u32>) -> String {
     max.map_or_else(|| count.to_string(), |max| format!("{count} of {max}"))
 }
 
-/// Returns true when the current attempt of a task has not started.
-pub(super) fn precedes_attempt(status: Status) -> bool {
+/// Returns true if the current attempt of a task has started. That of a waiting workflow has, unlike other waiting tasks.
+pub(super) fn is_attempt_started(status: Status, is_workflow: bool) -> bool {
+    if status == Status::Waiting { is_workflow } else { !precedes_attempt(status) }
+}
+
+/// Returns true for the statuses that a task can have before its attempt.
+fn precedes_attempt(status: Status) -> bool {
     matches!(status, Status::Delayed | Status::Queued | Status::Waiting | Status::Expired)
 }
 

@@ -5,7 +5,7 @@ use dtq_core::types::{Status, TaskSummary, Timestamp};
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::admin::scan::Scan;
 
-use super::get::{attempts_of_max, precedes_attempt, style};
+use super::get::{attempts_of_max, is_attempt_started, style};
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::filter::FilterArgs;
 use crate::cli::output::{Cell, Table, ago, name_column, note, relative, text_column};
@@ -137,6 +137,7 @@ fn attempts(task: &TaskSummary) -> String {
     if task.status == Status::Cancelled {
         return String::new();
     }
-    let started = if precedes_attempt(task.status) { task.attempt.saturating_sub(1) } else { task.attempt };
+    let started =
+        if is_attempt_started(task.status, task.is_workflow) { task.attempt } else { task.attempt.saturating_sub(1) };
     attempts_of_max(started, task.max_attempts)
 }

@@ -67,7 +67,7 @@ fn finding_of(queue: &QueueState, error: &OngoingError, now: Timestamp) -> Optio
     let mut finding = match error.state {
         ErrorState::Failing => failing(error),
         ErrorState::Recovering if error.retrying > 0 => recovering(error, now),
-        // A pause has its own finding.
+        // `explain_pauses` covers the paused ones.
         ErrorState::Recovering | ErrorState::Paused | ErrorState::Minor => return None,
     };
 
@@ -76,12 +76,31 @@ fn finding_of(queue: &QueueState, error: &OngoingError, now: Timestamp) -> Optio
         finding.detail += &format!(" This blocks {blocked}.");
     }
     finding.detail += &last_failure(error.last_failure_at, now);
-    finding.cause = Some(Cause::new(error.describe_error(), error.describe_tasks(), error.example.clone()));
+    finding.cause = Some(cause_of(error));
     finding.task = error.only_name().map(str::to_owned);
     finding.group.clone_from(&error.group);
     finding.pause_command = Some(error.pause_command(queue));
     finding.error = Some(error.clone());
     Some(finding)
+}
+
+fn cause_of(error: &OngoingError) -> Cause {
+    Cause::new(error.describe_error(), error.describe_tasks(), error.example.clone())
+}
+
+/// Adds the error of the paused tasks to the finding about their pause, so that the overview still names the cause.
+pub(in crate::diagnostics) fn explain_pauses(found: &mut [Finding], queue: &QueueState, failures: &Failures) {
+    for finding in found {
+        let is_paused_by_it = |error: &&OngoingError| match finding.kind {
+            Kind::Paused => true,
+            Kind::PausedGroup => error.group == finding.group,
+            Kind::Stopped => finding.task.as_ref().is_some_and(|task| error.names.contains(task)),
+            _ => false,
+        };
+        if let Some(error) = failures.in_queue(&queue.name).find(is_paused_by_it) {
+            finding.cause = Some(cause_of(error));
+        }
+    }
 }
 
 fn failing(error: &OngoingError) -> Finding {

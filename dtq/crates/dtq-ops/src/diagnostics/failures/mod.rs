@@ -155,10 +155,10 @@ async fn errors_of(
             }
             error.versions = evidence.versions();
         }
-        error.state = if !error.is_significant(&alike.tasks) {
-            ErrorState::Minor
-        } else if error.is_paused(queue) {
+        error.state = if error.is_paused(queue) {
             ErrorState::Paused
+        } else if !error.is_significant(&alike.tasks) {
+            ErrorState::Minor
         } else if error.is_cause_gone(client, overview, queue).await? {
             ErrorState::Recovering
         } else {
@@ -231,8 +231,9 @@ fn is_stuck(task: &TaskSummary) -> bool {
         (Some(failed), Some(due)) => due.since(failed) >= LONG_BACKOFF,
         _ => false,
     };
-    // `attempt` is the number of the attempt that follows the last failure.
-    task.attempt > 2 || has_long_backoff
+    // The number of the attempt goes up when the retry is due.
+    let failures = if task.status == Status::Retrying { task.attempt } else { task.attempt.saturating_sub(1) };
+    failures > 1 || has_long_backoff
 }
 
 impl OngoingError {
