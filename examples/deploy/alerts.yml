@@ -39,16 +39,17 @@ groups:
           summary: "The oldest ready task in {{ $labels.queue }} has waited {{ $value | humanizeDuration }}."
 
       # Tasks are retried for hours before they become dead letters. `dtq failures` shows the errors behind the next four rules.
+      # `max_over_time` bridges a scrape in which the tasks were not seen.
       - alert: DtqVersionFailing
-        expr: dtq_failing_tasks{suspected_version!=""} > 0
-        for: 1m
+        expr: max_over_time(dtq_failing_tasks{suspected_version!=""}[1m]) > 0
+        for: 2m
         labels:
           severity: critical
         annotations:
           summary: "Version {{ $labels.suspected_version }} is failing in {{ $labels.queue }}. Affected tasks: {{ $value }}."
 
       - alert: DtqGroupFailing
-        expr: dtq_failing_tasks{group!=""} > 0
+        expr: max_over_time(dtq_failing_tasks{group!=""}[1m]) > 0
         for: 2m
         labels:
           severity: warning
@@ -56,7 +57,7 @@ groups:
           summary: "The group {{ $labels.group }} is failing in {{ $labels.queue }}. Affected tasks: {{ $value }}."
 
       - alert: DtqTasksFailing
-        expr: dtq_failing_tasks{group="", suspected_version=""} > 0
+        expr: max_over_time(dtq_failing_tasks{group="", suspected_version=""}[1m]) > 0
         for: 5m
         labels:
           severity: warning

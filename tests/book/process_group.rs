@@ -96,3 +96,11 @@ async fn a_cancellation_kills_the_grandchild() {
 async fn the_grandchild_survives_kill_on_drop() {
     assert!(grandchild_survives(Method::KillOnDrop, Stop::Timeout).await);
 }
+
+#[tokio::test]
+async fn the_error_has_the_end_of_stderr() {
+    let script = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&script, "printf 'starting%2000s' 'disk full' >&2; exit 3").unwrap();
+    let error = run_script(script.path().display().to_string()).await.unwrap_err().to_string();
+    assert!(error.contains("exit status: 3") && error.contains("disk full") && !error.contains("starting"), "{error}");
+}

@@ -95,9 +95,11 @@ async fn assert_firing(w: &World, minutes: u32, alerts: &[&str]) {
 }
 
 async fn a_long_failure_fires_its_alert(w: &World) {
-    w.retry(&w.running(task("a")).await, 2 * HOUR).await;
+    for _ in 0..5 {
+        w.retry(&w.running(task("a")).await, 2 * HOUR).await;
+    }
     w.advance(HOUR);
-    assert_firing(w, 10, &["DtqTasksFailingForLong"]).await;
+    assert_firing(w, 10, &["DtqTasksFailing", "DtqTasksFailingForLong"]).await;
 }
 
 async fn each_cause_of_an_incident_fires_its_own_alert(w: &World) {

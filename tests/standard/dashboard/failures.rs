@@ -3,7 +3,7 @@
 use dtq::store::worker_id;
 use dtq::types::worker::WorkerId;
 use dtq::types::{OnDeadLetter, Status};
-use dtq_tests::{ProgramFixture, info, on_all_stores, task};
+use dtq_tests::{LEASE, ProgramFixture, info, on_all_stores, task};
 
 use super::problems::problems;
 use super::*;
@@ -42,7 +42,7 @@ async fn a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both(w
 
     let tenant = r#"The group "acme" is failing in default."#;
     assert_eq!(problems(w).await, ["Version 2.0 is failing in default.", tenant]);
-    open(w, "/").await.shows("no currency in order #").shows("roll back version 2.0").shows("bad signature");
+    open(w, "/").await.shows("no currency in order #").shows("roll back to version 1.0").shows("bad signature");
     assert_eq!(
         failing_series(w).await,
         [r#"{queue="default",group="acme"} 30"#, r#"{queue="default",suspected_version="2.0"} 20"#]
@@ -54,8 +54,8 @@ async fn a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both(w
 
     w.store().deregister(bad.as_str()).await.unwrap();
     open(w, "/failures").await.shows("only on the new version 2.0").press("Resume charge", &[]).await;
-    assert_eq!(problems(w).await, ["20 tasks are still waiting for a retry in default."]);
-    open(w, "/").await.press("Retry 20 now", &[]).await;
+    assert_eq!(problems(w).await[0], "20 tasks are still waiting for a retry in default.");
+    open(w, "/").await.shows("has been paused").shows("bad signature").press("Retry 20 now", &[]).await;
     assert_eq!((w.claim(50).await.len(), w.stats().await.retrying), (20, 30));
 
     // Retries that wait in a paused group are still shown.
@@ -135,13 +135,79 @@ async fn the_command_and_the_api_report_the_same_errors(w: &World) {
     let text = program.stdout(&["failures"]);
     assert!(text.starts_with("6 hook tasks in default (failing)"), "{text}");
     assert!(text.contains("queue pause default --group acme"), "{text}");
-    let retry = ["run-now", "--queue", "default", "--status", "retrying", "--error-kind", "error", "--error-pattern"];
-    assert!(text.contains(&format!("{} 'refused #'", retry.join(" "))), "{text}");
-    program.stdout(&[&retry[..], &["refused #", "--yes"]].concat());
+    let retry = "run-now --queue default --status retrying --task hook --group acme --error-kind error --error-pattern";
+    assert!(text.contains(&format!("{retry} 'refused #'")), "{text}");
+    program.stdout(&Vec::from_iter(retry.split(' ').chain(["refused #", "--yes"])));
     assert_eq!((w.status(&ids[0]).await, w.stats().await.retrying), (Status::Queued, 1));
 }
 
+/// Lets two tenants fail on a new version, one much more than the other.
+async fn fail_two_tenants(w: &World) {
+    deploy(w, "1.0").await;
+    let worker = deploy(w, "2.0").await;
+    w.enqueue_many(60, || task("hook").group("acme")).await;
+    w.enqueue_many(5, || task("hook").group("globex")).await;
+    fail_ready(w, &worker, "refused", HOUR).await;
+}
+
+async fn groups_are_blamed_only_if_others_succeed(w: &World) {
+    fail_two_tenants(w).await;
+    assert_eq!(failing_series(w).await, [r#"{queue="default",suspected_version="2.0"} 65"#]);
+    w.succeed(&w.running(task("hook").group("initech")).await).await;
+    assert_eq!(
+        failing_series(w).await,
+        [r#"{queue="default",group="acme"} 60"#, r#"{queue="default",group="globex"} 5"#]
+    );
+}
+
+async fn a_paused_group_does_not_hide_another_with_the_same_error(w: &World) {
+    fail_two_tenants(w).await;
+    w.client().queue("default").group("acme").pause("failing").await.unwrap();
+    assert_eq!(failing_series(w).await, [r#"{queue="default",group="globex"} 5"#]);
+}
+
+async fn a_restored_version_is_not_blamed(w: &World) {
+    for version in ["1.0", "2.0"] {
+        w.store().deregister(deploy(w, version).await.as_str()).await.unwrap();
+    }
+    let worker = deploy(w, "1.0").await;
+    w.enqueue_many(5, || task("charge")).await;
+    fail_ready(w, &worker, "refused", HOUR).await;
+    assert_eq!(problems(w).await, ["The task charge is failing in default."]);
+}
+
+async fn only_a_retry_after_the_same_error_shows_a_recovery(w: &World) {
+    let worker = deploy(w, "1.0").await;
+    w.enqueue_many(5, || task("charge")).await;
+    fail_ready(w, &worker, "refused", HOUR).await;
+    for (error, expected) in [
+        ("deadlock", "The task charge is failing in default."),
+        ("refused", "5 tasks are still waiting for a retry in default."),
+    ] {
+        w.enqueue(task("charge")).await;
+        fail_ready(w, &worker, error, MINUTE).await;
+        w.advance(2 * MINUTE);
+        w.succeed(&w.claim_one().await).await;
+        assert_eq!(problems(w).await, [expected]);
+    }
+}
+
+async fn tasks_whose_worker_crashed_are_failing(w: &World) {
+    deploy(w, "1.0").await;
+    let worker = deploy(w, "2.0").await;
+    w.enqueue_many(6, || task("resize")).await;
+    w.drain(Claim { worker, ..claim_request(6) }).await;
+    w.advance(2 * LEASE);
+    w.drain(Claim { sweep: true, ..claim_request(6) }).await;
+    assert_eq!(failing_series(w).await, [r#"{queue="default",suspected_version="2.0"} 6"#]);
+}
+
 on_all_stores!(
+    groups_are_blamed_only_if_others_succeed,
+    a_paused_group_does_not_hide_another_with_the_same_error,
+    a_restored_version_is_not_blamed,
+    only_a_retry_after_the_same_error_shows_a_recovery,
+    tasks_whose_worker_crashed_are_failing,
     a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both,
     an_error_on_both_versions_blames_neither,
     a_first_failure_with_a_short_backoff_is_listed_but_no_problem,

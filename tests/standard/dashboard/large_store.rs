@@ -141,3 +141,15 @@ async fn redis() {
 async fn redis_with_a_million_tasks() {
     on_redis(50).await;
 }
+
+#[tokio::test]
+async fn the_last_hour_is_exact_if_only_older_dead_letters_are_unread() {
+    let w = &World::sqlite().await;
+    fail_many(w, 2001, || task("charge"), "timed out").await;
+    without_time_limits(open(w, "/failures")).await.shows("At least 2,000 dead letters in the last hour.");
+
+    w.advance(2 * HOUR);
+    fail_many(w, 3, || task("refund"), "declined").await;
+    let page = without_time_limits(open(w, "/failures")).await;
+    assert_eq!(page.headline(), "3 dead letters in the last hour. 100% are in default and have the same error.");
+}

@@ -405,7 +405,7 @@ fn request(kind: ClaimKind) -> impl Strategy<Value = ClaimRequest> {
         .prop_map(move |(queue, worker, max, lease, sweep)| ClaimRequest { kind, queue, worker, max, lease, sweep })
 }
 
-/// A quarter of the longest lease is less than one change of the clock. So every claim after a change checks for lost
+/// A quarter of the longest lease is less than one jump of the clock. So every claim after a jump checks for lost
 /// tasks, as it must at least every quarter of a lease.
 fn lease() -> impl Strategy<Value = Ticks> {
     odd(3)

@@ -61,10 +61,15 @@ async fn an_upgrade_fails_no_call_and_migrate_restores_what_was_dropped() {
         ["jobs", "shop"].map(|user| ProgramFixture::at(url_of(&server, user) + "?response_timeout=60s"));
     owner.stdout(&["store", "migrate", "--grant", "shop"]);
 
-    for (number, accident) in
-        ["DROP TABLE dtq.turns CASCADE", "DROP TABLE dtq.queues CASCADE", "DELETE FROM dtq.totals"]
-            .into_iter()
-            .enumerate()
+    for (number, accident) in [
+        "DROP TABLE dtq.turns CASCADE",
+        "DROP TABLE dtq.queues CASCADE",
+        "DELETE FROM dtq.totals",
+        "DROP FUNCTION dtq.repair_after_truncation CASCADE",
+        "DROP TRIGGER commit_request ON dtq.requests",
+    ]
+    .into_iter()
+    .enumerate()
     {
         enqueue_each_kind(&shop, 2 * number).await;
         admin.run(accident);

@@ -415,12 +415,19 @@ async fn after_a_rollback_a_renamed_task_runs_although_no_new_worker_ever_has(w:
 async fn a_renamed_task_without_aliases_does_not_hide_one_with_them(w: &World) {
     let fixture = ProgramFixture::new(w);
     let _old = start_version(&fixture, OLD, &[]).await;
-    let raw = w.enqueue(task("new_name")).await;
-    let is_returned = || async { fixture.events(&raw).await.contains(&EventKind::Released).then_some(()) };
+    let raw = enqueue::<u64>(&fixture, "new_name", json!({ "n": 1 })).await;
+    let is_returned = || async { fixture.events(raw.id()).await.contains(&EventKind::Released).then_some(()) };
     eventually("the old worker returns it", is_returned).await;
 
     let with_aliases = enqueue_as::<u64>(&fixture, NEW, &["new_name", r#"{"n": 2}"#]);
     assert_eq!(with_aliases.result(3 * TIMEOUT).await.unwrap(), 2);
+
+    // No worker has stored the new definition, so the task without aliases waits like any unknown task.
+    let record = w.record(raw.id()).await;
+    assert_eq!(record.task, "new_name");
+    assert!(!record.status.is_terminal(), "{record:?}");
+    let _new = start_version(&fixture, NEW, &[]).await;
+    assert_eq!(raw.result(TIMEOUT).await.unwrap(), 1);
 }
 
 async fn a_new_variant_waits_for_a_worker_that_can_decode_it(w: &World) {

@@ -8,14 +8,16 @@ DECLARE
     _callers_timeout text := pg_catalog.current_setting('lock_timeout');
     _namespace oid;
     _is_store boolean;
-    _is_used boolean;
-    _installed int;
+    _has_objects boolean;
+    _installed int;  -- the schema version before this script; 0 for a new store
     _functions text[];
     _types text[];
     _lacks_tables boolean;
     _lacks_functions boolean;
     _shadowing text;
-    _text text;
+    _error text;
+    _statement text;
+    _user text;
 BEGIN
 SET LOCAL search_path = pg_catalog, pg_temp;
 SELECT message || '; ' || remedy INTO _shadowing FROM (
@@ -24,19 +26,22 @@ SELECT message || '; ' || remedy INTO _shadowing FROM (
 
 -- The second attempt finds the store that another process has created meanwhile.
 FOR _attempt IN 1..2 LOOP
-    SELECT oid, EXISTS (SELECT FROM pg_class WHERE relnamespace = own.oid AND relname = 'schema_version' AND relkind = 'v'),
-           EXISTS (SELECT FROM pg_class WHERE relnamespace = own.oid UNION ALL SELECT FROM pg_proc WHERE pronamespace = own.oid)
-    INTO _namespace, _is_store, _is_used FROM pg_namespace AS own WHERE nspname = '@name@';
-    _text := CASE
+    -- One statement, so that all three values are from the same snapshot.
+    SELECT oid AS namespace,
+           EXISTS (SELECT FROM pg_class WHERE relnamespace = own.oid AND relname = 'schema_version' AND relkind = 'v') AS is_store,
+           EXISTS (SELECT FROM pg_class WHERE relnamespace = own.oid UNION ALL SELECT FROM pg_proc WHERE pronamespace = own.oid) AS has_objects
+    INTO _namespace, _is_store, _has_objects FROM pg_namespace AS own WHERE nspname = '@name@';
+    _error := CASE
+        -- A search path skips the schemas that its role may not use. So a grant can begin to hide tables.
         WHEN _is_store THEN CASE WHEN _users <> '{}' THEN _shadowing END
-        WHEN _is_used THEN 'the schema @name@ has functions or tables of another program; give dtq its own with schema=NAME in the URL'
+        WHEN _has_objects THEN 'the schema @name@ has functions or tables of another program; give dtq its own with schema=NAME in the URL'
         WHEN current_setting('server_version_num')::int < 140000 THEN
             format('it runs Postgres %s; upgrade it to version 14 or later', current_setting('server_version'))
         WHEN getdatabaseencoding() NOT IN ('UTF8', 'SQL_ASCII') THEN
             format('the database has the encoding %s, which cannot store all text; use a database with UTF8', getdatabaseencoding())
         ELSE _shadowing END;
-    IF _text IS NOT NULL THEN
-        RAISE SQLSTATE 'DQ000' USING MESSAGE = _text;
+    IF _error IS NOT NULL THEN
+        RAISE SQLSTATE 'DQ000' USING MESSAGE = _error;
     END IF;
     EXIT WHEN _is_store;
 
@@ -57,9 +62,12 @@ LOCK @schema@.schema_version IN SHARE UPDATE EXCLUSIVE MODE;
 SET LOCAL lock_timeout = '3s';
 SELECT newest, functions, types INTO _installed, _functions, _types FROM @schema@.schema_version;
 SET LOCAL search_path = @schema@, pg_temp;
+
+-- Find out whether anything was dropped by hand. A trigger function counts as missing if its trigger is.
 _lacks_tables := _installed = @version@ AND NOT '@relations@' <@ ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = _namespace);
-_lacks_functions := _installed = @version@ AND NOT _functions || '{run,submit,commit_request,enqueue,cancel,signal}'
-                                                    <@ ARRAY(SELECT proname::text FROM pg_proc WHERE pronamespace = _namespace);
+_lacks_functions := _installed = @version@ AND NOT _functions || '@stable_routines@' <@ ARRAY(
+    SELECT proname::text FROM pg_proc
+    WHERE pronamespace = _namespace AND (prorettype <> 'trigger'::regtype OR oid IN (SELECT tgfoid FROM pg_trigger)));
 
 IF _installed < @version@ OR _lacks_tables OR _lacks_functions THEN
 
@@ -68,22 +76,24 @@ IF _installed < @version@ OR _lacks_tables OR _lacks_functions THEN
 CREATE OR REPLACE VIEW schema_version AS
 SELECT @oldest_version@ AS oldest, @version@ AS newest, '@routines@'::text[] AS functions, '@types@'::text[] AS types;
 
--- Functions and their types contain no data, so each version replaces them all. That fails if an object of the application depends on one.
-FOR _text IN
+-- Drop the internal functions and types that the installed version has listed. This fails if an object of the application depends
+-- on one. The stable routines, which are written with CREATE OR REPLACE, are not listed, so they keep their grants and dependents.
+FOR _statement IN
     SELECT 'DROP ROUTINE ' || string_agg(oid::regprocedure::text, ', ') FROM pg_proc
     WHERE pronamespace = _namespace AND proname = ANY (_functions) HAVING count(*) > 0
     UNION ALL
     SELECT 'DROP TYPE ' || string_agg(oid::regtype::text, ', ') FROM pg_type
     WHERE typnamespace = _namespace AND typname = ANY (_types) HAVING count(*) > 0
 LOOP
-    EXECUTE _text;
+    EXECUTE _statement;
 END LOOP;
 
 @migrations@
 @functions@
--- Earlier users need the new objects, too.
+-- Earlier users need the new objects, too. Unlike a read-only role, they have UPDATE on the view, from the GRANT below.
 _users := _users || ARRAY(SELECT DISTINCT rolname::text FROM pg_class, aclexplode(relacl) JOIN pg_roles ON pg_roles.oid = grantee
                           WHERE pg_class.oid = 'schema_version'::regclass AND privilege_type = 'UPDATE' AND grantee <> relowner);
+-- src/migration.rs reads this after the script.
 PERFORM set_config('dtq.migration', CASE _installed WHEN 0 THEN 'created' WHEN @version@ THEN 'repaired' ELSE 'upgraded' END, true);
 
 END IF;
@@ -92,16 +102,16 @@ END IF;
 IF _users <> '{}' AND NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = 'schema_version'::regclass), 'USAGE') THEN
     RAISE SQLSTATE 'DQ000' USING MESSAGE = 'only the owner of dtq''s tables can grant rights on them: connect as that user';
 END IF;
-FOREACH _text IN ARRAY _users LOOP
-    IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = _text) THEN
-        RAISE SQLSTATE 'DQ000' USING MESSAGE = format('the role %I does not exist: create it, or correct --grant', _text);
+FOREACH _user IN ARRAY _users LOOP
+    IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = _user) THEN
+        RAISE SQLSTATE 'DQ000' USING MESSAGE = format('the role %I does not exist: create it, or correct --grant', _user);
     END IF;
     EXECUTE format('
 GRANT USAGE ON SCHEMA @schema@ TO %1$I;
 GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA @schema@ TO %1$I;
 GRANT SELECT, UPDATE ON ALL SEQUENCES IN SCHEMA @schema@ TO %1$I;
 GRANT EXECUTE ON ALL ROUTINES IN SCHEMA @schema@ TO %1$I;
-', _text);
+', _user);
 END LOOP;
 
 PERFORM set_config('lock_timeout', _callers_timeout, true), set_config('search_path', _callers_path, true);

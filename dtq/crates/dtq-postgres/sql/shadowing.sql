@@ -1,5 +1,5 @@
--- Finds a search path in which dtq's tables would hide those of the application: that of this connection, or for each role its most
--- specific setting or else the default, which begins with the schema that has the role's name.
+-- Finds a search path in which dtq's tables would hide those of the application. It checks the path of this connection, and the most
+-- specific setting of each role. A role without a setting has the default path, which begins with the schema of the role's name.
 SELECT 'the schema @name@ precedes another one in the search path of the role ' || role || ' (' || path || '), '
     || 'so its tables can hide those of the application' AS message,
     'give a new store another schema with schema=NAME in the URL, '

@@ -176,10 +176,11 @@ impl Call {
         let target = &self.store.target;
         let options = object! {
             "event_log_size": bigint(target.options.event_log_size),
-            // The server gives up first, so that the caller knows that nothing was changed.
+            // The server gives up after 75% of the client's timeout, so that the caller knows that nothing was changed.
             "lock_timeout_ms": millis(target.options.response_timeout / 4 * 3).clamp(1, i32::MAX.into()),
             "test_time": self.store.test_time(),
         };
+        // The three NULLs stand for the OUT parameters.
         let sql = format!("CALL {}({}, $1, $2, $3, $4, $5, NULL, NULL, NULL)", target.qualify("run"), schema::VERSION);
         let parameters: [(&(dyn ToSql + Sync), _); _] = [
             (&self.operation, Type::TEXT),

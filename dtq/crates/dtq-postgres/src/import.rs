@@ -28,6 +28,7 @@ impl PostgresStore {
             self.target.quoted_schema()
         ))?;
 
+        // The import copies the file's identity. If it is missing here, the file went elsewhere, or the commit has failed.
         if let Some(earlier_target) = &summary.imported_into {
             let sql = "SELECT FROM identity WHERE id = $1";
             if !self.block_on(client.query_typed(sql, &[(&summary.identity, Type::TEXT)]))?.is_empty() {

@@ -26,7 +26,7 @@ pub(crate) fn without_nulls(mut object: Value) -> Value {
     object
 }
 
-/// Returns an object with the fields of both. If `other` is `null`, as a converted `None` is, it adds nothing.
+/// Returns an object with the fields of both.
 pub(crate) fn merge(mut object: Value, other: Value) -> Value {
     if let (Value::Object(fields), Value::Object(more)) = (&mut object, other) {
         fields.extend(more);

@@ -16,7 +16,7 @@ use crate::{PostgresStore, schema};
 /// How long one statement of a migration or an import may take. Some read a whole table.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// While an upgrade waits for a lock, so do the calls of all programs. So one that has timed out is not repeated at once.
+/// An upgrade that waits for a lock blocks the calls of all programs, so it is not repeated at once after a timeout.
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(15);
 
 impl ServerSchema for PostgresStore {
@@ -95,6 +95,7 @@ impl PostgresStore {
     }
 
     pub(crate) async fn install(&self, session: &Session, users: &[String]) -> Result<MigrationOutcome> {
+        // install.sql leaves its outcome in this setting, unless it had nothing to do.
         let script =
             format!("{PRELUDE}; {} SELECT pg_catalog.current_setting('dtq.migration', true)", self.script(users));
         let reply = match self.wait_long("migrate", async { Ok(session.client.simple_query(&script).await) }).await? {

@@ -16,7 +16,7 @@ use tokio_postgres::types::Type;
 use crate::connection::pool::{Pool, Urgency};
 use crate::connection::session::Session;
 
-/// How long a busy queue is silent, plus the time that its last commits may take.
+/// How long a busy queue is silent (see `announce_work`), plus the time that its last commits may take.
 const SILENCE: Duration = Duration::from_millis(500 + 200);
 
 /// The mean time between two claims of all workers of a busy queue together.
@@ -30,7 +30,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(15);
 
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
-/// A pooler shares its server connections, so none of them has started with the unique name of a listener.
+/// Returns a row unless the listener is behind a pooler, whose server connections did not start with its unique name.
 const IS_DIRECT: &str =
     "SELECT FROM pg_catalog.pg_settings WHERE name = 'application_name' AND source = 'client' AND reset_val = $1";
 

@@ -1,14 +1,18 @@
-//! Puts the script together that creates the tables and the functions. `sql/install.sql` is its frame.
+//! Builds the script that creates the tables and the functions, by filling in the placeholders of `sql/install.sql`.
+//!
+//! How a routine is written decides what an upgrade does with it. One with a plain `CREATE` is dropped and created again.
+//! One with `CREATE OR REPLACE` is *stable*: it is never dropped, so it keeps its grants and the objects that depend on it.
 
 use crate::connection::url::Target;
 
 /// Increment this in each release that changes a table or a function.
 pub(crate) const VERSION: i32 = 1;
 
-/// The oldest version whose requests the functions still understand. It must include the previous release.
+/// The oldest version whose requests the functions still understand. Users may skip compatible releases, so only a
+/// breaking release may raise it, and no further than to the `VERSION` of the previous one: 0.3.x must accept 0.2.0.
 const OLDEST_VERSION: i32 = 1;
 
-/// One for each version. That of a version with only new functions is empty.
+/// The changes of the tables in each version. A version that changes only functions has an empty string.
 const MIGRATIONS: [&str; VERSION as usize] =
     [concat!(include_str!("../sql/migrations/0001_tables.sql"), "\n", include_str!("../sql/migrations/0001_view.sql"))];
 
@@ -18,13 +22,14 @@ macro_rules! functions {
 
 /// A file may use the types of those before it.
 const FUNCTIONS: &str = functions! {
-    basics bounds queues notifications changes gates turns transitions history step_ends order keys enqueue merging schedules
+    contracts basics bounds queues notifications changes gates turns transitions history step_ends order keys enqueue merging schedules
     outbox clock_changes settle selection suspects claim resumptions cleanup attempts cancellation actions advance overrides manifests
     registry requests transactions arguments interface inspect repair import probe entry_point
 };
 
-/// Returns the script, which also lets these users use the store.
+/// Returns the script, which also grants `users` access to the store.
 pub(crate) fn script(target: &Target, users: &[String]) -> String {
+    // Both variables are declared in install.sql.
     let guarded = |(number, sql)| format!("IF _installed < {number} OR _lacks_tables THEN\n{sql}END IF;\n\n");
     let migrations = (1..).zip(MIGRATIONS).map(guarded).collect::<String>();
     let placeholders = [
@@ -34,6 +39,7 @@ pub(crate) fn script(target: &Target, users: &[String]) -> String {
         ("@shadowing@", include_str!("../sql/shadowing.sql")),
         ("@relations@", &created_names(&migrations, &[" IF NOT EXISTS ", " VIEW "])),
         ("@routines@", &created_names(FUNCTIONS, &["CREATE FUNCTION ", " AGGREGATE "])),
+        ("@stable_routines@", &created_names(FUNCTIONS, &["OR REPLACE FUNCTION ", "OR REPLACE PROCEDURE "])),
         ("@types@", &created_names(FUNCTIONS, &[" TYPE "])),
         ("@version@", &VERSION.to_string()),
         ("@oldest_version@", &OLDEST_VERSION.to_string()),
@@ -61,7 +67,7 @@ fn names_after<'a>(sql: &'a str, keywords: &[&str]) -> impl Iterator<Item = &'a 
     })
 }
 
-/// The same as an SQL array.
+/// Returns the result of [`names_after`] as an SQL array, such as `{queues,tasks}`.
 fn created_names(sql: &str, keywords: &[&str]) -> String {
     format!("{{{}}}", Vec::from_iter(names_after(sql, keywords)).join(","))
 }

@@ -29,7 +29,7 @@ impl Keys {
         format!("{}:{{@fleet}}:", self.prefix)
     }
 
-    /// Returns the key of the set of all queues.
+    /// Returns the key of the set that is the index of all queues.
     pub(crate) fn queues(&self) -> String {
         self.fleet() + "queues"
     }

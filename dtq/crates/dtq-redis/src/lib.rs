@@ -62,8 +62,8 @@ pub struct RedisStore {
     exchanges: Arc<transfers::Exchanges>,
     keys: Keys,
     waiters: wait::Waiters,
-    /// The queues that this handle has added to the set of queues.
-    listed: Mutex<HashSet<QueueName>>,
+    /// The queues that this handle has added to the server's index of all queues. This cache saves an SADD per enqueue.
+    indexed_queues: Mutex<HashSet<QueueName>>,
     senders: enqueue::Senders,
     location: StoreLocation,
 }
@@ -129,7 +129,7 @@ impl RedisStore {
             exchanges,
             keys,
             waiters,
-            listed: Mutex::default(),
+            indexed_queues: Mutex::default(),
             senders: Default::default(),
             location,
         }

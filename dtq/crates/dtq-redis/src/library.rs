@@ -122,7 +122,7 @@ operations! {
     Write:
         claim settle renew report begin_once end_once
         advance cancel_steps signal exchange due_kept_steps delete_kept_steps
-        cancel requeue run_now change discard drop_signals prune pause set_limits list_queue
+        cancel requeue run_now change discard drop_signals prune pause set_limits index_queue
         heartbeat deregister declare release_receipts identity
         add_to_series try_lock_sampling set_session;
     Read:

@@ -31,7 +31,8 @@ const MAX_INSTANT: i64 = Timestamp::NEVER.as_millis();
 /// The stored number of attempts if there is no limit.
 const UNLIMITED: u32 = 0;
 
-// The values of options that are not stored. They are part of the format, and must not follow the default policy.
+// The values of options that are not stored. They are part of the format: they must match `lua/tasks.lua`, and must not
+// follow the default policy.
 const DEFAULT_MAX_ATTEMPTS: u32 = 30;
 const DEFAULT_MAX_CRASHES: u32 = 5;
 const DEFAULT_RETENTION: u64 = 3_600_000;

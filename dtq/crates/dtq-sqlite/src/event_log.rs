@@ -20,6 +20,7 @@ use crate::task_format::LocalId;
 /// The id of the log with the worker events. The other logs have the ids of their queues.
 pub(crate) const WORKERS: i64 = 0;
 
+/// The size of a task event in bytes.
 pub(crate) const ENTRY: usize = 18;
 /// The log is trimmed each time it has grown by this many events.
 const TRIM_EVERY: i64 = 256;
@@ -46,7 +47,7 @@ fn kind_code(kind: EventKind) -> u8 {
     u8::try_from(kind.code()).unwrap_or(b'?')
 }
 
-/// Appends a batch to a log. `numbers` begins at the number of its earlier events, and ends at the new total.
+/// Appends a batch to a log. `numbers` goes from the log's event count before the batch to the count after it.
 pub(crate) fn append(
     conn: &Connection,
     now: Timestamp,

@@ -1,5 +1,7 @@
 -- One query for each table of the Postgres store, under its name. export.rs explains the labels of the columns, and defines the
 -- parameters. Workers, relays and manifests are left out, because all programs have stopped.
+--
+-- schema.sql explains the encodings, such as -1 for a lifted limit and `tat` in microseconds. basics.sql of dtq-postgres has the levels.
 
 -- name: identity
 SELECT id FROM identity;

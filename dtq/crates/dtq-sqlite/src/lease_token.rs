@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use dtq_core::types::WorkerId;
 
-/// A parsed token. Grants are numbered per queue, and a number is never reused by any process. The row distinguishes
-/// the tasks of one claim. The worker's digest identifies the owner of the lease.
+/// A parsed token. `grant` is the number of the claim, which its queue never reuses. The row distinguishes the tasks of
+/// one claim. The worker's digest identifies the owner of the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Token {
     pub(crate) row: i64,

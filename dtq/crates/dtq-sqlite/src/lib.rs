@@ -1,7 +1,7 @@
 //! The SQLite store: one file and no server. Several processes may share the file.
 //!
 //! `operations/` and `limits/` implement the store contract. Each call is a job that a thread of `database/` runs in a
-//! transaction.
+//! transaction. Read `task_format.rs` first: it defines a task's *head*, *key*, *place* and *grant*.
 //!
 //! This crate is an internal part of [dtq](https://docs.rs/dtq), and has no stable API. Depend on `dtq` instead.
 
@@ -169,6 +169,7 @@ impl SqliteStore {
 
 /// Returns the error of a call whose batches had these errors. It states whether any batch may have been applied.
 fn error_of_batches(errors: Vec<StoreError>, has_succeeded_in_part: bool) -> Option<StoreError> {
+    // Prefer an error whose batch may have been applied.
     let error = errors.into_iter().min_by_key(|error| !error.may_be_applied())?;
     Some(if has_succeeded_in_part && !error.may_be_applied() {
         StoreError::PartiallyApplied(Box::new(error))

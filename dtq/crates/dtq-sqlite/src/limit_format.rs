@@ -6,7 +6,10 @@ use crate::errors::JobResult;
 use dtq_core::store::{DeclaredLimits, QueueManifest};
 use dtq_core::types::{DeclaredQueueLimits, GroupLimits, Limit, NonExhaustive, QueueName, Rate};
 
-/// Returns the effective limit of a row in `limits`.
+/// The stored override that lifts a declared limit.
+pub(crate) const UNLIMITED: i64 = -1;
+
+/// Returns the effective concurrency limit of a row in `limits`. The column `setting` has an operator's override.
 pub(crate) fn effective_limit(declared: Option<u32>, setting: Option<i64>) -> Option<u32> {
     manual_limit(setting).map_or(declared, Limit::bound)
 }
@@ -15,7 +18,7 @@ fn numbers<const N: usize>(text: &str) -> Option<[u32; N]> {
     text.split(' ').map(str::parse).collect::<Result<Vec<_>, _>>().ok()?.try_into().ok()
 }
 
-/// Parses a stored rate: `<starts> <seconds> <burst>`. Returns `None` for `-1`, which means no limit.
+/// Parses a stored rate: `<starts> <seconds> <burst>`. Returns `None` for [`UNLIMITED`].
 pub(crate) fn read_rate(text: &str) -> Option<Rate> {
     numbers(text).map(Rate::of_parts)
 }
@@ -30,7 +33,7 @@ pub(crate) fn read_groups(text: &str) -> Option<GroupLimits> {
     numbers(text).map(GroupLimits::read)
 }
 
-/// Returns the limit that was set by hand.
+/// Parses the column `setting`. Returns `None` if there is no override.
 pub(crate) fn manual_limit(setting: Option<i64>) -> Option<Limit> {
     setting.map(|setting| u32::try_from(setting).map_or(Limit::Unlimited, Limit::AtMost))
 }

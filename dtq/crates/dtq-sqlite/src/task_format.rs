@@ -2,6 +2,8 @@
 //!
 //! A row is read in two parts. Every transition needs the [`Head`]; a delivery also needs the [`Body`].
 //!
+//! A *grant* is one lease of a task. The column `token` has the number of the latest one, see `lease_token.rs`.
+//!
 //! # The column `key`
 //!
 //! One index on `(queue, status, key)` finds the next task of any status, so the meaning of `key` depends on the status:
@@ -73,7 +75,7 @@ macro_rules! col {
 /// A bit in the key of a queued task that waits in a lane. It is higher than all other bits, so parked tasks sort last.
 pub(crate) const PARKED: i64 = 1 << 46;
 
-/// The default of the column `worker`.
+/// The value of the column `worker` until the first claim. It must match the default in `schema.sql`.
 pub(crate) const NO_WORKER: i64 = 1 << 31;
 
 /// The id of a task without its queue.
@@ -477,7 +479,7 @@ impl Head {
         kind == Some(StepKind::Cleanup) || kind == Some(StepKind::Pivot) && self.has_started()
     }
 
-    /// Returns why only force cancels the task, if that is so.
+    /// Returns why a cancellation of the task needs force, or `None` if it does not.
     pub(crate) fn protection(&self) -> Option<ActionOutcome> {
         if self.flags.has_committed() {
             Some(ActionOutcome::TooLate)
@@ -684,16 +686,20 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, payload: Bytes, gran
 /// The width of the number in a place.
 pub(crate) const SEQUENCE_BITS: u32 = 42;
 
+/// The rank of priority 0. Higher priorities have lower ranks.
+const LOWEST_PRIORITY_RANK: u8 = 10;
+
 /// Returns the key of a ready task, which sorts by priority and then by sequence number. It fits in six bytes while
 /// these numbers are below 2^42.
 pub(crate) fn place(priority: Priority, sequence: i64) -> i64 {
-    let rank = i64::from(10_u8.saturating_sub(priority.level()));
+    let rank = i64::from(LOWEST_PRIORITY_RANK.saturating_sub(priority.level()));
     (rank << SEQUENCE_BITS) | sequence
 }
 
 /// Returns the priority of a place.
 pub(crate) fn priority_of(place: i64) -> Priority {
-    u8::try_from(10 - (place >> SEQUENCE_BITS)).ok().and_then(|level| Priority::new(level).ok()).unwrap_or_default()
+    let level = i64::from(LOWEST_PRIORITY_RANK) - (place >> SEQUENCE_BITS);
+    u8::try_from(level).ok().and_then(|level| Priority::new(level).ok()).unwrap_or_default()
 }
 
 /// The first key of ready resumptions whose cancellation was requested. The other resumptions follow from [`RESUMED`]. Like

@@ -36,7 +36,7 @@ async fn declare_groups(w: &World, rate: Option<Rate>) {
     w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
 }
 
-async fn waits_that_begin_after_the_change_have_their_length(w: &World) {
+async fn waits_that_begin_after_the_jump_have_their_length(w: &World) {
     let delivery = w.running(task("a")).await;
     w.set_back(DAY);
     w.retry(&delivery, WAIT).await;
@@ -44,7 +44,7 @@ async fn waits_that_begin_after_the_change_have_their_length(w: &World) {
     assert_start_after_the_wait(w, 2).await;
 }
 
-async fn a_process_that_starts_after_the_change_has_the_same_time(w: &World) {
+async fn a_process_that_starts_after_the_jump_has_the_same_time(w: &World) {
     w.succeed(&w.running(task("a")).await).await;
     w.set_back(DAY);
     w.second_store().await.enqueue(vec![task("a").delay(WAIT).build()]).await.unwrap();
@@ -118,7 +118,7 @@ async fn each_process_continues_to_look_for_lost_workers(w: &World) {
     assert_start_after_the_wait(w, 1).await;
 }
 
-async fn a_dead_worker_is_not_listed_for_as_long_as_the_change(w: &World) {
+async fn a_dead_worker_is_not_listed_for_as_long_as_the_jump(w: &World) {
     w.heartbeat(info("dead"), WAIT).await;
     w.set_back(DAY);
     w.heartbeat(info("alive"), WAIT).await;
@@ -187,7 +187,7 @@ async fn a_schedule_is_returned_once_so_that_its_next_run_is_computed_again(w: &
     w.due_schedule().await;
 }
 
-async fn a_run_that_was_computed_before_the_change_is_stale(w: &World) {
+async fn a_run_that_was_computed_before_the_jump_is_stale(w: &World) {
     w.planned(every(60, NIGHTLY), WAIT).await;
     w.advance(DAY);
     let ahead = w.due_schedule().await;
@@ -206,7 +206,7 @@ async fn a_schedule_that_no_worker_declares_any_more_ends(w: &World) {
     assert!(!w.schedule(&spec.id).await.unwrap().declared);
 }
 
-async fn a_schedule_that_was_suspended_before_the_change_is_due_when_it_is_declared_again(w: &World) {
+async fn a_schedule_that_was_suspended_before_the_jump_is_due_when_it_is_declared_again(w: &World) {
     let specs = [every(60, NIGHTLY)];
     w.declare(&specs, None).await;
     w.ran(due_run(&w.due_schedule().await, 0, WAIT)).await;
@@ -224,7 +224,7 @@ async fn queues_are_still_sampled(w: &World) {
     assert!(w.store().try_lock_sampling().await.unwrap().is_some());
 }
 
-async fn bulk_actions_reach_the_tasks_from_before_the_change(w: &World) {
+async fn bulk_actions_reach_the_tasks_from_before_the_jump(w: &World) {
     w.fail(&w.running(task("a")).await).await;
     w.enqueue(task("a")).await;
     w.enqueue(task("a").delay(WAIT)).await;
@@ -236,7 +236,7 @@ async fn bulk_actions_reach_the_tasks_from_before_the_change(w: &World) {
     );
 }
 
-async fn tasks_from_after_the_change_have_their_true_times(w: &World) {
+async fn tasks_from_after_the_jump_have_their_true_times(w: &World) {
     let dead = w.create_as(Status::DeadLettered, task("a")).await.id;
     w.set_back(DAY);
     let queued = w.enqueue(task("a").ttl(WAIT)).await;
@@ -256,9 +256,9 @@ async fn tasks_from_after_the_change_have_their_true_times(w: &World) {
 }
 
 on_all_stores! {
-    bulk_actions_reach_the_tasks_from_before_the_change,
-    waits_that_begin_after_the_change_have_their_length,
-    a_process_that_starts_after_the_change_has_the_same_time,
+    bulk_actions_reach_the_tasks_from_before_the_jump,
+    waits_that_begin_after_the_jump_have_their_length,
+    a_process_that_starts_after_the_jump_has_the_same_time,
     delays_retries_and_snoozes_begin_again,
     a_delay_begins_again_although_no_claim_saw_the_clock_ahead,
     a_rescheduled_task_has_the_new_delay,
@@ -266,7 +266,7 @@ on_all_stores! {
     an_instant_stays_the_same,
     leases_begin_again,
     each_process_continues_to_look_for_lost_workers,
-    a_dead_worker_is_not_listed_for_as_long_as_the_change,
+    a_dead_worker_is_not_listed_for_as_long_as_the_jump,
     the_cooldown_of_a_name_begins_again,
     the_cooldown_of_a_group_begins_again,
     the_rate_of_a_queue_continues,
@@ -274,9 +274,9 @@ on_all_stores! {
     the_rate_of_a_group_continues,
     groups_continue_to_take_turns,
     a_schedule_is_returned_once_so_that_its_next_run_is_computed_again,
-    a_run_that_was_computed_before_the_change_is_stale,
+    a_run_that_was_computed_before_the_jump_is_stale,
     a_schedule_that_no_worker_declares_any_more_ends,
-    a_schedule_that_was_suspended_before_the_change_is_due_when_it_is_declared_again,
+    a_schedule_that_was_suspended_before_the_jump_is_due_when_it_is_declared_again,
     queues_are_still_sampled,
-    tasks_from_after_the_change_have_their_true_times,
+    tasks_from_after_the_jump_have_their_true_times,
 }

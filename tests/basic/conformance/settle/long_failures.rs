@@ -31,6 +31,15 @@ async fn a_failure_counts_across_attempts_and_successors_until_the_task_ends(w: 
     assert_eq!(failing_hours(w).await, None);
 }
 
+async fn a_task_whose_worker_was_lost_is_failing_until_it_succeeds(w: &World) {
+    w.running(task("a")).await;
+    w.advance(2 * LEASE);
+    let again = w.claim_one().await;
+    assert_eq!(failing_hours(w).await, Some(0));
+    w.succeed(&again).await;
+    assert_eq!(failing_hours(w).await, None);
+}
+
 async fn a_task_that_snoozes_has_stopped_failing(w: &World) {
     w.retry(&w.running(task("a")).await, Duration::ZERO).await;
     w.snooze(&w.claim_one().await, HOUR).await;
@@ -77,6 +86,7 @@ async fn rate_limited_tasks_expire_and_trigger_their_failure_handler(w: &World) 
 
 on_all_stores! {
     a_failure_counts_across_attempts_and_successors_until_the_task_ends,
+    a_task_whose_worker_was_lost_is_failing_until_it_succeeds,
     a_task_that_snoozes_has_stopped_failing,
     a_poison_task_crashes_five_workers_whatever_happens_in_between,
     rate_limited_tasks_expire_and_trigger_their_failure_handler,

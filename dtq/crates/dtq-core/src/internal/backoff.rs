@@ -40,6 +40,7 @@ pub fn span(backoff: &Backoff, attempts: u32, roll: f64) -> Option<Duration> {
 /// The pause doubles from `first` to `longest`. `roll` (0.0 to 1.0) shortens it by up to half, so that many clients of
 /// one server do not retry at the same moment.
 pub fn exponential_pause(first: Duration, longest: Duration, tries: u32, roll: f64) -> Duration {
+    // The bound on `tries` only keeps the shift from overflowing.
     let pause = first.saturating_mul(1 << tries.min(16)).min(longest);
     pause.mul_f64(0.5 + 0.5 * roll.clamp(0.0, 1.0))
 }

@@ -129,7 +129,8 @@ impl Comparison {
     }
 }
 
-/// Formats a whole number as an integer, if a float can tell it from its neighbours.
+/// Formats a whole number below 2^53 as an integer, because floats are exact up to there. Other numbers get an
+/// exponent.
 fn float_text(number: f64) -> String {
     let is_integer = number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
     if is_integer { format!("{number}") } else { format!("{number:e}") }

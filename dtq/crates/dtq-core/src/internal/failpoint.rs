@@ -8,17 +8,17 @@
 //!
 //! | point | reached | on |
 //! |---|---|---|
-//! | `enqueue.before` | before a client sends tasks | both |
-//! | `claim.before` | before a worker claims tasks | both |
-//! | `reclaim.applied` | after a claim that may reclaim tasks, before the worker receives the reply | both |
-//! | `run_schedule.before` | before a worker enqueues the tasks of a schedule | both |
-//! | `settle.before` | after the handler, before the attempt is settled | both |
-//! | `outbox.delivered` | after the store accepted rows of an outbox, before the relay records that | both |
-//! | `outbox.deleted` | after a relay deleted rows, before it releases their receipts | both |
+//! | `enqueue.before` | before a client sends tasks | all stores |
+//! | `claim.before` | before a worker claims tasks | all stores |
+//! | `reclaim.applied` | after a claim that may reclaim tasks, before the worker receives the reply | all stores |
+//! | `run_schedule.before` | before a worker enqueues the tasks of a schedule | all stores |
+//! | `settle.before` | after the handler, before the attempt is settled | all stores |
+//! | `outbox.delivered` | after the store accepted rows of an outbox, before the relay records that | all stores |
+//! | `outbox.deleted` | after a relay deleted rows, before it releases their receipts | all stores |
 //! | `message.before` | after a subscriber's handler, before its message is settled | Redis |
 //! | `message.between` | after a message's copy or dead letter is written, before the message is acknowledged | Redis |
 //! | `enqueue.uncommitted`, `claim.uncommitted`, `settle.uncommitted` | after all writes, before `COMMIT` | SQLite |
-//! | `enqueue.applied`, `claim.applied`, `settle.applied` | after the store applied the operation, before the caller receives the reply | both; `=lose` on Redis |
+//! | `enqueue.applied`, `claim.applied`, `settle.applied` | after the store applied the operation, before the caller receives the reply | all stores; `=lose` on Redis |
 //!
 //! Points like those in the last two rows exist for every other store operation, such as `renew` and `cancel`.
 
@@ -33,7 +33,7 @@ pub const ENABLED: bool = cfg!(feature = "failpoints");
 struct Armed {
     name: String,
     /// How often the point must still be reached before it acts, including the time when it acts.
-    left: AtomicU32,
+    visits_left: AtomicU32,
     /// True for `=lose`: the reply is dropped, and the thread does not block.
     loses: bool,
 }
@@ -43,13 +43,13 @@ static ARMED: LazyLock<Option<Armed>> = LazyLock::new(|| Armed::read(&std::env::
 impl Armed {
     fn read(text: &str) -> Option<Self> {
         let (place, loses) = text.strip_suffix("=lose").map_or((text, false), |place| (place, true));
-        let (name, left) = place.split_once(':').unwrap_or((place, "1"));
-        Some(Self { name: name.to_owned(), left: AtomicU32::new(left.parse().ok()?), loses })
+        let (name, visits) = place.split_once(':').unwrap_or((place, "1"));
+        Some(Self { name: name.to_owned(), visits_left: AtomicU32::new(visits.parse().ok()?), loses })
     }
 
     /// Counts a visit if this is the armed point. Returns true for the one visit at which the point acts.
     fn visit(&self, operation: &str, moment: &str) -> bool {
-        self.name.split_once('.') == Some((operation, moment)) && self.left.fetch_sub(1, Ordering::AcqRel) == 1
+        self.name.split_once('.') == Some((operation, moment)) && self.visits_left.fetch_sub(1, Ordering::AcqRel) == 1
     }
 }
 

@@ -29,7 +29,7 @@ pub fn worker_id(version: &str) -> WorkerId {
     let host = host.to_string_lossy();
     let separator = if host.trim().is_empty() { "" } else { "-" };
     // The first 48 bits of a UUID are all random.
-    let number = unique_id().as_u128() >> 80;
+    let number = unique_id().as_u128() >> (u128::BITS - 48);
     WorkerId::named(format!("{}{separator}{number:012x}{}", host.trim(), version_hash(version)))
 }
 

@@ -18,9 +18,10 @@ pub struct ActionRequest {
     pub action: TaskAction,
     /// The target as the audit log shows it: a task id or a description of the filter.
     pub description: String,
-    /// Who acts, and why. An action without an actor is not in the audit log.
+    /// Who acts, and why. If the actor's name is empty, the action stays out of the audit log.
     pub actor: Actor,
-    /// True to change nothing. The outcome is [`ActionOutcome::Done`] for each task to which the action would apply by itself.
+    /// True to change nothing. The outcome is [`ActionOutcome::Done`] for each task to which the action would apply if
+    /// it were the only target.
     pub dry_run: bool,
 }
 
@@ -213,7 +214,8 @@ pub enum ActionOutcome {
     Superseded {
         /// The task with the latest call for its unique key.
         by: TaskId,
-        /// True if the action discards its dead letter. That of a workflow stays, because it may need a compensation.
+        /// True if the action discards its dead letter. A workflow's dead letter stays, because it may need a
+        /// compensation.
         /// A requeue with new arguments never discards.
         discarded: bool,
     },

@@ -71,10 +71,10 @@ pub trait AdminStore: Send + Sync {
     /// Deletes records of finished tasks while they use more than [`PruneRequest::keep`] bytes, starting with those
     /// that expire soonest. One call deletes about a thousand at most. No event.
     ///
-    /// Duplicate calls need the record of a task with an idempotency key or a unique key. So only its payload counts,
-    /// if that is larger than [`SMALL_PAYLOAD`], and it is replaced with a JSON string: `pruned:` and its hash. Dead
-    /// letters are not pruned. Neither are tasks that were requeued, nor child workflows that did not succeed, because a
-    /// workflow may need them.
+    /// Duplicate calls need the record of a task with an idempotency key or a unique key. So such a record stays, and
+    /// only a payload above [`SMALL_PAYLOAD`] counts. Pruning replaces that payload with the JSON string
+    /// `"pruned:<hash>"`. Dead letters are not pruned. Neither are tasks that were requeued, nor child workflows that
+    /// did not succeed, because a workflow may need them.
     async fn prune(&self, request: PruneRequest) -> Result<PruneReply>;
 
     /// Returns the approximate size of the records that [`prune`](Self::prune) could delete. It only reads.
@@ -115,7 +115,7 @@ impl QueueRequest {
 pub struct OverrideQuery {
     /// The queue.
     pub queue: QueueName,
-    /// The first group of the page, if it has an override.
+    /// The page begins at this group, inclusive. Empty for the first page.
     pub from: String,
     /// The maximum number of groups.
     pub limit: usize,
@@ -199,6 +199,6 @@ impl PruneRequest {
 
     /// Returns the target that the audit log shows.
     pub fn description(keep: u64) -> String {
-        format!("succeeded, over the limit of {keep} bytes")
+        format!("finished, over the limit of {keep} bytes")
     }
 }

@@ -14,7 +14,7 @@ pub const DECLARATION_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a declaration counts if it is neither repeated nor withdrawn.
 pub const DECLARATION_TTL: Duration = Duration::from_secs(60);
 
-/// A request to store a part of a manifest.
+/// A request to store a part of a manifest. It is unrelated to a task declaration, which is a function without a body.
 #[derive(Debug, Clone)]
 pub struct Declaration {
     /// The hash of the whole manifest.
@@ -55,13 +55,13 @@ impl QueueManifest {
 
     /// Returns true if it limits the queue, a task or its groups.
     pub fn has_limits(&self) -> bool {
-        let is_limited = |task: &DeclaredLimits| {
+        let has_own_limit = |task: &DeclaredLimits| {
             task.concurrency.is_some()
                 || task.rate.is_some()
                 || task.groups.unwrap_or_default() != GroupLimits::default()
         };
         self.queue_limits.unwrap_or_default() != DeclaredQueueLimits::default()
-            || self.limits.iter().any(|(_, task)| is_limited(task))
+            || self.limits.iter().any(|(_, task)| has_own_limit(task))
     }
 }
 
@@ -148,7 +148,8 @@ impl Strictest for DeclaredLimits {
 /// The reply to a [`Declaration`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeclareReply {
-    /// The stamp of the worker, which orders its declarations among those of other workers.
+    /// When the worker first declared this part. If workers disagree about a definition or a schedule, the latest stamp
+    /// wins.
     pub stamp: Timestamp,
     /// The result for each schedule, in the order given.
     pub outcomes: Vec<DeclareOutcome>,

@@ -30,8 +30,9 @@ pub trait OutboxStore: Send + Sync {
     /// changes the task that owns it. It needs the key if it is requeued.
     ///
     /// For a unique key that merges calls, the store remembers the [origin](crate::types::CallOrigin) and the time of the latest call.
-    /// A row is *outdated* if that call has the same sender and a higher number. Without a common sender, it is outdated if it was
-    /// inserted before that time and, if that call was a row too, has a lower sequence number.
+    /// A row is *outdated* if it is older than that call. If both have the same sender, the sender's numbers decide.
+    /// Otherwise the row must have been inserted before the time of that call and, if that call was a row too, have the
+    /// lower sequence number.
     ///
     /// An outdated row never becomes the latest call. Its transaction may have committed after that call ran, so it still causes a
     /// run, but with the arguments, group, metadata and failure handling of that call's task. If that task was cancelled, or its
@@ -50,7 +51,7 @@ pub trait OutboxStore: Send + Sync {
 /// A row of an outbox.
 #[derive(Debug, Clone)]
 pub struct OutboxRow {
-    /// A random text that identifies the row.
+    /// A random text that identifies the row and its receipt.
     pub token: String,
     /// What the row does.
     pub action: RowAction,
@@ -83,7 +84,7 @@ pub enum RowAction {
 pub enum WorkflowRef {
     /// The workflow with this id.
     Id(TaskId),
-    /// The workflow with an idempotency key.
+    /// The workflow with an idempotency key or a unique key.
     Key {
         /// The name and the aliases of its task. The first one that has the key counts.
         names: Vec<String>,

@@ -6,7 +6,7 @@
 //!  5-7    the last failure, success and successful retry, in milliseconds since the epoch
 //!  8-11   attempts: succeeded, retried, failed, other
 //! 12-28   waiting times: their sum, then the buckets
-//! 29-45   durations: the same
+//! 29-45   durations: their sum, then the buckets
 //! ```
 //!
 //! Stores merge two points number by number. They take the maximum of the first [`MAXIMA`], and the sum of the others.
@@ -19,7 +19,7 @@ use crate::types::{AttemptCounts, Histogram, NonExhaustive, QueueSample, SeriesP
 /// The number of leading numbers that belong to the sample.
 const SAMPLE: usize = 5;
 
-/// The number of leading numbers that are maxima.
+/// The number of leading numbers that are maxima: the sample, and the three times after it.
 pub const MAXIMA: usize = SAMPLE + 3;
 
 /// Numbers to merge into the current point of one series.

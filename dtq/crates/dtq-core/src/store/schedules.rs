@@ -28,11 +28,15 @@ pub trait ScheduleStore: Send + Sync {
     /// each run applies once, even if several workers compute it. With [`crate::types::OverlapPolicy::Skip`] no task is
     /// enqueued while the previous one is unfinished. The audit log records runs that were requested by hand.
     ///
-    /// If the previous task is `retrying`, and both tasks [name the schedule](NewTask::schedule), the run *supersedes* it instead. It
-    /// ends as `cancelled`. The new task continues its attempt numbers and its time of failing, and gets at least one attempt.
-    /// An earlier task that is still running is superseded when it settles with [`Transition::Retry`](super::Transition::Retry).
-    /// A requeued task and a started workflow are never superseded. If such a previous task is `queued` instead, and waits
-    /// for a limit, a cooldown or a pause, the run is skipped, unless the schedule has changed since that task was enqueued.
+    /// The following rules apply if both the previous task and the new one [name the schedule](NewTask::schedule), and
+    /// the previous one is neither requeued nor a started workflow:
+    ///
+    /// - If the previous task is `retrying`, the run *supersedes* it: it ends as `cancelled`. The new task continues its
+    ///   attempt numbers and its time of failing, and gets at least one attempt.
+    /// - If it is still running and this run is not skipped, it is superseded when it settles with
+    ///   [`Transition::Retry`](super::Transition::Retry).
+    /// - If it is `queued` behind a limit, a cooldown or a pause, the run is skipped, unless the schedule has changed
+    ///   since that task was enqueued.
     async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome>;
 
     /// Returns a queue's schedules, sorted by name.

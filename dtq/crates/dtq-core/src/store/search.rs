@@ -97,8 +97,8 @@ pub trait SearchStore: AdminStore + TaskStore {
 }
 
 /// The order in which a scan lists the statuses. It follows the life of a task, so that a task whose status changes
-/// during the scan is found under the new one. Those of a retry, a snooze and a suspension are listed again after
-/// `Running`.
+/// during the scan is found under the new one. A running task can become delayed, retrying or waiting, so these
+/// statuses appear again after `Running`.
 const SCAN_ORDER: [Status; 13] = {
     use Status::{Cancelled, DeadLettered, Delayed, Expired, Failed, Queued, Retrying, Running, Succeeded, Waiting};
     [

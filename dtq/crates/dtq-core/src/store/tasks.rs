@@ -134,8 +134,8 @@ pub trait TaskStore: Send + Sync {
     /// crash on. A task without crashes left is not superseded, and neither is a workflow with a history. A task that would
     /// run again continues instead if it has a checkpoint and equal arguments. It takes the successor's payload, for its secrets.
     ///
-    /// The caller of a declared task does not know whether it is a workflow. If the policy of the delivery says so after a failed
-    /// attempt, the task gets the policy of a workflow.
+    /// The caller of a declared task does not know whether it is a workflow. The worker does, so after a [workflow's
+    /// failure](Settlement::is_workflow_failure) the store gives the task the policy of a workflow.
     async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>>;
 
     /// Renews leases for a full lease time from now. Replies are in the order of the leases.
@@ -194,7 +194,7 @@ pub enum EnqueueOutcome {
         /// True when its payload differs from the one in the call. Secrets are not compared.
         other_arguments: bool,
     },
-    /// The store made no task, and there is no other task for the key.
+    /// The store made no task, and the call fails.
     Refused(Refusal),
 }
 
@@ -235,7 +235,7 @@ impl KeyMatches {
 pub struct QueueFull {
     /// The queue.
     pub queue: QueueName,
-    /// Ready, delayed and retrying tasks in the queue.
+    /// The number of tasks in its backlog.
     pub depth: u64,
     /// The depth limit.
     pub limit: u32,
@@ -300,8 +300,9 @@ pub struct Claim {
     pub skips_last_chances: bool,
     /// Names that the claim skips once it has delivered a number of their tasks.
     pub quota: Option<Quota>,
-    /// The hash of the worker's manifest, if that [has limits](super::QueueManifest::has_limits) in this queue. Unless they are
-    /// declared, the claim only redelivers tasks, and sets [`ClaimReply::needs_manifest`].
+    /// The hash of the worker's manifest; `None` unless it [has limits](super::QueueManifest::has_limits) in this
+    /// queue. If the store lacks these limits, the claim only redelivers tasks, and sets
+    /// [`ClaimReply::needs_manifest`].
     pub manifest: Option<String>,
 }
 

@@ -1,4 +1,7 @@
-//! What processes store about themselves: their entries in the registry, and the manifests of workers.
+//! What workers and relays store about themselves.
+//!
+//! - A heartbeat keeps its sender in the [`Fleet`], the list of live workers and relays.
+//! - A worker *declares* its manifest: it stores the definitions, limits and schedules in its code. See `manifest.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,20 +18,24 @@ pub trait WorkerStore: Send + Sync {
     /// Stores a heartbeat. A worker's first one is a `WorkerStarted` event. Heartbeats have no effect on leases.
     async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatReply>;
 
-    /// Removes the member with this id from the registry. Event of a worker: `WorkerStopped`.
+    /// Removes the member with this id from the fleet. Event of a worker: `WorkerStopped`.
     async fn deregister(&self, id: &str) -> Result<()>;
 
-    /// Returns the contents of the registry.
+    /// Returns the live workers and relays.
     async fn fleet(&self) -> Result<Fleet>;
 
-    /// Stores a part of a worker's manifest. Names that no current declaration mentions keep what they have.
+    /// Stores a part of a worker's manifest. A task name that no current manifest mentions keeps its stored definition
+    /// and limits.
     ///
     /// If workers disagree about a definition or a schedule, the one that started last wins. An older one takes over when the
     /// stored value has not been declared for [`DECLARATION_TTL`](super::DECLARATION_TTL).
     ///
-    /// If they disagree about a limit, the [strictest](super::Strictest) applies. Declaring manifest A ends the limits
-    /// of manifest B only if B had already expired at A's previous declaration. So after an outage of the store, the first
-    /// worker to return does not end the limits of the others.
+    /// If they disagree about a limit, the [strictest](super::Strictest) applies.
+    ///
+    /// A call also removes the limits of expired manifests. It judges expiry as of the *previous* time that its own
+    /// manifest was declared, if there is one. So the first worker to return from an outage keeps the limits of the
+    /// others. Suppose A and B are declared at 0:00, and the store is then down until 5:00. A's call at 5:00 keeps B,
+    /// which was valid at 0:00. A's next call, at 5:10, removes B unless B has returned by then.
     async fn declare(&self, declaration: Declaration) -> Result<DeclareReply>;
 
     /// Ends a declaration early. The limits of the remaining manifests apply at once, and their definitions and schedules
@@ -49,7 +56,7 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Creates a heartbeat for the registry, without a manifest.
+    /// Creates a heartbeat that keeps a member in the fleet, without a manifest.
     pub fn new(member: Member, ttl: Duration) -> Self {
         Self { scope: HeartbeatScope::Registry(Box::new(member), ttl), manifest: None }
     }
@@ -58,13 +65,14 @@ impl Heartbeat {
 /// A part of the store that has one clock and fails as a whole.
 #[derive(Debug, Clone)]
 pub enum HeartbeatScope {
-    /// The registry, which lists this member for this long. Except on a cluster, the scope includes all queues.
+    /// The [`Fleet`], which lists this member for this long. Except on a cluster, the scope includes all queues.
     Registry(Box<Member>, Duration),
-    /// A queue of a cluster. Workflows with steps in other queues need these heartbeats to continue after a fault.
+    /// A queue of a cluster. The heartbeat also delivers pending messages between this queue and others, such as a
+    /// step's result for its workflow. Otherwise a crash or a failover could leave them undelivered.
     Queue(QueueName),
 }
 
-/// An entry in the registry.
+/// A member of the [`Fleet`].
 #[derive(Debug, Clone)]
 pub enum Member {
     /// A worker. The store sets its times.
@@ -89,14 +97,14 @@ pub fn read_relay(json: &str) -> Option<RelayInfo> {
         .ok()
 }
 
-/// The contents of the registry.
+/// The live workers and relays.
 #[derive(Debug, Clone, Default)]
 pub struct Fleet {
     /// The workers with a current heartbeat, sorted by start time.
     pub workers: Vec<WorkerInfo>,
     /// The relays with a current heartbeat, sorted by id.
     pub relays: Vec<RelayInfo>,
-    /// The latest [`ProgramVersion::MAX_KEPT`] starts of versions, oldest first. The first heartbeat of a worker starts its
-    /// version, unless that is empty, is the latest one here, or is the version of a live worker.
+    /// The latest [`ProgramVersion::MAX_KEPT`] deployments, oldest first. A worker's first heartbeat adds one if the
+    /// worker has a version that differs from the last entry and from the versions of all other live workers.
     pub versions: Vec<ProgramVersion>,
 }

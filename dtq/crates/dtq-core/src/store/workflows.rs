@@ -240,7 +240,8 @@ pub struct AdvanceRequest {
     pub handled_signals: u64,
     /// True if a worker could not decode or decrypt one of the unread signals.
     pub has_unreadable_signals: bool,
-    /// True if the worker knows of no cancellation, so that one which was requested meanwhile refuses this request.
+    /// True to refuse the request if the workflow's cancellation was requested. A worker sets it while it knows of no
+    /// cancellation.
     pub unless_cancelled: bool,
     /// What the workflow reaches with this entry.
     pub milestone: Option<Milestone>,

@@ -40,7 +40,7 @@ impl Change {
     }
 }
 
-/// Returns the version that has brought an error, or else the last manual action before an incident.
+/// Returns the version that introduced an error, or else the last manual action before an incident.
 pub(super) async fn find(
     client: &Client,
     overview: &Overview,
@@ -135,7 +135,7 @@ impl VersionEvidence {
         self.versions.into_iter().collect()
     }
 
-    /// Returns the version that has probably brought the error: the error has occurred on no other version, it began soon after
+    /// Returns the version that probably introduced the error: the error has occurred on no other version, it began soon after
     /// that version replaced or joined another one, and the task had not been working on it.
     pub(super) async fn suspect<'a>(
         &self,
@@ -146,10 +146,18 @@ impl VersionEvidence {
         if self.versions.len() != 1 {
             return Ok(None);
         }
-        let mut newest_first = overview.versions.iter().rev().filter(|version| version.since <= *began);
-        let Some(version) = newest_first.find(|version| self.versions.contains(&version.name)) else { return Ok(None) };
-        let has_predecessor = newest_first.any(|older| older.name != version.name);
-        if !has_predecessor || began.since(version.since) > WINDOW {
+        // A version that a rollback has restored is not new, so only its first start counts.
+        let Some(index) = overview.versions.iter().position(|version| self.versions.contains(&version.name)) else {
+            return Ok(None);
+        };
+        let version = &overview.versions[index];
+        let has_predecessor = index > 0;
+        // A canary's tasks soon succeed elsewhere, so no example reaches back to its start.
+        let is_canary = overview
+            .workers_of(task.id.queue())
+            .any(|worker| worker.version != version.name && worker.may_have_task(&task.task));
+        let began_with_it = *began >= version.since && (is_canary || began.since(version.since) <= WINDOW);
+        if !has_predecessor || !began_with_it {
             return Ok(None);
         }
         let has_worked = has_worked_for_a_minute(client, overview, version, task, *began).await?
@@ -172,12 +180,10 @@ async fn has_worked_for_a_minute(
     if before.since(version.since) < minute || overview.workers_of(queue).any(|worker| worker.version != version.name) {
         return Ok(false);
     }
-    // Without the counts of those minutes, the version gets the benefit of the doubt.
-    if span_since(version.since, overview.now()) != SeriesSpan::Hour {
-        return Ok(true);
-    }
-    let points = client.queue(queue).task_series(&task.task, SeriesSpan::Hour).await?;
-    let mut between = points.iter().filter(|point| point.at >= version.since && point.at.plus(minute) <= before);
+    let span = span_since(version.since, overview.now());
+    let points = client.queue(queue).task_series(&task.task, span).await?;
+    let mut between =
+        points.iter().filter(|point| point.at >= version.since && point.at.plus(span.interval()) <= before);
     Ok(between.any(|point| {
         point.counts.succeeded > 0 && percent(point.counts.failures(), point.counts.attempts()) < MIN_FAILURE_PERCENT
     }))

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use dtq_core::types::{PausedGroup, Timestamp};
 
+use super::failures::Failures;
 use super::queues::still_queued;
 use super::{Finding, Kind};
 use crate::common::groups::{LimitedGroup, busiest, queued_in};
@@ -14,8 +15,10 @@ use crate::text::phrases::{by_actor, count, minute};
 const MAX_REPORTED: usize = 3;
 
 /// Reports the paused and the stopped groups with the most queued tasks.
-pub(super) fn find(queue: &QueueState, now: Timestamp) -> Vec<Finding> {
-    let mut paused_groups: Vec<_> = queue.groups.paused.iter().filter(|group| group.queued > 0).collect();
+pub(super) fn find(queue: &QueueState, failures: &Failures, now: Timestamp) -> Vec<Finding> {
+    let has_retries = |group: &String| failures.in_queue(&queue.name).any(|error| error.group.as_ref() == Some(group));
+    let mut paused_groups: Vec<_> =
+        queue.groups.paused.iter().filter(|paused| paused.queued > 0 || has_retries(&paused.group)).collect();
     paused_groups.sort_by_key(|group| Reverse(group.queued));
     let stopped_groups = queue.groups.limited.iter().filter(|group| group.is_stopped());
 

@@ -74,11 +74,11 @@ pub(super) async fn find(
     found.extend(workflows::blocked(queue));
     found.extend(workflows::unreadable_signals(client, overview, queue).await?);
     found.extend(workflows::stuck(queue));
-    found.extend(groups::find(queue, now));
-    failures::findings::explain_pauses(&mut found, queue, failures);
-    if found.is_empty() {
+    if found.is_empty() && !failures.are_all_paused(&queue.name) {
         found.extend(failing_for_long(queue));
     }
+    found.extend(groups::find(queue, failures, now));
+    failures::findings::explain_pauses(&mut found, queue, failures);
     found.extend(workflows::unfinished_sagas(client, overview, queue).await?);
     found.extend(full(queue));
     found.extend(long_running(client, overview, queue).await?);

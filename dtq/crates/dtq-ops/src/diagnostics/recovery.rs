@@ -11,7 +11,7 @@ use crate::common::overview::{Overview, QueueState, read_each};
 use crate::text::phrases::{duration, percent, time_of_day};
 
 /// Workers report their attempts at intervals, so a shorter time without failures proves nothing.
-const MIN_QUIET: Duration = Duration::from_secs(30);
+pub(super) const MIN_QUIET: Duration = Duration::from_secs(30);
 
 /// The minutes that `Queue::task_counts` covers at most.
 const MINUTES: usize = 15;

@@ -26,7 +26,7 @@ pub(crate) struct OngoingErrorView {
     group: Option<String>,
     /// The versions on which some examples had this error.
     versions: Vec<String>,
-    /// The version that has probably brought the error.
+    /// The version that probably introduced the error.
     suspected_version: Option<String>,
     /// How many of the tasks are steps, whose workflows are waiting for them.
     steps: u64,

@@ -175,7 +175,7 @@ impl Site {
             linked,
             scan_lock: Mutex::default(),
             overviews: Cache::default(),
-            failures: Cache::default(),
+            failures: Cache::with_ttl(snapshot::FAILURES_TTL),
             snapshots: Cache::default(),
             dashboard: Dashboard::default(),
             program: "dtq",

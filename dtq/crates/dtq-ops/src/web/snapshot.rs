@@ -18,6 +18,9 @@ use crate::diagnostics::{self, Finding};
 /// How long a value is used.
 const CACHE_TTL: Duration = Duration::from_secs(2);
 
+/// The same for the failing tasks, which cost the store more to read.
+pub(super) const FAILURES_TTL: Duration = Duration::from_secs(10);
+
 /// The state of the store, and its problems.
 pub(super) struct Snapshot {
     pub(super) overview: Arc<Overview>,
@@ -57,21 +60,30 @@ impl Site {
 /// A value and when it was read. The cell is empty during the read.
 type Entry<V> = Arc<OnceCell<(Instant, V)>>;
 
-/// Keeps values for two seconds. Callers with the same key wait for one read.
-pub(super) struct Cache<K, V>(Mutex<HashMap<K, Entry<V>>>);
+/// Keeps values for a few seconds. Callers with the same key wait for one read.
+pub(super) struct Cache<K, V> {
+    entries: Mutex<HashMap<K, Entry<V>>>,
+    ttl: Duration,
+}
+
+impl<K, V> Cache<K, V> {
+    pub(super) fn with_ttl(ttl: Duration) -> Self {
+        Self { entries: Mutex::default(), ttl }
+    }
+}
 
 impl<K, V> Default for Cache<K, V> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self::with_ttl(CACHE_TTL)
     }
 }
 
 impl<K: Eq + Hash, V: Clone> Cache<K, V> {
     pub(super) async fn get(&self, key: K, read: impl Future<Output = V>) -> V {
         let entry = {
-            let mut entries = lock(&self.0);
+            let mut entries = lock(&self.entries);
             entries.retain(|_, entry| match entry.get() {
-                Some((read_at, _)) => read_at.elapsed() < CACHE_TTL,
+                Some((read_at, _)) => read_at.elapsed() < self.ttl,
                 // An empty cell stays only while a caller is still reading its value.
                 None => Arc::strong_count(entry) > 1,
             });
@@ -86,6 +98,6 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
 
     /// Drops all values, so that the next caller sees a change.
     pub(super) fn clear(&self) {
-        lock(&self.0).clear();
+        lock(&self.entries).clear();
     }
 }

@@ -3,7 +3,7 @@
 -- For each task, `act` asks `refusal` whether the action applies, and then calls `apply_action`. A dry run only asks. An outcome
 -- is an `Outcome` of actions.rs, such as {"outcome": "invalid_status", "other": "running"}.
 
--- `name` names a `TaskAction`, and `statuses` are those that it applies to.
+-- A `TaskAction`, as `action_json` in actions.rs writes it. It applies only to tasks that have one of `statuses`.
 CREATE TYPE action AS (
     name text, statuses status[], includes_discarded boolean, mode text, reason text, payload_hash bigint, has_secrets boolean,
     force boolean, dry_run boolean, priority int, delay_ms bigint, due_at_ms bigint, max_attempts bigint
@@ -12,10 +12,11 @@ CREATE TYPE action AS (
 CREATE FUNCTION outcome(_name text, _other text DEFAULT NULL) RETURNS jsonb STABLE
 RETURN jsonb_build_object('outcome', _name, 'other', _other);
 
+-- Returns why a task cannot be requeued, or NULL if it can. `payload_hash` is set only if the requeue brings new arguments.
 CREATE FUNCTION refusal_of_requeue(_task tasks, _action action) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _merges boolean := _task.ordering IS NOT DISTINCT FROM 'merge';
-    _other text := owner_of(_task.queue, '{latest_call}', _task.unique_key, _task.names, _task.public_id);
+    _other text := owner_of(_task.queue, '{latest_call}', _task.unique_key, _task.names, _except => _task.public_id);
 BEGIN
     IF _merges AND _other IS NOT NULL AND _action.mode IN ('continue', 'restart') THEN
         -- A later call has replaced this one. `act` discards an obsolete task.
@@ -83,7 +84,7 @@ END $$;
 CREATE FUNCTION discard_dead_letter(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE tasks SET discarded_at = clock() WHERE id = _task.id;
-    PERFORM record_change(_task, NULL, _was => 'dead_lettered'), leave_order(ARRAY[_task.id]);
+    PERFORM record_change(_task, _event => NULL, _was => 'dead_lettered'), leave_order(ARRAY[_task.id]);
 END $$;
 
 CREATE FUNCTION reopen_workflow(_workflow bigint, _restarts boolean, _skips_failed boolean) RETURNS void LANGUAGE plpgsql AS $$
@@ -96,7 +97,7 @@ CREATE FUNCTION requeue(_task tasks, _action action, _payload bytea) RETURNS voi
 DECLARE
     _restarts boolean := _action.mode = 'restart' OR _task.status = 'succeeded';
 BEGIN
-    PERFORM record_change(_task, NULL, CASE WHEN is_dead_letter(_task) THEN _task.status END, NULL, -_task.prunable_bytes);
+    PERFORM record_change(_task, _event => NULL, _was => CASE WHEN is_dead_letter(_task) THEN _task.status END, _prunable_bytes => -_task.prunable_bytes);
     PERFORM take_keys(ARRAY[_task.id]), join_order(ARRAY[_task.id]);
     IF _task.ordering = 'merge' THEN
         PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.names, clock());
@@ -144,6 +145,7 @@ DECLARE
     _task tasks := _old;
 BEGIN
     _task.priority := coalesce(_change.priority, _old.priority);
+    -- A change writes "unlimited" as `max_counter()`, and the table as NULL.
     _task.max_attempts := nullif(coalesce(_change.max_attempts, _old.max_attempts), max_counter());
     IF _due_at > _now THEN
         _task.due_is_absolute := _change.due_at_ms IS NOT NULL;
@@ -161,7 +163,7 @@ BEGIN
     ELSIF _task.status <> 'queued' THEN
         PERFORM save(_task);
     ELSIF (_task.priority, _task.max_attempts) IS DISTINCT FROM (_old.priority, _old.max_attempts) THEN
-        PERFORM set_status(_task, 'queued', NULL);
+        PERFORM set_status(_task, 'queued', _event => NULL);
     END IF;
 END $$;
 

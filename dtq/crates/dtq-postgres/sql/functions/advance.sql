@@ -45,13 +45,13 @@ RETURN (step_row(_step, NULL, _is_shared => true), _other, 'failed', 'never_star
 CREATE FUNCTION refusal_of_arguments(_step new_step, _owner text) RETURNS step_end
 RETURN refusal_of_step(_step, _owner, 'has the same key but other arguments: use another key, or pass the same arguments');
 
--- Lets a step end as another task does. 10,000 is `MAX_STEPS_PER_TASK`.
+-- Makes a step wait for a task that it did not create.
 --
--- Like the following functions, this returns the end of the step if that is known already, and otherwise NULL.
+-- Like the following functions, this returns the step's end, or NULL if the step has not ended yet.
 CREATE FUNCTION share_task(_step new_step, _task tasks) RETURNS step_end LANGUAGE plpgsql AS $$
 BEGIN
-    IF (SELECT count(*) FROM steps WHERE task = _task.id) >= 10000 THEN
-        RETURN refusal_of_step(_step, _task.public_id, 'owns its key, and 10000 steps already wait for that task');
+    IF (SELECT count(*) FROM steps WHERE task = _task.id) >= max_steps_per_task() THEN
+        RETURN refusal_of_step(_step, _task.public_id, format('owns its key, and %s steps already wait for that task', max_steps_per_task()));
     END IF;
     UPDATE tasks SET is_shared = true WHERE id = _task.id AND NOT is_shared AND status <> 'succeeded';
     IF _task.status > 'running' THEN
@@ -67,10 +67,10 @@ END $$;
 CREATE FUNCTION gives_up_keys(_owner tasks, _step new_step) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _parent parents := parent_of(_owner.id);
-    _is_repeated boolean := _owner.status > 'succeeded' OR _owner.status = 'succeeded' AND _step.kind IN ('undoable', 'cleanup');
+    _runs_again_after_requeue boolean := _owner.status > 'succeeded' OR _owner.status = 'succeeded' AND _step.kind IN ('undoable', 'cleanup');
 BEGIN
     RETURN (_owner.finished_at < from_millis(_step.declared_at_ms)
-            OR _is_repeated AND _parent.workflow = _step.workflow AND _parent.number < _step.first_after_requeue) IS TRUE;
+            OR _runs_again_after_requeue AND _parent.workflow = _step.workflow AND _parent.number < _step.first_after_requeue) IS TRUE;
 END $$;
 
 -- Enqueues the task of a step, or shares the task that owns its key.
@@ -122,7 +122,7 @@ BEGIN
         -- It has released its key, and another task has taken that.
         RETURN false;
     END IF;
-    -- Its group and its keys were built from its own arguments.
+    -- Its group and its keys cannot change, so it accepts other arguments only if they yield the same ones.
     RETURN (workflow_of(_task.id)).has_continued OR coalesce(_task.payload_hash = _call.payload_hash, _task.payload = _payload)
         OR (_task.idempotency_key, _task.unique_key, _task.group_name)
            IS NOT DISTINCT FROM (_call.idempotency_key, _call.unique_key, coalesce(_call.group_name, ''));
@@ -153,7 +153,7 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- A batch has either one call, or steps in one queue that can meet no other task.
+-- A *plain* batch has new steps in one queue, without keys or orders. Any other batch has one call. See `batch_json` in workflows.rs.
 CREATE FUNCTION enqueue_steps(_batches jsonb, _payloads bytea[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _batch record;

@@ -29,9 +29,10 @@ BEGIN
     RETURN CASE WHEN jsonb_typeof(_value) <> _kind THEN 'a JSON ' || _kind END;
 END $$;
 
--- The messages quote no value, because the server logs them. The size is the default of `ClientLimits::max_payload`.
+-- Matches a call's arguments to the task's definition, or raises an error. The messages quote no value, because the server logs them.
 CREATE FUNCTION checked_arguments(_definition jsonb, _given jsonb, OUT _arguments argument[]) LANGUAGE plpgsql AS $$
 DECLARE
+    _max_payload constant int := 1 << 20;  -- the default of `ClientLimits::max_payload`
     _prefix text := format('task %s: ', _definition -> 'name');
     _declared record;
     _argument argument;
@@ -39,7 +40,7 @@ DECLARE
 BEGIN
     PERFORM reject(_prefix || CASE
         WHEN jsonb_typeof(_given) IS DISTINCT FROM 'object' THEN 'the arguments must be a JSON object, with a field for each'
-        ELSE json_error(_given, 1 << 20) END);
+        ELSE json_error(_given, _max_payload) END);
     PERFORM reject(format('%sunknown argument %s; the task takes %s', _prefix, to_json(name), _definition -> 'arguments'))
     FROM jsonb_object_keys(_given) AS name WHERE NOT (_definition -> 'arguments' ? name OR _definition -> 'argument_aliases' ? name);
 
@@ -61,7 +62,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- Returns why arguments or a signal cannot be stored, if that is so. See `stored_secrets::reject` and `codec::MAX_DEPTH`.
+-- Returns why arguments or a signal cannot be stored, or NULL if they can. See `stored_secrets::reject` and `codec::MAX_DEPTH`.
 CREATE FUNCTION json_error(_value jsonb, _max_bytes int) RETURNS text IMMUTABLE
 RETURN CASE WHEN octet_length(_value::text) > _max_bytes THEN format('the JSON exceeds %s bytes; store the data in a table, and pass its id', _max_bytes)
             WHEN _value @? 'strict $.**{120}' THEN 'the JSON is nested 120 levels deep; flatten it'
@@ -115,7 +116,7 @@ DECLARE
 BEGIN
     IF EXISTS (SELECT FROM unnest(_arguments) WHERE NOT is_plain_type(type) OR value IS NULL AND NOT is_nullable) THEN
         RETURN NULL;
-    ELSIF octet_length(_text) > 512 THEN
+    ELSIF octet_length(_text) > max_key_len() THEN
         RETURN 'sha256:' || translate(encode(sha256(convert_to(_text, 'UTF8')), 'base64'), '+/=', '-_');
     END IF;
     RETURN _text;
@@ -136,6 +137,7 @@ BEGIN
     END IF;
     FOR _index IN 2..cardinality(_parts) BY 2 LOOP
         _text := value #>> '{}' FROM unnest(_arguments) WHERE _parts[_index] IN (name, '_' || name) AND is_plain_type(type);
+        -- Every value but the last escapes the character that follows it, so that different arguments yield different keys.
         IF _index + 1 < cardinality(_parts) THEN
             _separator := replace(left(_parts[_index + 1], 1), _backslash, '');
             _text := replace(replace(_text, _backslash, _backslash || _backslash), _separator, _backslash || _separator);

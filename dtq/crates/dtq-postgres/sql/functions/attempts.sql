@@ -15,7 +15,8 @@ DECLARE
     _replies json[] := '{}';
 BEGIN
     FOR _own IN SELECT * FROM jsonb_populate_recordset(NULL::lease, _request -> 'leases') LOOP
-        -- The mark is later only if the clock was set back. `restart_waits` then shortens the lease.
+        -- No lease may end before the queue's mark (bounds.sql). That matters only after the clock was set back, and `restart_waits`
+        -- then shortens the lease.
         UPDATE tasks SET lease_ms = _lease_ms, lease_until = greatest(clock() + millis(_lease_ms), (SELECT (mark).at FROM queue_with_id(queue)))
         WHERE id = (SELECT id FROM tasks WHERE id = id_of(_own.id)
                     AND (public_id, lease, attempt, worker) = (_own.id, _own.lease, _own.attempt, _request ->> 'worker')
@@ -28,7 +29,7 @@ BEGIN
     RETURN to_json(_replies);
 END $$;
 
--- See `TransactionStore::has_completed`. It is STABLE, so all its statements have one snapshot.
+-- `TransactionStore::has_completed`: NULL if the task is deleted. It is STABLE, so all its statements have one snapshot.
 CREATE FUNCTION has_completed(_lease lease) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
     IF was_completed(_lease.id, _lease.lease) OR EXISTS (SELECT FROM requests WHERE (task, lease) = (_lease.id, _lease.lease)) THEN
@@ -61,13 +62,13 @@ BEGIN
     WHERE name = ANY (texts(_request -> 'queues'));
 END $$;
 
--- Stores an attempt's progress, checkpoint and last `LogLine::MAX_KEPT` log lines. Returns false if the lease is not current.
+-- Stores an attempt's progress, checkpoint and latest log lines. Returns false if the lease is not current.
 CREATE FUNCTION store_report(_report jsonb, _checkpoint bytea) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _report);
     _task tasks := lock_task(id_of(_lease.id));
-    _stamp jsonb := jsonb_build_object('at', to_millis(clock()), 'attempt', _lease.attempt);
-    _first bigint := _report -> 'first_line';
+    _time_and_attempt jsonb := jsonb_build_object('at', to_millis(clock()), 'attempt', _lease.attempt);
+    _first_line bigint := _report -> 'first_line';
 BEGIN
     IF NOT EXISTS (SELECT FROM leased_task(_lease)) AND NOT was_completed(_lease.id, _lease.lease) THEN
         RETURN false;
@@ -77,11 +78,11 @@ BEGIN
     ON CONFLICT (task) DO UPDATE SET log_lease = _lease.lease, log_lines = 0 WHERE old.log_lease <> _lease.lease;
 
     UPDATE reports
-    SET progress = coalesce((_report -> 'progress') || _stamp, progress), checkpoint = coalesce(_checkpoint, checkpoint),
-        log_lines = greatest(log_lines, _first + nullif(jsonb_array_length(_report -> 'lines'), 0)),
+    SET progress = coalesce((_report -> 'progress') || _time_and_attempt, progress), checkpoint = coalesce(_checkpoint, checkpoint),
+        log_lines = greatest(log_lines, _first_line + nullif(jsonb_array_length(_report -> 'lines'), 0)),
         -- An earlier copy of this call may have written some of the lines.
-        log = last_items(log || ARRAY(SELECT _stamp || jsonb_build_object('text', value)
-                                      FROM jsonb_array_elements(_report -> 'lines') OFFSET greatest(log_lines - _first, 0)), 100)
+        log = last_items(log || ARRAY(SELECT _time_and_attempt || jsonb_build_object('text', value)
+                                      FROM jsonb_array_elements(_report -> 'lines') OFFSET greatest(log_lines - _first_line, 0)), max_log_lines())
     WHERE task = _task.id;
     RETURN true;
 END $$;
@@ -95,7 +96,7 @@ BEGIN
     RETURN json_agg(store_report(value, _checkpoints[ordinality])) FROM jsonb_array_elements(_reports) WITH ORDINALITY;
 END $$;
 
--- The record of work in progress lasts for `ONCE_IN_PROGRESS_TTL`.
+-- `TaskStore::begin_once`. Returns a `OnceReply` of tasks.rs.
 CREATE FUNCTION begin_once(_queue queues, _request jsonb) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _request);
@@ -111,7 +112,7 @@ BEGIN
     END IF;
     DELETE FROM once WHERE queue = _queue.id AND key = _request ->> 'key';
     INSERT INTO once (queue, key, task, lease, run, expires_at)
-    VALUES (_queue.id, _request ->> 'key', id_of(_lease.id), _lease.lease, (_request -> 'run')::numeric, clock() + interval '168 hours');
+    VALUES (_queue.id, _request ->> 'key', id_of(_lease.id), _lease.lease, (_request -> 'run')::numeric, clock() + once_in_progress_ttl());
     RETURN ('"begun"', NULL)::reply;
 END $$;
 

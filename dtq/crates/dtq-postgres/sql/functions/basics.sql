@@ -7,7 +7,11 @@
 -- - A STRICT function does nothing if an argument is NULL.
 -- - `(SELECT true .. LIMIT 1)` is an EXISTS that the planner cannot turn into a join. `OFFSET 0` keeps a subquery separate, too.
 -- - An expression such as `nullif(name, '')` or `coalesce(position, 0)` selects the index on that expression.
--- - `#>> '{}'` converts a JSON string to text.
+-- - `#>> '{}'` converts a JSON string to text. Elsewhere, `'{}'` is an empty array or object.
+-- - `_value := expression FROM ..` and `RETURN expression FROM ..` are queries, which yield NULL if there is no row.
+-- - `own` is the alias of the row or element that a query iterates over.
+--
+-- contracts.sql lists the settings, error codes, locks and constants that connect the files.
 
 -- Returns the store's time, in whole milliseconds. Read it after taking a lock, so that successive holders see the time advance.
 CREATE FUNCTION clock() RETURNS timestamptz
@@ -32,14 +36,11 @@ RETURN (date_part('epoch', nullif(_at, 'infinity')) * 1000)::bigint;
 
 CREATE FUNCTION millis_until(_at timestamptz) RETURNS bigint RETURN int8larger(to_millis(_at) - to_millis(clock()), 0);
 
--- `BATCH` of the store contract.
-CREATE FUNCTION batch_size() RETURNS int IMMUTABLE RETURN 128;
-
 -- The approximate limit on the payloads that one transaction handles.
 CREATE FUNCTION batch_bytes() RETURNS int IMMUTABLE RETURN 4 << 20;
 
--- `u32::MAX`, the largest value of the domain `counter`.
-CREATE FUNCTION max_counter() RETURNS bigint IMMUTABLE RETURN 4294967295;
+-- Sorts after every task name, because names are ASCII.
+CREATE FUNCTION after_all_names() RETURNS text IMMUTABLE RETURN chr(127);
 
 -- Queued tasks are ordered by their *level*, the lowest first, and then by their position:
 --
@@ -59,6 +60,7 @@ RETURN concat(_queue, ':', _priority, '-', to_millis(_at), '-', _id);
 
 CREATE FUNCTION queue_of(_public_id text) RETURNS text IMMUTABLE RETURN split_part(_public_id, ':', 1);
 
+-- Returns the last number of a public id. The limit of 18 digits keeps an invented id from overflowing.
 CREATE FUNCTION id_of(_public_id text) RETURNS bigint IMMUTABLE RETURN left(split_part(_public_id, '-', -1), 18)::bigint;
 
 CREATE FUNCTION texts(_array jsonb) RETURNS text[] IMMUTABLE RETURN ARRAY(SELECT jsonb_array_elements_text(_array));
@@ -91,11 +93,11 @@ END $$;
 CREATE FUNCTION unescaped(_value json) RETURNS text IMMUTABLE
 RETURN replace(replace(_value::text, E'\\u0001\\u0001', E'\\u0000'), E'\\u0001\\u0002', E'\\u0001');
 
--- A transaction keeps sets of queues in settings, which end with it.
-CREATE FUNCTION noted(_setting text) RETURNS int[] RETURN coalesce(nullif(current_setting(_setting, true), ''), '{}')::int[];
+-- These two read and extend a setting that contains a set of queue ids. contracts.sql lists the settings.
+CREATE FUNCTION queues_in(_setting text) RETURNS int[] RETURN coalesce(nullif(current_setting(_setting, true), ''), '{}')::int[];
 
-CREATE FUNCTION note(_setting text, _queue int) RETURNS text
-RETURN set_config(_setting, (array_remove(noted(_setting), _queue) || _queue)::text, true);
+CREATE FUNCTION add_queue_to(_setting text, _queue int) RETURNS text
+RETURN set_config(_setting, (array_remove(queues_in(_setting), _queue) || _queue)::text, true);
 
 CREATE FUNCTION has_key_or_order(_idempotency_key text, _unique_key text, _ordering text) RETURNS boolean IMMUTABLE
 RETURN _idempotency_key IS NOT NULL OR _unique_key IS NOT NULL OR _ordering IS NOT NULL;

@@ -4,7 +4,7 @@
 -- of a busy queue where the live entries begin, and scans start at these *bounds*:
 --
 --   `min_positions`  the queued tasks of each level; a group has its own bound in `turns`
---   `min_by_name`    the same for frequent names, so that the backlog of one name does not keep the bounds of others low
+--   `min_by_name`    the queued tasks of each frequent name, so that its backlog does not keep the bounds of others low
 --   `min_time`       the ends of leases, timers, resumptions, and the deletion of records and keys
 --   `min_change`     the rows of `changes` and `requests`
 --
@@ -25,17 +25,18 @@ BEGIN
     RETURN pg_stat_get_dead_tuples(to_regclass('tasks')) >= 10000;
 END $$;
 
--- A quiet queue gets few marks.
+-- A new mark needs this many events since the last one, so a quiet queue gets few.
 CREATE FUNCTION events_between_marks() RETURNS int IMMUTABLE RETURN 1000;
 
--- Returns the bound of a level, or the smallest `bigint` if there is none. Index 1 of the array is level -3.
+-- Returns the bound of a level, or the smallest `bigint` if there is none.
 CREATE FUNCTION min_position(_queue queues, _level int) RETURNS bigint IMMUTABLE
-RETURN coalesce(_queue.min_positions[_level + 4], 1::bigint << 63);
+RETURN coalesce(_queue.min_positions[_level - first_level() + 1], 1::bigint << 63);
 
 CREATE FUNCTION min_position_of_name(_queue queues, _level int, _name text) RETURNS bigint IMMUTABLE
 RETURN greatest(min_position(_queue, _level), (_queue.min_by_name -> _name ->> _level::text)::bigint);
 
--- A task that starts before its time to live ends leaves a dead entry in the future. So a busy queue looks for timers only this far.
+-- Returns how far ahead to look for timers. A task that starts before its time to live ends leaves a dead entry in the future,
+-- so a queue with a recent mark looks only a few seconds ahead.
 CREATE FUNCTION horizon(_queue queues, _now timestamptz) RETURNS timestamptz STABLE
 RETURN CASE WHEN _now < (_queue.mark).at + interval '5 s' THEN (_queue.mark).at + interval '10 s' ELSE 'infinity' END;
 
@@ -44,7 +45,7 @@ CREATE FUNCTION queue_with_id(_id int) RETURNS SETOF queues LANGUAGE sql STABLE 
     SELECT * FROM queues WHERE id BETWEEN _id AND _id ORDER BY id DESC LIMIT 1
 $$;
 
--- The same as a value, for callers that have only the id.
+-- Returns a queue as a value, for use in an expression.
 CREATE FUNCTION read_queue(_id int, OUT _queue queues) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     SELECT * INTO _queue FROM queue_with_id(_id);
@@ -71,7 +72,7 @@ CREATE FUNCTION timer_of(_due_at timestamptz, _expires_at timestamptz, _earliest
 RETURN least(_due_at, timestamptz_larger(_expires_at, _earliest));
 
 -- Returns the other calls that may write without the lock of their queue. `dispatch` marks them with a table lock that blocks nothing.
--- An application's transaction keeps that lock when it is prepared, but not its name.
+-- An application's transaction keeps that lock when it is prepared, but has no process then, so it is listed as 'prepared'.
 CREATE FUNCTION running_calls() RETURNS text[]
 RETURN ARRAY(SELECT DISTINCT CASE WHEN pid IS NULL THEN 'prepared' ELSE virtualtransaction END FROM pg_locks
              WHERE relation = to_regclass('cleanups') AND mode = 'RowShareLock' AND pid IS DISTINCT FROM pg_backend_pid()
@@ -82,18 +83,18 @@ CREATE FUNCTION first_positions(_queue queues) RETURNS bigint[] LANGUAGE plpgsql
 BEGIN
     RETURN ARRAY(
         SELECT least((_queue.mark).number, (SELECT position FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1),
-                     (SELECT position FROM queued_at(_queue, own, _has_group => true) WHERE own < 0 ORDER BY position LIMIT 1))
+                     (SELECT position FROM queued_at(_queue, own, _has_group => true) WHERE own < front_level() ORDER BY position LIMIT 1))
         FROM generate_series(first_level(), last_level()) AS own);
 END $$;
 
--- The same for frequent names, at the levels that have a backlog. It finds further ones by picking a task from each recent change.
+-- Returns the new `min_by_name`, for the levels that have a backlog. It finds frequent names by sampling a task from each recent change.
 CREATE FUNCTION first_positions_by_name(_queue queues) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _max_names constant int := 64;
 BEGIN
     RETURN jsonb_object_agg(own.name, (
         SELECT jsonb_object_agg(own_level, least((_queue.mark).number, (SELECT position FROM ungrouped(_queue, own_level, own.name) LIMIT 1)))
-        FROM generate_series(0, last_level()) AS own_level WHERE min_position(_queue, own_level) < (_queue.mark).number))
+        FROM generate_series(front_level(), last_level()) AS own_level WHERE min_position(_queue, own_level) < (_queue.mark).number))
     FROM (
         SELECT name FROM (
             SELECT task.name, 1 AS weight
@@ -115,11 +116,13 @@ BEGIN
         (SELECT expires_at FROM keys WHERE queue = _queue.id AND expires_at BETWEEN _queue.min_time AND _until ORDER BY expires_at LIMIT 1));
 END $$;
 
--- Moves the turns of a queue once there were 16 events for each of them, which keeps the cost small, unless they are too many for one
--- call. Returns their generation, which is the number of events at their last move.
+-- Moves the turns of a queue to a new generation if the move is cheap compared with its recent work, and fits into one call.
+-- Returns their generation, which is the queue's event count at their last move.
 CREATE FUNCTION next_generation(_queue queues, _events bigint) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
-    _max_turns constant bigint := least((_events - _queue.generation) / 16, 20000);
+    _events_per_turn constant int := 16;
+    _max_per_call constant int := 20000;
+    _max_turns constant bigint := least((_events - _queue.generation) / _events_per_turn, _max_per_call);
 BEGIN
     IF _max_turns < 1 OR EXISTS (SELECT FROM turns_of(_queue) OFFSET greatest(_max_turns, 0)) THEN
         RETURN _queue.generation;

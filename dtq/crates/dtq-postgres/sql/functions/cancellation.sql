@@ -1,4 +1,7 @@
--- Cancels tasks, workflows and steps. `WorkflowStore::cancel_steps` explains how a step *drops* its task.
+-- Cancels tasks, workflows and steps.
+--
+-- A cancelled step *leaves* a task that another caller needs, and the task continues. Otherwise the step *drops* the task, which
+-- cancels it. If a new caller joins before that cancellation is complete, the task is *revived*.
 
 -- Returns true for a cleanup, and for a pivot that has started.
 CREATE FUNCTION is_protected(_task tasks, _parent parents) RETURNS boolean IMMUTABLE
@@ -46,11 +49,11 @@ END $$;
 -- A started workflow learns of the request from its history. It then cancels its steps, and compensates unless it is forced.
 CREATE FUNCTION cancel_workflow(_task tasks, _reason text, _force boolean) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-    _is_first boolean := _task.cancel_reason IS NULL;
+    _is_first_request boolean := _task.cancel_reason IS NULL;
 BEGIN
     _task.cancel_reason := coalesce(_task.cancel_reason, _reason);
     UPDATE workflows SET is_forced = is_forced OR _force, is_interrupted = _task.status = 'running' WHERE task = _task.id;
-    IF _is_first OR _force THEN
+    IF _is_first_request OR _force THEN
         PERFORM append_entry(_task.id, 'cancel', json_build_object('reason', _task.cancel_reason, 'force', _force));
     END IF;
 
@@ -62,11 +65,11 @@ BEGIN
         PERFORM resume(_task);
     ELSIF _task.status = 'running' THEN
         PERFORM save(_task);
-    ELSIF _is_first THEN
-        PERFORM make_ready(_task, NULL);
+    ELSIF _is_first_request THEN
+        PERFORM make_ready(_task, _event => NULL);
     END IF;
 
-    IF NOT (_is_first OR _force) THEN
+    IF NOT (_is_first_request OR _force) THEN
         RETURN 'requested_before';
     END IF;
     PERFORM wake(_task.id);
@@ -109,7 +112,7 @@ BEGIN
         RETURN false;
     END IF;
 
-    -- A workflow that has committed is never revived. It keeps the request for its next round.
+    -- A workflow that has committed is never revived. The request applies once it continues as new.
     IF _task.cancel_reason IS NULL AND NOT has_committed(_task) THEN
         UPDATE steps SET has_dropped = true WHERE task = _step.task AND position = _step.position;
         UPDATE parents SET is_dropped = true WHERE task = _step.task;

@@ -4,6 +4,7 @@
 -- `event_batches`. Events get their numbers there, so a cursor misses none, although transactions commit in any order. Nothing
 -- depends on transaction ids, which a restore would change.
 
+-- Records that a task has left the count `_was` and joined the count `_became`. Either may be NULL, and so may `_event`.
 CREATE FUNCTION record_change(_task tasks, _event text, _was status DEFAULT NULL, _became status DEFAULT NULL,
                               _prunable_bytes bigint DEFAULT NULL) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -51,6 +52,7 @@ END $$;
 CREATE FUNCTION sum_up_changes(_queue int, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _max_changes constant int := 4096;
+    -- The log is trimmed by whole batches, so a batch is only about an eighth of a small log.
     _batch_events constant bigint := least(1024, _events_to_keep / 8 + 1);
     _first bigint := coalesce((SELECT min_change FROM queue_with_id(_queue)), 0);
     _changes changes[];

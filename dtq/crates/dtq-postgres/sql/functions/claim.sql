@@ -4,7 +4,7 @@
 -- `claim_with_lock`: redeliveries, timers, reclaims, limits, groups and suspects. selection.sql chooses the tasks.
 
 -- Returns when a claim must next promote a task, let one expire, return a schedule, or release a group that a dead letter holds.
--- If there is nothing before `_until`, returns `_until`, or NULL if that is 'infinity'.
+-- The result is at most `_until`. It is NULL instead of 'infinity'.
 CREATE FUNCTION first_timer(_queue queues, _until timestamptz) RETURNS timestamptz LANGUAGE plpgsql AS $$
 BEGIN
     RETURN least(min(timer_at), nullif(_until, 'infinity'),
@@ -79,7 +79,7 @@ END $$;
 
 CREATE FUNCTION has_ungrouped_with_name(_queue queues, _name text) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM generate_series(0, last_level()) AS own WHERE (SELECT true FROM ungrouped(_queue, own, _name) LIMIT 1));
+    RETURN EXISTS (SELECT FROM generate_series(front_level(), last_level()) AS own WHERE (SELECT true FROM ungrouped(_queue, own, _name) LIMIT 1));
 END $$;
 
 -- Sets `restricted` and `by_name`. The names under a quota are restricted only if this claim could use the quota up.
@@ -106,6 +106,9 @@ BEGIN
     RETURN EXISTS (SELECT FROM parents WHERE task = _step AND (kind IN ('pivot', 'cleanup') OR inherits_protection));
 END $$;
 
+-- How often a worker with free slots looks for lost tasks while any are running.
+CREATE FUNCTION reclaim_interval_ms() RETURNS int IMMUTABLE RETURN 1000;
+
 CREATE FUNCTION claim_reply(_queue queues, _claim claim, _report claim_report) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _tasks json;
@@ -125,12 +128,11 @@ BEGIN
                    to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
                    max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery;
     END IF;
-    -- A worker with free slots looks for lost tasks while any are running.
     IF _report.next_upkeep_ms IS NULL AND _report.paused IS NOT TRUE AND NOT _claim.is_for_resumptions THEN
         IF _claim.started <> '{}' THEN
-            _report.next_upkeep_ms := 1000;
+            _report.next_upkeep_ms := reclaim_interval_ms();
         ELSE
-            _report.next_upkeep_ms := 1000 FROM running_tasks(_queue) ORDER BY lease_until DESC LIMIT 1;
+            _report.next_upkeep_ms := reclaim_interval_ms() FROM running_tasks(_queue) ORDER BY lease_until DESC LIMIT 1;
         END IF;
     END IF;
     IF _claim.due_schedules IS NOT NULL THEN
@@ -219,7 +221,7 @@ BEGIN
     RETURN claim_reply(_queue, _claim, _report);
 END $$;
 
-CREATE FUNCTION claim(_queue queues, _request jsonb, _is_clean boolean) RETURNS reply LANGUAGE plpgsql AS $$
+CREATE FUNCTION claim(_queue queues, _request jsonb, _is_cleanup_done boolean) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _claim claim := new_claim(_queue.id, _request, _is_for_resumptions => false);
     _report claim_report;
@@ -227,14 +229,15 @@ DECLARE
     _now timestamptz := clock();
     _has_lost_tasks boolean := false;
     _has_chores boolean;
-    _is_limited boolean;
+    _is_paused_or_limited boolean;
 BEGIN
     IF _queue.id IS NULL THEN
-        -- The queue does not exist yet, so the report is empty.
+        -- The queue does not exist yet. A report whose fields are all false or NULL says that there is nothing to do.
         RETURN claim_reply(_queue, _claim, ROW(false, false, false, false, false, NULL, NULL, NULL));
     END IF;
 
-    IF NOT _is_clean THEN
+    IF NOT _is_cleanup_done THEN
+        -- The next claim continues the cleanup, so ask for one at once.
         _report.next_upkeep_ms := 1;
     END IF;
     IF _claim.reclaim_until_ms IS NOT NULL THEN
@@ -246,8 +249,8 @@ BEGIN
 
     _has_chores := _timer <= clock() OR _has_lost_tasks OR _report.needs_manifest
                    OR _claim.owned_leases IS NOT NULL OR _queue.recheck_after IS NOT NULL;
-    _is_limited := _queue.pause IS NOT NULL OR _queue.concurrency IS NOT NULL OR _queue.rate IS NOT NULL;
-    IF _has_chores OR _is_limited OR has_turns(_queue) OR has_suspects(_queue) THEN
+    _is_paused_or_limited := _queue.pause IS NOT NULL OR _queue.concurrency IS NOT NULL OR _queue.rate IS NOT NULL;
+    IF _has_chores OR _is_paused_or_limited OR has_turns(_queue) OR has_suspects(_queue) THEN
         RETURN claim_with_lock(_claim, _report, _timer, _has_lost_tasks);
     END IF;
     _claim := note_restrictions(_claim, _queue);
@@ -274,7 +277,7 @@ BEGIN
     END IF;
     _lease_end := lease_until FROM running_tasks(_queue) WHERE _with_checks ORDER BY lease_until LIMIT 1;
     IF _with_checks AND (_lease_end IS NOT NULL OR has_suspects(_queue)) THEN
-        _next := least(_next, _lease_end, clock() + interval '1 s');
+        _next := least(_next, _lease_end, clock() + millis(reclaim_interval_ms()));
     END IF;
     RETURN least(_next, next_timer(_queue),
                  CASE WHEN _queue.recheck_after IS NOT NULL OR clock_was_set_back(_queue.id) THEN clock() END);

@@ -20,6 +20,7 @@ BEGIN
         RETURN;
     END IF;
     PERFORM leave_order(_ids), delete_details(_ids);
+    -- The only counts that change are the dead letters and the prunable bytes. There is no event.
     WITH deleted AS (DELETE FROM tasks WHERE id = ANY (_ids) RETURNING public_id, status, discarded_at, prunable_bytes)
     INSERT INTO changes (queue, at, was, prunable_bytes, subjects, attempts)
     SELECT _queue, clock(), 'dead_lettered', -sum(prunable_bytes),
@@ -102,7 +103,8 @@ CREATE FUNCTION clean_up_after(_pause interval, _queue int, _cleaned_at timestam
 RETURN is_within(_pause, _cleaned_at) OR is_within(_pause, cleanup_time(_queue)) OR clean_up(_queue, _events_to_keep);
 
 -- Each claim begins with a cleanup if one is due. But a queue may have no worker, or claims may always find it locked, so some calls
--- also end with one. Returns their pause, or NULL for other calls. A depth limit reads all changes that are not summed up.
+-- also end with one. Returns the pause between such cleanups, or NULL for other calls. It is short under a depth limit, because each
+-- enqueue then reads all changes since the last cleanup.
 CREATE FUNCTION late_cleanup_pause(_operation text, _queue queues) RETURNS interval
 RETURN CASE WHEN NOT (_operation IN ('enqueue', 'relay') OR _operation = 'claim' AND own_queue() IS NOT NULL) THEN NULL
             WHEN _queue.max_depth IS NOT NULL THEN interval '200 ms'
@@ -146,11 +148,12 @@ BEGIN
         RETURN json_build_object('tasks', 0, 'freed_bytes', 0, 'kept_bytes', greatest(_before, 0));
     END IF;
     -- This may have to pass many dead entries, so it comes before the lock.
+    -- An operator's request `sees_all`, and so skips the shortcut of `first_to_prune`.
     _first := CASE WHEN _request -> 'sees_all' = 'true' THEN '-infinity' ELSE first_to_prune(_queue) END;
     _queue := lock_queue(_queue.id);
     _now := clock();
     _before := prunable_bytes_of(_queue);
-    _wanted := least(_before - _keep, 4 << 20);
+    _wanted := least(_before - _keep, batch_bytes());
 
     FOR _task IN SELECT id, prunable_bytes, delete_at, coalesce(idempotency_key, unique_key) IS NOT NULL AS has_key
                  FROM prunable_records(_queue.id, _first)
@@ -166,7 +169,7 @@ BEGIN
             UPDATE tasks
             SET payload = convert_to(format('"pruned:%s"', lpad(to_hex(payload_hash), 16, '0')), 'UTF8'), is_pruned = true, prunable_bytes = NULL
             WHERE id = _task.id;
-            PERFORM record_change(lock_task(_task.id), NULL, _prunable_bytes => -_task.prunable_bytes);
+            PERFORM record_change(lock_task(_task.id), _event => NULL, _prunable_bytes => -_task.prunable_bytes);
         ELSE
             _ids := _ids || _task.id;
         END IF;

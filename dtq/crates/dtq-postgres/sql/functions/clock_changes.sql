@@ -10,6 +10,7 @@ BEGIN
     UPDATE tasks SET lease_until = _now + millis(lease_ms) WHERE queue = _queue AND lease_until > _now + millis(lease_ms);
     UPDATE limits SET cooldown_until = _now + cooldown_length WHERE queue = _queue AND cooldown_until > _now + cooldown_length;
     UPDATE group_states SET cooldown_until = _now + cooldown_length WHERE queue = _queue AND cooldown_until > _now + cooldown_length;
+    -- Claims then recheck all groups, see `continue_recheck`.
     UPDATE queues SET recheck_after = '' WHERE id = _queue;
 
     -- The new revision rejects a run that was computed before the clock was set back.

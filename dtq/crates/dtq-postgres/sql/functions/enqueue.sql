@@ -15,7 +15,7 @@ CREATE TYPE call AS (
     workflow boolean, idempotency_key text, key_retention_ms bigint, unique_key text, unique_period_ms bigint, ordering text,
     payload_hash bigint, has_secrets boolean, schedule text, origin origin, uses_outbox boolean, expires_on_arrival boolean,
     is_step boolean,
-    public_id text, committed_at timestamptz, waited_ms bigint,  -- of a call in a transaction; the last is how long it has been ready
+    public_id text, committed_at timestamptz, waited_ms bigint,  -- only in a transaction; `waited_ms` is how long it has been ready
     is_repeated boolean  -- an earlier call of the request has one of its keys, or its ordered group
 );
 
@@ -27,8 +27,8 @@ RETURN greatest(_now, _now + millis(_call.delay_ms), from_millis(_call.due_at_ms
 CREATE FUNCTION expiry_of(_call call, _now timestamptz) RETURNS timestamptz STABLE
 RETURN _now + millis(_call.ttl_ms - coalesce(_call.age_ms, 0));
 
--- Inserts tasks whose keys are free, and returns their ids. `_wait`: they follow another task.
-CREATE FUNCTION insert_tasks(_queue queues, _calls call[], _payloads bytea[], _wait boolean DEFAULT false) RETURNS text[]
+-- Inserts tasks whose keys are free, and returns their ids. With `_must_wait`, they wait for an earlier task (order.sql).
+CREATE FUNCTION insert_tasks(_queue queues, _calls call[], _payloads bytea[], _must_wait boolean DEFAULT false) RETURNS text[]
 LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -39,7 +39,7 @@ DECLARE
 BEGIN
     WITH numbered AS (
         SELECT call.*, nextval('numbers') AS number, _payloads[row_number() OVER ()] AS payload, expiry_of(call, _now) AS expires_at,
-               CASE WHEN _wait THEN 'infinity' ELSE nullif(due_time(call, _now), _now) END AS due_at
+               CASE WHEN _must_wait THEN 'infinity' ELSE nullif(due_time(call, _now), _now) END AS due_at
         FROM unnest(_calls) AS call
     ), inserted AS (
         INSERT INTO tasks (
@@ -49,7 +49,7 @@ BEGIN
             max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
             idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, due_is_absolute)
         SELECT coalesce(id_of(public_id), number), _queue.id, coalesce(public_id, public_id_of(_queue.name, priority, _now, number)),
-               CASE WHEN _wait THEN 'waiting' WHEN due_at IS NULL THEN 'queued' ELSE 'delayed'::status END,
+               CASE WHEN _must_wait THEN 'waiting' WHEN due_at IS NULL THEN 'queued' ELSE 'delayed'::status END,
                CASE WHEN public_id IS NULL THEN _now ELSE _now - millis(age_ms) END, _now - millis(coalesce(waited_ms, 0)),
                due_at, expires_at, timer_of(due_at, expires_at, _now),
                CASE WHEN due_at IS NULL THEN level_of(priority) END, CASE WHEN due_at IS NULL THEN number END,
@@ -72,6 +72,7 @@ BEGIN
         PERFORM join_turns(_queue.id, _lanes);
     END IF;
     IF _with_keys IS NOT NULL THEN
+        -- A call that expires on arrival is always inserted alone, see `contested_calls`.
         PERFORM take_keys(_with_keys, _with_unique_keys => _calls[1].expires_on_arrival IS NOT TRUE);
     END IF;
     IF _with_order IS NOT NULL THEN
@@ -85,27 +86,27 @@ END $$;
 CREATE FUNCTION insert_task(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _waits boolean := false;
+    _must_wait boolean := false;
 BEGIN
-    -- A delayed successor begins to wait when it is due.
+    -- A merging call with a delay is `delayed` first, and `promote` lets it wait. Without an order, both comparisons are NULL.
     IF _call.ordering <> 'merge' OR _call.ordering = 'merge' AND due_time(_call, _now) = _now THEN
-        _waits := last_in_order(_queue.id, _call.ordering, order_key(_call.ordering, _call.unique_key, coalesce(_call.group_name, '')),
+        _must_wait := last_in_order(_queue.id, _call.ordering, order_key(_call.ordering, _call.unique_key, coalesce(_call.group_name, '')),
                                 _call.names) IS NOT NULL;
     END IF;
-    RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload], _waits))[1]);
+    RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload], _must_wait))[1]);
 END $$;
 
--- Returns the outcome of a call if another task has one of its keys.
+-- Returns the outcome of a call if another task has one of its keys, and otherwise NULL.
 CREATE FUNCTION task_of_key(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _at timestamptz := time_of(_call.committed_at);
     _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names, _now => _at);
-    _is_repeated boolean := _owner IS NOT NULL;
+    _has_same_idempotency_key boolean := _owner IS NOT NULL;
     _task record;
 BEGIN
-    IF NOT _is_repeated AND _call.expires_on_arrival THEN
+    IF NOT _has_same_idempotency_key AND _call.expires_on_arrival THEN
         RETURN NULL;
-    ELSIF NOT _is_repeated AND _call.ordering = 'merge' THEN
+    ELSIF NOT _has_same_idempotency_key AND _call.ordering = 'merge' THEN
         RETURN merge_call(_queue, _call, _payload);
     END IF;
     _owner := coalesce(_owner, owner_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.names, _now => _at));
@@ -120,7 +121,7 @@ BEGIN
         UPDATE tasks SET dead_letter = true WHERE id = _task.id AND FOUND AND _call.dead_letter AND NOT dead_letter;
     END IF;
     RETURN json_build_object('owner', _owner, 'other_arguments', (_task.payload_hash <> _call.payload_hash) IS TRUE,
-                             'in_progress', _is_repeated AND _task.status <= 'running');
+                             'in_progress', _has_same_idempotency_key AND _task.status <= 'running');
 END $$;
 
 -- Returns the positions of the calls that may meet another task with their key or in their ordered group.
@@ -175,12 +176,16 @@ END $$;
 
 CREATE FUNCTION enqueue_calls(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    _calls call[] := ARRAY(SELECT jsonb_populate_recordset(NULL::call, _request));
-    _has_keys boolean := _request @? '$[*].payload_hash';  -- Only a call with a key or an order has this field.
+    _calls call[];
+    _has_keys boolean;
+    _has_groups boolean;
     _depth bigint;
     _one_by_one int[] := '{}';
 BEGIN
-    IF _has_keys OR _queue.max_depth IS NOT NULL OR _request @? '$[*].group_name' THEN
+    SELECT array_agg(call), bool_or(has_key_or_order(idempotency_key, unique_key, ordering)), bool_or(group_name IS NOT NULL)
+    INTO _calls, _has_keys, _has_groups FROM jsonb_populate_recordset(NULL::call, _request) AS call;
+
+    IF _has_keys OR _has_groups OR _queue.max_depth IS NOT NULL THEN
         _queue := lock_queue(_queue.id);
     END IF;
     IF _queue.max_depth IS NOT NULL THEN

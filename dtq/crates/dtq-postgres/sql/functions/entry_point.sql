@@ -3,43 +3,48 @@
 -- `run` calls `dispatch` in a loop, with one transaction each time. Usually one is enough. A call needs more if it must first
 -- apply requests (requests.sql), if a second queue was locked (`also_lock`), or if a claim has raced with a cancellation or a
 -- change (`has_overtaken_action`).
+--
+-- contracts.sql explains who writes the `dtq.*` settings, and how the client reacts to each error code.
 
--- Runs one transaction of a call. Two parameters tell `run` what to do next, and are passed back in:
+-- Runs one transaction of a call. `_next` tells `run` what to do with it: 'reply', 'commit_and_repeat' or 'roll_back_and_repeat'.
+-- With a reply, `_work` lists the queues with new work, for the workers in the caller's process.
 --
---   `_locks`   Unless NULL: roll back, and repeat the transaction with these queues locked first.
---   `_behind`  Unless NULL: commit, and continue. These queues still have requests to apply before the operation runs.
+-- `run` passes two values on to the next transaction:
 --
--- If both are NULL, the call is done. `_work` then lists the queues with new work, for the workers in the caller's process.
-CREATE FUNCTION dispatch(_operation text, _name text, _request jsonb, _attachments bytea[], _options jsonb, INOUT _locks int[],
-                         INOUT _behind text[], OUT _body text, OUT _replied bytea[], OUT _work text, OUT _needs_flush boolean)
+--   `_locks`   the queues to lock first, or NULL
+--   `_behind`  the queues that must apply requests before the operation runs; NULL until they are looked up
+CREATE FUNCTION dispatch(_operation text, _queue_name text, _request jsonb, _attachments bytea[], _options jsonb,
+                         INOUT _locks int[], INOUT _behind text[], OUT _next text,
+                         OUT _body text, OUT _reply_attachments bytea[], OUT _work text, OUT _needs_flush boolean)
 LANGUAGE plpgsql
 @settings@
 AS $$
 DECLARE
     _events_to_keep bigint := _options -> 'event_log_size';
-    -- Unlike the timeout of a statement, that of a lock shows that nothing was changed.
-    _lock_timeout_ms int := least((_options -> 'lock_timeout_ms')::int,
-                                  nullif(date_part('epoch', current_setting('statement_timeout')::interval), 0) * 750);
+    _statement_timeout_ms float8 := nullif(date_part('epoch', current_setting('statement_timeout')::interval), 0) * 1000;
+    -- A lock must time out before the statement does, because only a lock timeout tells the client that nothing was changed.
+    _lock_timeout_ms int := least((_options -> 'lock_timeout_ms')::int, _statement_timeout_ms * 0.75);
     _deadline timestamptz := statement_timestamp() + millis(_lock_timeout_ms);
     _queue queues;
     _found record;
     _cleaned_at timestamptz;
-    _pause interval;
+    _cleanup_pause interval;
     _is_clean boolean;
     _reply reply;
 BEGIN
     PERFORM set_config('lock_timeout', _lock_timeout_ms::text, true), set_test_time((_options -> 'test_time')::bigint);
-    IF _name IS NOT NULL THEN
-        SELECT queues, cleaned_at, cleaned_number INTO _found FROM queues LEFT JOIN cleanups ON queue = id WHERE name = _name;
+    IF _queue_name IS NOT NULL THEN
+        SELECT queues, cleaned_at, cleaned_number INTO _found FROM queues LEFT JOIN cleanups ON queue = id WHERE name = _queue_name;
         _queue := _found.queues;
-        _queue.name := _name;
+        _queue.name := _queue_name;
         _cleaned_at := _found.cleaned_at;
+        -- After logical replication, the sequence `numbers` is behind the values in the rows, see repair.sql.
         IF numbers_may_lag(_cleaned_at, _found.cleaned_number) THEN
             PERFORM catch_up_numbers(greatest(_found.cleaned_number, (_queue.mark).number, last_unknown_request()));
         END IF;
         IF _queue.id IS NULL AND (_operation IN ('enqueue', 'change_queue') OR _operation = 'relay' AND _request @? '$[*].call'
                                   OR _operation = 'change_schedule' AND _request ->> 'action' = 'add') THEN
-            _queue := create_queue(_name);
+            _queue := create_queue(_queue_name);
         END IF;
     END IF;
     IF _locks IS NOT NULL THEN
@@ -49,11 +54,12 @@ BEGIN
     _behind := coalesce(_behind, queues_behind(_operation, _queue, _request));
     IF _behind <> '{}' THEN
         SELECT * INTO _locks, _behind FROM catch_up(_operation, _request, _deadline, _events_to_keep, _locks, _behind);
+        _next := CASE WHEN _locks IS NULL THEN 'commit_and_repeat' ELSE 'roll_back_and_repeat' END;
         RETURN;
     END IF;
 
     IF _operation IN ('enqueue', 'settle', 'claim') THEN
-        -- See `running_calls`.
+        -- These may write without the queue's lock. This lock only makes them visible to `running_calls` in bounds.sql.
         LOCK cleanups IN ROW SHARE MODE;
         IF has_future_bounds(_queue) THEN
             _queue := lock_queue(_queue.id);
@@ -98,7 +104,7 @@ BEGIN
         WHEN 'heartbeat' THEN _reply.body := heartbeat(_request, _events_to_keep);
         WHEN 'deregister' THEN PERFORM deregister(_request #>> '{}', _events_to_keep);
         WHEN 'fleet' THEN _reply.body := fleet();
-        WHEN 'declare_queue' THEN _reply.body := declare_queue(_name, _request, _attachments);
+        WHEN 'declare_queue' THEN _reply.body := declare_queue(_queue_name, _request, _attachments);
         WHEN 'declare_definitions' THEN _reply.body := json_build_object('now', declare_definitions(_request));
         WHEN 'definitions' THEN
             _reply.body := coalesce(json_object_agg(name, definition), '{}') FROM definitions WHERE name = coalesce(_request #>> '{}', name);
@@ -118,8 +124,8 @@ BEGIN
 
         WHEN 'queue_status' THEN _reply.body := queue_status(_queue);
         WHEN 'events' THEN _reply.body := read_events(_request, _events_to_keep);
-        WHEN 'add_to_series' THEN PERFORM add_to_series(_name, _request);
-        WHEN 'series' THEN _reply.body := read_series(_name, _request);
+        WHEN 'add_to_series' THEN PERFORM add_to_series(_queue_name, _request);
+        WHEN 'series' THEN _reply.body := read_series(_queue_name, _request);
         WHEN 'try_lock_sampling' THEN
             _reply.body := to_json(to_millis(clock())) WHERE take_duty('sample', date_bin('1 min', clock(), 'epoch'), '1 min');
         WHEN 'set_session' THEN PERFORM set_session(_request);
@@ -131,27 +137,31 @@ BEGIN
         WHEN 'now' THEN _reply.body := to_json(to_millis(clock()));
     END CASE;
 
-    _pause := late_cleanup_pause(_operation, _queue);
-    IF _pause IS NOT NULL THEN
-        -- Unlike PERFORM, an assignment starts no executor.
-        _is_clean := clean_up_after(_pause, _queue.id, _cleaned_at, _events_to_keep);
+    _cleanup_pause := late_cleanup_pause(_operation, _queue);
+    IF _cleanup_pause IS NOT NULL THEN
+        -- The result is unused, but an assignment is faster than PERFORM.
+        _is_clean := clean_up_after(_cleanup_pause, _queue.id, _cleaned_at, _events_to_keep);
     END IF;
     _locks := locks_for_repeat(_locks, _queue.id);
     IF _locks IS NOT NULL THEN
+        _next := 'roll_back_and_repeat';
         RETURN;
     END IF;
     IF _operation IN ('claim', 'claim_resumptions') AND clock_timestamp() > _deadline THEN
         RAISE object_not_in_prerequisite_state USING MESSAGE = 'the claim took so long that its worker may no longer wait for it';
     END IF;
 
-    _behind := NULL;
     IF current_setting('dtq.has_overtaken', true) = 'on' THEN
-        _locks := '{}';
+        -- Look for requests again, to apply the cancellation or the change first.
+        _behind := NULL;
+        _next := 'roll_back_and_repeat';
         RETURN;
     END IF;
+    _next := 'reply';
     _body := _reply.body;
-    _replied := _reply.attachments;
+    _reply_attachments := _reply.attachments;
     _work := to_json(announce_noted_work(_queue));
+    -- The reply must wait for the disk if the call has written after `unlock_early`, or has read a finished task.
     _needs_flush := current_setting('synchronous_commit') = 'off' AND pg_current_xact_id_if_assigned() IS NOT NULL
                     OR current_setting('dtq.needs_flush', true) = 'on';
 END $$;
@@ -165,6 +175,7 @@ DECLARE
     _newest int;
     _locks int[];
     _behind text[];
+    _next text;
     _needs_flush boolean;
 BEGIN
     LOOP
@@ -180,13 +191,13 @@ BEGIN
             RAISE 'it has schema version %, which no longer serves this version of dtq; upgrade this program', _newest USING ERRCODE = 'DQ000';
         END IF;
 
-        SELECT * INTO _locks, _behind, body, attachments, work, _needs_flush
+        SELECT * INTO _locks, _behind, _next, body, attachments, work, _needs_flush
         FROM @schema@.dispatch(_operation, _queue, _request::pg_catalog.jsonb, _attachments, _options::pg_catalog.jsonb, _locks, _behind);
-        IF _locks IS NOT NULL THEN
+        IF _next = 'roll_back_and_repeat' THEN
             ROLLBACK;
         ELSE
             COMMIT;
-            EXIT WHEN _behind IS NULL;
+            EXIT WHEN _next = 'reply';
         END IF;
     END LOOP;
 
@@ -195,6 +206,7 @@ BEGIN
         BEGIN
             PERFORM pg_catalog.setval('@schema@.flushes', 1);
         EXCEPTION WHEN OTHERS THEN
+            -- The call has committed, so the client must not take it for a refused one.
             RAISE transaction_resolution_unknown USING MESSAGE = SQLERRM;
         END;
         COMMIT;

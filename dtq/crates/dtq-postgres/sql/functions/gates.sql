@@ -20,6 +20,7 @@ CREATE TYPE gate AS (
 CREATE FUNCTION micros_per_start(_rate jsonb) RETURNS bigint IMMUTABLE
 RETURN int8larger((_rate -> 'seconds')::bigint * 1000000 / (_rate -> 'starts')::bigint, 1);
 
+-- Returns how long a number of starts take at the even rate. Saturates after about 3,000 years.
 CREATE FUNCTION time_of_starts(_rate jsonb, _count bigint) RETURNS interval IMMUTABLE
 RETURN float8smaller(micros_per_start(_rate)::float8 * _count, 1e17) * interval '1 us';
 
@@ -29,7 +30,7 @@ CREATE FUNCTION gate_of(_concurrency bigint, _running bigint, _rate jsonb, _rate
                         OUT _gate gate) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _ahead interval;
+    _burst_time interval;
 BEGIN
     _gate.running := _running;
     _gate.capacity := int8larger(_concurrency - _running, 0);
@@ -38,13 +39,14 @@ BEGIN
     _gate.is_stopped := _gate.start_at > _now;
 
     IF _rate IS NOT NULL THEN
-        _ahead := time_of_burst(_rate);
+        _burst_time := time_of_burst(_rate);
         _gate.rate := _rate;
         -- A later time than this rate can cause is from a slower one, or from before the clock was set back.
-        _gate.rate_used_to := CASE WHEN _rate_used_to BETWEEN _now AND _now + _ahead + time_of_starts(_rate, 1)
+        _gate.rate_used_to := CASE WHEN _rate_used_to BETWEEN _now AND _now + _burst_time + time_of_starts(_rate, 1)
                                    THEN _rate_used_to ELSE _now END;
-        _gate.start_at := greatest(_gate.start_at, date_bin('1 ms', _gate.rate_used_to - _ahead + interval '999 us', 'epoch'));
-        _gate.capacity := least(_gate.capacity, floor(extract(epoch FROM _now + _ahead - _gate.rate_used_to) * 1e6 / micros_per_start(_rate)) + 1);
+        -- Adding 999 microseconds rounds up to a whole millisecond.
+        _gate.start_at := greatest(_gate.start_at, date_bin('1 ms', _gate.rate_used_to - _burst_time + interval '999 us', 'epoch'));
+        _gate.capacity := least(_gate.capacity, floor(extract(epoch FROM _now + _burst_time - _gate.rate_used_to) * 1e6 / micros_per_start(_rate)) + 1);
     END IF;
     IF _gate.start_at > _now THEN
         _gate.capacity := 0;
@@ -92,7 +94,7 @@ BEGIN
     RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.cooldown_until);
 END $$;
 
--- Returns the override for the first of a task's names that has one, or else that for all tasks.
+-- Returns the override for the first of a task's names that has one, or else the override for all tasks, whose name is empty.
 CREATE FUNCTION override_for(_overrides jsonb, _names text[]) RETURNS jsonb IMMUTABLE
 RETURN (SELECT _overrides -> name FROM unnest(_names || ''::text) AS name WHERE _overrides ? name LIMIT 1);
 
@@ -149,7 +151,7 @@ BEGIN
         WHERE (old.cooldown_until < _until) IS NOT FALSE;
         PERFORM rules_changed(_task.queue);
     ELSE
-        -- After that time, its tasks start at the even rate.
+        -- Use up the burst, so that the group's tasks start at the even rate after the cooldown.
         _gate := group_gate(read_queue(_task.queue), _limits, _task.group_name);
         PERFORM set_group_state(_limits, _task.group_name, greatest(_until, nullif(_gate.start_at, 'infinity')) + time_of_burst(_gate.rate), _until);
         PERFORM recheck_turns(_task.queue, _task.group_name);

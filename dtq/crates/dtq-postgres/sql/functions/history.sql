@@ -64,7 +64,7 @@ BEGIN
     SELECT _workflow, cardinality(_entries) + ordinality, at, entry FROM unnest(_later) WITH ORDINALITY;
 END $$;
 
--- Makes a workflow due that waits for an entry, a retry or a time.
+-- Makes a suspended, retrying or delayed workflow due now.
 CREATE FUNCTION resume(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     _task.due_at := clock();
@@ -84,7 +84,7 @@ BEGIN
     END IF;
 END $$;
 
--- The workflow is due at once if it has not read all reasons to resume.
+-- Suspends a workflow. If a result or a signal has arrived since its worker read the history, it is due at once instead.
 CREATE FUNCTION suspend(_task tasks, _suspension jsonb) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _own workflows := workflow_of(_task.id);
@@ -103,9 +103,9 @@ END $$;
 
 CREATE FUNCTION accepts_signals(_task tasks) RETURNS boolean IMMUTABLE RETURN _task.status <= 'running' OR is_dead_letter(_task);
 
--- The limit is `MAX_UNREAD_SIGNALS`.
+-- `_pending` counts the signals that are still in `requests`.
 CREATE FUNCTION has_too_many_signals(_workflow bigint, _pending bigint DEFAULT 0) RETURNS boolean STABLE
-RETURN (SELECT coalesce(signals - handled_signals, 0) + _pending >= 1000 FROM workflow_of(_workflow));
+RETURN (SELECT coalesce(signals - handled_signals, 0) + _pending >= max_unread_signals() FROM workflow_of(_workflow));
 
 CREATE FUNCTION append_signal(_task tasks, _entry bytea, _age_ms bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -130,16 +130,16 @@ BEGIN
     RETURN '"stored"';
 END $$;
 
--- A receipt recognizes a repeated call, for `RELEASED_RECEIPT_RETENTION`.
+-- A receipt recognizes a repeated call.
 CREATE FUNCTION send_signal(_queue queues, _request jsonb, _entry bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _token text := concat_ws(' ', 'signal', _request ->> 'workflow', _request ->> 'id');
     _outcome jsonb := '"stored"';
 BEGIN
     IF receipt_age(_queue.id, _token) IS NULL THEN
-        _outcome := add_signal(_queue.id, _request ->> 'workflow', _entry, 0);
+        _outcome := add_signal(_queue.id, _request ->> 'workflow', _entry, _age_ms => 0);
         IF _outcome = '"stored"' THEN
-            PERFORM add_receipt(_queue.id, _token, '10 min');
+            PERFORM add_receipt(_queue.id, _token, released_receipt_retention());
         END IF;
     END IF;
     RETURN _outcome;

@@ -1,6 +1,6 @@
 -- Fills the tables with the rows of a SQLite store, see src/import.rs.
 
--- Each manual change, such as a pause or a schedule, is in the audit log.
+-- Raises an error if the store is in use. Each manual change, such as a pause or a schedule, is in the audit log.
 CREATE FUNCTION ensure_unused() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF EXISTS (SELECT FROM tasks UNION ALL SELECT FROM keys UNION ALL SELECT FROM once UNION ALL SELECT FROM audit
@@ -25,13 +25,14 @@ BEGIN
     END LOOP;
 END $$;
 
--- Returns the number of inserted rows. An instant from `Timestamp::NEVER` on becomes 'infinity'.
+-- Inserts the rows that export.rs of dtq-sqlite has written, and returns their number. The fields of the first row name the columns.
+-- Instants and durations arrive as milliseconds, and bytes as hexadecimal text.
 CREATE FUNCTION import_rows(_table regclass, _rows jsonb, OUT _count bigint) LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE (
         SELECT format('INSERT INTO %s (%s) SELECT %s FROM jsonb_to_recordset($1) AS own (%s)', _table, string_agg(name, ', '),
                       string_agg(CASE type
-                          WHEN 'timestamptz'::regtype THEN format($i$CASE WHEN %s >= 99999999999999 THEN 'infinity' ELSE from_millis(%1$s) END$i$, name)
+                          WHEN 'timestamptz'::regtype THEN format($i$CASE WHEN %s >= never_ms() THEN 'infinity' ELSE from_millis(%1$s) END$i$, name)
                           WHEN 'interval'::regtype THEN format('millis(%s)', name)
                           WHEN 'bytea'::regtype THEN format($b$decode(%s, 'hex')$b$, name)
                           ELSE name END, ', '),

@@ -21,13 +21,13 @@ CREATE FUNCTION read_records(_ids bigint[], OUT _reply reply) LANGUAGE plpgsql S
 DECLARE
     _has_finished_task boolean;
 BEGIN
-    SELECT coalesce(json_agg(json_build_object('task', task_json(own, 20), 'progress', progress, 'log', coalesce(log, '{}'),
+    SELECT coalesce(json_agg(json_build_object('task', task_json(own, max_failures()), 'progress', progress, 'log', coalesce(log, '{}'),
                                                'parent', CASE WHEN is_step THEN parent_of(id) END)), '[]'),
            ARRAY(SELECT unnest(array_agg(ARRAY[payload, result, checkpoint]))),
            bool_or(finished_at IS NOT NULL)
     INTO _reply.body, _reply.attachments, _has_finished_task
     FROM unnest(_ids) AS wanted, task_with_id(wanted) AS own LEFT JOIN reports ON task = id;
-    -- Other calls see a transition before it is durable, but a caller may act on a result.
+    -- Other calls see a transition before it is durable, but a caller may act on a result. So `run` must wait for the disk first.
     IF _has_finished_task AND has_sequence_privilege('flushes', 'UPDATE') THEN
         PERFORM set_config('dtq.needs_flush', 'on', true);
     END IF;
@@ -91,6 +91,7 @@ BEGIN
 END $$;
 
 -- Returns the ids and the positions of a page. The order and its direction vary, so the statement is put together here.
+-- Its parameters: $1 the queue, $2 the status, $3 now, $4 the cursor, $5 the limit, $6 `min_time`, $7 the tasks of the group.
 CREATE FUNCTION page_of(_queue queues, _request jsonb, _after tasks, _now timestamptz) RETURNS TABLE (_id bigint, _position text)
 LANGUAGE plpgsql STABLE SET timezone = 'UTC' AS $$
 DECLARE
@@ -105,9 +106,9 @@ DECLARE
     _order text := format('ORDER BY major %1$s, minor %1$s LIMIT $5', CASE WHEN _is_reversed THEN 'DESC' END);
     _range text := CASE WHEN _request ? 'after' THEN
         format('AND (%I, %I) %s (($4).%1$I, ($4).%2$I)', _columns[1], _columns[2], CASE WHEN _is_reversed THEN '<' ELSE '>' END) END;
-    -- See `TaskQuery::group`. The limit is `MAX_SCAN`.
-    _of_group bigint[] := ARRAY(SELECT id FROM tasks WHERE nullif(group_name, '') = _request ->> 'group' LIMIT 1000);
-    _source text := CASE WHEN _request ? 'group' AND cardinality(_of_group) < 1000
+    -- A small group is read through its own index, see `TaskQuery::group`.
+    _of_group bigint[] := ARRAY(SELECT id FROM tasks WHERE nullif(group_name, '') = _request ->> 'group' LIMIT max_scan());
+    _source text := CASE WHEN _request ? 'group' AND cardinality(_of_group) < max_scan()
                          THEN '(SELECT * FROM tasks WHERE id = ANY ($7) OFFSET 0) AS tasks' ELSE 'tasks' END;
 BEGIN
     RETURN QUERY EXECUTE format(
@@ -118,7 +119,7 @@ BEGIN
     USING _queue.id, _status, _now, _after, (_request -> 'limit')::int, _queue.min_time, _of_group;
 END $$;
 
--- Returns a page of tasks, each with its position, which `after` accepts. Returns NULL if that is invalid.
+-- Returns a page of tasks, each with its position, which `after` accepts. Returns NULL if `after` is invalid.
 CREATE FUNCTION list_tasks(_queue queues, _request jsonb, OUT _reply reply) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -133,7 +134,7 @@ BEGIN
     END;
     -- A listing of all tasks asks for each status, and planning a page costs much more than this check.
     IF has_tasks_with(_queue, _status) THEN
-        SELECT json_agg(json_build_object('task', task_json(own, 1), 'position', _position)),
+        SELECT json_agg(json_build_object('task', task_json(own, _failures => 1), 'position', _position)),
                array_agg(substr(payload, 1, (_request -> 'preview')::int))
         INTO _tasks, _reply.attachments FROM page_of(_queue, _request, _after, _now), task_with_id(_id) AS own;
     END IF;
@@ -155,7 +156,10 @@ BEGIN
              ORDER BY position LIMIT 1)) AS first));
 END $$;
 
--- Here and below, a list has `QueuedGroup::LISTED` entries, and a count stops at 100,000.
+-- Counting groups or throttled tasks stops here.
+CREATE FUNCTION max_counted() RETURNS int IMMUTABLE RETURN 100000;
+
+-- Returns a `NameDescription` of limits.rs.
 CREATE FUNCTION describe_name(_queue queues, _limits limits) RETURNS json LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _now timestamptz := clock();
@@ -167,20 +171,20 @@ BEGIN
     RETURN (
         WITH groups AS (
             SELECT group_name, sum(queued) AS queued
-            FROM (SELECT * FROM turns_of(_queue) WHERE name = _limits.name LIMIT 100000) AS counted GROUP BY group_name
+            FROM (SELECT * FROM turns_of(_queue) WHERE name = _limits.name LIMIT max_counted()) AS counted GROUP BY group_name
         )
         SELECT json_build_object(
             'name', _limits.name, 'declared', coalesce(_limits.declared, '{}'), 'overrides', coalesce(_limits.overrides, '{}'),
             'cooldown_until', CASE WHEN _limits.cooldown_until > _now THEN to_millis(_limits.cooldown_until) END,
             'running', coalesce(_gate.running, 0),
             'throttled', (SELECT count(*) FROM (SELECT FROM queued_with_name(_queue.id, _limits.name)
-                                                WHERE _capacity IS NOT NULL OFFSET _capacity LIMIT 100000) AS counted),
+                                                WHERE _capacity IS NOT NULL OFFSET _capacity LIMIT max_counted()) AS counted),
             'queued_groups', (SELECT count(*) FROM groups),
             'busiest_groups', ARRAY(
                 SELECT json_build_object('group', group_name, 'queued', queued, 'cooldown_until', (
                     SELECT CASE WHEN cooldown_until > _now THEN to_millis(cooldown_until) END FROM group_states
                     WHERE (queue, group_name, name) = (_limits.queue, busiest.group_name, _limits.name)))
-                FROM (SELECT * FROM groups ORDER BY queued DESC, group_name DESC LIMIT 20) AS busiest)));
+                FROM (SELECT * FROM groups ORDER BY queued DESC, group_name DESC LIMIT max_listed_groups()) AS busiest)));
 END $$;
 
 CREATE FUNCTION describe_limits(_id int) RETURNS json LANGUAGE plpgsql STABLE AS $$
@@ -191,7 +195,7 @@ BEGIN
         WITH names AS (
             SELECT name FROM limits
             WHERE queue = _queue.id AND ((declared - 'batch_size') || overrides <> '{}' OR cooldown_until > clock())
-            UNION SELECT name FROM (SELECT name FROM turns_of(_queue) LIMIT 100000) AS counted
+            UNION SELECT name FROM (SELECT name FROM turns_of(_queue) LIMIT max_counted()) AS counted
         ), overridden AS (
             SELECT * FROM group_overrides WHERE queue = _queue.id
         ), holds AS (
@@ -207,12 +211,12 @@ BEGIN
             'paused_groups', ARRAY(
                 SELECT json_build_object('group', group_name, 'pause', pause, 'queued', (
                     SELECT coalesce(sum(queued), 0) FROM turns_of(_queue) WHERE group_name = paused.group_name))
-                FROM (SELECT * FROM overridden WHERE pause IS NOT NULL ORDER BY pause -> 'since', group_name LIMIT 20) AS paused),
+                FROM (SELECT * FROM overridden WHERE pause IS NOT NULL ORDER BY pause -> 'since', group_name LIMIT max_listed_groups()) AS paused),
             'held_group_count', (SELECT count(*) FROM holds),
             'held_groups', ARRAY(
                 SELECT json_build_object('id', public_id, 'name', name, 'group', key, 'since', to_millis(finished_at),
-                                         'waiting', (SELECT count(*) - 1 FROM members_of(queue, false, key, name)))
-                FROM (SELECT * FROM holds ORDER BY held_until, task LIMIT 20) AS oldest))
+                                         'waiting', (SELECT count(*) - 1 FROM members_of(queue, key, name, _merges => false)))
+                FROM (SELECT * FROM holds ORDER BY held_until, task LIMIT max_listed_groups()) AS oldest))
         WHERE _queue.id IS NOT NULL);
 END $$;
 

@@ -1,7 +1,7 @@
 -- The stable functions `enqueue`, `cancel` and `signal`, see docs/reference/sql.md.
 --
 -- They run with the rights of their owner, so that each needs only its own grant. Their callers are not trusted: an invalid request
--- could not be applied, and would stop its queue. An upgrade replaces them in place, which keeps their grants.
+-- could not be applied, and would stop its queue. They use CREATE OR REPLACE, so an upgrade keeps their grants (src/schema.rs).
 
 CREATE FUNCTION definition_of(_task text, OUT _definition jsonb) LANGUAGE plpgsql AS $$
 BEGIN
@@ -23,7 +23,7 @@ BEGIN
     RETURN replace(_key, chr(1), chr(1) || chr(2));
 END $$;
 
--- Returns the key that the caller has passed, or else that of the task's template.
+-- Returns the key that the caller has passed, or else fills in the task's template.
 CREATE FUNCTION key_of_call(_parameter text, _given text, _template text, _arguments argument[]) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     _key text := coalesce(_given, key_of_template(_template, _arguments));
@@ -66,7 +66,7 @@ BEGIN
     ) IS NOT FALSE FROM jsonb_each(_metadata);
 END $$;
 
--- Returns the first rule of validation.rs that a call breaks. The times are the default `max_delay` and `Timestamp::NEVER`.
+-- Returns the first rule of validation.rs that a call breaks. 366 days is the default `max_delay`.
 CREATE FUNCTION call_error(_call call, _definition jsonb) RETURNS text
 RETURN CASE
     WHEN _call.priority NOT BETWEEN 0 AND 9 THEN 'priorities range from 0 (lowest) to 9 (highest)'
@@ -78,7 +78,7 @@ RETURN CASE
     WHEN _call.due_at_ms IS NOT NULL AND _call.ordering = 'merge' THEN 'its calls are merged, so it might not run at that time; pass delay instead of due_at'
     WHEN _call.due_at_ms IS NOT NULL AND _call.delay_ms IS NOT NULL THEN 'pass either delay or due_at'
     WHEN millis(_call.delay_ms) NOT BETWEEN '0' AND '366 days' THEN 'the delay must be between 0 and 366 days; for other times, pass due_at'
-    WHEN _call.due_at_ms >= 99999999999999 THEN 'due_at must be before the year 5138'
+    WHEN _call.due_at_ms >= never_ms() THEN 'due_at must be before the year 5138'
     WHEN due_time(_call, clock()) >= expiry_of(_call, clock()) THEN 'it would expire before it is due; choose an earlier time, or raise its ttl'
 END;
 
@@ -178,7 +178,7 @@ BEGIN
     IF _refusal IS NOT NULL THEN
         RAISE object_not_in_prerequisite_state USING MESSAGE = format('%sthe workflow %L ', _prefix, coalesce(id, key, group_name)) || CASE _refusal
             WHEN '"not_found"' THEN 'never existed, or its retention period has ended'
-            WHEN '"too_many"' THEN 'has 1000 unread signals; check that it is running, and that it waits for them'
+            WHEN '"too_many"' THEN format('has %s unread signals; check that it is running, and that it waits for them', max_unread_signals())
             ELSE 'has ended as ' || (_refusal ->> 'finished') END;
     END IF;
 END $$;

@@ -4,7 +4,7 @@ CREATE FUNCTION keys_named(_queue int, _key text, _names text[]) RETURNS SETOF k
     SELECT * FROM keys WHERE queue = _queue AND key = _key AND name = ANY (_names)
 $$;
 
--- Returns the task that owns a key under one of these names. Only a key with a period outlasts the record of its task.
+-- Returns the task that owns a key under one of these names. Only a key with a period and a latest call outlast their task's record.
 CREATE FUNCTION owner_of(_queue int, _kinds key_kind[], _key text, _names text[], _except text DEFAULT '', _now timestamptz DEFAULT clock())
 RETURNS text LANGUAGE plpgsql STRICT AS $$
 BEGIN
@@ -39,7 +39,7 @@ CREATE FUNCTION keep_latest_call(_queue int, _key text, _names text[], _until ti
 BEGIN
     UPDATE keys
     SET keep_until = greatest(keep_until, _until),
-        expires_at = CASE WHEN (SELECT task FROM members_of(queue, true, key, name) ORDER BY position LIMIT 1) IS NULL
+        expires_at = CASE WHEN (SELECT task FROM members_of(queue, key, name, _merges => true) ORDER BY position LIMIT 1) IS NULL
                           THEN greatest(keep_until, _until) END
     WHERE queue = _queue AND key = _key AND name = ANY (_names) AND kind = 'latest_call';
 END $$;
@@ -77,10 +77,10 @@ END $$;
 CREATE FUNCTION key_conflict(_task tasks) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
     RETURN coalesce(
-        owner_of(_task.queue, '{idempotency}', _task.idempotency_key, _task.names, _task.public_id),
+        owner_of(_task.queue, '{idempotency}', _task.idempotency_key, _task.names, _except => _task.public_id),
         CASE _task.ordering
             WHEN 'merge' THEN (SELECT public_id FROM tasks WHERE id = (SELECT last_in_order(_task.queue, 'merge', _task.unique_key, _task.names)))
-            ELSE owner_of(_task.queue, '{unique,unique_for_period}', _task.unique_key, _task.names, _task.public_id) END);
+            ELSE owner_of(_task.queue, '{unique,unique_for_period}', _task.unique_key, _task.names, _except => _task.public_id) END);
 END $$;
 
 CREATE FUNCTION find_by_key(_queue int, _key text) RETURNS json LANGUAGE plpgsql AS $$

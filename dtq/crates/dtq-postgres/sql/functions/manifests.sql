@@ -4,8 +4,6 @@
 -- declare it, and applies the strictest limits. For definitions and schedules, the newest worker wins: its *stamp* is the time of
 -- its first declaration.
 
-CREATE FUNCTION declaration_ttl() RETURNS interval IMMUTABLE RETURN interval '1 min';
-
 -- Returns limits that permit nothing that either of these forbids, like `Strictest` in dtq-core.
 CREATE FUNCTION stricter(_one jsonb, _other jsonb) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE STRICT AS $$
 BEGIN
@@ -14,6 +12,7 @@ BEGIN
     ELSIF jsonb_typeof(_one) <> 'object' THEN
         RETURN least(_one, _other);
     ELSIF _one ? 'starts' THEN
+        -- Of two rates, take the slower one and the smaller burst.
         RETURN CASE WHEN (_one -> 'starts')::numeric * (_other -> 'seconds')::numeric <= (_other -> 'starts')::numeric * (_one -> 'seconds')::numeric
                     THEN _one ELSE _other END || jsonb_build_object('burst', least(_one -> 'burst', _other -> 'burst'));
     END IF;
@@ -28,7 +27,7 @@ CREATE FUNCTION declared_task_limits(_queue text) RETURNS TABLE (name text, decl
     FROM (SELECT key, strictest(value ORDER BY hash) AS own FROM manifests, jsonb_each(task_limits) WHERE queue = _queue GROUP BY key) AS names
 $$;
 
--- Tells each name its aliases. It gets the overrides that it lacks and they have, their recent starts and the longest cooldown.
+-- Stores the aliases of each name. A name inherits their recent starts, their longest cooldown, and the overrides that it lacks.
 CREATE FUNCTION link_aliases(_queue int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE limits AS own
@@ -40,7 +39,8 @@ BEGIN
     WHERE queue = _queue AND (counted_as IS NOT NULL OR cardinality(names) > 1);
 END $$;
 
--- Locks the queue and returns its id, if it exists or is needed.
+-- Locks a queue, applies the strictest declared limits, and returns its id. A missing queue is created only if it gets a limit, or
+-- with `_creates_queue`.
 CREATE FUNCTION apply_manifests(_name text, _creates_queue boolean) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
     _of_queue jsonb := (SELECT strictest(queue_limits ORDER BY hash) FROM manifests WHERE queue = _name);
@@ -68,6 +68,7 @@ BEGIN
     ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared, counted_as = excluded.counted_as;
     IF FOUND THEN
         PERFORM link_aliases(_queue), rules_changed(_queue);
+        -- Claims then recheck all groups, see `continue_recheck`.
         UPDATE queues SET recheck_after = '' WHERE id = _queue AND EXISTS (SELECT FROM turns_of(queues));
     END IF;
     RETURN _queue;
@@ -88,6 +89,7 @@ BEGIN
     -- The clock may have been set back.
     UPDATE manifests SET declared_at = _now WHERE queue = _queue AND declared_at > _now;
     DELETE FROM manifests WHERE queue = _queue AND hash = _hash RETURNING declared_at INTO _previous;
+    -- Expiry is measured at this manifest's previous declaration, so that an outage of the store does not expire the others.
     DELETE FROM manifests WHERE queue = _queue AND declared_at <= coalesce(_previous, _now) - declaration_ttl();
     INSERT INTO manifests (queue, hash, declared_at, queue_limits, task_limits)
     SELECT _queue, _hash, _now, _request -> 'queue', _request -> 'tasks' WHERE _declares;
@@ -117,6 +119,7 @@ BEGIN
     END IF;
 
     UPDATE definitions SET declared_at = _now WHERE declared_at > _now;
+    -- Any worker may replace a definition that is no longer declared.
     UPDATE definitions SET stamp = '-infinity' WHERE declared_at <= _now - declaration_ttl() AND stamp > '-infinity';
     INSERT INTO definitions AS old (name, definition, stamp, declared_at)
     SELECT key, value, coalesce(_stamp, _now), _now FROM jsonb_each_text(_request -> 'definitions')

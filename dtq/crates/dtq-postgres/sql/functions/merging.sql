@@ -1,7 +1,7 @@
 -- Unique keys that merge calls. A key has at most two unfinished tasks: one that has started, and its *successor*.
 -- `TaskStore::enqueue` and `TaskStore::settle` state the rules.
 
--- Returns the longest backoff after a failed attempt if the next one has other arguments, and otherwise NULL.
+-- Returns the longest backoff if the next attempt has other arguments: 1, 2, 4, .. up to 60 seconds. Otherwise returns NULL.
 CREATE FUNCTION max_backoff(_failed tasks, _payload_hash bigint, _has_secrets boolean) RETURNS interval IMMUTABLE
 RETURN CASE WHEN _has_secrets OR _payload_hash <> _failed.payload_hash
             THEN least(2 ^ least(_failed.attempt - 1, 6), 60) * interval '1 s' END;
@@ -52,7 +52,7 @@ DECLARE
     _latest_due timestamptz := coalesce(_task.enqueued_at + millis(_call.max_wait_ms), _own_due);
     _due timestamptz := greatest(_now, least(due_time(_call, _now), _latest_due));
     _max_backoff interval := max_backoff(_task, _call.payload_hash, _call.has_secrets);
-    _needs_position boolean := _task.level >= 0 AND (_call.priority > _task.priority OR coalesce(_call.group_name, '') <> _task.group_name);
+    _needs_position boolean := _task.level >= front_level() AND (_call.priority > _task.priority OR coalesce(_call.group_name, '') <> _task.group_name);
 BEGIN
     UPDATE tasks SET payload = _payload, payload_hash = _call.payload_hash, has_secrets = _call.has_secrets IS TRUE WHERE id = _task.id;
     IF NOT _continues THEN
@@ -71,7 +71,7 @@ BEGIN
         _task.due_is_absolute := _call.due_at_ms IS NOT NULL;
         PERFORM reschedule(_task, 'delayed', _due);
     ELSIF _needs_position THEN
-        PERFORM make_ready(_task, NULL);
+        PERFORM make_ready(_task, _event => NULL);
     ELSE
         PERFORM save(_task);
         -- If its time to live had ended, the task was not promoted when it became the first.
@@ -110,7 +110,7 @@ BEGIN
     END IF;
     -- If the last task is a successor, the earlier task gets the new arguments too, provided that it is back in the backlog.
     IF _last.status IN ('waiting', 'delayed') THEN
-        SELECT first.* INTO _first FROM unnest(_call.names) AS own, lock_task(first_in_order(_queue.id, true, _call.unique_key, own)) AS first
+        SELECT first.* INTO _first FROM unnest(_call.names) AS own, lock_task(first_in_order(_queue.id, _call.unique_key, own, _merges => true)) AS first
         WHERE first.id <> _last.id AND first.status < 'running' AND NOT has_history(first.id);
         IF FOUND THEN
             PERFORM merge_into(_first, _call, _payload);

@@ -9,25 +9,25 @@
 CREATE FUNCTION order_key(_ordering text, _unique_key text, _group text) RETURNS text IMMUTABLE
 RETURN CASE _ordering WHEN 'merge' THEN _unique_key ELSE _group END;
 
-CREATE FUNCTION members_of(_queue int, _merges boolean, _key text, _name text) RETURNS SETOF order_members LANGUAGE sql STABLE AS $$
+CREATE FUNCTION members_of(_queue int, _key text, _name text, _merges boolean) RETURNS SETOF order_members LANGUAGE sql STABLE AS $$
     SELECT * FROM order_members WHERE (queue, merges, key, name) = (_queue, _merges, _key, _name)
 $$;
 
 CREATE FUNCTION last_in_order(_queue int, _ordering text, _key text, _names text[]) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
     RETURN task FROM unnest(_names) AS own, LATERAL (
-        SELECT * FROM members_of(_queue, _ordering = 'merge', _key, own) ORDER BY position DESC LIMIT 1) AS last
+        SELECT * FROM members_of(_queue, _key, own, _ordering = 'merge') ORDER BY position DESC LIMIT 1) AS last
     ORDER BY position DESC LIMIT 1;
 END $$;
 
-CREATE FUNCTION first_in_order(_queue int, _merges boolean, _key text, _name text) RETURNS bigint LANGUAGE plpgsql AS $$
+CREATE FUNCTION first_in_order(_queue int, _key text, _name text, _merges boolean) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN task FROM members_of(_queue, _merges, _key, _name) ORDER BY position LIMIT 1;
+    RETURN task FROM members_of(_queue, _key, _name, _merges) ORDER BY position LIMIT 1;
 END $$;
 
 CREATE FUNCTION is_first(_task bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN NOT EXISTS (SELECT FROM order_members WHERE task = _task AND first_in_order(queue, merges, key, name) <> task);
+    RETURN NOT EXISTS (SELECT FROM order_members WHERE task = _task AND first_in_order(queue, key, name, merges) <> task);
 END $$;
 
 -- Appends tasks, whose order keys are all different. A requeued dead letter that has held its group stays at the front.
@@ -56,7 +56,7 @@ DECLARE
 BEGIN
     FOR _follower IN
         DELETE FROM order_members AS own WHERE task = ANY (_ids)
-        RETURNING (SELECT task FROM members_of(own.queue, own.merges, own.key, own.name) WHERE task <> ALL (_ids) ORDER BY position LIMIT 1)
+        RETURNING (SELECT task FROM members_of(own.queue, own.key, own.name, own.merges) WHERE task <> ALL (_ids) ORDER BY position LIMIT 1)
     LOOP
         CONTINUE WHEN _follower IS NULL;
         PERFORM start_if_first(_follower);

@@ -1,4 +1,4 @@
--- `OutboxStore::relay`, which states the rules.
+-- `OutboxStore::relay`, which states the rules. A *receipt* records that the row with a token was applied, so that it is applied once.
 
 -- Returns the latest call for the key of a row if the row is outdated. A time in the future proves nothing, because the clock was set
 -- back.
@@ -76,10 +76,10 @@ BEGIN
     RETURN coalesce(
         _signal ->> 'id', owner_of(_queue, '{idempotency}', _key, _names), owner_of(_queue, '{unique,unique_for_period}', _key, _names),
         -- A successor must not take the signal that the running workflow waits for.
-        (SELECT public_id FROM tasks WHERE id = (SELECT min(first_in_order(_queue, true, _key, own)) FROM unnest(_names) AS own)));
+        (SELECT public_id FROM tasks WHERE id = (SELECT min(first_in_order(_queue, _key, own, _merges => true)) FROM unnest(_names) AS own)));
 END $$;
 
--- The times are `CallOrigin::OUTBOX_NAME_RETENTION` and `RECEIPT_RETENTION`.
+-- Returns an `Outcome` of outbox.rs for each row.
 CREATE FUNCTION relay(_queue queues, _rows jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _row record;
@@ -89,7 +89,7 @@ DECLARE
     _outcomes jsonb[] := '{}';
 BEGIN
     INSERT INTO outbox_names (queue, name, expires_at)
-    SELECT _queue.id, name #>> '{}', clock() + interval '720 hours'
+    SELECT _queue.id, name #>> '{}', clock() + outbox_name_retention()
     FROM jsonb_path_query(_rows, '$[*].call ? (@.ordering == "merge").names[*]') AS name GROUP BY name
     ON CONFLICT (queue, name) DO UPDATE SET expires_at = excluded.expires_at;
 
@@ -113,17 +113,17 @@ BEGIN
         IF _outcome IN ('"not_applied"', '{"signal": "not_found"}', '{"signal": "too_many"}') THEN
             _refused := _refused || _row.order_key;
         ELSIF _age IS NULL THEN
-            PERFORM add_receipt(_queue.id, _row.token, '2160 hours');
+            PERFORM add_receipt(_queue.id, _row.token, receipt_retention());
         END IF;
         _outcomes := _outcomes || _outcome;
     END LOOP;
     RETURN to_json(_outcomes);
 END $$;
 
--- Keeps them for `RELEASED_RECEIPT_RETENTION`.
+-- Shortens the retention of receipts whose rows have left the outbox.
 CREATE FUNCTION release_receipts(_queue queues, _tokens text[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE receipts SET expires_at = clock() + interval '10 min' WHERE queue = _queue.id AND token = ANY (_tokens);
+    UPDATE receipts SET expires_at = clock() + released_receipt_retention() WHERE queue = _queue.id AND token = ANY (_tokens);
 END $$;
 
 CREATE FUNCTION identify(_proposed text) RETURNS text LANGUAGE plpgsql AS $$

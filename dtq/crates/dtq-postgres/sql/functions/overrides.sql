@@ -6,7 +6,7 @@ CREATE FUNCTION apply_patch(_overrides jsonb, _patch jsonb) RETURNS jsonb STABLE
 RETURN (SELECT coalesce(jsonb_object_agg(key, value), '{}') FROM jsonb_each(coalesce(_overrides, '{}') || coalesce(_patch, '{}'))
         WHERE value <> '"declared"');
 
--- Adds a copy to a patch by task name for each alias that has no change itself.
+-- Extends a patch whose keys are task names: each alias without an entry gets the entry of its task.
 CREATE FUNCTION with_aliases(_queue int, _patch jsonb) RETURNS jsonb STABLE
 RETURN (SELECT coalesce(jsonb_object_agg(alias, value), '{}') || _patch
         FROM jsonb_each(_patch), unnest((limits_of(_queue, key)).names) AS alias);
@@ -97,7 +97,7 @@ BEGIN
     END IF;
 
     IF _has_changed THEN
-        PERFORM rules_changed(_queue.id), write_audit(_queue.id, _request -> 'audit', 0);
+        PERFORM rules_changed(_queue.id), write_audit(_queue.id, _request -> 'audit', _tasks => 0);
     END IF;
     RETURN _has_changed;
 END $$;

@@ -54,7 +54,7 @@ CREATE FUNCTION scarce_connections(_needed bigint) RETURNS TABLE (message text, 
 $$;
 
 -- The age is counted in transactions, because an ordinary user cannot see when those of others began. Every snapshot is as old as the
--- oldest transaction that has written, so such a transaction gets one more, and is the one that is named.
+-- oldest transaction that has written, so that transaction is the cause. Adding 1 to its age makes it win the tie.
 CREATE FUNCTION old_snapshots() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
     SELECT format('%s holds a snapshot that is %s transactions old: vacuum cannot remove newer dead rows, so dtq''s tables grow and claims '
                   'slow down', holder, lag), how_to_release
@@ -71,7 +71,8 @@ CREATE FUNCTION old_snapshots() RETURNS TABLE (message text, remedy text) LANGUA
     WHERE lag > 20000 ORDER BY lag DESC LIMIT 1
 $$;
 
--- A task leaves two dead rows before it finishes. `changes` and `requests` have hardly any live ones, and would always seem bloated.
+-- A task leaves two dead rows before it finishes, so only five times the live rows count as bloat. `changes` and `requests` have
+-- hardly any live rows, and would always seem bloated.
 CREATE FUNCTION bloat() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
     SELECT format('the table %s has %s dead rows and %s live ones', name, dead, live),
            format('if this lasts for minutes, end old transactions, check that autovacuum keeps up, and run VACUUM %s', name)

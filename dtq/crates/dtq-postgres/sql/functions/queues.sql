@@ -1,36 +1,40 @@
 -- The locks. None outlasts a call, so none is held during a round trip, and a frozen client holds none.
 --
--- Three things need no more than the rows of their tasks: the enqueue and the claim of tasks without a group or a limit, a success
--- without a key, an order or a step, and a renewal. Every other transition takes the lock of its queue, so the rules that relate tasks run
--- one at a time, as on the other stores.
+-- Transitions take the lock of their queue, so that the rules which relate tasks run one at a time. These need no such lock:
+--   - an enqueue without a key, a group or a depth limit
+--   - a claim while no queued task has a group or a limit, and nothing is due
+--   - a success without a key, an order or a step
+--   - a renewal
 --
 -- There is no deadlock, because a transaction waits for locks only in this order:
---   1. rows of `locks`, of which `numbers` is the first
+--   1. rows of `locks`, beginning with the one named 'numbers'
 --   2. queues, by id; see `also_lock`
 --   3. the tasks of those queues; without the queue's lock, it either skips locked tasks or locks only one
 --   4. rows of `totals`, by queue
+--
+-- A call records its locks in `dtq.*` settings, which contracts.sql lists.
 
 -- Lets this transaction free its locks before its commit is on disk. `run` waits for the disk afterwards.
 CREATE FUNCTION unlock_early() RETURNS text RETURN set_config('synchronous_commit', 'off', true);
 
 CREATE FUNCTION lock_queue(_id int, OUT _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM unlock_early(), set_config('dtq.queue', _id::text, true);
+    PERFORM unlock_early(), set_config('dtq.own_queue', _id::text, true);
     SELECT * INTO _queue FROM queues WHERE id = _id FOR NO KEY UPDATE;
     _queue := drop_future_bounds(_queue);
 END $$;
 
--- Returns the queue of this call once it is locked.
-CREATE FUNCTION own_queue() RETURNS int RETURN nullif(current_setting('dtq.queue', true), '')::int;
+-- Returns the queue that `lock_queue` has locked in this transaction, or NULL.
+CREATE FUNCTION own_queue() RETURNS int RETURN nullif(current_setting('dtq.own_queue', true), '')::int;
 
--- A workflow and its steps may be in different queues, and waiting for a second lock could deadlock. So if that is taken, this returns
--- false, and the caller leaves that queue alone. `run` then rolls the call back, takes all its locks in order, and repeats it.
+-- Locks a further queue, because a workflow and its steps may be in different ones. Waiting could deadlock, so this returns false
+-- if another transaction holds the lock. The caller then skips that queue, and `run` rolls back and repeats the whole call.
 CREATE FUNCTION also_lock(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF _queue = own_queue() THEN
         RETURN true;
     END IF;
-    PERFORM note('dtq.other_queues', _queue);
+    PERFORM add_queue_to('dtq.other_queues', _queue);
     IF EXISTS (SELECT FROM queues WHERE id = _queue FOR NO KEY UPDATE SKIP LOCKED) OR NOT EXISTS (SELECT FROM queues WHERE id = _queue) THEN
         PERFORM drop_future_bounds(queues) FROM queues WHERE id = _queue;
         RETURN true;
@@ -39,11 +43,12 @@ BEGIN
     RETURN false;
 END $$;
 
--- Returns NULL unless `also_lock` has failed.
+-- If `also_lock` has failed, returns the queues that the repeated call must lock first. Otherwise returns NULL.
 CREATE FUNCTION locks_for_repeat(_earlier int[], _own int) RETURNS int[]
-RETURN CASE WHEN current_setting('dtq.lacks_lock', true) = 'on' THEN _earlier || _own || noted('dtq.other_queues') END;
+RETURN CASE WHEN current_setting('dtq.lacks_lock', true) = 'on' THEN _earlier || _own || queues_in('dtq.other_queues') END;
 
--- Like `also_lock`, for a sorted list of names. It creates missing queues.
+-- Calls `also_lock` for each name, and creates missing queues. Two calls that create the same queues wait for each other, so the
+-- names must be sorted to prevent a deadlock.
 CREATE FUNCTION also_lock_all(_names jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF _names = '[]' THEN
@@ -57,7 +62,7 @@ BEGIN
     SELECT * INTO _task FROM tasks WHERE id = _id FOR NO KEY UPDATE;
 END $$;
 
--- The same for a public id, unless the retention of the task is over.
+-- Locks the task with a public id. Returns NULL if its retention is over.
 CREATE FUNCTION lock_record(_public_id text) RETURNS tasks LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -65,8 +70,8 @@ BEGIN
     RETURN lock_task((SELECT id FROM find_task(_public_id, _now)));
 END $$;
 
--- Call this after `lock_task`, before ending a lease. Returns false if the attempt is just committing its completion. That commit may
--- wait for the application, so a call with the queue's lock must not wait for it.
+-- Call this after `lock_task`, before ending a lease. Returns false while the attempt commits its completion: FOR UPDATE conflicts
+-- with the FOR KEY SHARE in `commit_request`. That commit can be slow, so a call with the queue's lock must not wait for it.
 CREATE FUNCTION try_lock_lease(_id bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     RETURN EXISTS (SELECT FROM tasks WHERE id = _id FOR UPDATE SKIP LOCKED);
@@ -86,7 +91,7 @@ BEGIN
     INSERT INTO notifications VALUES (_queue, 'tasks'), (_queue, 'resumptions') ON CONFLICT DO NOTHING;
 END $$;
 
--- Returns a queue, which it creates if necessary. After an import or logical replication, the next ids may be taken.
+-- Returns a queue, which it creates if necessary. It loops because the next ids may be taken after an import or logical replication.
 CREATE FUNCTION create_queue(_name text, OUT _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     LOOP
@@ -106,12 +111,12 @@ BEGIN
     PERFORM note_work(_queue);
 END $$;
 
--- `_entry` has the action, its target, the actor and the reason. Keeps `AuditEntry::MAX_KEPT` entries.
+-- `_entry` has the action, its target, the actor and the reason. Writes nothing if an argument is NULL.
 CREATE FUNCTION write_audit(_queue int, _entry jsonb, _tasks bigint) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _number bigint := coalesce((SELECT number FROM audit WHERE queue = _queue ORDER BY number DESC LIMIT 1), 0) + 1;
 BEGIN
     INSERT INTO audit (queue, number, at, tasks, action, target, actor, reason)
     VALUES (_queue, _number, clock(), _tasks, _entry ->> 'action', _entry ->> 'target', _entry ->> 'actor', _entry ->> 'reason');
-    DELETE FROM audit WHERE queue = _queue AND number = _number - 10000;
+    DELETE FROM audit WHERE queue = _queue AND number = _number - max_audit_entries();
 END $$;

@@ -6,7 +6,7 @@ BEGIN
     PERFORM sum_up_changes(0, _events_to_keep);
 END $$;
 
--- Returns true to the first caller, and then to nobody whose time is less than `_period` away from that one's.
+-- Returns true to at most one caller in each `_period`.
 CREATE FUNCTION take_duty(_name text, _at timestamptz, _period interval) RETURNS boolean LANGUAGE plpgsql STRICT AS $$
 BEGIN
     IF (SELECT _at > taken_at - _period AND _at < taken_at + _period FROM duties WHERE name = _name) THEN
@@ -17,14 +17,14 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Records the start of a worker's version, unless it is the latest one, or this worker or a live one has reported it. Keeps
--- `ProgramVersion::MAX_KEPT` of them.
+-- Records that a version of the program has started. Skips the latest recorded version, and any that this worker or a live one
+-- has already reported.
 CREATE FUNCTION record_version(_worker text, _version text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO versions (name, since) SELECT _version, clock()
     WHERE _version <> '' AND _version IS DISTINCT FROM (SELECT name FROM versions ORDER BY number DESC LIMIT 1)
       AND NOT EXISTS (SELECT FROM members WHERE version = _version AND (expires_at > clock() OR id = _worker));
-    DELETE FROM versions WHERE number <= (SELECT number FROM versions ORDER BY number DESC LIMIT 1 OFFSET 100);
+    DELETE FROM versions WHERE number <= (SELECT number FROM versions ORDER BY number DESC LIMIT 1 OFFSET max_versions());
 END $$;
 
 CREATE FUNCTION heartbeat(_request jsonb, _events_to_keep bigint) RETURNS json LANGUAGE plpgsql AS $$
@@ -46,8 +46,8 @@ BEGIN
             PERFORM record_worker_event(_own.id, 'worker_started', _events_to_keep);
         END IF;
     END IF;
-    -- The period is `DECLARATION_INTERVAL`.
-    RETURN json_build_object('now', to_millis(_now), 'needs_manifest', take_duty('declare ' || (_request ->> 'manifest'), _now, '10 s') IS TRUE);
+    RETURN json_build_object('now', to_millis(_now),
+                             'needs_manifest', take_duty('declare ' || (_request ->> 'manifest'), _now, declaration_interval()) IS TRUE);
 END $$;
 
 CREATE FUNCTION deregister(_id text, _events_to_keep bigint) RETURNS void LANGUAGE plpgsql AS $$
@@ -69,7 +69,7 @@ RETURN json_build_object(
                      ORDER BY CASE WHEN is_worker THEN started_at END, id),
     'versions', ARRAY(SELECT json_build_object('name', name, 'since', to_millis(since)) FROM versions ORDER BY number));
 
--- Of the first `maxima` numbers of a point the larger is kept, and the others are added.
+-- Merges points into the stored ones. The first `maxima` numbers of a point are maxima, and the others are sums.
 CREATE FUNCTION add_to_series(_queue text, _request jsonb) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -97,12 +97,12 @@ BEGIN
     RETURN json_build_object('now', to_millis(_now), 'points', ARRAY(
         SELECT json_build_object('task', task, 'at', to_millis(at), 'numbers', to_json(numbers)::text) FROM series
         WHERE queue = _queue AND span = _request ->> 'span'
-          -- Names are ASCII, so the default range has all of them, but not the empty name of the whole queue.
-          AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', chr(127))
+          -- The default range has all task names, but not the empty name of the whole queue.
+          AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', after_all_names())
           AND at BETWEEN date_bin(_interval, _now, 'epoch') - _interval * (_request -> 'earlier_intervals')::int AND _now));
 END $$;
 
--- Without `ttl_ms`, this ends the session. An owner has at most `MAX_SESSIONS`.
+-- Without `ttl_ms`, this ends the session. If its owner has too many, those that expire first are deleted.
 CREATE FUNCTION set_session(_request jsonb) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _owner text := _request ->> 'owner';
@@ -110,7 +110,7 @@ BEGIN
     PERFORM lock_named('sessions');
     DELETE FROM sessions WHERE expires_at <= clock() OR (owner, hash) = (_owner, _request ->> 'hash');
     IF _request ? 'ttl_ms' THEN
-        DELETE FROM sessions WHERE owner = _owner AND hash IN (SELECT hash FROM sessions WHERE owner = _owner ORDER BY expires_at DESC OFFSET 99);
+        DELETE FROM sessions WHERE owner = _owner AND hash IN (SELECT hash FROM sessions WHERE owner = _owner ORDER BY expires_at DESC OFFSET max_sessions() - 1);
         INSERT INTO sessions VALUES (_owner, _request ->> 'hash', clock() + millis((_request -> 'ttl_ms')::bigint));
     END IF;
 END $$;

@@ -1,7 +1,7 @@
 -- Recovers from changes that dtq did not make.
 
--- Logical replication copies rows, but not sequences. Positions and leases are newer than the last id, so this leaves a wide gap.
--- `_known` is a further number that was given out.
+-- Moves the sequence `numbers` past the stored ids and `_known`, because logical replication copies rows but not sequences.
+-- Positions and leases can be higher than the last id, so this leaves a wide gap.
 CREATE FUNCTION catch_up_numbers(_known bigint DEFAULT NULL) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _last_id bigint := greatest(_known, coalesce(
@@ -23,7 +23,7 @@ END $$;
 CREATE FUNCTION numbers_may_lag(_cleaned_at timestamptz, _cleaned_number bigint) RETURNS boolean
 RETURN (is_within('5 s', _cleaned_at) AND _cleaned_number <= pg_sequence_last_value(to_regclass('numbers'))) IS NOT TRUE;
 
--- Returns what the counts of a queue lack. Every transition changes both sides alike, so this needs no lock.
+-- Returns the actual counts of a queue minus the stored ones. Every transition changes both alike, so this needs no lock.
 CREATE FUNCTION count_errors(_queue int) RETURNS TABLE (name text, error numeric) LANGUAGE sql STABLE AS $$
     WITH actual AS (
         SELECT count(*) FILTER (WHERE status = 'delayed') AS delayed, count(*) FILTER (WHERE status = 'retrying') AS retrying,
@@ -44,7 +44,7 @@ BEGIN
     PERFORM add_queue_rows(_queue), drop_bounds(_queue);
     DELETE FROM turns WHERE queue = _queue;
     PERFORM join_turns(_queue, ARRAY(SELECT (name, group_name, level, position)::lane FROM tasks
-                                     WHERE queue = _queue AND has_group AND level >= 0 AND position IS NOT NULL ORDER BY position));
+                                     WHERE queue = _queue AND has_group AND level >= front_level() AND position IS NOT NULL ORDER BY position));
     PERFORM leave_order(ARRAY(SELECT task FROM order_members WHERE queue = _queue AND is_missing(task)));
     DELETE FROM keys WHERE queue = _queue AND expires_at IS NULL AND is_missing(id_of(owner));
     PERFORM FROM totals WHERE queue = _queue FOR UPDATE;
@@ -58,10 +58,10 @@ RETURN EXISTS (SELECT FROM count_errors(_queue) WHERE error <> 0)
                    WHERE queue = _queue)
     OR EXISTS (SELECT FROM (
            SELECT name, group_name, level, -queued FROM turns_of(read_queue(_queue))
-           UNION ALL SELECT name, group_name, level, 1 FROM tasks WHERE queue = _queue AND has_group AND level >= 0 AND position IS NOT NULL
+           UNION ALL SELECT name, group_name, level, 1 FROM tasks WHERE queue = _queue AND has_group AND level >= front_level() AND position IS NOT NULL
        ) AS lanes (name, group_name, level, tasks) GROUP BY name, group_name, level HAVING sum(tasks) <> 0);
 
--- Gives tasks a queue again whose own row was deleted. An enqueue may have created another one with its name since.
+-- Restores the deleted row of a queue. If an enqueue has since created a queue with that name, the tasks move there.
 CREATE FUNCTION restore_queue(_id int, _name text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _other int := (SELECT id FROM queues WHERE name = _name FOR NO KEY UPDATE);

@@ -37,7 +37,7 @@ BEGIN
     END IF;
     RETURN QUERY SELECT id_of(owner) FROM owner_of(_queue, '{unique,unique_for_period}', _unique_key, _names, _now => _at) AS owner
                  WHERE owner IS NOT NULL;
-    RETURN QUERY SELECT task FROM unnest(_names) AS own, members_of(_queue, true, _unique_key, own) GROUP BY task ORDER BY min(position);
+    RETURN QUERY SELECT task FROM unnest(_names) AS own, members_of(_queue, _unique_key, own, _merges => true) GROUP BY task ORDER BY min(position);
 END $$;
 
 -- Returns the tasks that a request names by an id or a key. If a key has a running task and a successor, a signal goes to the former
@@ -63,7 +63,7 @@ BEGIN
         SELECT id FROM tasks
         WHERE nullif(group_name, '') = _request.group_name AND queue = _queue AND status <= 'running'
           AND (_request.names IS NULL OR name = ANY (_request.names))
-          AND (nullif(name, ''), id) < (coalesce(_request.cursor_name, chr(127)), coalesce(_request.cursor_id, 0))
+          AND (nullif(name, ''), id) < (coalesce(_request.cursor_name, after_all_names()), coalesce(_request.cursor_id, 0))
         ORDER BY nullif(name, '') DESC, id DESC LIMIT batch_size());
 END $$;
 
@@ -202,7 +202,7 @@ BEGIN
         PERFORM note_work(_queue.id);
     ELSIF cardinality(_applied) = 1 AND _calls IS NOT NULL THEN
         -- Its commit has announced this task, and a second message would make the queue seem busy.
-        PERFORM set_config('dtq.tasks', '', true);
+        PERFORM forget_work('tasks');
     END IF;
     RETURN _is_done;
 END $$;
@@ -210,6 +210,7 @@ END $$;
 -- Returns the queues in which a call must catch up. A user who may only read sees the tasks as they are.
 CREATE FUNCTION queues_behind(_operation text, _queue queues, _input jsonb, OUT _names text[]) LANGUAGE plpgsql AS $$
 BEGIN
+    -- `locks` is false for plain successes, see `settle`.
     IF _operation IN ('report', 'declare_queue', 'add_to_series', 'series', 'due_kept_steps') OR _input -> 'locks' = 'false' THEN
         _names := '{}';
     ELSIF _queue.name IS NOT NULL AND NOT _input ? 'other_queues' THEN
@@ -233,7 +234,7 @@ END $$;
 CREATE FUNCTION depends_on_requests(_operation text, _queue queues, _input jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF _operation IN ('claim', 'claim_resumptions') THEN
-        -- `has_overtaken_action` can check a few.
+        -- A claim may proceed with up to a batch of actions left, because `has_overtaken_action` checks them afterwards.
         RETURN EXISTS (SELECT FROM committed_actions(_queue) OFFSET batch_size());
     ELSIF _operation = 'may_start' AND NOT EXISTS (SELECT FROM committed_actions(_queue)) THEN
         RETURN false;
@@ -254,7 +255,8 @@ BEGIN
         WHERE (SELECT true FROM requests_mentioning(_queue.name, own.text) LIMIT 1));
 END $$;
 
--- Applies a batch in the first of the queues `_behind`. `dispatch` explains the results.
+-- Applies a batch in the first of the queues `_behind`. Removes that queue from the list once the call may proceed.
+-- `_locks` is the result of `locks_for_repeat`.
 CREATE FUNCTION catch_up(_operation text, _input jsonb, _deadline timestamptz, _events_to_keep bigint, INOUT _locks int[], INOUT _behind text[])
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -270,7 +272,8 @@ BEGIN
     _is_done := apply_requests(_queue);
     _locks := locks_for_repeat(_locks, _queue.id);
     IF _locks IS NULL THEN
-        PERFORM clean_up_after(late_cleanup_pause('enqueue', _queue), _queue.id, NULL, _events_to_keep), announce_noted_work(_queue);
+        PERFORM clean_up_after(late_cleanup_pause('enqueue', _queue), _queue.id, _cleaned_at => NULL, _events_to_keep => _events_to_keep),
+                announce_noted_work(_queue);
         IF _is_done OR NOT depends_on_requests(_operation, _queue, _input) THEN
             _behind := _behind[2:];
         END IF;

@@ -2,6 +2,7 @@
 -- never wait behind other tasks.
 
 -- Call this whenever the status or the due time of a started workflow has changed. That also ends its suspension or its attempt.
+-- A cancelled workflow that is due gets the time '-infinity', so that a paused queue finds it, too.
 CREATE FUNCTION track_resumption(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE workflows
@@ -15,8 +16,9 @@ END $$;
 
 -- Returns the first queued resumptions. In a paused queue, only cancelled workflows resume.
 CREATE FUNCTION ready_resumptions(_queue queues, _count int) RETURNS SETOF bigint LANGUAGE sql STABLE AS $$
-    SELECT id FROM generate_series(first_level(), resumption_level(_queue.pause IS NOT NULL)) AS own, unnest('{f,t}'::boolean[]) AS kind, LATERAL (
-        SELECT id, position FROM queued_at(_queue, own, kind) ORDER BY position LIMIT _count) AS first
+    SELECT id FROM generate_series(first_level(), resumption_level(_is_cancelled => _queue.pause IS NOT NULL)) AS own,
+                   unnest('{false,true}'::boolean[]) AS grouped, LATERAL (
+        SELECT id, position FROM queued_at(_queue, own, grouped) ORDER BY position LIMIT _count) AS first
     ORDER BY own, position LIMIT _count
 $$;
 
@@ -64,7 +66,7 @@ BEGIN
         _task := lock_task(_id);
         IF _task.name = ANY (_claim.unknown) THEN
             _task.is_reclaimed := false;
-            PERFORM set_status(_task, 'queued', NULL, level_of(_task.priority));
+            PERFORM set_status(_task, 'queued', _event => NULL, _level => level_of(_task.priority));
         ELSE
             _ids := _ids || _id;
             _claim.bytes_left := _claim.bytes_left - length(_task.payload);
@@ -95,7 +97,7 @@ BEGIN
         _next := next_resumption(_queue);
         -- Other workers need no notification of workflows that this claim has promoted and then taken.
         IF (_next <= clock()) IS NOT TRUE THEN
-            PERFORM set_config('dtq.resumptions', '', true);
+            PERFORM forget_work('resumptions');
         END IF;
     END IF;
     _report.next_due_ms := millis_until(_next);

@@ -30,10 +30,10 @@ BEGIN
     PERFORM note_work(_queue);
 END $$;
 
--- Stores a new or changed definition. Returns false if the queue has `MAX_SCHEDULES` others.
+-- Stores a new or changed definition. Returns false if the queue has too many schedules.
 CREATE FUNCTION store_schedule(_queue int, _name text, _spec text, _payload bytea) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    IF (SELECT count(*) FROM schedules WHERE queue = _queue AND name <> _name) >= 1000 THEN
+    IF (SELECT count(*) FROM schedules WHERE queue = _queue AND name <> _name) >= max_schedules() THEN
         RETURN false;
     END IF;
     INSERT INTO schedules (queue, name, spec, payload, since) VALUES (_queue, _name, _spec, _payload, clock())
@@ -42,7 +42,7 @@ BEGIN
     RETURN true;
 END $$;
 
--- Returns the name of a `DeclareOutcome`.
+-- Returns the name of a `DeclareOutcome`. manifests.sql explains `_stamp`. A schedule without `declared_until` belongs to a client.
 CREATE FUNCTION declare_schedule(_queue int, _name text, _spec text, _payload bytea, _stamp timestamptz) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -107,12 +107,12 @@ BEGIN
         WHEN 'remove' THEN
             DELETE FROM schedules WHERE queue = _queue.id AND name = _name;
     END CASE;
-    PERFORM write_audit(_queue.id, _request -> 'audit', 0);
+    PERFORM write_audit(_queue.id, _request -> 'audit', _tasks => 0);
     RETURN 'done';
 END $$;
 
--- Hides the schedules that it returns for `SCHEDULE_VISIBILITY_TIMEOUT`. One that no worker declares any more is suspended instead,
--- and deleted after `UNDECLARED_RETENTION`.
+-- Returns the due schedules, and hides them from other claims for a moment. A schedule that no worker declares any more is
+-- suspended instead, and deleted later.
 CREATE FUNCTION take_due_schedules(_queue int, OUT _due schedules[]) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -122,9 +122,9 @@ BEGIN
         IF _own.is_suspended THEN
             DELETE FROM schedules WHERE queue = _queue AND name = _own.name;
         ELSIF _own.declared_until <= _now THEN
-            UPDATE schedules SET is_suspended = true, check_at = _now + interval '720 hours' WHERE queue = _queue AND name = _own.name;
+            UPDATE schedules SET is_suspended = true, check_at = _now + undeclared_retention() WHERE queue = _queue AND name = _own.name;
         ELSE
-            UPDATE schedules SET check_at = _now + interval '2 s' WHERE queue = _queue AND name = _own.name;
+            UPDATE schedules SET check_at = _now + schedule_visibility_timeout() WHERE queue = _queue AND name = _own.name;
             _due := _due || _own;
         END IF;
     END LOOP;
@@ -133,7 +133,7 @@ END $$;
 CREATE FUNCTION yields_to_later_runs(_task tasks) RETURNS boolean IMMUTABLE
 RETURN _task.schedule IS NOT NULL AND _task.requeues = 0 AND NOT _task.workflow_started;
 
--- Returns the latest run of a task's schedule, if that replaces the retries of the task.
+-- Returns the later run of a task's schedule that replaces the task's retries, or NULL.
 CREATE FUNCTION later_run(_task tasks) RETURNS text STABLE
 RETURN CASE WHEN yields_to_later_runs(_task) THEN nullif((find_schedule(_task.queue, _task.schedule)).last_task, _task.public_id) END;
 

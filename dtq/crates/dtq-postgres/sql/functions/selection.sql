@@ -59,22 +59,22 @@ CREATE FUNCTION ungrouped(_queue queues, _level int, _name text) RETURNS SETOF t
     SELECT * FROM queued_in_lane(_queue.id, '', _name, _level, min_position_of_name(_queue, _level, _name))
 $$;
 
--- The same at all levels, without an order or a bound.
+-- The queued tasks with a name and no group, apart from suspects and resumptions. They are unordered, and no bound applies.
 CREATE FUNCTION queued_with_name(_queue int, _name text) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
-    SELECT * FROM tasks WHERE queue = _queue AND status = 'queued' AND group_name = '' AND name = _name AND level >= 0
+    SELECT * FROM tasks WHERE queue = _queue AND status = 'queued' AND group_name = '' AND name = _name AND level >= front_level()
 $$;
 
 -- Returns the levels that have queued tasks without a group, apart from suspects and resumptions.
 CREATE FUNCTION ungrouped_levels(_queue queues, _last_level int DEFAULT last_level()) RETURNS SETOF int LANGUAGE sql STABLE AS $$
-    SELECT own FROM generate_series(0, _last_level) AS own, LATERAL (
+    SELECT own FROM generate_series(front_level(), _last_level) AS own, LATERAL (
         SELECT FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1) AS first
 $$;
 
--- Returns the names of those tasks at each level. A loose index scan finds the names between the frequent ones, which have bounds.
--- Names are ASCII.
+-- Returns the level and the name of each lane without a group. The frequent names are known from `min_by_name` (bounds.sql), and a
+-- loose index scan finds the names between them.
 CREATE FUNCTION ungrouped_lanes(_queue queues) RETURNS TABLE (level int, name text) LANGUAGE sql STABLE AS $$
     WITH RECURSIVE found (name, next_frequent) AS (
-        SELECT name, lead(name, 1, chr(127)) OVER (ORDER BY name)
+        SELECT name, lead(name, 1, after_all_names()) OVER (ORDER BY name)
         FROM (SELECT '' COLLATE "C" UNION ALL SELECT jsonb_object_keys(_queue.min_by_name)) AS frequent (name)
         UNION ALL
         SELECT next.name, next_frequent FROM found, LATERAL (
@@ -110,7 +110,7 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- Gives queued tasks a lease. Their rows are locked.
+-- Gives queued tasks a lease. The caller has locked their rows.
 CREATE FUNCTION start_tasks(INOUT _claim claim, _ids bigint[]) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -144,7 +144,7 @@ BEGIN
     -- The inner query locks up to `_count` tasks, and the outer ones cut them off at the payload budget.
     SELECT array_agg(id), coalesce(sum(bytes), 0) INTO _ids, _bytes FROM (
         SELECT *, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before FROM (
-            SELECT id, bytes FROM generate_series(0, _last_level) AS own, LATERAL (
+            SELECT id, bytes FROM generate_series(front_level(), _last_level) AS own, LATERAL (
                 SELECT id, length(payload) AS bytes FROM tasks
                 WHERE queue = _queue.id AND NOT has_group AND level = own AND position >= min_position(_queue, own)
                   AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
@@ -259,8 +259,8 @@ BEGIN
         ORDER BY task.level, task.position LIMIT _count);
 END $$;
 
--- Returns the turn of a batch that the worker can continue, or else the next turns of groups with a free permit. The latter skips
--- few groups, because each one without a permit has a running task.
+-- Returns the turn of a batch that the worker can continue, or else the next turns of groups with a free permit. Few groups are
+-- skipped, because each one without a permit has a running task.
 CREATE FUNCTION next_turns(_claim claim, _queue queues, _level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();

@@ -13,7 +13,7 @@ CREATE TYPE settlement AS (
 CREATE FUNCTION release_task(_task tasks, _as_suspect boolean) RETURNS status LANGUAGE plpgsql AS $$
 BEGIN
     IF _as_suspect THEN
-        -- It counts as ready since its reclaim, so that it awaits no further leases.
+        -- It counts as ready since its reclaim, so that `awaits_overdue_lease` ignores the leases that began later.
         _task.waiting_since := least(from_millis((last_failure(_task.failures) -> 'ended_at')::bigint), _task.started_at);
     ELSIF _task.is_reclaimed THEN
         _task.waiting_since := _task.started_at;
@@ -102,7 +102,7 @@ BEGIN
         PERFORM record_change(_task, 'duplicate_absorbed');
         RETURN NULL;
     ELSIF NOT try_lock_lease(_task.id) THEN
-        -- The attempt is committing its completion. If that fails, the task is reclaimed.
+        -- The attempt is committing its completion. If the commit fails, the task is reclaimed.
         RETURN NULL;
     ELSIF finish_if_completed(_task) THEN
         RETURN 'succeeded';
@@ -190,23 +190,23 @@ END $$;
 CREATE FUNCTION settle(_queue queues, _request jsonb, _results bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _settlements jsonb := _request -> 'settlements';
-    _locks boolean := _request -> 'locks';
+    _takes_lock boolean := _request -> 'locks';
     _done bigint[];
     _statuses status[];
 BEGIN
-    IF _locks THEN
+    IF _takes_lock THEN
         _queue := lock_queue(_queue.id);
     END IF;
     -- A success must not overtake an earlier settlement of its task.
     IF NOT (_request -> 'has_repeats')::boolean THEN
-        _done := settle_successes(_queue.id, _settlements, _results, _locks);
+        _done := settle_successes(_queue.id, _settlements, _results, _takes_lock);
     END IF;
     IF cardinality(_done) = cardinality(_results) THEN
         _statuses := array_fill('succeeded'::status, ARRAY[cardinality(_done)]);
     ELSE
         _statuses := ARRAY(
             SELECT CASE WHEN row_number() OVER () = ANY (_done) THEN 'succeeded'
-                        WHEN _locks THEN settle_one(own, _results[row_number() OVER ()])
+                        WHEN _takes_lock THEN settle_one(own, _results[row_number() OVER ()])
                         WHEN was_completed(own.id, own.lease) THEN 'succeeded' END
             FROM jsonb_populate_recordset(NULL::settlement, _settlements) AS own);
     END IF;
@@ -222,7 +222,7 @@ CREATE FUNCTION end_lost_attempt(_task tasks, _reason text) RETURNS status LANGU
 DECLARE
     _failure jsonb := failure_of(_task, 'worker_lost', _reason);
     _crashes_left bigint := CASE WHEN _task.workflow THEN max_counter() ELSE _task.max_crashes - _task.crashes - 1 END;
-    _left bigint := least(_crashes_left, _task.max_attempts - _task.attempt);
+    _attempts_left bigint := least(_crashes_left, _task.max_attempts - _task.attempt);
     _level int;
     _successor tasks;
 BEGIN
@@ -230,15 +230,15 @@ BEGIN
         RETURN finish_as_cancelled(_task, _task.cancel_reason);
     END IF;
     _task.crashes := _task.crashes + 1;
-    _successor := successor_of(_task, _left > 0);
+    _successor := successor_of(_task, _would_run_again => _attempts_left > 0);
     IF _successor.id IS NOT NULL AND _crashes_left > 0 THEN
         RETURN supersede(_task, _successor, 'lost', _failure, clock());
-    ELSIF _left <= 0 THEN
+    ELSIF _attempts_left <= 0 THEN
         RETURN fail(_task, _failure);
     END IF;
 
     -- A task becomes a suspect if it is lost twice in a row, or if only one attempt is left.
-    IF _task.is_reclaimed OR _left = 1 THEN
+    IF _task.is_reclaimed OR _attempts_left = 1 THEN
         _level := suspect_level();
     ELSIF NOT _task.workflow_started THEN
         _level := front_level();
@@ -247,8 +247,9 @@ BEGIN
     _task := add_failure(_task, _failure);
     _task.attempt := least(_task.attempt + 1, max_counter());
     _task.waiting_since := clock();
+    _task.failing_since := least(_task.failing_since, clock());
     _task.is_reclaimed := true;
-    RETURN set_status(_task, 'queued', NULL, _level);
+    RETURN set_status(_task, 'queued', _event => NULL, _level => _level);
 END $$;
 
 -- Returns each `LostAttempt`. A locked task is being renewed, completed or settled.

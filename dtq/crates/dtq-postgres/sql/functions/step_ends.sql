@@ -83,6 +83,7 @@ DECLARE
     _due json;
 BEGIN
     WITH checked AS (
+        -- The pause is the step's age, between `KeptStep::MIN_PAUSE` and `KeptStep::MAX_PAUSE`.
         UPDATE parents SET check_at = _now + least(greatest(_now - (SELECT finished_at FROM tasks WHERE id = task), '5 s'), '1 hour')
         WHERE task = ANY (ARRAY(SELECT task FROM parents WHERE queue = _queue AND check_at <= _now ORDER BY check_at LIMIT batch_size()
                                 FOR NO KEY UPDATE SKIP LOCKED))

@@ -11,7 +11,8 @@ BEGIN
     RETURN EXISTS (SELECT FROM suspects(_queue));
 END $$;
 
--- Returns true if an overdue lease was about to expire when a suspect was reclaimed. Its task may have crashed the same worker.
+-- Returns true if a running task had at most half of its lease left when a suspect was reclaimed, and has not been renewed since.
+-- That task may have crashed the same worker, so the suspect waits until it is reclaimed, too.
 CREATE FUNCTION awaits_overdue_lease(_claim claim, _queue queues, _reclaimed_at timestamptz) RETURNS boolean
 RETURN EXISTS (SELECT FROM running_tasks(_queue) WHERE lease_until - millis(least(lease_ms, _claim.lease_ms) / 2) <= _reclaimed_at);
 
@@ -28,7 +29,7 @@ DECLARE
 BEGIN
     _found := '{}';
     -- Another reclaimed task may have caused the crash. It counts only for a while, because a limit may keep it waiting for long.
-    IF EXISTS (SELECT FROM tasks WHERE queue = _queue.id AND has_group = ANY ('{f,t}') AND level = front_level() AND position IS NOT NULL
+    IF EXISTS (SELECT FROM tasks WHERE queue = _queue.id AND has_group = ANY ('{false,true}') AND level = front_level() AND position IS NOT NULL
                AND is_reclaimed AND waiting_since BETWEEN _now - interval '1 min' AND _now) THEN
         RETURN;
     END IF;
@@ -50,6 +51,7 @@ BEGIN
         IF _of_name.capacity = 0 OR _of_group.capacity = 0 THEN
             _start_at := least(_start_at, greatest(_of_name.start_at, _of_group.start_at));
         ELSIF NOT awaits_overdue_lease(_claim, _queue, least(_task.waiting_since, _now)) THEN
+            -- Both capacities are 1. `has_rate` is true, so that `count_starts` looks the rates up.
             _found := ARRAY[(_task.id, _task.name, _task.name, _task.group_name, suspect_level(), 1, 1, NULL, true, _task.position)::candidate];
             EXIT;
         END IF;

@@ -4,6 +4,7 @@
 -- commit. It reads other requests only as a last resort, because serializable transactions would then abort each other.
 --
 -- Each entry point has a SET clause for `synchronous_commit`, which undoes any `unlock_early` when the function returns.
+-- They use CREATE OR REPLACE, so an upgrade keeps them (src/schema.rs). contracts.sql lists the settings and the locks.
 
 -- Raises an error, unless the message is NULL. So `reject('prefix' || problem)` does nothing if there is no problem.
 CREATE FUNCTION reject(_message text) RETURNS void LANGUAGE plpgsql STRICT AS $$
@@ -189,19 +190,20 @@ DECLARE
     _queue queues;
 BEGIN
     IF _position IS NULL AND current_query() ~* 'set[[:space:]]+constraints' AND NEW.committed_at IS DISTINCT FROM statement_timestamp() THEN
-        -- That statement fires the trigger early, so this schedules it again. It does so only once, because the query may also commit.
+        -- SET CONSTRAINTS fires the trigger early, so this schedules it again. It does so only once, because the query may also commit.
         SET CONSTRAINTS commit_request DEFERRED;
         UPDATE requests SET kind = kind, committed_at = statement_timestamp() WHERE ctid = NEW.ctid;
         RETURN NULL;
     ELSIF _position IS NULL THEN
-        -- See `running_calls`.
+        -- This lock only makes the commit visible to `running_calls` in bounds.sql.
         LOCK cleanups IN ROW SHARE MODE;
         _position := set_config('dtq.position', nextval('numbers')::text, true);
     END IF;
     UPDATE requests SET position = _position, committed_at = date_bin('1 ms', clock_timestamp(), 'epoch') WHERE ctid = NEW.ctid;
 
     IF NEW.kind = 'complete' THEN
-        -- The lease is part of a unique index. So this lock conflicts with its end, even after an old snapshot, but not with a renewal.
+        -- `lease` is part of the unique index `tasks_by_public_id`, so Postgres treats it as a key. This lock therefore conflicts with
+        -- the end of the lease (`try_lock_lease`), even after an old snapshot, but not with a renewal.
         PERFORM FROM tasks WHERE (public_id, lease) = (NEW.task, NEW.lease) FOR KEY SHARE;
         IF NOT FOUND THEN
             PERFORM reject_completion(NEW.task);

@@ -38,14 +38,14 @@ END $$;
 -- Takes a task out of the order of queued tasks. The caller saves it.
 CREATE FUNCTION dequeue(INOUT _task tasks) LANGUAGE plpgsql AS $$
 BEGIN
-    IF _task.group_name <> '' AND _task.level >= 0 THEN
+    IF _task.group_name <> '' AND _task.level >= front_level() THEN
         PERFORM leave_turns(_task);
     END IF;
     _task.level := NULL;
     _task.position := NULL;
 END $$;
 
--- Saves a task with a new status, and ends its lease. Also updates the counts and the turns, and writes the event.
+-- Saves a task with a new status, and ends its lease. Also updates the counts and the turns, and writes `_event` unless it is NULL.
 CREATE FUNCTION set_status(_task tasks, _status status, _event text, _level int DEFAULT NULL, _position bigint DEFAULT NULL)
 RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
@@ -69,7 +69,7 @@ BEGIN
             _task.level := level_of(_task.priority);
         END IF;
         _task.position := coalesce(_position, nextval('numbers'));
-        IF _task.group_name <> '' AND _task.level >= 0 THEN
+        IF _task.group_name <> '' AND _task.level >= front_level() THEN
             PERFORM join_turns(_task.queue, ARRAY[(_task.name, _task.group_name, _task.level, _task.position)::lane]);
         END IF;
     END IF;
@@ -107,7 +107,7 @@ RETURN jsonb_build_object(
 
 CREATE FUNCTION last_failure(_failures jsonb[]) RETURNS jsonb IMMUTABLE RETURN _failures[cardinality(_failures)];
 
--- Keeps `Attempt::MAX_KEPT` of them. The caller saves the task.
+-- Appends a failure, and keeps only the latest ones. The caller saves the task.
 CREATE FUNCTION add_failure(INOUT _task tasks, _failure jsonb) LANGUAGE plpgsql AS $$
 DECLARE
     _kind text := _failure ->> 'kind';
@@ -117,13 +117,14 @@ BEGIN
     IF _kind IN ('missing_key', 'undecodable') AND _task.failures[_count] ->> 'kind' = _kind AND _task.failures[_count - 1] ->> 'kind' = _kind THEN
         _task.failures := trim_array(_task.failures, 1);
     END IF;
-    _task.failures := last_items(_task.failures || _failure, 20);
+    _task.failures := last_items(_task.failures || _failure, max_failures());
 END $$;
 
 -- Returns how many bytes `prune` can free, or NULL for none.
--- A duplicate call needs the record of a task with a key. 150 is `RECORD_OVERHEAD`, and 256 is `SMALL_PAYLOAD`.
+-- A task with a key loses only its payload, because a duplicate call needs its record.
 CREATE FUNCTION prunable_size(_has_key boolean, _payload bytea, _result bytea) RETURNS bigint IMMUTABLE
-RETURN CASE WHEN NOT _has_key THEN length(_payload) + coalesce(length(_result), 0) + 150 WHEN length(_payload) > 256 THEN length(_payload) END;
+RETURN CASE WHEN NOT _has_key THEN length(_payload) + coalesce(length(_result), 0) + record_overhead()
+            WHEN length(_payload) > small_payload() THEN length(_payload) END;
 
 -- Returns true if the record must outlast its retention, because a requeue of its workflow may need it. See `KeptStep`.
 CREATE FUNCTION is_kept_step(_task tasks, _status status) RETURNS boolean IMMUTABLE
@@ -140,12 +141,12 @@ BEGIN
     _task.delete_at := _task.finished_at + millis(_task.retention_ms);
     IF _status = 'dead_lettered' THEN
         -- Dead letters are listed by this time, in the order in which they have failed.
-        _task.delete_at := greatest(_task.finished_at + interval '720 hours', interval '1 us' + (
+        _task.delete_at := greatest(_task.finished_at + dead_letter_retention(), interval '1 us' + (
             SELECT delete_at FROM tasks WHERE queue = _task.queue AND status = 'dead_lettered' AND delete_at IS NOT NULL
             ORDER BY delete_at DESC LIMIT 1));
     ELSIF is_kept_step(_task, _status) THEN
         UPDATE parents SET check_at = _task.delete_at WHERE task = _task.id;
-        _task.delete_at := greatest(_task.delete_at, _task.finished_at + interval '720 hours');
+        _task.delete_at := greatest(_task.delete_at, _task.finished_at + dead_letter_retention());
     ELSIF _task.requeues = 0 AND _task.retention_ms > 0 THEN
         _task.prunable_bytes := prunable_size(_has_key, _task.payload, _task.result);
     END IF;
@@ -192,7 +193,7 @@ BEGIN
         _task.attempt := least(_task.attempt + 1, max_counter());
         RETURN make_ready(_task, 'retried');
     ELSIF _task.status = 'delayed' AND _task.ordering IS NOT DISTINCT FROM 'merge' AND NOT _task.workflow_started AND NOT is_first(_task.id) THEN
-        RETURN delay(_task, 'waiting', 'infinity', NULL);
+        RETURN delay(_task, 'waiting', 'infinity', _event => NULL);
     END IF;
     RETURN make_ready(_task, 'queued');
 END $$;

@@ -47,7 +47,7 @@ BEGIN
     WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _group, _name, _level);
 END $$;
 
--- Computes again when a group may start a task. If it could and still can, it keeps its position.
+-- Computes again when a group may start a task. A group that may start both before and after keeps its position.
 CREATE FUNCTION recheck_turns(_id int, _group text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _queue queues := read_queue(_id);
@@ -58,7 +58,7 @@ BEGIN
     WHERE (queue, generation, group_name) = (_id, _queue.generation, _group);
 END $$;
 
--- Rechecks the next batch of groups. After a partial batch, `recheck_after` becomes NULL, which ends the recheck.
+-- Rechecks the next batch of groups. Setting `recheck_after` to '' begins a recheck. After a partial batch it becomes NULL.
 CREATE FUNCTION continue_recheck(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _groups text[] := ARRAY(SELECT group_name FROM turns_of(_queue) WHERE group_name > _queue.recheck_after
@@ -79,13 +79,13 @@ END $$;
 -- Returns the rotations in the order of their levels. This is a loose index scan, with one lookup for each.
 CREATE FUNCTION rotations(_queue queues) RETURNS TABLE (level int, name text) LANGUAGE sql STABLE AS $$
     WITH RECURSIVE found (level, name) AS (
-        SELECT -1, '' COLLATE "C"
+        SELECT front_level() - 1, '' COLLATE "C"
         UNION ALL
         SELECT next.* FROM found, LATERAL (
             SELECT level, name FROM turns_of(_queue) WHERE start_at < 'infinity' AND (level, name) > (found.level, found.name)
             ORDER BY level, name LIMIT 1) AS next
     )
-    SELECT * FROM found WHERE level >= 0
+    SELECT * FROM found WHERE level >= front_level()
 $$;
 
 CREATE FUNCTION rotation(_queue queues, _level int, _name text, _until timestamptz) RETURNS SETOF turns LANGUAGE sql STABLE AS $$

@@ -25,10 +25,10 @@ END IF;
 
 -- Ids, positions and fencing tokens. Only their order matters.
 CREATE SEQUENCE IF NOT EXISTS numbers;
--- See `run` in entry_point.sql.
+-- `run` in entry_point.sql writes this only to make a commit wait for the disk.
 CREATE SEQUENCE IF NOT EXISTS flushes;
 
--- A moment: its time, its value of `numbers`, the events of a queue until then, and the calls that were running.
+-- A moment that bounds.sql records: its time, its value of `numbers`, the queue's event count, and the calls that were running.
 IF to_regtype('mark') IS NULL THEN
     CREATE TYPE mark AS (at timestamptz, number bigint, events bigint, calls text[]);
 END IF;
@@ -54,11 +54,11 @@ CREATE TABLE IF NOT EXISTS queues (
     min_time      timestamptz NOT NULL DEFAULT '-infinity',
     min_change    bigint NOT NULL DEFAULT 0,
     min_positions bigint[],  -- from the first level on
-    min_by_name   jsonb,     -- the same for each frequent name
+    min_by_name   jsonb,     -- {name: {level: position}} for the frequent names
     mark          mark
 ) WITH (fillfactor = 50, toast_tuple_target = 8160);
 
--- What changes while a queue is busy, and only the holder of its lock writes.
+-- The state that claims change often. Writing it needs the lock of the queue.
 CREATE TABLE IF NOT EXISTS claim_states (
     queue          int PRIMARY KEY,
     rate_used_to   timestamptz,                  -- see gates.sql
@@ -194,7 +194,7 @@ CREATE TABLE IF NOT EXISTS requests (
     queue           text COLLATE "C" NOT NULL,  -- its name, because it may not exist yet
     kind            text NOT NULL,              -- `enqueue`, `cancel`, `change`, `signal` or `complete`
 
-    -- Those of the new task, or those by which it selects tasks.
+    -- An enqueue has the values of its new task here. Any other request selects its tasks by them.
     task            text COLLATE "C",  -- a public id
     group_name      text COLLATE "C",
     idempotency_key text COLLATE "C",
@@ -240,7 +240,7 @@ CREATE TABLE IF NOT EXISTS workflows (
     has_unreadable_signals boolean NOT NULL DEFAULT false,
     has_committed          boolean NOT NULL DEFAULT false,  -- see `Milestone`
     has_continued          boolean NOT NULL DEFAULT false,  -- as new, with other arguments
-    is_forced              boolean NOT NULL DEFAULT false,  -- its cancellation
+    is_forced              boolean NOT NULL DEFAULT false,  -- its cancellation was forced
     is_interrupted         boolean NOT NULL DEFAULT false,  -- it was cancelled during this attempt, so a retry has no delay
     waits_for              text                             -- NULL unless it is suspended
 ) WITH (fillfactor = 70);
@@ -335,7 +335,7 @@ CREATE INDEX IF NOT EXISTS order_members_holding ON order_members (queue, held_u
 CREATE TABLE IF NOT EXISTS limits (
     queue           int,
     name            text COLLATE "C",
-    counted_as      text COLLATE "C",             -- what its aliases have in common
+    counted_as      text COLLATE "C",             -- the name under which it and its aliases share their limits
     names           text[] COLLATE "C" NOT NULL,  -- this one, and then its aliases
     declared        jsonb NOT NULL DEFAULT '{}',
     overrides       jsonb NOT NULL DEFAULT '{}',
@@ -375,7 +375,7 @@ CREATE TABLE IF NOT EXISTS group_overrides (
 CREATE TABLE IF NOT EXISTS turns (
     queue        int,
     level        int,
-    generation   bigint,  -- that of its queue
+    generation   bigint,  -- equals `queues.generation`, see bounds.sql
     min_position bigint NOT NULL,  -- of its tasks
     start_at     timestamptz NOT NULL,
     position     bigint NOT NULL DEFAULT nextval('numbers'),
@@ -411,7 +411,7 @@ CREATE TABLE IF NOT EXISTS schedules (
     check_at       timestamptz,  -- when a claim must return it, or delete it if it is suspended
     last_at        timestamptz,
     declared_until timestamptz,  -- NULL if a client has created it
-    stamp          timestamptz,  -- of the newest worker that has declared it
+    stamp          timestamptz,  -- the stamp (see manifests.sql) of the newest worker that has declared it
     enqueued       bigint NOT NULL DEFAULT 0,
     skipped        bigint NOT NULL DEFAULT 0,
     paused         boolean NOT NULL DEFAULT false,
@@ -513,7 +513,7 @@ CREATE TABLE IF NOT EXISTS duties (
 CREATE TABLE IF NOT EXISTS definitions (
     name        text COLLATE "C" PRIMARY KEY,
     definition  text NOT NULL,
-    stamp       timestamptz NOT NULL,  -- of the newest worker that has declared it
+    stamp       timestamptz NOT NULL,  -- the stamp (see manifests.sql) of the newest worker that has declared it
     declared_at timestamptz NOT NULL
 );
 

@@ -18,7 +18,7 @@ GRANT EXECUTE ON FUNCTION redacted_json TO PUBLIC;
 CREATE OR REPLACE VIEW task_records AS
 SELECT calls.id, calls.number, split_part(calls.id, ':', 1) AS queue, calls.name AS task,
        CASE WHEN completion.task IS NOT NULL THEN 'succeeded'
-            -- Another `xmax` may belong to a claim that has started the task before the cancellation.
+            -- An unapplied cancellation will end a task in the backlog. But if `xmax` names another transaction, a claim may be starting it.
             WHEN (task.id IS NULL OR task.status < 'running' AND NOT (task.workflow_started OR task.is_step) AND task.xmax IN ('0', task.xmin))
                  AND cancellation.place IS NOT NULL
                  -- If calls share a key, only applying them shows which one the cancellation reaches.

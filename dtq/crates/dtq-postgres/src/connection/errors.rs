@@ -8,7 +8,7 @@ use tokio_postgres::error::{Severity, SqlState};
 
 use super::tls;
 
-/// The codes that dtq's own SQL raises. The message of the first includes a remedy.
+/// dtq's own SQLSTATEs. `sql/functions/contracts.sql` lists the codes that its functions raise.
 const UNUSABLE: &str = "DQ000";
 const OUTDATED: &str = "DQ001";
 
@@ -36,6 +36,7 @@ pub(crate) fn is_server_full(error: &Error) -> bool {
 /// Returns true if the store is missing or has an older version.
 pub(crate) fn needs_migration(error: &Error) -> bool {
     let Some(error) = error.as_db_error() else { return false };
+    // An error without a context comes from the `CALL` itself, and not from within a function.
     let lacks_entry_point = matches!(*error.code(), SqlState::INVALID_SCHEMA_NAME | SqlState::UNDEFINED_FUNCTION)
         && error.where_().is_none();
     lacks_entry_point || error.code().code() == OUTDATED

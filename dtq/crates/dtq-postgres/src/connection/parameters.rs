@@ -51,7 +51,7 @@ const URL_ONLY: [&str; 13] = [
     "schema",
 ];
 
-/// The names that sqlx also accepts, each with that of libpq.
+/// Pairs of a name that sqlx accepts and the name in libpq.
 const ALIASES: [(&str, &str); 5] = [
     ("ssl-mode", "sslmode"),
     ("ssl-root-cert", "sslrootcert"),

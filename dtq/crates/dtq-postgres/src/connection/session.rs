@@ -56,7 +56,7 @@ impl Session {
                     target.set_primary(index);
                     return Ok(session);
                 }
-                // The error of a server that has replied says more than that of one which is down.
+                // Prefer the error of a server that has replied, because it says more.
                 Ok(Err(error)) if error.code().is_some() || matches!(best_error, ConnectError::Unreachable(_)) => {
                     best_error = ConnectError::Driver(error);
                 }
@@ -109,7 +109,7 @@ impl Session {
         }
     }
 
-    /// Cancels the current statement, and then closes the connection. A server process that waits would not notice the latter.
+    /// Cancels the current statement, and then closes the connection. Closing alone would not stop a waiting server process.
     pub(crate) fn abandon(self, target: &Target) {
         let tls = target.tls.clone();
         let limit = target.options.connect_timeout;

@@ -18,6 +18,7 @@ use crate::json::{merge, millis, object};
 enum Outcome {
     Done,
     Requested,
+    /// The cancellation was already requested. `act` leaves such a task out of the audit log's count.
     RequestedBefore,
     InvalidStatus(Status),
     Discarded,
@@ -40,6 +41,7 @@ impl PostgresStore {
         let ActionRequest { queue, action, description, actor, dry_run, .. } = request;
         let target_json =
             |target: &Target| object! { "id": target.id, "finished_at": target.finished_at.map(Timestamp::as_millis) };
+        // An action without an actor is not audited.
         let audit =
             if actor.name.is_empty() { None } else { Some(audit_json(action.audited_as(), description, actor)) };
         let common = object! {
@@ -62,14 +64,6 @@ impl PostgresStore {
 
 /// Returns the fields of the SQL type `action` that depend on the kind of action.
 pub(super) fn action_json(action: &TaskAction) -> Value {
-    let on_unfinished = |name: &str, selected: &[Status]| {
-        let statuses = Status::UNFINISHED.into_iter().filter(|status| selected.is_empty() || selected.contains(status));
-        object! { "name": name, "statuses": Vec::from_iter(statuses) }
-    };
-    let on_finished = |name: &str, from: RequeueFrom| {
-        let statuses = Status::ALL.into_iter().filter(|&status| from.allows(status, false));
-        object! { "name": name, "statuses": Vec::from_iter(statuses), "includes_discarded": from.allows(Status::DeadLettered, true) }
-    };
     match action {
         TaskAction::Cancel { statuses, force } => merge(on_unfinished("cancel", statuses), object! { "force": force }),
         TaskAction::PurgeBacklog { statuses } => on_unfinished("purge_backlog", statuses),
@@ -83,9 +77,9 @@ pub(super) fn action_json(action: &TaskAction) -> Value {
                 "max_attempts": changes.max_attempts,
             },
         ),
-        TaskAction::DropSignals => on_unfinished("drop_signals", &[]),
-        TaskAction::Discard => on_finished("discard", RequeueFrom::DeadLetters),
-        TaskAction::Purge => on_finished("purge", RequeueFrom::DeadLetters),
+        TaskAction::DropSignals => on_unfinished("drop_signals", &Status::UNFINISHED),
+        TaskAction::Discard => on_dead_letters("discard"),
+        TaskAction::Purge => on_dead_letters("purge"),
         TaskAction::Requeue { from, payload, mode } => {
             let mode = match mode {
                 RequeueMode::Continue => "continue",
@@ -93,12 +87,30 @@ pub(super) fn action_json(action: &TaskAction) -> Value {
                 RequeueMode::Cancel => "cancel",
                 RequeueMode::SkipFailed => "skip_failed",
             };
-            merge(
-                merge(on_finished("requeue", *from), object! { "mode": mode }),
-                payload.as_deref().map(fingerprint).into(),
-            )
+            let fields = requeue_json(*from, mode);
+            match payload {
+                Some(payload) => merge(fields, fingerprint(payload)),
+                None => fields,
+            }
         }
     }
+}
+
+/// As in [`TaskAction::Cancel`], an empty list selects all unfinished statuses.
+fn on_unfinished(name: &str, selected: &[Status]) -> Value {
+    let statuses = Status::UNFINISHED.into_iter().filter(|status| selected.is_empty() || selected.contains(status));
+    object! { "name": name, "statuses": Vec::from_iter(statuses) }
+}
+
+fn on_dead_letters(name: &str) -> Value {
+    object! { "name": name, "statuses": [Status::DeadLettered], "includes_discarded": false }
+}
+
+fn requeue_json(from: RequeueFrom, mode: &str) -> Value {
+    let is_discarded = false;
+    let statuses = Vec::from_iter(Status::ALL.into_iter().filter(|&status| from.allows(status, is_discarded)));
+    let includes_discarded = from != RequeueFrom::DeadLetters;
+    object! { "name": "requeue", "mode": mode, "statuses": statuses, "includes_discarded": includes_discarded }
 }
 
 impl From<Outcome> for ActionOutcome {

@@ -63,8 +63,8 @@ impl AdminStore for PostgresStore {
         let has_changed = self.call("change_queue", merge(common, change)).in_queue(queue).send().await?;
         if has_changed && group.is_none() && action == AuditAction::Resume {
             // Resuming a queue also ends the cooldowns of its groups, one batch in each call.
-            let release = || self.call("end_group_cooldowns", ()).in_queue(queue).send::<usize>();
-            while release().await.map_err(partially_applied)? == BATCH {}
+            let end_cooldowns = || self.call("end_group_cooldowns", ()).in_queue(queue).send::<usize>();
+            while end_cooldowns().await.map_err(partially_applied)? == BATCH {}
         }
         Ok(has_changed)
     }

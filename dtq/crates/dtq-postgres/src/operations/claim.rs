@@ -92,7 +92,7 @@ struct LostTask {
 
 #[derive(Deserialize)]
 struct OwnedLease {
-    /// False if the task was locked, so that the renewal must be repeated.
+    /// The store does not renew a locked task, so the client must then try again.
     renewed: bool,
     cancel_reason: Option<String>,
 }
@@ -165,6 +165,7 @@ fn claim_json(claim: &Claim) -> Value {
         "slots": claim.max.min(BATCH),
         "unknown": claim.unknown,
         "quota_names": claim.quota.as_ref().map(|quota| &*quota.names),
+        // A quota above the number of slots cannot be used up, see `note_restrictions`.
         "quota": claim.quota.as_ref().map(|quota| quota.max.min(BATCH + 1)),
         "manifest": claim.manifest,
         "reclaim_until_ms": claim.reclaim_until.map(Timestamp::as_millis),

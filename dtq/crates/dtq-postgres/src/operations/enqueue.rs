@@ -57,7 +57,7 @@ impl Outcome {
     }
 }
 
-/// Returns the keys of a task, and its group if that is ordered.
+/// Returns the keys of a task, and its ordered group.
 fn keys_of(task: &NewTask) -> impl Iterator<Item = &str> {
     let idempotency_key = task.idempotency.as_ref().map(|idempotency| idempotency.key.as_str());
     let unique_key = task.unique.as_ref().map(|unique| unique.key.as_str());

@@ -53,6 +53,7 @@ impl Store for PostgresStore {
     }
 
     async fn probe(&self) -> Result<Vec<StoreWarning>> {
+        // A worker has one more connection, for notifications.
         let request = object! { "connections": self.target.options.pool_size + 1 };
         let warnings: Vec<Warning> = self.call("probe", request).send().await?;
         Ok(warnings.into_iter().map(|Warning { message, remedy }| StoreWarning::new(message, remedy)).collect())

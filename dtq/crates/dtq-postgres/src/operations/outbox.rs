@@ -65,6 +65,6 @@ fn action_json(action: RowAction) -> (Value, Option<Bytes>) {
             };
             (object! { "signal": signal }, Some(signal_entry(name, value)))
         }
-        RowAction::Unknown => (Value::Null, None),
+        RowAction::Unknown => (object! {}, None),
     }
 }

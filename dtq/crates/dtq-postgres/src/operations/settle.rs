@@ -21,7 +21,8 @@ impl PostgresStore {
             // These tasks were locked, or their leases are stale.
             let skipped = statuses.iter_mut().zip(batch).filter(|(status, _)| status.is_none());
             let (gaps, batch): (Vec<_>, Vec<_>) = skipped.unzip();
-            let repeated = self.send_settlements(queue, &batch, true).await.map_err(partially_applied)?;
+            let locks = true;
+            let repeated = self.send_settlements(queue, &batch, locks).await.map_err(partially_applied)?;
             for (gap, status) in gaps.into_iter().zip(repeated) {
                 *gap = status;
             }
@@ -67,16 +68,17 @@ fn settlement_json(settlement: &Settlement) -> Value {
             object! { "outcome": "suspend", "suspension": suspension }
         }
     };
-    let failure = transition.failure().map(|failure| {
-            object! { "kind": failure.kind.as_str(), "message": failure.message, "workflow": settlement.is_workflow_failure() }
-        });
-    merge(merge(lease_json(&delivery.lease), outcome), failure.into())
+    let fields = merge(lease_json(&delivery.lease), outcome);
+    let Some(failure) = transition.failure() else { return fields };
+    let workflow = settlement.is_workflow_failure();
+    merge(fields, object! { "kind": failure.kind.as_str(), "message": failure.message, "workflow": workflow })
 }
 
 pub(super) fn result_of(settlement: &Settlement) -> Option<&Bytes> {
     if let Transition::Succeeded { result } = &settlement.transition { result.as_ref() } else { None }
 }
 
+/// Returns true if a task has several settlements in the batch.
 fn has_repeats(batch: &[&Settlement]) -> bool {
     let tasks: HashSet<_> = batch.iter().map(|settlement| &settlement.delivery.lease.task_id).collect();
     tasks.len() < batch.len()

@@ -82,7 +82,8 @@ impl TaskStore for PostgresStore {
     }
 
     async fn next_work(&self, query: WorkQuery) -> Result<Vec<Option<Duration>>> {
-        self.times_until_work(&query, true).await
+        let with_checks = true;
+        self.times_until_work(&query, with_checks).await
     }
 
     async fn wait(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {

@@ -194,6 +194,7 @@ impl TelemetryStore for PostgresStore {
     }
 
     async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
+        // The series of the whole queue is stored under the empty name.
         let task = match &query.of {
             SeriesSelector::Queue => Some(""),
             SeriesSelector::Task(name) => Some(name.as_str()),

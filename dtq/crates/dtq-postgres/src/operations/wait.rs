@@ -45,7 +45,8 @@ impl PostgresStore {
             // A claim of a busy queue probably finds a task, so asking first would only add a call.
             let claims_blindly = query.queues.len() == 1 && !pauses.is_empty() && pause < time_left();
             if !claims_blindly {
-                let times = self.times_until_work(&query, false).await?;
+                let with_checks = false;
+                let times = self.times_until_work(&query, with_checks).await?;
                 let mut with_work = Vec::new();
                 for (queue, time) in query.queues.iter().zip(&times) {
                     if *time == Some(Duration::ZERO) {

@@ -112,11 +112,13 @@ impl WorkerStore for PostgresStore {
     }
 
     async fn declare(&self, declaration: Declaration) -> Result<DeclareReply> {
-        self.send_declaration(&declaration, false).await
+        let withdraws = false;
+        self.send_declaration(&declaration, withdraws).await
     }
 
     async fn withdraw(&self, declaration: Declaration) -> Result<()> {
-        self.send_declaration(&declaration, true).await.map(drop)
+        let withdraws = true;
+        self.send_declaration(&declaration, withdraws).await.map(drop)
     }
 
     async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {

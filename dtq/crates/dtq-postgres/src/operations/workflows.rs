@@ -20,7 +20,7 @@ use super::settle::cancel_reason;
 use crate::PostgresStore;
 use crate::json::{Time, bigint, merge, object};
 
-/// Its entries are attachments.
+/// The result of `read_history`. The entries are attachments.
 #[derive(Deserialize)]
 struct StoredHistory {
     now: Time,
@@ -88,7 +88,11 @@ impl WorkflowStore for PostgresStore {
             attachments.extend(new.kept.iter().map(|(_, entry)| encode(entry)));
             // The new entry comes first, and the store gives it the current time.
             let times: Value = [None].into_iter().chain(new.kept.iter().map(|(at, _)| Some(at.as_millis()))).collect();
-            merge(object! { "replacement_times": times }, arguments.map(|payload| fingerprint(payload)).into())
+            let fields = object! { "replacement_times": times };
+            match arguments {
+                Some(payload) => merge(fields, fingerprint(payload)),
+                None => fields,
+            }
         } else {
             attachments.extend(tasks.iter().map(|task| task.payload.clone()));
             let batches =
@@ -152,7 +156,7 @@ pub(super) fn signal_entry(name: String, value: Box<RawValue>) -> Bytes {
     encode(&HistoryEntry::Signal { name, value })
 }
 
-/// Returns the lease of a workflow, with the further queues that a call must lock.
+/// Returns the lease of a workflow, with the further queues that a call must lock. `also_lock_all` needs them sorted.
 fn lease_with_queues<'a>(lease: &Lease, queues: impl Iterator<Item = &'a QueueName>) -> Value {
     let others: BTreeSet<_> = queues.filter(|queue| *queue != lease.task_id.queue()).collect();
     merge(lease_json(lease), object! { "other_queues": others })

@@ -62,6 +62,7 @@ pub(crate) struct Connections {
 
 /// Returns true if the server does not know the function.
 fn lacks_function(error: &RedisError) -> bool {
+    // Without the first letter, this matches in either case.
     error.detail().is_some_and(|detail| detail.contains("unction not found"))
 }
 
@@ -212,6 +213,7 @@ impl Connections {
     /// Returns the reply to a Lua call once the replicas have confirmed it. Drops the reply if a test requests it.
     async fn applied(&self, operation: &'static str, answer: Value, connection: Connection) -> RedisResult<Value> {
         if self.settings.replicas > 0 {
+            // Half of the timeout, so that the reply to WAIT arrives before the connection times out.
             connection.await_replicas(self.settings.replicas, self.options().response_timeout / 2).await?;
         }
         if failpoint::reach(operation, "applied") {

@@ -1,9 +1,13 @@
 -- actions.lua: the loop that all manual actions on tasks share.
 --
--- Request  action (its name in the audit log), audit, dry_run, and targets: each with its id, and with finished_at if the caller
---          saw it finish
--- Reply    outcomes: for each target an outcome, which may be `not_found`, `changed` (it finished again meanwhile), or its status
---          if the action does not apply to that; and `owner`, the id of a task that owns a conflicting key
+-- Request  action     its name in the audit log
+--          audit      see protocol.lua. With an empty `actor`, the action stays out of the audit log.
+--          dry_run
+--          targets    a list of `{ id, finished_at }`, see `Target` in Rust
+-- Reply    outcomes   a list of `{ outcome, owner }`. `owner` is the id of a task that owns a conflicting key.
+--
+-- Each action has its own outcomes. All share `not_found`, `changed` (the task has finished again meanwhile), and the name of a
+-- status to which the action does not apply. actions.rs parses them.
 
 local dead = require('dead')
 local queue = require('queue')
@@ -20,8 +24,8 @@ local function refusal_of(action, task, finished_at)
 end
 
 -- Applies an action to the targets, or to the first ones if the payloads are large. Writes the audit log, and returns the reply.
--- An action has `refusal(task)`, which changes nothing, and `apply(task)`. Both return an outcome. A task has changed if that is
--- `done` or `requested`. A dead letter that is refused as `obsolete` is discarded.
+-- An action has `refusal(task)`, which changes nothing, and `apply(task)`. Both return an outcome. Only `done` and
+-- `requested` count as a change. A dead letter that is refused as `obsolete` is discarded.
 function actions.apply(q, action, request)
   local outcomes = {}
   local changed = 0

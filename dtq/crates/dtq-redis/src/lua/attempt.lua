@@ -55,8 +55,8 @@ local function revive(q, task, reason)
   workflows.leave(q, task, task.record.dropped, reason)
   task.record.cancel = nil
   task.record.dropped = nil
-  if tasks.is_started_workflow(task) then workflows.requeue(q, task.id, true) end
-  backlog.make_ready(q, task, tasks.priority(task))
+  if tasks.is_started_workflow(task) then workflows.requeue(q, task.id, { restart = true }) end
+  backlog.make_ready(q, task, tasks.ready_stream(task))
   queue.event(q, 'released', task.id, task.attempt)
   return 'queued'
 end
@@ -112,10 +112,11 @@ local function supersede(q, task, id)
   return 'cancelled'
 end
 
--- Ends a run of a schedule that has failed, because a later one replaces its retries.
+-- Ends a schedule's failed run, because a later run replaces its retries.
 function attempt.supersede_run(q, task, later_id)
   local later = tasks.find_unfinished(q, later_id)
-  if later and later.options.schedule then failing.pass_on(q, task, later, true) end
+  local has_failed = true
+  if later and later.options.schedule then failing.pass_on(q, task, later, has_failed) end
   return supersede(q, task, later_id)
 end
 
@@ -128,19 +129,20 @@ end
 local function recover(q, task)
   local options = task.options
   local is_workflow = tasks.is_started_workflow(task)
-  local left = math.huge
-  if not is_workflow then left = math.min(tasks.max_attempts(options) - task.attempt, crashes_left(options)) end
-  if left <= 0 then return attempt.fail(q, task) end
+  local runs_left = math.huge
+  if not is_workflow then runs_left = math.min(tasks.max_attempts(options) - task.attempt, crashes_left(options)) end
+  if runs_left <= 0 then return attempt.fail(q, task) end
 
   queue.event(q, 'reclaimed', task.id, task.attempt)
   task.attempt = task.attempt + 1
   task.is_reclaimed = true
-  local is_suspect = options.reclaimed or left == 1
+  -- A task is a suspect if it has lost two workers in a row, or if its next run is its last chance.
+  local is_suspect = options.reclaimed or runs_left == 1
   local priority = ready.FRONT
   if is_suspect then
     priority = ready.SUSPECTS
   elseif is_workflow then
-    priority = tasks.priority(task)
+    priority = tasks.ready_stream(task)
   end
   backlog.make_ready(q, task, priority)
   if priority == ready.FRONT then suspects.record_reclaim(q) end
@@ -165,7 +167,7 @@ local function run_again(q, task, outcome, delay)
     backlog.make_ready(q, task, ready.FRONT)
   else
     task.is_reclaimed = task.options.suspect -- A suspect that is released remains a suspect.
-    local priority = task.options.suspect and ready.SUSPECTS or tasks.priority(task)
+    local priority = task.options.suspect and ready.SUSPECTS or tasks.ready_stream(task)
     backlog.make_ready(q, task, priority, tasks.ready_since(task))
   end
   queue.event(q, 'released', task.id, task.attempt)
@@ -183,13 +185,13 @@ local function follow_up(q, task, successor, outcome, delay, has_failed)
   end
   local later_run = outcome == 'retry' and task.options.schedule and schedules.later_run(q, task)
   if later_run then return attempt.supersede_run(q, task, later_run) end
-  if outcome == 'lost' then return recover(q, task) end
   if outcome == 'failed' then return attempt.fail(q, task) end
   if has_failed then
     failing.add(q, task)
   elseif outcome == 'snooze' then
     failing.remove(q, task)
   end
+  if outcome == 'lost' then return recover(q, task) end
   return run_again(q, task, outcome, delay)
 end
 

@@ -19,7 +19,10 @@ local function add_fields(q, add, priority, name, payload, options, text)
 end
 
 -- Adds an entry for a task, and returns its name. A task with a group or a limit goes straight to its lane. `text`: the options
--- as JSON, if there are any. If the clock was set back, the name has a later time than now, and the options record the true one.
+-- as JSON, if there are any.
+--
+-- Readers take the time at which a task became ready from its entry's name. After the clock was set back, that time is in the
+-- future. The entry is then added again, with the true time in its options.
 function backlog.add_entry(q, priority, name, payload, options, text)
   local is_parked = ready.PARKED[priority] and not options.reclaimed and (options.group or limits.parks(q, name))
   local add = is_parked and ready.add_parked or ready.add
@@ -89,7 +92,7 @@ function backlog.promote(q, task)
   local is_workflow = tasks.is_started_workflow(task)
   if is_workflow then redis.call('ZREM', q.root .. 'timers', task.id) end
   if is_retry or is_workflow then task.from = task.record.from end
-  backlog.make_ready(q, task, tasks.priority(task))
+  backlog.make_ready(q, task, tasks.ready_stream(task))
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
 end
 

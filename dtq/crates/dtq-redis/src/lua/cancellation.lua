@@ -9,7 +9,7 @@ local ready = require('ready')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
--- The maximum length of the `cancelled` stream, and its time to live in ms.
+-- The maximum length of the `cancelled` stream (cancellations.rs has the same constant), and its time to live in ms.
 local MAX_REQUESTS = 1024
 local REQUEST_RETENTION = 3600000
 
@@ -31,7 +31,8 @@ end
 -- Ends a workflow that is not running and has no steps. This needs no worker, so the function need not exist any more.
 local function end_by_force(q, task, reason)
   task.record.cancel = task.record.cancel or reason
-  workflows.append(q, task.id, cancel_entry(task.record.cancel, true), false)
+  local force = true
+  workflows.append(q, task.id, cancel_entry(task.record.cancel, force))
   redis.call('ZREM', q.root .. 'timers', task.id)
   backlog.withdraw(q, task)
   attempt.cancel(q, task, task.record.cancel)
@@ -53,13 +54,13 @@ local function request_of_workflow(q, task, reason, force)
   end
 
   if not is_first and not force then return 'requested_before' end
-  workflows.append(q, task.id, cancel_entry(task.record.cancel, force), true)
+  workflows.append_and_wake(q, task.id, cancel_entry(task.record.cancel, force))
   redis.call('HSET', (workflows.keys(q, task.id)), 'cancelled', '1')
   return 'requested'
 end
 
 -- Cancels an unfinished task. `force`: a workflow ends without compensation. `is_purge`: a task that ends at once
--- is deleted. Returns `done`, `requested` or `requested_before`.
+-- is deleted. Returns `done`, `requested`, or `requested_before` for a repeated request, which the audit log does not count.
 function cancellation.apply(q, task, reason, force, is_purge)
   -- If a damaged record has lost the entry, the claim or the settlement that finds it applies the request.
   local must_wait = task.status == 'running' or (task.status == 'queued' and not task.entry)

@@ -49,12 +49,12 @@ local function restart_schedule(q, name)
   schedule.revision = schedule.revision + 1
   if schedule.declared_until then schedule.declared_until = math.min(schedule.declared_until, q.now + manifest.TTL) end
   -- A schedule that no worker declares any more gets its next run when a worker declares it again.
-  if schedule.left and schedule.next and schedule.next > q.now then
+  if schedule.undeclared and schedule.next and schedule.next > q.now then
     schedule.next = nil
     schedule.since = q.now
   end
   schedules.write(q, name, schedule)
-  if not schedule.left then due.hasten(q, due.schedule(name)) end
+  if not schedule.undeclared then due.hasten(q, due.schedule(name)) end
 end
 
 -- Restarts the delay of a task. Returns the size of its record.

@@ -47,7 +47,8 @@ function create.duplicate(q, name, payload, options)
   return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id)
 end
 
--- Returns the reply if another task has the unique key of the new task. For a second result see `merge`.
+-- Returns the reply if another task has the unique key of the new task. Otherwise returns nil, and whether the new task is
+-- the successor of a task that continues from its checkpoint. The depth limit does not apply to such a successor.
 -- `tail`: see `order.tail`.
 local function conflict(q, priority, name, payload, options, how, tail)
   if options.merges then

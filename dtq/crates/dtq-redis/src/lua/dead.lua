@@ -93,7 +93,7 @@ function dead.requeue(q, task, changes)
   local restart = changes.mode == 'restart' or task.status == 'succeeded'
   if restart or changes.payload then reports.drop_checkpoint(q, task) end
   if tasks.is_started_workflow(task) then
-    workflows.requeue(q, task.id, restart, changes.mode == 'skip_failed')
+    workflows.requeue(q, task.id, { restart = restart, skip_failed = changes.mode == 'skip_failed' or nil })
     if redis.call('HGET', (workflows.keys(q, task.id)), 'unreadable') == '1' then
       redis.call('ZADD', q.root .. 'unreadable', q.now, task.id)
     end
@@ -102,16 +102,16 @@ function dead.requeue(q, task, changes)
   if order.applies(task.options) and not order.rejoin(q, task) then
     order.wait(q, task)
   else
-    backlog.make_ready(q, task, tasks.priority(task))
+    backlog.make_ready(q, task, tasks.ready_stream(task))
   end
   keys.take(q, task.id, task.name, task.options)
   queue.event(q, 'requeued', task.id, 1)
 end
 
 -- Returns why an action does not apply to a task, or nil if it applies. `statuses`: a set.
-function dead.refusal(task, statuses, may_be_discarded)
+function dead.refusal(task, statuses, includes_discarded)
   if not statuses[task.status] then return task.status end
-  if task.record.discarded and not may_be_discarded then return 'discarded' end
+  if task.record.discarded and not includes_discarded then return 'discarded' end
 end
 
 return dead

@@ -6,7 +6,8 @@
 --                       tasks        a list: each has its `task`, and its values for some fields of limits/config.lua
 --                       has_limits   true if claims with this manifest need its declaration
 --
--- The `manifests` field of the configuration is the set of those with `has_limits`.
+-- The `manifests` field of the configuration lists the manifests with `has_limits`. operations/claim.lua starts no task for a
+-- worker whose manifest has limits but is missing there.
 
 local config = require('limits/config')
 local limit_changes = require('limit_changes')
@@ -44,7 +45,9 @@ end
 
 -- How each field is combined.
 local OF_QUEUE = { depth = lower, concurrency = lower, rate = slower }
-local OF_TASK = { declared = lower, declared_rate = slower, groups = stricter_groups, batch_size = lower, counted_as = lower }
+local OF_TASK = {
+  declared_concurrency = lower, declared_rate = slower, groups = stricter_groups, batch_size = lower, counted_as = lower,
+}
 
 local function merge(fields, merged, limits)
   merged = merged or {}
@@ -98,6 +101,8 @@ local function read_others(q, key, own_hash)
   local texts = queue.read_hash(key)
   local current = {}
   local previous = parse.declaration(texts[own_hash])
+  -- Expiry is judged as of this manifest's previous declaration, so that an outage ends no limits. See
+  -- `WorkerStore::declare`.
   local expired_until = math.min(previous and previous.time or q.now, q.now) - manifest.TTL
   for hash, text in pairs(texts) do
     local declared = hash ~= own_hash and parse.declaration(text)

@@ -6,7 +6,7 @@
 --   it is parked    because a limit stops it, or because the worker does not know its name (see limits.lua)
 --   it is removed   because it has expired, is damaged, or is a duplicate
 --
--- The last two use one of `claim.skips`, which bounds the work of a claim. A task name is *free* if no limit concerns it. A
+-- The last two use one of `claim.skips_left`, which bounds the work of a claim. A task name is *free* if no limit concerns it. A
 -- *member* is the text that stands for an entry in a lane, see limits/parked.lua.
 
 local attempt = require('attempt')
@@ -109,15 +109,15 @@ end
 local function try_start(q, claim, entry, fields, lane)
   local task = tasks.open(entry, fields)
   if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
-  local is_limited = not is_free(q, claim, task.name) or (task.options.group and (not lane or lane.is_limited))
-  if drop_if_unusable(q, task) or (is_limited and park_if_blocked(q, claim, task, lane)) then
-    claim.skips = claim.skips - 1
+  local is_subject_to_limits = not is_free(q, claim, task.name) or (task.options.group and (not lane or lane.has_group_limit))
+  if drop_if_unusable(q, task) or (is_subject_to_limits and park_if_blocked(q, claim, task, lane)) then
+    claim.skips_left = claim.skips_left - 1
     return false
   end
 
   if task.options.ttl then due.set_expiry(q, task.id, nil) end
-  if is_limited then limits.start(q, task) end
-  if is_limited and not lane then
+  if is_subject_to_limits then limits.start(q, task) end
+  if is_subject_to_limits and not lane then
     claim.rechecks = true
     limits.started_out_of_turn(q, task)
   end
@@ -158,7 +158,7 @@ end
 -- Returns how many tasks the claim may read next.
 function delivery.capacity(claim)
   if claim.bytes <= 0 then return 0 end
-  return math.max(0, math.min(claim.slots, claim.skips))
+  return math.max(0, math.min(claim.slots, claim.skips_left))
 end
 
 -- Returns the bytes that are left in the reply, if `count` payloads could exceed them.
@@ -242,12 +242,12 @@ function delivery.start_members(q, claim, members, lanes)
     local fields = found[entry]
     local lane = lanes[i]
     if fields then
-      local needs_no_check = lane and not lane.is_limited and is_free(q, claim, lane.name)
+      local needs_no_check = lane and not lane.has_group_limit and is_free(q, claim, lane.name)
       local has_started = needs_no_check and start_undecoded(q, claim, entry, ready.first_id(entry), lane.name, fields)
       if not has_started then has_started = try_start(q, claim, entry, fields, lane) end
       if has_started and lane and lane.group then round_robin.count_start(lane) end
     else
-      claim.skips = claim.skips - 1
+      claim.skips_left = claim.skips_left - 1
       if entry then ready.remove(q, entry) end
     end
   end
@@ -323,9 +323,9 @@ function delivery.start_resumptions(q, claim, priorities)
   local function start(entry, fields)
     local task = tasks.load(q, entry, fields)
     if drop_if_unusable(q, task) then
-      claim.skips = claim.skips - 1
+      claim.skips_left = claim.skips_left - 1
     elseif claim.unknown[task.name] then
-      claim.skips = claim.skips - 1
+      claim.skips_left = claim.skips_left - 1
       ready.remove(q, entry)
       backlog.make_ready(q, task, tasks.own_priority(task), tasks.ready_since(task))
     else

@@ -1,8 +1,8 @@
 -- due.lua: the times at which a claim has work. backlog.lua stores the tasks that wait for them.
 --
 --   due:<status>   sorted set, by time (ms): the ids of the delayed, retrying or waiting tasks
---   due:expiry     the same for the ready tasks with a time to live, by its end
---   due            the same for the times of schedules, limits and held groups
+--   due:expiry     sorted set: the ready tasks that have a time to live, by its end
+--   due            sorted set, by time: schedules, limits and held groups, see KINDS
 --   next           the first of all these times. A claim reads only this string while nothing is due.
 --   timers         sorted set: the started workflows in these sets that have a time, for the claims of resumptions. The score is
 --                  0 if the workflow is due and its cancellation was requested, because a pause does not stop it.
@@ -14,6 +14,9 @@ local queue = require('queue')
 
 -- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
 local due = { NEVER = 99999999999999 }
+
+-- The former time of a member, if the caller does not know it. It may have been the earliest, so `next` is computed again.
+local UNKNOWN_TIME = 0
 
 local OTHERS = 'due'
 local EXPIRY = 'due:expiry'
@@ -51,8 +54,8 @@ function due.find(q, id)
   end
 end
 
--- Updates `next`, given the earliest times that were added and removed. Notifies an idle worker if it is earlier than before,
--- because workers wait until the time that they know. `q.is_watched`: a worker learns of it from the reply.
+-- Updates `next`, given the earliest times that were added and removed. Idle workers sleep until the old `next`, so one is
+-- notified if the new one is earlier. That is unnecessary after `due.watch`, whose caller sends the new time in its reply.
 local function update_next(q, added, removed)
   local before = tonumber(redis.call('GET', q.root .. 'next')) or due.NEVER
   local first = math.min(before, added)
@@ -71,7 +74,7 @@ local function update_next(q, added, removed)
 end
 
 -- Computes `next` from the sets.
-function due.refresh(q) update_next(q, due.NEVER, 0) end
+function due.refresh(q) update_next(q, due.NEVER, UNKNOWN_TIME) end
 
 -- Writes the changes of the call so far.
 function due.flush(q)
@@ -81,7 +84,7 @@ function due.flush(q)
   q.due = nil
 end
 
--- Buffers the new `time` of a member, or false for its removal. `before`: its former time; NEVER if it had none, or 0 if unknown.
+-- Buffers the new `time` of a member, or false for its removal. `before`: its former time, or NEVER if it had none.
 local function change(q, set, member, before, time)
   if not q.due then
     q.due = {}
@@ -99,16 +102,16 @@ local function change(q, set, member, before, time)
 end
 
 -- Sets the time of a member from `due.schedule`, `due.limit` or `due.hold_end`.
-function due.set(q, member, time) change(q, OTHERS, member, 0, time) end
+function due.set(q, member, time) change(q, OTHERS, member, UNKNOWN_TIME, time) end
 
 -- Removes such a member.
-function due.remove(q, member) change(q, OTHERS, member, 0, false) end
+function due.remove(q, member) change(q, OTHERS, member, UNKNOWN_TIME, false) end
 
 -- Adds a task that gets a status.
 function due.add_task(q, id, status, time) change(q, OF_STATUS[status], id, due.NEVER, time) end
 
 -- Gives a task the changed time of its record.
-function due.move_task(q, id, record) change(q, OF_STATUS[record.status], id, 0, record.due) end
+function due.move_task(q, id, record) change(q, OF_STATUS[record.status], id, UNKNOWN_TIME, record.due) end
 
 -- Removes a task whose status ends.
 function due.remove_task(q, task) change(q, OF_STATUS[task.status], task.id, task.record.due, false) end
@@ -120,7 +123,7 @@ function due.remove_waiting(q, id) change(q, OF_STATUS.waiting, id, due.NEVER, f
 function due.add_expiry(q, id, time) change(q, EXPIRY, id, due.NEVER, time) end
 
 -- Changes when a ready task expires, or removes its expiry if `time` is nil.
-function due.set_expiry(q, id, time) change(q, EXPIRY, id, 0, time or false) end
+function due.set_expiry(q, id, time) change(q, EXPIRY, id, UNKNOWN_TIME, time or false) end
 
 -- Makes a member of any set due now, if it has a time.
 function due.hasten(q, member)
@@ -158,7 +161,7 @@ local function due_tasks(q)
   local pages = {}
   for _, set in ipairs(TASK_SETS) do
     local page = read_due(q, set)
-    if page[1] then pages[#pages + 1] = page end
+    if #page > 0 then pages[#pages + 1] = page end
     for _, id in ipairs(page) do
       if not set_of[id] then
         ids[#ids + 1] = id
@@ -166,7 +169,7 @@ local function due_tasks(q)
       end
     end
   end
-  if not pages[2] then return ids, set_of end
+  if #pages < 2 then return ids, set_of end
 
   local time_of = {}
   for _, page in ipairs(pages) do
@@ -198,7 +201,7 @@ function due.take(q, take_task, others)
 
   local ids, set_of = due_tasks(q)
   for _, id in ipairs(ids) do
-    change(q, set_of[id], id, 0, false)
+    change(q, set_of[id], id, UNKNOWN_TIME, false)
     if not take_task(id) then break end
   end
   if not q.due then due.refresh(q) end -- Another program has removed the members.

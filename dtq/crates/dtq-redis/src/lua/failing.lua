@@ -14,18 +14,18 @@ local function write(q)
   q.failing = nil
 end
 
--- The tasks of one call are written together.
-local function change(q, id, is_failing)
+-- Buffers the time of a task's failure, or false to remove the task. An earlier stored time stays.
+local function change(q, id, since)
   if not q.failing then
     q.failing = {}
     queue.defer(q, write)
   end
-  q.failing[id] = is_failing and q.now
+  q.failing[id] = since
 end
 
 -- Called when an attempt has failed and another one follows.
 function failing.add(q, task)
-  change(q, task.id, true)
+  change(q, task.id, q.now)
 end
 
 -- Gives the time of a task to its successor. `has_failed`: the task has failed just now.

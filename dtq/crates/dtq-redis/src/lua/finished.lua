@@ -1,7 +1,7 @@
 -- finished.lua: the index of finished tasks, for listings and for pruning. Dead letters have their own, see dead.lua.
 --
 --   prunable:<status>   sorted set, by the end of the retention (ms): the records that may be pruned before then
---   finished:<status>   the same for all other records
+--   finished:<status>   sorted set, in the same order: the records that may not be pruned
 --
 -- A member is a *batch* of tasks that finished in one call: their prunable size in bytes, `@` and the time of the call, and
 -- their ids, such as `412@1796025140500 5-1796025140123-0 5-1796025140123-1`. The counter `retained` is the sum of the sizes.
@@ -29,8 +29,10 @@ local SMALL_PAYLOAD = 256
 
 local finished = {}
 
-local function key_of(q, status, is_prunable) return q.root .. (is_prunable and 'prunable:' or 'finished:') .. status end
-local function keys_of(q, status) return { key_of(q, status, true), key_of(q, status, false) } end
+local function prunable_key(q, status) return q.root .. 'prunable:' .. status end
+
+local function unprunable_key(q, status) return q.root .. 'finished:' .. status end
+local function keys_of(q, status) return { prunable_key(q, status), unprunable_key(q, status) } end
 local function has_key(task) return task.options.idempotency_key or task.options.unique_key end
 
 -- A workflow may need the record of a task that was requeued, and that of a child workflow that did not succeed.
@@ -72,14 +74,14 @@ end
 -- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
 function finished.add(q, task, status, retention, size)
   if retention == 0 or status == 'dead_lettered' then return end
-  local may_prune = is_prunable(task, status)
+  if not is_prunable(task, status) then return add(q, unprunable_key(q, status), q.now + retention, { task.id }, 0) end
   local bytes = has_key(task) and #task.payload or size + OVERHEAD
-  add(q, key_of(q, status, may_prune), q.now + retention, { task.id }, may_prune and bytes or 0)
+  add(q, prunable_key(q, status), q.now + retention, { task.id }, bytes)
 end
 
 -- Like `add`, for tasks without keys that succeeded and are kept. `size`: the total length of their records.
 function finished.add_simple(q, ids, retention, size)
-  add(q, key_of(q, 'succeeded', true), q.now + retention, { unpack(ids) }, size + #ids * OVERHEAD)
+  add(q, prunable_key(q, 'succeeded'), q.now + retention, { unpack(ids) }, size + #ids * OVERHEAD)
 end
 
 -- Removes a batch from a set. Returns its size in bytes.
@@ -90,11 +92,11 @@ local function remove_batch(q, key, batch)
   return bytes
 end
 
--- Called before a finished task is requeued or deleted. Only the size of a whole batch is known, so its last task takes the
--- remainder.
+-- Called before a finished task is requeued or deleted. Only the size of a whole batch is stored, so this subtracts the
+-- task's payload as an estimate. The rest is subtracted with the batch's last task.
 function finished.remove(q, task)
   if task.status == 'dead_lettered' then return end
-  local key = key_of(q, task.status, is_prunable(task, task.status))
+  local key = is_prunable(task, task.status) and prunable_key(q, task.status) or unprunable_key(q, task.status)
   local expiry = finished.expiry(task)
   for _, batch in ipairs(redis.call('ZRANGEBYSCORE', key, expiry, expiry)) do
     local first, last = string.find(batch .. ' ', ' ' .. task.id .. ' ', 1, true)
@@ -123,8 +125,8 @@ function finished.remove_expired(q)
   return bytes, has_more
 end
 
--- Returns the next time at which tasks with a status expire, after another one or, in reverse, before it. Without `from`, returns
--- the first such time. Returns nil at the end.
+-- Returns the first time after `from` at which records with a status expire, or with `is_reverse` the last time before it.
+-- `from` may be nil. Returns nil if there is no such time.
 function finished.next_expiry(q, status, from, is_reverse)
   local command, first, last, closest
   if is_reverse then
@@ -161,7 +163,7 @@ local function prune_record(q, task)
   if has_key(task) then
     task.payload = tasks.pruned_payload(task)
     tasks.rewrite_finished(q, task)
-    add(q, key_of(q, task.status, false), finished.expiry(task), { task.id }, 0)
+    add(q, unprunable_key(q, task.status), finished.expiry(task), { task.id }, 0)
   else
     tasks.delete_finished(q, task)
     reports.delete(q, task)
@@ -198,7 +200,7 @@ end
 -- are empty.
 local function prune_first(q, excess, min_age)
   local cursors = {}
-  for i, status in ipairs(STATUSES) do cursors[i] = seek(q, { key = key_of(q, status, true), skipped = 0 }, min_age) end
+  for i, status in ipairs(STATUSES) do cursors[i] = seek(q, { key = prunable_key(q, status), skipped = 0 }, min_age) end
 
   local count = 0
   local freed = 0
@@ -221,7 +223,7 @@ end
 function finished.prunable_bytes(q)
   local bytes = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0)
   for _, status in ipairs(STATUSES) do
-    local expired = redis.call('ZRANGEBYSCORE', key_of(q, status, true), '-inf', q.now, 'LIMIT', 0, MAX_TASKS)
+    local expired = redis.call('ZRANGEBYSCORE', prunable_key(q, status), '-inf', q.now, 'LIMIT', 0, MAX_TASKS)
     for _, batch in ipairs(expired) do bytes = bytes - tonumber(string.match(batch, '^%d+')) end
   end
   return math.max(0, bytes)

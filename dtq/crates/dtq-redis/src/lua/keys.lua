@@ -4,7 +4,7 @@
 --   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms. The key of a call that was
 --                              merged into the task has this TTL from the start.
 --   unique:<name>/<key>        a unique key that skips calls: until the task finishes, or for `unique_period` ms
---   keyed                      set: the names that have had a key
+--   keyed                      set: the task names that have had a key, which operations/find_by_key.lua searches
 --
 -- Options: idempotency_key, key_retention, unique_key, unique_period, merges, aliases. A task releases only keys that contain
 -- its own id.

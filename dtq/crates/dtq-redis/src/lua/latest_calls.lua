@@ -55,8 +55,9 @@ local function write(q, text, name, options, how)
     local before = redis.call('SET', key, queue.digits(time) .. ' ' .. text, 'GET')
     local expires_at = before and split(before)
     if expires_at and tonumber(expires_at) > time then redis.call('SET', key, expires_at .. ' ' .. text) end
-    -- A call can be merged into a task that lacks one of its names.
-    if names[2] and redis.call('EXISTS', q.root .. 'order:' .. names[i] .. '/' .. options.unique_key) == 0 then
+    -- A call can be merged into a task that lacks one of the call's aliases. `latest_calls.finish` never sees that alias, so
+    -- its key gets an expiry now.
+    if #names > 1 and redis.call('EXISTS', q.root .. 'order:' .. names[i] .. '/' .. options.unique_key) == 0 then
       redis.call('PEXPIREAT', key, queue.digits(math.max(time, expires_at or 0)))
     end
   end
@@ -113,7 +114,7 @@ local function parse_stamp(stamp)
   return sender, tonumber(number)
 end
 
--- Returns whether the latest call was made after that of a row.
+-- Returns whether the latest call was made after the call in an outbox row.
 local function is_newer(q, latest, how)
   local sender, number = parse_stamp(latest.stamp)
   local row_sender, row_number = parse_stamp(how.stamp)

@@ -1,7 +1,7 @@
 -- leases.lua: a lease is an entry on the pending list of a stream, and its age is the idle time of that entry. A live
 -- worker renews it after a third of its length at the latest. After half of its length it is *overdue*.
 --
---   alerted   number of idle claims that returned an expiry time in the last ALERT_PERIOD ms
+--   alerted   how often `leases.should_watch` was called in the current period of ALERT_PERIOD ms
 --
 -- The name of a worker in the consumer groups is `<worker>~<lease in ms>`.
 
@@ -62,7 +62,8 @@ function leases.older_than(owner, age, count)
   return redis.call('XPENDING', owner.stream, ready.GROUP, 'IDLE', queue.digits(age), '-', '+', count, owner.consumer)
 end
 
--- Returns the worker and the lease of a consumer. Another program that has read the stream gets the lease of the claim.
+-- Returns the worker and the lease of a consumer. The consumer of another program has no lease length in its name, so the
+-- claiming worker's length applies.
 local function parse_owner(name, claim)
   local worker, length = leases.parse(name)
   return worker, length or select(2, leases.parse(claim.consumer))
@@ -91,7 +92,7 @@ function leases.overdue_owners(q, claim)
       local worker, length = parse_owner(consumer[1], claim)
       local owner = { priority = priority, stream = stream, consumer = consumer[1], worker = worker, length = length }
       owner.overdue = leases.older_than(owner, math.ceil(length / 2), queue.BATCH + 1)
-      if owner.overdue[1] then owners[#owners + 1] = owner end
+      if #owner.overdue > 0 then owners[#owners + 1] = owner end
     end
   end
   return owners
@@ -109,8 +110,8 @@ function leases.next_expiry(q, owners)
   return first
 end
 
--- Returns since when a lease has had less than half of its length left, and less than half of the claim's lease. Returns
--- infinity if no lease is overdue.
+-- Returns the earliest time since which any lease has been about to expire, or infinity if none is overdue. A lease is about
+-- to expire when it has less than half of its length left, and also less than half of the claiming worker's lease length.
 function leases.expiring_since(q, claim)
   local _, own_length = leases.parse(claim.consumer)
   local since = math.huge

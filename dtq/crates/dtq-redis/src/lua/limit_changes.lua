@@ -1,4 +1,4 @@
--- limit_changes.lua: changes limits. Running tasks continue, and count.
+-- limit_changes.lua: changes limits. Running tasks continue, and count towards the new limits.
 --
 -- A change has a `field` of limits/config.lua, a `task` if that field is by task name, and the new `limit`, or none to remove it.
 -- For the whole queue, it has `is_declared` if it comes from a worker. An operator's -1 lifts the declared limit.
@@ -28,9 +28,9 @@ local function set_for_queue(q, change)
   local field = change.field
   local limit = change.limit
   local declared = all.queue_declared or {}
-  local overridden = all.queue_set or {}
+  local overridden = all.queue_overridden or {}
   all.queue_declared = declared
-  all.queue_set = overridden
+  all.queue_overridden = overridden
 
   local has_changed
   if change.is_declared then
@@ -100,44 +100,47 @@ function limit_changes.apply(q, changes)
     if has_changed then effective[#effective + 1] = change end
     needs_backfill = needs_backfill or needs_permits
   end
-  if not effective[1] then return false end
+  if #effective == 0 then return false end
 
-  if needs_backfill then permits.begin_backfill(q, true) end
+  if needs_backfill then permits.begin_backfill(q, { blocks = true }) end
   write(q, effective)
   return true
 end
 
--- Gives each name of a task the overrides that it lacks and another one has, and the longest cooldown.
+-- Copies overrides and cooldowns between a task's name and its aliases. An existing override stays, and the longest cooldown
+-- wins.
 function limit_changes.inherit(q)
   local all = config.read(q)
   local changes = {}
   for name in pairs(all.counted_as or {}) do
     for _, other in ipairs(config.names_of(q, name)) do
-      for _, field in ipairs({ 'set', 'set_rate' }) do
-        local set = all[field] or {}
-        if set[other] and not set[name] then
-          changes[#changes + 1] = { field = field, task = name, limit = set[other] }
+      for _, field in ipairs({ 'concurrency_override', 'rate_override' }) do
+        local by_name = all[field] or {}
+        if by_name[other] and not by_name[name] then
+          changes[#changes + 1] = { field = field, task = name, limit = by_name[other] }
         end
       end
       local cooldown_until = cooldowns.name_until(q, other)
-      if cooldown_until > math.max(q.now, cooldowns.name_until(q, name)) then cooldowns.start_for_name(q, name, cooldown_until - q.now) end
+      if cooldown_until > math.max(q.now, cooldowns.name_until(q, name)) then
+        cooldowns.start_for_name(q, name, cooldown_until - q.now)
+      end
     end
   end
   limit_changes.apply(q, changes)
 end
 
--- Returns an operator's changes, with a copy for each other name of their tasks that has no such change itself.
+-- Returns an operator's changes, repeated for the aliases of their tasks. An explicit change to an alias takes precedence.
 function limit_changes.for_all_names(q, changes)
   local all = {}
-  local is_listed = {}
+  local is_explicit = {}
   for i, change in ipairs(changes) do
     all[i] = change
-    is_listed[change.field .. ' ' .. (change.task or '')] = true
+    is_explicit[change.field .. ' ' .. (change.task or '')] = true
   end
   for _, change in ipairs(changes) do
     if change.task then
       for _, name in ipairs(config.names_of(q, change.task)) do
-        if not is_listed[change.field .. ' ' .. name] then
+        if not is_explicit[change.field .. ' ' .. name] then
           all[#all + 1] = { field = change.field, task = name, limit = change.limit }
         end
       end
@@ -157,7 +160,7 @@ local function write_override(q, group, own)
 end
 
 -- The field of an override for each field of a change.
-local OF_GROUP = { concurrency = 'concurrency', set = 'concurrency', rate = 'rate', set_rate = 'rate' }
+local OF_GROUP = { concurrency = 'concurrency', concurrency_override = 'concurrency', rate = 'rate', rate_override = 'rate' }
 
 -- Applies a list of an operator's changes to one group. Returns whether any limit differs now.
 function limit_changes.apply_to_group(q, group, changes)
@@ -169,7 +172,7 @@ function limit_changes.apply_to_group(q, group, changes)
     local field = OF_GROUP[change.field]
     if field and assign(own[field], change.task or '', change.limit) then
       has_changed = true
-      if field == 'concurrency' then permits.begin_backfill(q, false) end
+      if field == 'concurrency' then permits.begin_backfill(q, { blocks = false }) end
     end
   end
   if has_changed then write_override(q, group, own) end

@@ -48,7 +48,7 @@ function limits.expect(q, name)
   config.rules(q, name).parks = true
 end
 
--- Parks an entry. It must not stay on the pending list. `priority`: that of its task, as a digit.
+-- Parks an entry. It must not stay on the pending list. `priority`: the task's own priority, as a digit.
 function limits.park_entry(q, entry, name, group, priority)
   if not group then
     eligible.invalidate(q, name)
@@ -118,7 +118,7 @@ function limits.release(q, task)
   local lane = task.record.permit
   if not lane and task.record.damaged then lane = config.counted_lane(q, task.name, task.options.group) end
   if not lane then return end
-  if lane ~= '' then
+  if lane ~= '' then -- The lane is empty if only the queue has a limit, see limits/permits.lua.
     local name, group = config.parse_lane(lane)
     permits.release(q, task.entry, name, group)
     invalidate_counted(q, name, group)

@@ -1,8 +1,10 @@
 -- manifest.lua: decides when a worker sends its manifest, and whose declarations apply. See manifest.rs in the store contract.
 --
 --   manifest:<hash>   string: when the store last asked for this manifest
---   declarations      hash, by subject: `<time> <stamp> <digest>`, which are when it was last declared, the stamp of the newest
---                     worker that did so, and the digest of the value
+--   declarations      hash, by subject: `<time of its latest declaration> <highest stamp> <digest of its value>`
+--
+-- A *subject* is what workers can disagree about: `definition <task name>` or `schedule <name>`. A worker's *stamp* is the time
+-- of its first declaration. The highest stamp wins, so a new deployment replaces the values of the old one.
 
 local queue = require('queue')
 
@@ -35,7 +37,7 @@ end
 
 -- Returns a function `try_declare(subject, value)`, which records that a worker declares a value. It returns false if a
 -- worker that started later declares another one.
--- `stamp`: that of the worker, or nil in its first declaration.
+-- `stamp` is nil in a worker's first declaration, which always wins.
 function manifest.declarer(q, stamp)
   local key = q.root .. 'declarations'
   local current = read_current(q, key)

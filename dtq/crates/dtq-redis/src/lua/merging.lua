@@ -11,7 +11,8 @@ local ready = require('ready')
 local reports = require('reports')
 local tasks = require('tasks')
 
--- The longest backoff of a task whose arguments have changed since it failed, in ms.
+-- If the arguments of a task have changed since it failed, its backoff is capped. The cap doubles between these bounds, in ms.
+local MIN_CHANGED_BACKOFF = 1000
 local MAX_CHANGED_BACKOFF = 60000
 
 local merging = {}
@@ -50,10 +51,10 @@ end
 local function max_backoff(task, call)
   local may_differ = tasks.has_secrets(call.payload) or not tasks.has_payload(task, call.payload, call.options)
   if not may_differ then return math.huge end
-  return math.min(1000 * 2 ^ (task.attempt - 1), MAX_CHANGED_BACKOFF)
+  return math.min(MIN_CHANGED_BACKOFF * 2 ^ (task.attempt - 1), MAX_CHANGED_BACKOFF)
 end
 
--- Gives a task another time to live, if that ends later. Both arguments are nil for no limit.
+-- Replaces the time to live of a task, unless its current one ends later. `ttl` and `deadline` are nil for no limit.
 local function extend_ttl(task, ttl, deadline)
   if (deadline or math.huge) < (tasks.deadline(task) or math.huge) then return end
   task.options.ttl = ttl
@@ -148,7 +149,7 @@ local function merge_into(q, task, call)
   elseif moves and task.options.suspect then
     make_suspect(q, task)
   elseif moves then
-    backlog.make_ready(q, task, tasks.priority(task))
+    backlog.make_ready(q, task, tasks.ready_stream(task))
   elseif task.status == 'queued' then
     tasks.update_merged(q, task)
     if has_expiry then due.set_expiry(q, task.id, tasks.deadline(task)) end
@@ -160,9 +161,11 @@ local function merge_into(q, task, call)
   return is_continued
 end
 
--- Merges a call into the tasks that wait with its key. Returns the last one, or nil if there are none, and whether it continues
--- from its checkpoint, so that the call needs a successor. The call has a `payload`, `options`, a `priority` and a due `time`,
--- and may have the `delay` until then and a `max_wait`.
+-- Merges a call into the tasks that wait with its key. Returns the newest of them, or nil if there are none. The second
+-- result is true if that task continues from its checkpoint, in which case the caller must also create a successor.
+--
+-- `call` has `payload`, `options`, `priority` and its due `time`. It may have `delay` and `max_wait`, see
+-- operations/enqueue.lua.
 function merging.merge(q, name, call)
   local members = order.members(q, name, call.options)
   local last = find_changeable(q, members[1])

@@ -55,7 +55,7 @@ local function is_step(list)
 end
 
 local function is_texts(list)
-  if type(list) ~= 'table' or not list[1] then return false end
+  if type(list) ~= 'table' or #list == 0 then return false end
   for i = 1, #list do
     if type(list[i]) ~= TEXT then return false end
   end
@@ -126,7 +126,8 @@ function parse.options(text)
   return nil
 end
 
--- A lane is UTF-8. A damaged one would keep its permit forever.
+-- Returns whether a lane looks like UTF-8. With a damaged lane, a task would release the wrong permit and keep its own
+-- forever.
 local function is_lane(value)
   return is_text(value) and not string.find((string.gsub(value, '[\194-\244][\128-\191]+', '')), '[\128-\255]')
 end
@@ -165,15 +166,15 @@ local FINISHED = { succeeded = true, failed = true, dead_lettered = true, cancel
 function parse.finished(text)
   local record, body = decode(text, RECORD)
   if not record or not body or not record.name or not record.ended or (record.result or 0) > #body then return nil end
-  local was_listed = (record.dead or record.discarded) ~= nil
+  local has_dead_letter_fields = (record.dead or record.discarded) ~= nil
   if record.status and not FINISHED[record.status] then return nil end
-  if was_listed ~= (record.status == 'dead_lettered') then return nil end
+  if has_dead_letter_fields ~= (record.status == 'dead_lettered') then return nil end
   return record, body
 end
 
 local SCHEDULE = {
   revision = MILLIS, since = MILLIS, next = MILLIS, last = MILLIS, runs = MILLIS, skipped = MILLIS,
-  declared_until = MILLIS, paused = FLAG, skips_overlaps = FLAG, left = FLAG, last_task = is_id,
+  declared_until = MILLIS, paused = FLAG, skips_overlaps = FLAG, undeclared = FLAG, last_task = is_id,
 }
 
 -- Returns the state of a schedule, and its definition.

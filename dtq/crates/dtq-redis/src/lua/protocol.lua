@@ -2,13 +2,17 @@
 -- have positional arguments, because they run for every task.
 --
 -- KEYS[1] is the root of the keys. ARGV[1] is the request: a JSON object without nulls. The reply is a JSON object, too.
--- Times are in ms. Payloads and other binary data follow the object as *attachments*, and their field has the position.
+-- Times are in ms. Payloads and other binary data follow the object as *attachments*, and a field that is marked "(attached)"
+-- contains the index of its attachment.
 --
 -- Several requests have these objects:
 --
 --   lease   `entry`, `id`, `attempt`, `started` and `worker` of an attempt
 --   audit   `target`, `actor` and `reason` for the audit log
 --   task    `priority`, `name`, `options`, `how` (see operations/enqueue.lua) and `payload` (attached) of a new task
+--
+-- With the `replicas` option, the client sends WAIT after an enqueue, a signal or a relay's call. WAIT covers only what precedes
+-- the last write of its connection. So a call that is repeated on a new connection must write, even if it has nothing to change.
 
 local queue = require('queue')
 

@@ -9,7 +9,7 @@
 --
 --   events     stream, an entry for each call: pairs of a kind of event and task ids. `/2` after an id is the
 --              attempt, if not 1.
---   counters   hash: numbers of finished tasks by status, of retries, of missed schedule runs, and of bytes (see finished.lua)
+--   counters   hash: numbers of finished tasks by status, of retries, and of prunable bytes (see finished.lua)
 --   wake       sorted set with at most one member: the notification for which idle workers wait. It wakes one of them.
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
 --   resume     like `wake`, for the claims of resumptions (see resumptions.lua)
@@ -117,7 +117,8 @@ function queue.extend(list, more)
   return list
 end
 
--- Records the time of a call that may start a wait. `q.clock`: the recorded time, if the call has read it.
+-- Records the time, so that clock_changes.lua notices if the clock is set back. A call that starts a wait, such as a delay or
+-- a lease, must do so. `q.clock`: the recorded time, if the call has read it.
 function queue.record_time(q)
   q.clock = q.clock or tonumber(redis.call('GET', q.root .. 'clock') or 0)
   if q.now < q.clock + CLOCK_INTERVAL then return end
@@ -130,7 +131,7 @@ function queue.name(q)
   return string.match(q.root, '{(.*)}')
 end
 
--- Adds an event for each first attempt in a list of ids. The call takes the list over.
+-- Adds an event for each first attempt in a list of ids. Takes ownership of the list.
 function queue.add_events(q, kind, ids)
   local events = q.events
   if not events then
@@ -193,7 +194,7 @@ function queue.write_times(key, times, option)
   queue.in_parts(removed, function(...) redis.call('ZREM', key, ...) end)
 end
 
--- Acknowledges and deletes entries at the end of the call. The call takes the list of ids over.
+-- Acknowledges and deletes entries at the end of the call. Takes ownership of `ids`.
 function queue.acknowledge(q, stream, ids)
   q.ended = q.ended or {}
   q.ended[stream] = queue.extend(q.ended[stream], ids)
@@ -257,7 +258,7 @@ function queue.flush(q)
   q.counters = false
   q.deferred = false
   q.ended = false
-  q.others = nil
+  q.other_queues = nil
 end
 
 return queue

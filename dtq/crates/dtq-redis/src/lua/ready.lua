@@ -12,12 +12,15 @@
 --   large_ids    sorted set: the same entries in the order of their streams, so that a claim need not read past them
 --
 -- An entry is named after its stream and its id in it, such as `5-1796025140123-7`. The *head* of a task is its name, and if it
--- has options (see tasks.lua), a space and their JSON. The fields of an entry show how much a claim must read:
+-- has options (see tasks.lua), a space and their JSON. An entry has one of three forms, which tell a claim how much work it
+-- needs:
 --
---   <head> <payload>                         nothing else
---   <head> <payload> id <id> attempt <n>     whether its record has changed, as in a later entry. In a first entry, whose task
---                                            can be merged with a call, the id is empty.
---   <name> <payload> options <JSON>          its options too, because it may have expired
+--   <head> <payload>                         The claim starts the task without reading anything else.
+--   <head> <payload> id <id> attempt <n>     The claim checks whether the record has changed. This form is for a task's later
+--                                            entries, and with an empty id for the first entry of a task that merges calls.
+--   <name> <payload> options <JSON>          The claim decodes the options, because the task has a time to live.
+--
+-- Throughout the library, `priority` often means the number of any of these streams, as text.
 
 local due = require('due')
 local queue = require('queue')
@@ -111,7 +114,7 @@ function ready.refresh(q)
     if redis.call('EXISTS', stream, parked) > 0 then found[#found + 1] = priority end
   end
   local priorities = table.concat(found, ' ')
-  if found[1] then redis.call('SET', q.root .. 'priorities', priorities) end
+  if #found > 0 then redis.call('SET', q.root .. 'priorities', priorities) end
   return priorities
 end
 
@@ -220,7 +223,7 @@ end
 
 -- Adds up the large payloads of a list of sortable texts. Returns the position at which the sum reaches `bytes`, or nil.
 function ready.position_reaching(q, texts, bytes)
-  if not texts[1] then return nil end
+  if #texts == 0 then return nil end
   local entries = {}
   for i, text in ipairs(texts) do entries[i] = table.concat({ ready.parse_sortable(text) }, '-') end
   local sizes = redis.call('ZMSCORE', q.root .. 'sizes', unpack(entries))
@@ -238,7 +241,7 @@ function ready.add(q, priority, name, payload, ...)
   return entry
 end
 
--- The same for a task that the caller parks. Also returns the id of the task, if this is its first entry.
+-- Like `ready.add`, for a task that the caller parks. Also returns the id of the task, if this is its first entry.
 function ready.add_parked(q, priority, name, payload, ...)
   local parked = ready.PARKED[priority]
   local id = append(q, parked, reserve_id(q, priority), name, payload, ...)
@@ -349,7 +352,7 @@ function ready.peek(q, priority, count, bytes)
   local last = '+'
   if bytes then
     local from = ready.sortable(priority .. '-' .. after, BY_STREAM)
-    local to = BY_STREAM[priority] .. '9'
+    local to = BY_STREAM[priority] .. '9' -- Sorts after all entries of this stream.
     local large = redis.call('ZRANGEBYLEX', q.root .. 'large_ids', '(' .. from, '(' .. to, 'LIMIT', '0', queue.integer(count))
     local position = ready.position_reaching(q, large, bytes)
     if position then last = select(2, ready.parse_sortable(large[position])) end

@@ -1,4 +1,4 @@
--- registry.lua: the live workers and relays. The keys belong to no queue. A *kind* is `workers` or `relays`.
+-- registry.lua: the fleet, which is the live workers and relays. The keys belong to no queue. A *kind* is `workers` or `relays`.
 --
 --   <kind>         hash, by id: `<started> <ms for which a heartbeat counts> <description>`
 --   alive:<kind>   sorted set: the ids, by the time at which their heartbeat expires
@@ -28,7 +28,7 @@ function registry.renew(q, member)
   if before then return false end
 
   local expired = redis.call('ZRANGEBYSCORE', alive, '-inf', q.now, 'LIMIT', 0, queue.BATCH)
-  if expired[1] then registry.remove(q, member.kind, unpack(expired)) end
+  if #expired > 0 then registry.remove(q, member.kind, unpack(expired)) end
   return true
 end
 

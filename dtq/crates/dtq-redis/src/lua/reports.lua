@@ -36,7 +36,7 @@ function reports.write(q, task, report, checkpoint)
     flags.set(task, flags.CHECKPOINT)
     redis.call('HSET', key, 'checkpoint', checkpoint)
   end
-  if report.lines[1] then
+  if #report.lines > 0 then
     flags.set(task, flags.LOG)
     add_lines(q, report.lease, report.first_line, report.lines)
   end

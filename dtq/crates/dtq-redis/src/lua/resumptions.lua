@@ -30,7 +30,7 @@ local function promote(q, latest)
       if bytes >= ready.BYTES then break end
     end
   end
-  return ids[1] ~= nil
+  return #ids > 0
 end
 
 -- Promotes and starts workflows, and completes the reply. `read_state()` updates `claim` after tasks became ready.

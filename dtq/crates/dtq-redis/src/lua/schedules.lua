@@ -4,11 +4,13 @@
 --                 revision    changes with the definition, and with each pause
 --                 origin      `code` (declared by workers) or `client`
 --                 paused      whether it is paused
---                 since       when the definition, or the latest pause, took effect
+--                 since       when it was last defined or resumed
 --                 next, last  times of the next run (absent: to be computed) and of the latest one
 --                 last_task   id of the latest task
 --                 runs, skipped, skips_overlaps
---               only for `code`: declared_until, left (set if no worker declares it any more)
+--               only for `code`:
+--                 declared_until   when its latest declaration expires
+--                 undeclared       true once a claim has found that declaration expired
 --
 -- The set `due` contains the time at which a worker checks a schedule: its next run, or the end of its retention.
 
@@ -49,7 +51,7 @@ function schedules.yields_to_later_runs(task)
   return task.options.schedule and not task.options.requeued and not tasks.is_started_workflow(task)
 end
 
--- Returns the id of the latest run of a task's schedule, if that supersedes the task's retries.
+-- Returns the id of the later run that supersedes a task's retries, or nil.
 function schedules.later_run(q, task)
   if not schedules.yields_to_later_runs(task) then return nil end
   local schedule = schedules.read(q, task.options.schedule)
@@ -101,15 +103,15 @@ end
 function schedules.claim(q, name, found)
   local schedule, text = schedules.read(q, name)
   if not text then return end
-  if schedule and schedule.paused and not schedule.left then return end
+  if schedule and schedule.paused and not schedule.undeclared then return end
   if not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
     found[#found + 1] = name
     found[#found + 1] = schedule and text or ''
     -- Hidden from other workers in the meantime.
     due.set(q, due.schedule(name), q.now + schedules.VISIBILITY_TIMEOUT)
-  elseif not schedule.left then
+  elseif not schedule.undeclared then
     -- No worker declares the schedule any more. It is deleted at its next check, unless a worker declares it before then.
-    schedule.left = true
+    schedule.undeclared = true
     schedules.write(q, name, schedule)
     due.set(q, due.schedule(name), q.now + schedules.UNDECLARED_RETENTION)
   else

@@ -44,7 +44,7 @@ local function oldest_parked(q, allowed, priority, count)
   local bound = parked.end_of(priority)
   for name, allowance in pairs(allowed) do
     local lane = { name = name, lane = name, growth = 0 }
-    local is_first = not members[1]
+    local is_first = #members == 0
     for _, member in ipairs(parked.peek(q, name, bound, math.min(count, allowance))) do
       members[#members + 1] = member
       lane_of[member] = lane
@@ -119,15 +119,15 @@ local function start_grouped(q, claim, priority)
     local round = round_robin.begin_round(q, allowed, priority, delivery.capacity(claim), claim.worker)
     delivery.start_members(q, claim, interleave(round))
     for _, turn in ipairs(round) do
-      if not turn.members[1] then claim.skips = claim.skips - 1 end
+      if #turn.members == 0 then claim.skips_left = claim.skips_left - 1 end
     end
-    round_robin.end_round(q, round, claim.worker, claim.skips <= 0)
-  until not round[1]
+    round_robin.end_round(q, round, claim.worker, claim.skips_left <= 0)
+  until #round == 0
 end
 
 -- Shares the slots of a priority between two sides: the tasks with a group, and those without. The first side gets half of the
 -- slots, then the second side gets the rest, and then the first side gets any that remain. The sides alternate in going first.
--- Returns false if the first side has more tasks to skip.
+-- Returns false if the first side has used up `claim.skips_left`, and so may still have tasks that could start.
 local function take_turns(q, claim, priority)
   local first = start_grouped
   local second = start_ungrouped
@@ -143,10 +143,10 @@ local function take_turns(q, claim, priority)
   claim.slots = slots - reserved
   first(q, claim, priority)
   local has_used_half = claim.slots == 0
-  local is_finished = claim.skips > 0
+  local is_finished = claim.skips_left > 0
   -- Many tasks to park or to drop on one side must not delay the other.
   claim.slots = claim.slots + reserved
-  claim.skips = queue.BATCH
+  claim.skips_left = queue.BATCH
   if claim.slots < slots then
     claim.ungrouped_turns = next_turns
     if next_turns == '' then

@@ -18,7 +18,7 @@ function signals.send(q, task, entry, at)
 
   workflows.mark(q, task, flags.WORKFLOW_KEYS)
   redis.call('HINCRBY', counters, 'signals', 1)
-  workflows.append(q, task.id, entry, true, at)
+  workflows.append_and_wake(q, task.id, entry, at)
   if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end
   return 'stored'
 end

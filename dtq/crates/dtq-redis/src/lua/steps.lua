@@ -149,7 +149,7 @@ end
 
 -- Cancels a task on behalf of a step. The task is revived if another caller needs it before it ends, see attempt.lua.
 local function drop(q, task, step, reason, force)
-  -- A workflow that has committed is never revived. It keeps the request for its next round.
+  -- A workflow that has committed is never revived. The request stays, and applies if the workflow continues as new.
   if not task.record.cancel and not workflows.has_committed(q, task) then task.record.dropped = step end
   cancellation.apply(q, task, reason, force)
 end
@@ -180,7 +180,7 @@ function steps.cancel_orphan(q, step, id)
   if not task or not workflows.performs(task, step) or workflows.is_needed_by_others(q, task, step) then return end
   local has_started = task.status == 'running' or tasks.is_started_workflow(task)
   if has_started and (task.options.idempotency_key or task.options.unique_key) then return end
-  drop(q, task, step, 'its workflow lost the step in a failover', false)
+  drop(q, task, step, 'its workflow lost the step in a failover')
 end
 
 -- Cancels an unfinished step of a workflow in the queue `q`.

@@ -99,7 +99,7 @@ function successes.settle(q, run, fall_back)
   local stream = q.root .. 'p' .. run.priority
   local opening = '{"ended":' .. q.now_text .. ','
   remove_exceptions(q, run, stream, opening, fall_back)
-  if not run.ids[1] then return end
+  if #run.ids == 0 then return end
 
   local fields, size = complete_records(run, opening)
   if run.retention > 0 and not run.has_keys then finished.add_simple(q, run.ids, run.retention, size) end

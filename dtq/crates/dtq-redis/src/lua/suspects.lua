@@ -53,9 +53,9 @@ function suspects.take(q, claim, may_start)
   if not ready.group(stream(q)) then redis.call('XGROUP', 'CREATE', stream(q), ready.GROUP, '0') end
   local cursor = q.root .. 'suspects_from'
   local from = redis.call('GETDEL', cursor) or '-'
-  local left = queue.BATCH
+  local budget = queue.BATCH
   local bytes = ready.BYTES
-  while left > 0 and bytes > 0 do
+  while budget > 0 and bytes > 0 do
     local found = redis.call('XRANGE', stream(q), from, '+', 'COUNT', 1)[1]
     if not found then return nil end
     local id, fields = unpack(found)
@@ -66,7 +66,7 @@ function suspects.take(q, claim, may_start)
         redis.call('XCLAIM', stream(q), ready.GROUP, claim.consumer, '0', id, 'FORCE', 'JUSTID')
         return task, fields
       end
-      left = left - 1
+      budget = budget - 1
       bytes = bytes - #task.payload
     end
     from = '(' .. id

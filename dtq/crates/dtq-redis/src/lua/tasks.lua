@@ -21,7 +21,7 @@
 --                   damaged        the record replaces one that could not be parsed
 --   done:<time>   hash: a record for each task that was enqueued in this tenth of a second and is finished. It
 --                 expires with the last of them. After the payload follows the result: the last `result` bytes.
---   done:<id>     string: the same for a task with another retention than an hour
+--   done:<id>     string: the record of a finished task whose retention is not the default hour
 --                   name, options, ended
 --                   status            unless it is `succeeded`
 --                   started, worker   of the attempt that succeeded
@@ -75,7 +75,7 @@ local PAYLOAD_PREVIEW = 160
 
 local MAX_COUNT = 2 ^ 32 - 1
 
--- The options that a merged call replaces, and all that it can change without giving the task a new entry.
+-- REPLACED: the options that a merged call overwrites. MERGED: all options that it can change without a new entry.
 tasks.REPLACED = { 'meta', 'timeout', 'max_crashes', 'dead_letter', 'on_failure' }
 local MERGED = queue.extend({ 'ttl', 'ttl_from', 'retention', 'max_attempts', 'checkpoint' }, tasks.REPLACED)
 
@@ -95,7 +95,7 @@ function tasks.own_priority(task)
 end
 
 -- Returns the stream in which a task becomes ready.
-function tasks.priority(task)
+function tasks.ready_stream(task)
   if not tasks.is_started_workflow(task) then return tasks.own_priority(task) end
   return task.record.cancel and ready.CANCELLED or ready.RESUMED
 end
@@ -566,7 +566,7 @@ function tasks.delete_records(q, ids)
   redis.call('HDEL', q.root .. 'tasks', unpack(ids))
 end
 
--- Stores the encoded records of tasks that finish. `fields`: pairs of id and record. The call takes that list over.
+-- Stores the encoded records of tasks that finish. `fields`: pairs of id and record. Takes ownership of that list.
 -- `retention`: in ms, more than 0. `is_sorted`: the ids are in order.
 function tasks.store_finished(q, fields, retention, is_sorted)
   if retention ~= tasks.RETENTION then
@@ -580,7 +580,7 @@ function tasks.store_finished(q, fields, retention, is_sorted)
   q.finished_retention = retention
   -- If the first and the last of the sorted ids have the same key, all of them do.
   local key = is_sorted and finished_key(q, fields[1])
-  if key and (not fields[3] or key == finished_key(q, fields[#fields - 1])) then
+  if key and (#fields == 2 or key == finished_key(q, fields[#fields - 1])) then
     by_key[key] = queue.extend(by_key[key], fields)
     return
   end
@@ -615,7 +615,7 @@ function tasks.write_finished(q, task, status, result)
     record.dead = status == 'dead_lettered' and add_dead_letter(q, task) or nil
   end
   local text = cjson.encode(record) .. '\n' .. task.payload .. (result or '')
-  tasks.store_finished(q, { task.id, text }, retention, true)
+  tasks.store_finished(q, { task.id, text }, retention, true) -- One id is always sorted.
   return retention, #text
 end
 

@@ -6,7 +6,7 @@
 --   applied:<peer>  list: digests of the last MAX_DIGESTS transfers of a peer that this queue has applied
 --   failed:<peer>   list: id and text of the transfers of a peer that raised an error, and are repeated
 --   passed          hash, by peer: id of the last transfer that was sent to it
---   trims           hash, by peer: a time, and the last transfer that the peer had applied RETENTION ms before it
+--   trims           hash, by peer: when the outbox is trimmed next, and the last transfer to delete then
 --
 -- Transfers are applied once and in order. If a failover loses their effect, it also resets `peers`, so that they are
 -- sent again. That is why a transfer stays in the outbox for RETENTION ms after it was applied.
@@ -21,8 +21,8 @@
 --   enqueue, priority, name, options, how        the arguments
 --   enqueued, step, link, whether it has a key
 --   ended, step, task id                         the entry for the history
---   refused, step                                the same for a detached task
---   cancel, step, task id, the arguments of `steps.cancel_task`
+--   refused, step                                the entry for a detached task that was not enqueued
+--   cancel, step, task id, the `cancel` argument of `steps.cancel_task`
 --   cancel_orphan, step, task id
 --
 -- If the step ends at once, there is no `enqueued`, and `ended` has the id of the first transfer in place of a task id.
@@ -77,7 +77,7 @@ function transfers.cancel_orphans(q, task)
   if not flags.has(task, flags.WORKFLOW_KEYS) then return end
   local orphans = orphans_of(q, task)
   for _, orphan in ipairs(orphans) do cancel_orphan(q, orphan[1], orphan[2], orphan[3]) end
-  if orphans[1] then redis.call('HDEL', q.root .. 'flow:' .. task.id, 'orphans') end
+  if #orphans > 0 then redis.call('HDEL', q.root .. 'flow:' .. task.id, 'orphans') end
 end
 
 -- Deletes the transfers that a peer applied long enough ago.

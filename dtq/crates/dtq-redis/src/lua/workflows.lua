@@ -11,7 +11,7 @@
 --                     open:<number>            for a step with many tasks: how many are unfinished
 --                     orphans                  see transfers.lua
 --                     unreadable               1 if the workflow has signals that a worker could not read
---                     cancelled, forced        set if its cancellation was requested, and if that was by force
+--                     cancelled, forced        set if its cancellation was requested, or forced
 --                     committed                see `Milestone`
 --   unreadable      sorted set: the unfinished workflows that have unreadable signals
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
@@ -19,9 +19,9 @@
 --   kept_steps      sorted set: the finished steps that a requeue of their workflow may need, by the time of their next check.
 --                   See `KeptStep` in workflows.rs.
 --
--- A link is a JSON object with the `queue` and the `id` of the task, and `shared` if the step only waits for it. That of a
--- pivot has `pivot`. On a cluster it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the
--- arguments of its cancellation.
+-- A link is a JSON object with the `queue` and the `id` of the task, and `shared` if the step only waits for it. It has
+-- `pivot` if the step is a saga's pivot. On a cluster it may also have `transfer`, the id of the transfer that enqueues the
+-- task, and `cancel`, the arguments of its cancellation.
 --
 -- A *step* is the list `{ workflow's queue, workflow's id, number, position }`. It has a position only if the step has many
 -- tasks. The task that a step creates stores this list in its `step` option. The flags of a task say which of the keys above
@@ -75,11 +75,17 @@ function workflows.resume(q, task)
   due.set_timer(q, task, q.now)
 end
 
--- Adds an entry to a history. `resumes`: it is a reason to resume the workflow. `at`: its time, if not now.
-function workflows.append(q, id, entry, resumes, at)
+-- Adds an entry to a history, without resuming the workflow.
+function workflows.append(q, id, entry)
+  local _, history = workflows.keys(q, id)
+  redis.call('RPUSH', history, q.now .. ' ' .. entry)
+end
+
+-- Adds an entry to a history, and resumes the workflow if it is suspended. If it is running, `suspend` in attempt.lua notices
+-- the changed `wakes`. `at`: the time of the entry, if not now.
+function workflows.append_and_wake(q, id, entry, at)
   local counters, history = workflows.keys(q, id)
   redis.call('RPUSH', history, (at or q.now) .. ' ' .. entry)
-  if not resumes then return end
 
   redis.call('HINCRBY', counters, 'wakes', 1)
   local task = { id = id, record = {} }
@@ -91,12 +97,12 @@ function workflows.append(q, id, entry, resumes, at)
   end
 end
 
--- Records that a started workflow runs again.
-function workflows.requeue(q, id, restart, skip_failed)
+-- Records that a started workflow runs again. `requeue` has the fields of `HistoryEntry::Requeue`.
+function workflows.requeue(q, id, requeue)
   local counters = workflows.keys(q, id)
-  workflows.append(q, id, cjson.encode({ requeue = { restart = restart, skip_failed = skip_failed or nil } }), false)
+  workflows.append(q, id, cjson.encode({ requeue = requeue }))
   redis.call('HDEL', counters, 'cancelled', 'forced')
-  if restart then redis.call('HDEL', counters, 'committed') end
+  if requeue.restart then redis.call('HDEL', counters, 'committed') end
 end
 
 -- Returns whether a task is a workflow that has committed.
@@ -143,14 +149,14 @@ function workflows.queue(q, name)
   local root = string.gsub(q.root, '{.*}', '{' .. name .. '}')
   local first = q.opened_by or q
   if root == first.root then return first end
-  first.others = first.others or {}
-  if not first.others[root] then
+  first.other_queues = first.other_queues or {}
+  if not first.other_queues[root] then
     local other = queue.open(root, q.max_events)
-    first.others[root] = other
+    first.other_queues[root] = other
     other.opened_by = first
     queue.defer(first, function() queue.close(other) end)
   end
-  return first.others[root]
+  return first.other_queues[root]
 end
 
 -- Returns the key and the field of a link.
@@ -233,7 +239,8 @@ function workflows.end_step(q, step, entry)
   local is_last = not open or redis.call('HGET', counters, open) == '1'
 
   -- The entry is added first, so that a transfer which fails here can be repeated.
-  workflows.append(q, step[2], entry, is_last)
+  local append = is_last and workflows.append_and_wake or workflows.append
+  append(q, step[2], entry)
   if open and is_last then
     redis.call('HDEL', counters, open)
   elseif open then

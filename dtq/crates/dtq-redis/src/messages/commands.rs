@@ -1,7 +1,7 @@
 //! The commands that settle a message, in the order that the contract requires.
 //!
 //! A retry or a dead letter is written before the original is removed, so that a failure in between loses no message. A
-//! [`Fence`] keeps a consumer from outcome a message that another one has claimed in the meantime.
+//! [`Fence`] keeps a consumer from settling a message that another one has claimed in the meantime.
 
 use std::time::Duration;
 
@@ -131,7 +131,8 @@ pub(super) async fn run(
     }
     // A script cannot run these commands, so the fence is checked first. If another consumer claims the message in
     // between, it is processed twice.
-    match fenced(connections, fence, &[]).await? {
+    let no_commands = &[];
+    match fenced(connections, fence, no_commands).await? {
         AckOutcome::Lost => Ok(AckOutcome::Lost),
         AckOutcome::Done => run_in_order(connections, commands, applied).await,
     }

@@ -151,7 +151,7 @@ impl ListConsumer {
         }
 
         let mut wait = redis::cmd("BLMOVE");
-        wait.arg(self.shared.def.source).arg(processing).arg("RIGHT").arg("LEFT").arg(block.as_secs_f64().max(0.001));
+        wait.arg(self.shared.def.source).arg(processing).arg("RIGHT").arg("LEFT").arg(timeout_seconds(block));
         let moved = self.shared.reader.lock().await.run(&self.connections, READ, &wait, block).await?;
         if reply::bytes(moved).is_none() {
             return Ok(Vec::new());
@@ -165,7 +165,7 @@ impl ListConsumer {
         let key = self.shared.def.source;
         let mut reader = self.shared.reader.lock().await;
         let mut wait = redis::cmd("BRPOP");
-        wait.arg(key).arg(block.as_secs_f64().max(0.001));
+        wait.arg(key).arg(timeout_seconds(block));
         let first = reply::list_or_nil(reader.run(&self.connections, READ, &wait, block).await?).unwrap_or_default();
         // BRPOP replies with the key and the value.
         let Some(first) = first.into_iter().nth(1).and_then(reply::bytes) else { return Ok(Vec::new()) };
@@ -194,7 +194,8 @@ impl ListConsumer {
         let answer = reply::list(self.connections.eval(CLEAN_UP, script, &call).await?).unwrap_or_default();
         report.removed_consumers += super::count(answer.first());
         let mut answer = answer.into_iter().skip(1);
-        let (Some(timed_out), Some(left)) = (answer.next().and_then(reply::text), answer.next().map(values)) else {
+        let (Some(timed_out), Some(abandoned)) = (answer.next().and_then(reply::text), answer.next().map(values))
+        else {
             return Ok(false);
         };
 
@@ -202,7 +203,7 @@ impl ListConsumer {
         let script = &SCRIPTS.recover;
         let mut call = script.call_on(&[def.source, &(processing + &timed_out), consumers, &(deliveries + &timed_out)]);
         call.arg(&timed_out).arg(millis(idle));
-        for value in left.iter().rev() {
+        for value in abandoned.iter().rev() {
             let message = self.message(value.clone());
             let copy = message_format::value(&message, &message_format::recovered(def, &message));
             call.arg(value.as_ref()).arg(copy.as_ref());
@@ -273,6 +274,7 @@ impl Consumer for ListConsumer {
 
     async fn renew(&self) -> Result<Vec<String>> {
         if let Some(processing) = &self.shared.processing {
+            // Taking zero values only renews the heartbeat. No message is reported as lost, because values have no ids.
             self.take("renew messages", processing, 0).await?;
         }
         Ok(Vec::new())
@@ -311,6 +313,11 @@ impl Consumer for ListConsumer {
             shared: self.shared.clone(),
         })
     }
+}
+
+/// Returns the timeout argument of a blocking command. It is at least 1 ms, because zero would block without a limit.
+fn timeout_seconds(block: Duration) -> f64 {
+    block.as_secs_f64().max(0.001)
 }
 
 fn values(answer: Value) -> Vec<Bytes> {

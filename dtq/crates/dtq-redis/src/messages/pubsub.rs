@@ -93,7 +93,10 @@ impl ChannelConsumer {
         publish.arg(channel).arg(value);
         let receivers = reply::int(&self.connections.run("publish", &publish).await?).unwrap_or(0);
         if receivers == 0 {
-            tracing::warn!(channel, "message lost: its retry was published to a channel without subscribers");
+            tracing::warn!(
+                channel,
+                "message lost: its retry or dead letter was published to a channel without subscribers"
+            );
         }
         Ok(())
     }

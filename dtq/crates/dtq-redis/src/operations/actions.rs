@@ -58,7 +58,7 @@ fn for_action(store: &RedisStore, request: &ActionRequest) -> Request {
             let mut requeue = start(&LIBRARY.requeue);
             let fields = json!({
                 "statuses": Vec::from_iter(Status::ALL.into_iter().filter(applies_to)),
-                "may_be_discarded": *from != RequeueFrom::DeadLetters,
+                "includes_discarded": *from != RequeueFrom::DeadLetters,
                 "payload": payload.clone().map(|payload| requeue.attach(payload)),
                 "payload_hash": payload.as_deref().map(task_format::payload_hash),
                 "mode": mode,

@@ -16,7 +16,7 @@ use crate::connection::router::poll;
 use crate::{RedisStore, reply, task_format};
 
 const OPERATION: &str = "cancellations";
-/// The number of entries in each stream, see `lua/operations/cancel.lua`.
+/// The maximum length of each stream, as in `lua/cancellation.lua`.
 const MAX_REQUESTS: usize = 1024;
 
 pub(super) async fn cancellations(store: &RedisStore, query: &CancellationQuery) -> Result<Cancellations> {

@@ -65,7 +65,7 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
         bytes: task.payload.len(),
     }));
     for call in &calls {
-        list_queue_once(store, call.queue).await?;
+        index_queue_once(store, call.queue).await?;
     }
 
     let mut replies: Vec<Option<EnqueueOutcome>> = tasks.iter().map(|_| None).collect();
@@ -96,16 +96,17 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
     all.ok_or_else(|| store.router.corrupt(OPERATION, "a reply is missing"))
 }
 
-/// Adds a queue to the set of queues, unless this store has done so.
-pub(super) async fn list_queue_once(store: &RedisStore, queue: &QueueName) -> Result<()> {
-    if lock(&store.listed).contains(queue) {
+/// Calls [`index_queue`], unless this handle has already done so.
+pub(super) async fn index_queue_once(store: &RedisStore, queue: &QueueName) -> Result<()> {
+    if lock(&store.indexed_queues).contains(queue) {
         return Ok(());
     }
-    repeat_once(|| list_queue(store, queue)).await
+    repeat_once(|| index_queue(store, queue)).await
 }
 
-/// Adds the queue to the set of queues before its first task, so that every queue with tasks is listed.
-pub(super) async fn list_queue(store: &RedisStore, queue: &QueueName) -> Result<()> {
+/// Adds a queue to the index that `AdminStore::queues` reads. Callers do so before they write to the queue. It is a
+/// separate command, because on a cluster the index may be on another node.
+pub(super) async fn index_queue(store: &RedisStore, queue: &QueueName) -> Result<()> {
     let mut command = redis::cmd("SADD");
     command.arg(store.keys.queues()).arg(queue.as_str());
     match store.router.run(OPERATION, &command).await {
@@ -113,17 +114,17 @@ pub(super) async fn list_queue(store: &RedisStore, queue: &QueueName) -> Result<
         // Workflows must still start their steps on a full server, and its queues must still be paused and limited.
         Err(error) if is_out_of_memory(&error) => {
             store
-                .fleet_request(&LIBRARY.list_queue)
+                .fleet_request(&LIBRARY.index_queue)
                 .named(OPERATION)
                 .with(json!({ "name": queue }))
                 .send(&store.router)
                 .await?;
         }
-        // The set may be on another node, whose outage must not stop a queue that was listed before.
+        // An outage of the index's node must not stop a queue that was indexed before.
         Err(error) if store.router.is_cluster() && error.is_transient() && has_had_tasks(store, queue).await? => {}
         Err(error) => return Err(error),
     }
-    lock(&store.listed).insert(queue.clone());
+    lock(&store.indexed_queues).insert(queue.clone());
     Ok(())
 }
 
@@ -147,8 +148,8 @@ async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<
     let text = reply::text(answer).ok_or_else(unexpected)?;
     let mut lines = text.lines();
     if lines.next() == Some("new") {
-        // This is the queue's first task, or the server's data was deleted.
-        list_queue(store, call.queue).await.map_err(partially_applied)?;
+        // This is the queue's first task, or the server has lost its data, including the index.
+        index_queue(store, call.queue).await.map_err(partially_applied)?;
     }
     let replies: Option<Vec<_>> = lines.map(|line| read(call.queue, line)).collect();
     Ok(call.items.iter().copied().zip(replies.ok_or_else(unexpected)?).collect())

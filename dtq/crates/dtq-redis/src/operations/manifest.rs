@@ -13,8 +13,8 @@ use crate::protocol::Request;
 use crate::task_format;
 use crate::{RedisStore, reply};
 
-/// Returns the request that declares or withdraws a part.
-fn request(store: &RedisStore, Declaration { manifest, part, stamp }: &Declaration) -> Request {
+/// Returns the request that declares or withdraws a part of a manifest, see `lua/operations/declare.lua`.
+fn request(store: &RedisStore, Declaration { manifest: hash, part, stamp }: &Declaration) -> Request {
     let request = match part {
         ManifestPart::Definitions(definitions) => {
             let definitions = definitions.iter().map(|(task, json)| json!({ "task": task, "json": json }));
@@ -22,7 +22,7 @@ fn request(store: &RedisStore, Declaration { manifest, part, stamp }: &Declarati
         }
         ManifestPart::Queue(manifest) => for_queue(store, manifest),
     };
-    request.with(json!({ "manifest": manifest, "stamp": stamp.map(task_format::instant) }))
+    request.with(json!({ "manifest": hash, "stamp": stamp.map(task_format::instant) }))
 }
 
 pub(super) async fn withdraw(store: &RedisStore, declaration: &Declaration) -> Result<()> {
@@ -32,12 +32,14 @@ pub(super) async fn withdraw(store: &RedisStore, declaration: &Declaration) -> R
 pub(super) async fn declare(store: &RedisStore, declaration: &Declaration) -> Result<DeclareReply> {
     let reply = request(store, declaration).send(&store.router).await?;
     if let ManifestPart::Queue(QueueManifest { queue, schedules, .. }) = &declaration.part {
-        if reply.fields().texts("outcomes").any(|outcome| outcome == "new") {
-            // The server's data may have been deleted.
-            lock(&store.listed).remove(queue);
+        // A queue with schedules must be in the index of all queues. If the server lacked a schedule, it may have lost
+        // all its data, including that index. So this handle forgets that it has indexed the queue, and does it again.
+        let has_created_schedule = reply.fields().texts("outcomes").any(|outcome| outcome == "created");
+        if has_created_schedule {
+            lock(&store.indexed_queues).remove(queue);
         }
         if !schedules.is_empty()
-            && let Err(error) = enqueue::list_queue_once(store, queue).await
+            && let Err(error) = enqueue::index_queue_once(store, queue).await
         {
             tracing::debug!(%queue, %error, "queue could not be listed; the next declaration tries again");
         }
@@ -55,7 +57,7 @@ fn for_queue(store: &RedisStore, manifest: &QueueManifest) -> Request {
     let tasks =
         manifest.limits.iter().map(|(task, DeclaredLimits { concurrency, rate, groups, batch_size, counted_as })| {
             json!({
-                "task": task, "declared": concurrency, "declared_rate": rate.map(Rate::parts),
+                "task": task, "declared_concurrency": concurrency, "declared_rate": rate.map(Rate::parts),
                 "groups": groups.map(GroupLimits::parts), "batch_size": batch_size, "counted_as": counted_as,
             })
         });
@@ -69,7 +71,7 @@ fn for_queue(store: &RedisStore, manifest: &QueueManifest) -> Request {
 
 fn outcome(word: &str) -> Option<DeclareOutcome> {
     match word {
-        "current" | "new" => Some(DeclareOutcome::Stored),
+        "created" | "stored" => Some(DeclareOutcome::Stored),
         "outdated" => Some(DeclareOutcome::Outdated),
         "taken" => Some(DeclareOutcome::Taken),
         "full" => Some(DeclareOutcome::Full),

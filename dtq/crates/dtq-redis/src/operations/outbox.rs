@@ -37,7 +37,7 @@ async fn send(store: &RedisStore, rows: &[OutboxRow], call: &Call<'_>, refused: 
     // Only a task creates its queue.
     let has_tasks = rows.clone().any(|row| matches!(row.action, RowAction::Enqueue(_)));
     if has_tasks {
-        enqueue::list_queue_once(store, call.queue).await?;
+        enqueue::index_queue_once(store, call.queue).await?;
     }
 
     let mut request = store.request(&LIBRARY.relay, call.queue);
@@ -46,8 +46,8 @@ async fn send(store: &RedisStore, rows: &[OutboxRow], call: &Call<'_>, refused: 
 
     let reply = request.send(&store.replicated).await?;
     if reply.fields().flag("is_new_queue") && has_tasks {
-        // The server's data may have been deleted.
-        enqueue::list_queue(store, call.queue).await.map_err(enqueue::partially_applied)?;
+        // The server may have lost its data, including the index, since this handle indexed the queue.
+        enqueue::index_queue(store, call.queue).await.map_err(enqueue::partially_applied)?;
     }
     reply.read("the outcomes", |reply| reply.objects("rows").map(|row| outcome(call.queue, row)).collect())
 }

@@ -16,7 +16,7 @@ use crate::options::DEFAULT_PREFIX;
 use crate::{RedisStore, reply};
 
 const OPERATION: &str = "probe";
-/// The oldest supported version. The scripts need exclusive ranges, XPENDING IDLE and XADD MINID.
+/// The oldest supported version. The scripts need exclusive ranges, XPENDING IDLE and XTRIM MINID.
 const MIN_VERSION: (u32, u32) = (6, 2);
 
 pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
@@ -187,7 +187,7 @@ fn check_settings(url: &Url, server: &Connections, info: &str) -> Result<Vec<Sto
     Ok([eviction, durability(field("aof_enabled") == "1"), replication(url, info)].into_iter().flatten().collect())
 }
 
-/// Rejects a server that needs another URL than that of a single server.
+/// Rejects a sentinel or a cluster node, which need their own forms of URL.
 fn check_single(info: &str) -> Result<(), &'static str> {
     if !field(info, "sentinel_masters").is_empty() {
         Err("it is a sentinel; write redis+sentinel://host,host/NAME in the URL")
@@ -244,7 +244,7 @@ fn is_too_old(version: &str) -> bool {
     matches!((numbers.next(), numbers.next()), (Some(major), Some(minor)) if (major, minor) < MIN_VERSION)
 }
 
-fn eviction(server: &Connections, policy: &str, limited: bool) -> Result<Option<StoreWarning>> {
+fn eviction(server: &Connections, policy: &str, has_maxmemory: bool) -> Result<Option<StoreWarning>> {
     // The volatile-* policies only evict keys with an expiry time, and unfinished tasks and their receipts have none.
     if !policy.starts_with("allkeys-") {
         return Ok(None);
@@ -254,7 +254,7 @@ fn eviction(server: &Connections, policy: &str, limited: bool) -> Result<Option<
     if server.options().allow_eviction {
         return Ok(Some(StoreWarning::new(danger, remedy)));
     }
-    let when = if limited { "" } else { " (maxmemory is not set now, but could be set later)" };
+    let when = if has_maxmemory { "" } else { " (maxmemory is not set now, but could be set later)" };
     Err(server.unusable(format!("{danger}; {remedy}, or accept the loss with RedisOptions::allow_eviction{when}")))
 }
 

@@ -7,7 +7,7 @@ use dtq_core::types::{
 };
 use serde_json::{Value, json};
 
-use super::enqueue::list_queue;
+use super::enqueue::index_queue;
 use crate::RedisStore;
 use crate::library::LIBRARY;
 use crate::protocol::{Fields, audit};
@@ -17,7 +17,7 @@ const UNLIMITED: i64 = -1;
 
 pub(super) async fn change(store: &RedisStore, request: &QueueRequest) -> Result<bool> {
     let QueueRequest { queue, group, change, actor } = request;
-    list_queue(store, queue).await?;
+    index_queue(store, queue).await?;
     let call = match change {
         QueueChange::Paused(pause) => store.request(&LIBRARY.pause, queue).with(json!({ "pause": pause })),
         QueueChange::Limits(changes) => {
@@ -52,10 +52,10 @@ fn limit_changes(changes: &LimitChanges) -> Vec<Value> {
         list.push(json!({ "field": "rate", "limit": rate(limit) }));
     }
     for (task, &limit) in &changes.tasks {
-        list.push(json!({ "field": "set", "task": task, "limit": count(limit) }));
+        list.push(json!({ "field": "concurrency_override", "task": task, "limit": count(limit) }));
     }
     for (task, &limit) in &changes.rates {
-        list.push(json!({ "field": "set_rate", "task": task, "limit": rate(limit) }));
+        list.push(json!({ "field": "rate_override", "task": task, "limit": rate(limit) }));
     }
     list
 }

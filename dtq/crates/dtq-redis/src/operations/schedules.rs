@@ -28,7 +28,7 @@ pub(super) async fn change(
         let schedule = attach(&mut request, spec);
         request = request.with(json!({ "schedule": schedule }));
         // The queue is added first, so that every queue with a schedule is listed.
-        enqueue::list_queue(store, id.queue()).await?;
+        enqueue::index_queue(store, id.queue()).await?;
     }
     request.send(&store.router).await?.read("the outcome", |reply| match reply.text("outcome")? {
         "done" => Some(ScheduleOutcome::Done),
@@ -57,6 +57,7 @@ pub(super) async fn run_schedule(store: &RedisStore, run: &ScheduleRun) -> Resul
         "latest": run.latest.map(task_format::instant),
         "missed": run.missed,
         "count": run.tasks.len(),
+        // The tasks of all runs are equal, so only one is sent. It has no delay, so its `how` is empty.
         "task": run.tasks.first().map(|task| request.attach_task(task, &task_format::options(task), "")),
         "audit": run.requested_by.as_ref().map(|actor| audit(&run.id.to_string(), actor)),
     });
@@ -117,7 +118,7 @@ struct State {
     skipped: u64,
     declared_until: Option<i64>,
     #[serde(default)]
-    left: bool,
+    undeclared: bool,
 }
 
 /// Parses a schedule: its state, its definition and its payload, separated by line breaks.
@@ -128,7 +129,7 @@ fn read(id: ScheduleId, now: Timestamp, text: &Bytes) -> Option<Schedule> {
     let state: State = serde_json::from_slice(&text[..state_end]).ok()?;
 
     let instant = |millis: Option<i64>| millis.map(Timestamp::from_millis);
-    let is_declared = !state.left && instant(state.declared_until).is_some_and(|until| now < until);
+    let is_declared = !state.undeclared && instant(state.declared_until).is_some_and(|until| now < until);
     let queue = id.queue().clone();
     Some(Schedule {
         spec: schedule_text::read(

@@ -30,8 +30,8 @@ use crate::key_names::Keys;
 use crate::reply;
 
 const OPERATION: &str = "wait";
-/// How long one BZPOPMIN blocks. Workers also claim without a notification more often than this, on another connection.
-/// A dead connection therefore delays no task for that long.
+/// How long one BZPOPMIN blocks. A dead connection can go unnoticed for this long. It delays tasks less, because
+/// workers also poll, more often and on another connection.
 const BLOCK: Duration = Duration::from_secs(10);
 /// How long a watcher continues without waiting calls.
 const IDLE_TIME: Duration = Duration::from_secs(10);
@@ -299,8 +299,8 @@ impl Watcher {
         };
         let _ = tokio::time::timeout_at(until.into(), next_call).await;
         // `register` may have taken the notification in the meantime.
-        let left = lock(&self.buffered).take();
-        if let Some(notification) = left {
+        let untaken = lock(&self.buffered).take();
+        if let Some(notification) = untaken {
             self.forward(notification);
         }
     }

@@ -80,7 +80,7 @@ pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Resu
     let queue = lease.task_id.queue();
     let others: BTreeSet<_> = tasks.iter().map(|task| &task.queue).filter(|other| *other != queue).collect();
     for other in &others {
-        enqueue::list_queue_once(store, other).await?;
+        enqueue::index_queue_once(store, other).await?;
     }
 
     let mut request = store.request(&LIBRARY.advance, queue);

@@ -8,7 +8,6 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dtq_core::internal::counts::count;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, ChangeRefusal, CheckedChanges, ListOrder, RequeueFrom, StoreError, Target,
     TaskAction, TaskQuery,
@@ -83,6 +82,7 @@ impl Action {
     /// Returns the store's action for tasks that were selected by id.
     pub const fn by_id(self) -> TaskAction {
         match self {
+            // An empty list of statuses means any status.
             Self::Cancel => TaskAction::Cancel { statuses: Vec::new(), force: false },
             Self::RunNow => TaskAction::RunNow,
             Self::Change(changes) => TaskAction::Change(changes),
@@ -230,33 +230,30 @@ impl BulkReport {
         if self.requested > 0 {
             parts.push(format!("cancellation requested for {}", self.requested));
         }
-        if self.need_force > 0 {
-            parts.push(format!(
-                "{} left to finish (compensations, final steps, started pivots, and workflows past their pivot)",
-                self.need_force
-            ));
-        }
-        for (reason, tasks) in &self.skip_reasons {
+        for (tasks, reason) in skipped_by_reason(self) {
             parts.push(format!("{tasks} skipped ({reason})"));
-        }
-        if self.skipped_steps > 0 {
-            parts
-                .push(format!("{} skipped (requeue the workflow instead)", count(self.skipped_steps, "workflow step")));
         }
         if self.discarded > 0 {
             parts.push(format!("{} discarded (superseded by a later call)", self.discarded));
-        }
-        if self.superseded > self.discarded {
-            parts.push(format!("{} skipped (superseded by a later call)", self.superseded - self.discarded));
-        }
-        if !self.key_conflicts.is_empty() {
-            parts.push(format!("{} skipped (key in use)", self.key_conflicts.len()));
         }
         if !self.refused.is_empty() {
             parts.push(format!("{} refused", self.refused.len()));
         }
         parts.join(", ")
     }
+}
+
+/// Returns how many tasks an action has left unchanged for each reason, apart from [`BulkReport::refused`].
+pub fn skipped_by_reason(report: &BulkReport) -> Vec<(u64, &str)> {
+    let mut skipped: Vec<_> = report.skip_reasons.iter().map(|(reason, tasks)| (*tasks, reason.as_str())).collect();
+    skipped.extend([
+        (report.need_force, "only force cancels compensations, final steps, started pivots and their workflows"),
+        (report.skipped_steps, "workflow step; requeue the workflow instead"),
+        (report.superseded.saturating_sub(report.discarded), "superseded by a later call"),
+        (report.key_conflicts.len() as u64, "key in use"),
+    ]);
+    skipped.retain(|(tasks, _)| *tasks > 0);
+    skipped
 }
 
 /// The error returned by a [bulk action](crate::admin::Tasks#bulk-actions).
@@ -479,16 +476,16 @@ impl BulkAction {
 
     /// Returns the store's action for tasks that were listed with a status. The store skips those that have left the
     /// selection since.
-    fn store_action(&self, listed: Status) -> TaskAction {
+    fn store_action(&self, listed_status: Status) -> TaskAction {
         let selected = &self.tasks.filter.status;
         match self.action {
-            Action::Cancel if selected.contains(&listed) => {
+            Action::Cancel if selected.contains(&listed_status) => {
                 TaskAction::Cancel { statuses: selected.clone(), force: false }
             }
-            Action::PurgeBacklog if selected.contains(&listed) => {
+            Action::PurgeBacklog if selected.contains(&listed_status) => {
                 TaskAction::PurgeBacklog { statuses: selected.clone() }
             }
-            Action::Requeue if listed == Status::DeadLettered => TaskAction::requeue(RequeueFrom::DeadLetters),
+            Action::Requeue if listed_status == Status::DeadLettered => TaskAction::requeue(RequeueFrom::DeadLetters),
             action => action.by_id(),
         }
     }
@@ -534,10 +531,10 @@ impl Passes {
     /// more to come.
     fn split_off(cursor: &str) -> Option<(Self, Option<&str>)> {
         let (passes, scan) = cursor.split_once(' ')?;
-        let (current, left) = passes.split_once('+')?;
+        let (current, remaining) = passes.split_once('+')?;
         let current: u32 = current.parse().ok()?;
-        let left = left.parse().ok().filter(|&left| left <= Self::EXTRA)?;
-        let passes = Self { current, last: current.checked_add(left)? };
+        let remaining = remaining.parse().ok().filter(|&remaining| remaining <= Self::EXTRA)?;
+        let passes = Self { current, last: current.checked_add(remaining)? };
         let scan = if scan.is_empty() { None } else { Some(scan) };
         Some((passes, scan))
     }
@@ -596,6 +593,7 @@ impl BulkAction {
 async fn store_time(tasks: &Tasks) -> Result<Timestamp, StoreError> {
     let store = tasks.client.store();
     match tasks.filter.queue.first() {
+        // The listing is read only for its time.
         Some(queue) => Ok(store.list(TaskQuery::new(queue.clone(), Status::Queued, 1)).await?.now),
         None => store.now().await,
     }

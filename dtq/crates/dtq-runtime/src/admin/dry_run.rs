@@ -124,16 +124,17 @@ async fn outcomes(
     action: &TaskAction,
     guard: &RequeueGuard,
     targets: Vec<Target>,
-    listed: &[TaskSummary],
+    summaries: &[TaskSummary],
 ) -> Result<Vec<ActionOutcome>, StoreError> {
     let Some(first) = targets.first() else { return Ok(Vec::new()) };
     let request = ActionRequest {
         queue: first.id.queue().clone(),
         targets,
         action: action.clone(),
+        // A dry run writes no audit entry.
         description: String::new(),
         actor: Actor::new("", ""),
         dry_run: true,
     };
-    guard.act(client, request, listed).await
+    guard.act(client, request, summaries).await
 }

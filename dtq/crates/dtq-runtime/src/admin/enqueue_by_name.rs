@@ -96,7 +96,7 @@ impl Definition {
         Ok(task)
     }
 
-    /// The same for the call of a schedule, which can have a group but no other key.
+    /// Checks the call of a schedule, and returns its task. It can have a group but no other key.
     pub fn resolve_scheduled(&self, client: &Client, call: NamedCall) -> Result<NewTask, CallError> {
         let [idempotency, unique, _group] = self.templates();
         for (option, template) in [idempotency, unique] {

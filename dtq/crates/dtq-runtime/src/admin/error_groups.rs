@@ -125,13 +125,18 @@ impl ErrorGroup {
     }
 
     /// Returns the first line of a message with `#` in place of each number and each word of hexadecimal digits, such
-    /// as ids, hashes and addresses. HTTP status codes stay, as in `status 503` or `404 Not Found`.
+    /// as UUIDs, hashes and addresses. HTTP status codes stay, as in `status 503` or `404 Not Found`.
     ///
     /// The text is truncated to [`ErrorGroup::MAX_PATTERN`] bytes.
     pub fn pattern_of(message: &str) -> String {
         let mut out = String::new();
         let mut rest = message.lines().next().unwrap_or_default();
         while let Some(first) = rest.chars().next() {
+            if let Some(after) = strip_uuid(rest) {
+                out.push_str("#-#-#-#-#");
+                rest = after;
+                continue;
+            }
             let word_len = rest.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(rest.len());
             if word_len == 0 {
                 out.push(first);
@@ -150,6 +155,14 @@ impl ErrorGroup {
     }
 }
 
+/// Returns the text after a leading UUID. On its own, a part without digits, such as `abcd`, would count as a word.
+fn strip_uuid(text: &str) -> Option<&str> {
+    const SHAPE: &str = "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx";
+    let (start, after) = text.split_at_checked(SHAPE.len())?;
+    let fits = |(byte, expected): (u8, u8)| if expected == b'-' { byte == b'-' } else { byte.is_ascii_hexdigit() };
+    if start.bytes().zip(SHAPE.bytes()).all(fits) { Some(after) } else { None }
+}
+
 /// Returns true for a number from 100 to 599 that follows a word such as `status`, or precedes its reason phrase.
 fn is_http_status(before: &str, word: &str, after: &str) -> bool {
     let Some(status) = http::StatusCode::from_bytes(word.as_bytes()).ok().filter(|status| status.as_u16() < 600) else {
@@ -161,6 +174,11 @@ fn is_http_status(before: &str, word: &str, after: &str) -> bool {
         .trim_end_matches(['/', '#', '.'])
         .rsplit(|c: char| !c.is_ascii_alphabetic());
     let previous = words.next().unwrap_or_default().to_ascii_lowercase();
+    // A process has a status too, as in `exit status: 127` or `exited with code 137`.
+    let earlier = words.find(|word| *word != "with").unwrap_or_default().to_ascii_lowercase();
+    if ["exit", "exited"].contains(&&*earlier) && ["status", "code"].contains(&&*previous) {
+        return false;
+    }
     // After a slash, the number is part of a path, such as `/status/200`.
     let is_announced = ["http", "status", "statuscode", "code", "returned", "responded"].contains(&&*previous)
         && !before.ends_with('/');
@@ -202,10 +220,19 @@ mod tests {
     }
 
     #[test]
+    fn an_exit_status_is_an_ordinary_number() {
+        for text in ["script failed: exit status: ", "Exit code ", "exit_code=", "sh exited with status "] {
+            assert_eq!(ErrorGroup::pattern_of(&format!("{text}127")), format!("{text}#"));
+        }
+        assert_eq!(ErrorGroup::pattern_of("curl exited with HTTP 503"), "curl exited with HTTP 503");
+    }
+
+    #[test]
     fn messages_that_differ_in_numbers_are_alike() {
         let pattern = ErrorGroup::pattern_of;
         assert_eq!(pattern("order 17 of 3 failed after 2.5s"), "order # of # failed after #.#s");
         assert_eq!(pattern("id 0192e4a0-7b1c-7c3e-9d52-3f1a2b4c5d6e gone"), "id #-#-#-#-# gone");
+        assert_eq!(pattern("id deadbeef-abcd-7c3e-BEEF-3f1a2b4c5d6e gone"), "id #-#-#-#-# gone");
         assert_eq!(pattern("at 0xdeadbeef1: a bad fee"), "at #: a bad fee");
         assert_eq!(pattern("one\ntwo"), "one");
         assert_eq!(pattern("é 1 \u{2028}2"), "é # \u{2028}#");

@@ -1,8 +1,7 @@
-//! The arguments from which a task builds its keys and its group. A stored task keeps these, so neither a requeue nor a
-//! deployment may change them.
+//! The arguments from which a task builds its keys and its group. A stored task keeps its keys and its group, so
+//! neither a requeue nor a deployment may change what they are built from.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 
 use dtq_core::internal::canonical;
 use dtq_core::types::Record;
@@ -77,7 +76,7 @@ pub(super) fn check_unchanged(definition: &Definition, task: &Record, payload: &
 pub struct KeyChange {
     /// Such as `unique key`.
     pub kind: &'static str,
-    /// False if the caller may have set the stored key, in place of that from a template.
+    /// True if the stored key is known to come from a template. Otherwise the caller may have chosen it.
     pub is_certain: bool,
 }
 
@@ -101,28 +100,14 @@ impl Signature {
                 continue;
             }
             // If the deployed template or a bare `unique` reproduces the stored key, the caller did not choose that key.
-            let is_certain =
-                template.into_iter().chain([ALL_ARGUMENTS]).any(|template| fill_in(template, &task.payload) == *stored);
+            let is_certain = template
+                .into_iter()
+                .chain([ALL_ARGUMENTS])
+                .any(|template| keys::key_from_payload(template, &task.payload) == *stored);
             if is_certain || new.is_some() {
                 changes.push(KeyChange { kind, is_certain });
             }
         }
         changes.into_iter().max_by_key(|change| change.is_certain)
     }
-}
-
-/// Returns the key of a template if each of its arguments is displayed as it is stored.
-fn fill_in(template: &str, payload: &[u8]) -> Option<String> {
-    if template == ALL_ARGUMENTS {
-        return Some(keys::key_of_arguments(payload));
-    }
-    let arguments: serde_json::Value = serde_json::from_slice(payload).ok()?;
-    let mut values: Vec<&dyn Display> = Vec::new();
-    for name in keys::names_in(template) {
-        values.push(match arguments.get(name)? {
-            serde_json::Value::String(text) => text,
-            other => other,
-        });
-    }
-    Some(keys::key(template, &values))
 }

@@ -55,17 +55,19 @@ pub struct RequeueGuard {
 impl RequeueGuard {
     /// Applies an action, and returns the outcome for each target. Only a requeue is reviewed.
     ///
-    /// `listed` has the summaries that the caller has already read. They save reading the record of each ordinary task.
+    /// `summaries` are those that the caller has already read, and may be empty. They save reading the record of each
+    /// ordinary task.
     pub(super) async fn act(
         &self,
         client: &Client,
         request: ActionRequest,
-        listed: &[TaskSummary],
+        summaries: &[TaskSummary],
     ) -> Result<Vec<ActionOutcome>, StoreError> {
         let TaskAction::Requeue { ref payload, mode, .. } = request.action else {
             return client.store().act(request).await;
         };
-        let ordinary: BTreeSet<&TaskId> = listed.iter().filter(|task| is_ordinary(task)).map(|task| &task.id).collect();
+        let ordinary: BTreeSet<&TaskId> =
+            summaries.iter().filter(|task| is_ordinary(task)).map(|task| &task.id).collect();
         let review = Review { guard: self, client, request: &request, payload, mode, runtime: OnceLock::new() };
 
         let mut decisions = Vec::with_capacity(request.targets.len());
@@ -268,7 +270,8 @@ impl Review<'_> {
             return Ok(Some(cannot_continue(NEEDS_FUNCTION)));
         };
 
-        let problem = match self.runtime.get_or_init(|| Runtime::new(0, Host::Check)) {
+        let cache_size = 0;
+        let problem = match self.runtime.get_or_init(|| Runtime::new(cache_size, Host::Check)) {
             Ok(runtime) => match self.client.scope(function.replay(history, runtime)).await {
                 Ok(forecast) if forecast.fails => return Ok(Some(cannot_continue(FAILS_AGAIN))),
                 Ok(_) => return Ok(None),

@@ -29,7 +29,7 @@ const STATUS_ORDER: [Status; 10] = [
     Status::Succeeded,
 ];
 
-/// A page is incomplete after this many store calls that have each examined as many tasks as they may.
+/// A page is incomplete after this many store calls that have stopped before the end of their status.
 const MAX_FULL_CALLS: usize = 25;
 
 /// A page is incomplete after this time. Store calls that have begun still finish.
@@ -194,7 +194,7 @@ impl<'a> Scan<'a> {
         queue: &QueueName,
         limit: usize,
     ) -> Result<(Vec<TaskSummary>, Option<String>), StoreError> {
-        if !self.has_tasks(status, queue) {
+        if !self.may_have_tasks(status, queue) {
             return Ok((Vec::new(), None));
         }
 
@@ -208,16 +208,16 @@ impl<'a> Scan<'a> {
             limit,
             max_scan: self.tasks.max_scan,
         };
-        let listed = self.tasks.client.store().list(query).await?;
-        let is_behind = self.earliest_time.is_some_and(|time| listed.now.plus(MAX_CLOCK_SKEW) < time);
-        if is_behind && !listed.tasks.is_empty() {
+        let page = self.tasks.client.store().list(query).await?;
+        let is_behind = self.earliest_time.is_some_and(|time| page.now.plus(MAX_CLOCK_SKEW) < time);
+        if is_behind && !page.tasks.is_empty() {
             return Err(StoreError::ClockBehind(queue.clone()));
         }
-        Ok((listed.tasks, listed.next))
+        Ok((page.tasks, page.next))
     }
 
-    /// Returns false if the known counts rule out tasks with this status.
-    fn has_tasks(&self, status: Status, queue: &QueueName) -> bool {
+    /// Returns true unless the known counts rule out tasks with this status.
+    fn may_have_tasks(&self, status: Status, queue: &QueueName) -> bool {
         self.counts.get(queue).is_none_or(|counts| counts.at_most(status) > 0)
     }
 

@@ -39,6 +39,7 @@ impl Queue {
             queue: self.name()?.clone(),
             of: SeriesSelector::EachTask,
             span: SeriesSpan::EightHours,
+            // Two whole intervals of 5 min, and the current one.
             intervals: 3,
         };
         let StoredPoints { points, now } = self.client.store().series(query.clone()).await?;

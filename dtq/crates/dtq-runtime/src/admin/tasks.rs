@@ -271,7 +271,7 @@ impl Tasks {
     /// the store fails. Batches that finished before the error stay applied.
     pub fn cancel(&self, reason: impl Into<String>) -> ActionCall<Result<BulkReport, BulkError>> {
         let tasks = self.clone();
-        ActionCall::new(self.targets(), None, reason.into(), |reason| async move {
+        ActionCall::cancellation(self.targets(), reason.into(), |reason| async move {
             tasks.apply(Action::Cancel, reason).await
         })
     }
@@ -309,7 +309,7 @@ impl Tasks {
     /// error stay applied.
     pub fn change(&self, changes: TaskChanges, reason: impl Into<String>) -> ActionCall<Result<BulkReport, BulkError>> {
         let tasks = self.clone();
-        ActionCall::new(self.targets(), Some(changes), reason.into(), |reason| async move {
+        ActionCall::change(self.targets(), changes, reason.into(), |reason| async move {
             tasks.apply(Action::Change(changes.check(&tasks.client)?), reason).await
         })
     }

@@ -128,9 +128,8 @@ impl<T: Task> TaskList<T> {
     /// Cancels the unfinished tasks. See [`Tasks::cancel`].
     pub fn cancel(&self, reason: impl Into<String>) -> ActionCall<Result<BulkReport, BulkError>> {
         let list = self.clone();
-        ActionCall::new(
+        ActionCall::cancellation(
             self.targets(),
-            None,
             reason.into(),
             |reason| async move { list.untyped()?.cancel(reason).await },
         )
@@ -139,7 +138,7 @@ impl<T: Task> TaskList<T> {
     /// Changes the tasks that are waiting to run. See [`Tasks::change`].
     pub fn change(&self, changes: TaskChanges, reason: impl Into<String>) -> ActionCall<Result<BulkReport, BulkError>> {
         let list = self.clone();
-        ActionCall::new(self.targets(), Some(changes), reason.into(), |reason| async move {
+        ActionCall::change(self.targets(), changes, reason.into(), |reason| async move {
             list.untyped()?.change(changes, reason).await
         })
     }

@@ -20,7 +20,7 @@ pub struct ActionCall<R> {
     pub(crate) deferred: DeferredAction,
 }
 
-/// The same action for a transaction.
+/// The action as data, from which `database/calls.rs` builds the statement for a transaction.
 #[derive(Debug)]
 pub(crate) struct DeferredAction {
     pub(crate) targets: Targets,
@@ -69,8 +69,26 @@ impl Place {
 }
 
 impl<R> ActionCall<R> {
-    /// `direct` takes the reason, and applies the action without a transaction.
-    pub(crate) fn new<F: Future<Output = R> + Send + 'static>(
+    /// Creates a cancellation. `direct` takes the reason, and cancels the tasks without a transaction.
+    pub(crate) fn cancellation<F: Future<Output = R> + Send + 'static>(
+        targets: Targets,
+        reason: String,
+        direct: impl FnOnce(String) -> F,
+    ) -> Self {
+        Self::new(targets, None, reason, direct)
+    }
+
+    /// Creates a change. `direct` takes the reason, and changes the tasks without a transaction.
+    pub(crate) fn change<F: Future<Output = R> + Send + 'static>(
+        targets: Targets,
+        changes: TaskChanges,
+        reason: String,
+        direct: impl FnOnce(String) -> F,
+    ) -> Self {
+        Self::new(targets, Some(changes), reason, direct)
+    }
+
+    fn new<F: Future<Output = R> + Send + 'static>(
         targets: Targets,
         changes: Option<TaskChanges>,
         reason: String,

@@ -20,17 +20,18 @@ use tokio::sync::oneshot;
 pub(super) struct Batcher {
     store: Arc<dyn Store>,
     /// Has an entry while a call is in flight.
-    backlogs: Mutex<HashMap<BatchKey, Backlog>>,
+    call_queues: Mutex<HashMap<BatchKey, CallQueue>>,
 }
 
-/// What the calls of a batch have in common. A call must not depend on a runtime that is blocked or shuts down before its
-/// own, or on another queue, whose node may be down.
+/// The Tokio runtime and the queue that the calls of a batch share. A call must not depend on a runtime that is blocked
+/// or shuts down before its own, or on another queue, whose node may be down.
 type BatchKey = (Id, QueueName);
 
 /// A call that was sent at once. Its caller polls it, and so does the [`Sender`] if other calls wait for it.
 type FirstCall = Shared<BoxFuture<'static, Result<Vec<EnqueueOutcome>>>>;
 
-struct Backlog {
+/// The calls with one [`BatchKey`].
+struct CallQueue {
     /// The call in flight, or `None` once a [`Sender`] has taken over.
     first: Option<FirstCall>,
     pending: Vec<PendingCall>,
@@ -44,7 +45,7 @@ struct PendingCall {
 
 impl Batcher {
     pub(super) fn new(store: Arc<dyn Store>) -> Arc<Self> {
-        Arc::new(Self { store, backlogs: Mutex::default() })
+        Arc::new(Self { store, call_queues: Mutex::default() })
     }
 
     /// Enqueues tasks. A call of several tasks is sent alone, so that the store keeps them together. A call of one task is
@@ -74,20 +75,20 @@ impl Batcher {
 
     /// Makes a task the first call, or adds it to the next batch. The first task that has to wait starts the sender.
     fn join(self: &Arc<Self>, key: &BatchKey, task: NewTask) -> Dispatch {
-        let mut backlogs = lock(&self.backlogs);
-        let backlog = match backlogs.entry(key.clone()) {
+        let mut call_queues = lock(&self.call_queues);
+        let call_queue = match call_queues.entry(key.clone()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 let store = self.store.clone();
                 let call = async move { store.enqueue(vec![task]).await }.boxed().shared();
-                entry.insert(Backlog { first: Some(call.clone()), pending: Vec::new() });
+                entry.insert(CallQueue { first: Some(call.clone()), pending: Vec::new() });
                 return Dispatch::Now(call);
             }
         };
         let (reply, receiver) = oneshot::channel();
-        backlog.pending.push(PendingCall { task, reply });
-        let first = backlog.first.take();
-        drop(backlogs);
+        call_queue.pending.push(PendingCall { task, reply });
+        let first = call_queue.first.take();
+        drop(call_queues);
 
         if let Some(first) = first {
             tokio::spawn(in_process(Sender { batcher: self.clone(), key: key.clone(), is_done: false }.run(first)));
@@ -95,15 +96,15 @@ impl Batcher {
         Dispatch::Later(receiver)
     }
 
-    /// Takes the calls of the next batch. If there are none, removes the backlog, and the sender must stop.
+    /// Takes the calls of the next batch. If there are none, removes the call queue, and the sender must stop.
     fn next_batch(&self, key: &BatchKey) -> Vec<PendingCall> {
-        let mut backlogs = lock(&self.backlogs);
-        let Some(Backlog { pending, .. }) = backlogs.get_mut(key) else { return Vec::new() };
+        let mut call_queues = lock(&self.call_queues);
+        let Some(CallQueue { pending, .. }) = call_queues.get_mut(key) else { return Vec::new() };
         // Calls that were dropped are not sent.
         pending.retain(|call| !call.reply.is_closed());
         let next: Vec<_> = pending.drain(..pending.len().min(BATCH)).collect();
         if next.is_empty() {
-            backlogs.remove(key);
+            call_queues.remove(key);
         }
         next
     }
@@ -131,7 +132,7 @@ enum Dispatch {
     Later(oneshot::Receiver<Result<EnqueueOutcome>>),
 }
 
-/// Removes the backlog when its first call ends or is dropped, unless a sender has taken over.
+/// Removes the call queue when its first call ends or is dropped, unless a sender has taken over.
 struct FirstCallGuard<'a> {
     batcher: &'a Batcher,
     key: BatchKey,
@@ -140,10 +141,10 @@ struct FirstCallGuard<'a> {
 
 impl Drop for FirstCallGuard<'_> {
     fn drop(&mut self) {
-        let mut backlogs = lock(&self.batcher.backlogs);
-        let first = backlogs.get(&self.key).and_then(|backlog| backlog.first.as_ref());
+        let mut call_queues = lock(&self.batcher.call_queues);
+        let first = call_queues.get(&self.key).and_then(|call_queue| call_queue.first.as_ref());
         if first.is_some_and(|first| first.ptr_eq(&self.call)) {
-            backlogs.remove(&self.key);
+            call_queues.remove(&self.key);
         }
     }
 }
@@ -175,7 +176,7 @@ impl Drop for Sender {
     /// Fails the pending calls if the runtime shuts down.
     fn drop(&mut self) {
         if !self.is_done {
-            lock(&self.batcher.backlogs).remove(&self.key);
+            lock(&self.batcher.call_queues).remove(&self.key);
         }
     }
 }

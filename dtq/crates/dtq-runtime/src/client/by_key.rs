@@ -102,7 +102,7 @@ impl KeyQuery {
         }
     }
 
-    /// Returns the tasks with the key, newest first.
+    /// Returns the tasks with the key, newest first. A unique key can have two: a running task and its successor.
     pub(crate) fn start(self) -> Lookup {
         Box::pin(async move {
             let (client, queue) = self.place.resolve()?;

@@ -82,11 +82,11 @@ impl Options {
         let mut task = self.overrides.resolve(self.def.defaults())?;
         task.aliases = self.def.aliases.iter().map(|&alias| alias.to_owned()).collect();
         if let Some(deadline) = self.deadline {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            if time_left.is_zero() {
                 return Err(EnqueueError::DeadlineExceeded { task: task.task });
             }
-            task.policy.ttl = Some(task.policy.ttl.map_or(left, |ttl| ttl.min(left)));
+            task.policy.ttl = Some(task.policy.ttl.map_or(time_left, |ttl| ttl.min(time_left)));
         }
         Ok(task)
     }

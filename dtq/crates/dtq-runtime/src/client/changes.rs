@@ -132,7 +132,7 @@ impl Client {
     ) -> ActionCall<Result<ActionOutcome, ChangeError>> {
         let client = self.clone();
         let id = id.clone();
-        ActionCall::new(Targets::of_id(self, &id), Some(changes), reason.into(), |reason| async move {
+        ActionCall::change(Targets::of_id(self, &id), changes, reason.into(), |reason| async move {
             Ok(client.act_on(&id, TaskAction::Change(changes.check(&client)?), reason).await?)
         })
     }
@@ -158,7 +158,7 @@ impl<T: Task> KeyLookup<T> {
         reason: impl Into<String>,
     ) -> ActionCall<Result<ActionOutcome, ChangeError>> {
         let query = self.query().clone();
-        ActionCall::new(query.targets(), Some(changes), reason.into(), |reason| async move {
+        ActionCall::change(query.targets(), changes, reason.into(), |reason| async move {
             match query.start().await?.first() {
                 Some(task) => task.change(changes, reason).await,
                 None => Ok(ActionOutcome::NotFound),

@@ -50,7 +50,8 @@ struct WatcherState {
 #[derive(Default)]
 struct State {
     waiters: Waiters,
-    /// The queues that the reader is reading. Interrupting it for another one closes its connection.
+    /// The queues that the reader is reading. Only a waiter for another queue interrupts the read, because that closes
+    /// its connection.
     queues: Vec<QueueName>,
     /// The number of the running reader, if there is one.
     reader: Option<u64>,

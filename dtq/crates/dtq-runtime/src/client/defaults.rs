@@ -104,7 +104,7 @@ impl Defaults {
         Ok(Some(&process.first))
     }
 
-    /// Returns the client for a call on any other runtime; `None` if it has to be created.
+    /// Returns the client for a call on a runtime without a worker or a test; `None` if it has to be created.
     fn of_process(&self) -> Result<Option<Client>, StoreError> {
         if self.has_tests && !self.is_chosen {
             let reason = "it is not on the runtime of a `TestApp`, although this process runs tests";
@@ -113,7 +113,8 @@ impl Defaults {
         self.process_candidates().map(|candidates| candidates.only().cloned()).transpose()
     }
 
-    /// Returns the clients that a call on any other runtime could mean. Its caller may be a thread that a handler has spawned.
+    /// Returns the clients that such a call could mean. They include the workers' clients, because its caller may be a
+    /// thread that a handler has spawned.
     fn process_candidates(&self) -> Option<Candidates> {
         if self.is_chosen {
             return self.process.clone();

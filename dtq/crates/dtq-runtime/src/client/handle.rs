@@ -57,8 +57,13 @@ pub struct Handle<T> {
 }
 
 impl<T> Handle<T> {
-    pub(crate) fn new(client: Client, id: TaskId, created: bool) -> Self {
-        Self { client, id, created, other_arguments: false, result: PhantomData }
+    pub(super) fn new(client: Client, id: TaskId) -> Self {
+        Self { client, id, created: false, other_arguments: false, result: PhantomData }
+    }
+
+    /// Returns a handle to the task that a call has created.
+    pub(crate) fn created(client: Client, id: TaskId) -> Self {
+        Self { created: true, ..Self::new(client, id) }
     }
 
     /// Returns a handle to the existing task that has a key of the call.
@@ -66,7 +71,7 @@ impl<T> Handle<T> {
         if other_arguments {
             tracing::warn!(task = %id, "enqueue returned an existing task with different arguments");
         }
-        Self { other_arguments, ..Self::new(client, id, false) }
+        Self { other_arguments, ..Self::new(client, id) }
     }
 
     /// Changes the result type.
@@ -169,6 +174,7 @@ impl<T: DeserializeOwned> Handle<T> {
                 let decoded = self.client.with_secrets(|| codec::decode_result(result.as_ref()));
                 decoded.map_err(|detail| ResultError::Undecodable { id, detail })
             }
+            // A result type without data, such as `()`, needs no record.
             Success::Deleted { id } => codec::decode_result(None).map_err(|_| ResultError::ResultExpired { id }),
         }
     }
@@ -191,7 +197,7 @@ fn wait_for_success(client: &Client, mut id: TaskId, timeout: Duration) -> BoxFu
     let deadline = Instant::now().checked_add(timeout);
     Box::pin(async move {
         loop {
-            match Handle::new(client.clone(), id, false).success_or_successor(timeout, deadline).await? {
+            match Handle::new(client.clone(), id).success_or_successor(timeout, deadline).await? {
                 ControlFlow::Break(success) => return Ok(success),
                 ControlFlow::Continue(successor) => id = successor,
             }

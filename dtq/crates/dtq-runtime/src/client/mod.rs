@@ -483,14 +483,15 @@ impl Client {
     pub fn cancel(&self, id: &TaskId, reason: impl Into<String>) -> ActionCall<Result<ActionOutcome, StoreError>> {
         let client = self.clone();
         let id = id.clone();
-        ActionCall::new(Targets::of_id(self, &id), None, reason.into(), |reason| async move {
-            ActionRequest::cancel(&id, false, client.actor(reason)).send_one(&**client.store()).await
+        ActionCall::cancellation(Targets::of_id(self, &id), reason.into(), |reason| async move {
+            let force = false;
+            ActionRequest::cancel(&id, force, client.actor(reason)).send_one(&**client.store()).await
         })
     }
 
     /// Returns a handle to the task with this id, whose result type is `T`. This does not contact the store.
     pub fn handle<T>(&self, id: TaskId) -> Handle<T> {
-        Handle::new(self.clone(), id, false)
+        Handle::new(self.clone(), id)
     }
 
     /// Returns the names of all queues in the store, including empty ones.

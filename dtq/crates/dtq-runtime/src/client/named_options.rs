@@ -22,7 +22,7 @@ pub struct NamedOption {
     pub kind: ValueKind,
     /// Its description, for `--help` and the OpenAPI document.
     pub help: &'static str,
-    /// False if a schedule cannot have it.
+    /// True if a schedule can have it.
     in_schedules: bool,
     /// The least trusted caller of the HTTP API who may set it.
     pub trust: Trust,

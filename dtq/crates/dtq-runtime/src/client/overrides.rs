@@ -41,7 +41,7 @@ impl Overrides {
         if task.ordered.is_some() && queue.as_str() != task.queue {
             return Err(invalid("queue", "an ordered group exists in only one queue: leave out this option"));
         }
-        if task.has_limits && queue.as_str() != task.queue {
+        if task.is_bound_to_queue && queue.as_str() != task.queue {
             return Err(invalid(
                 "queue",
                 "the limits of the task, or of its `on_failure` task, are counted in its own queue: \
@@ -68,7 +68,7 @@ impl Overrides {
             delay: self.delay,
             policy: self.policy(task.policy),
             ordered: task.ordered,
-            is_limited: task.is_limited,
+            is_limited: task.announces_limits,
             on_failure: task.on_failure,
             metadata: self.metadata.clone(),
             ..NewTask::new(queue, task.name, Bytes::new())
@@ -102,7 +102,8 @@ impl Overrides {
         if own.workflow { policy.for_workflow() } else { policy }
     }
 
-    /// Gives a resolved task its keys. `built` are those of its arguments, and `mode` is that of its definition.
+    /// Gives a resolved task its keys. The call's own keys and mode replace the keys that were `built` from the
+    /// arguments, and the definition's `mode`.
     pub(crate) fn add_keys(&self, mut task: NewTask, built: Keys, mode: UniqueMode) -> NewTask {
         let Keys { idempotency, unique, group } = self.keys.clone();
         task.unique = unique.or(built.unique).map(|key| Unique::new(key, self.unique_mode.unwrap_or(mode)));

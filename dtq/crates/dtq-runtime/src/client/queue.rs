@@ -76,6 +76,7 @@ impl Queue {
         self.change(None, QueueChange::Paused(false), reason.into()).await
     }
 
+    /// Changes one group, or the whole queue if `group` is `None`.
     pub(super) async fn change(
         &self,
         group: Option<String>,

@@ -43,7 +43,7 @@ pub(super) fn into_results(
     let stored: Arc<[TaskId]> = if refused { replies.iter().filter_map(stored).collect() } else { Arc::default() };
     let known: HashSet<&TaskId> = stored.iter().collect();
     let results = replies.into_iter().enumerate().map(|(index, reply)| match reply {
-        EnqueueOutcome::New(id) => Ok(Handle::new(client.clone(), id, true)),
+        EnqueueOutcome::New(id) => Ok(Handle::created(client.clone(), id)),
         EnqueueOutcome::Existing { id, other_arguments } => Ok(Handle::existing(client.clone(), id, other_arguments)),
         // Two tasks of one call with the same idempotency key are one task, not an error.
         EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }) if known.contains(&id) => {

@@ -331,7 +331,7 @@ impl Schedules {
             if let RunOutcome::Applied(mut tasks) = self.client.store().run_schedule(run).await?
                 && let Some(id) = tasks.pop()
             {
-                return Ok(Handle::new(self.client.clone(), id, true));
+                return Ok(Handle::created(self.client.clone(), id));
             }
         }
         Err(ScheduleError::Busy(id.clone()))

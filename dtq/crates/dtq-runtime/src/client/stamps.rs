@@ -1,4 +1,5 @@
-//! Numbers the calls that replace each other, so that the store knows their order even if some of them wait in an outbox.
+//! Numbers the calls that replace each other, so that the store knows their order even if some of them wait in an
+//! outbox. A call's *stamp* is the random id of its process, and a number that rises with each call.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
@@ -22,8 +23,9 @@ struct Sender {
 
 // All clients of a process share it, because a call through an outbox may have none.
 static SENDER: LazyLock<Mutex<Sender>> = LazyLock::new(|| {
-    // The id has 53 bits, so that it survives any JSON tool. It must not use up a random number of a simulation.
-    let sender = (RandomState::new().hash_one(()) >> 11).cast_signed();
+    // The id must fit into an `f64`, so that it survives any JSON tool. It comes from a hasher, so that it does not use
+    // up a random number of a simulation.
+    let sender = (RandomState::new().hash_one(()) >> (u64::BITS - f64::MANTISSA_DIGITS)).cast_signed();
     Mutex::new(Sender { latest: CallStamp { sender, number: 0 }, outbox_names: BTreeSet::new() })
 });
 

@@ -97,7 +97,7 @@ impl Context {
         completion: Completion,
     ) -> Self {
         // Both times are the store's, so this machine's clock does not matter.
-        let left = delivery.expires_at.map(|end| end.since(delivery.claimed_at));
+        let time_left = delivery.expires_at.map(|end| end.since(delivery.claimed_at));
         let inner = Inner {
             task,
             lease: delivery.lease.clone(),
@@ -114,7 +114,7 @@ impl Context {
             completion: Some(completion),
             #[cfg(feature = "test-util")]
             repeated_as: Default::default(),
-            expires: left.and_then(|left| Instant::now().checked_add(left)),
+            expires: time_left.and_then(|time_left| Instant::now().checked_add(time_left)),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -207,7 +207,7 @@ impl Context {
 
     /// Returns the deadline by the clock of the Tokio runtime.
     pub(crate) fn runtime_deadline(&self) -> Option<Instant> {
-        let timeout = self.time_until_timeout().and_then(|left| Instant::now().checked_add(left));
+        let timeout = self.time_until_timeout().and_then(|time_left| Instant::now().checked_add(time_left));
         timeout.into_iter().chain(self.inner.expires).min()
     }
 

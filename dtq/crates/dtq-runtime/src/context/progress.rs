@@ -89,6 +89,7 @@ struct State {
     lines: VecDeque<String>,
     /// The number of the first of `lines`.
     first_line: u64,
+    /// The checkpoint that is not sent yet.
     checkpoint: Option<Bytes>,
     /// The last checkpoint, sent or not.
     latest: Option<Bytes>,

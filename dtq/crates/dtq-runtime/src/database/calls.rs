@@ -88,7 +88,7 @@ fn enqueue(
         move |outcome| match outcome {
             TransactionOutcome::Accepted(ids) if ids.len() == count => {
                 enqueue_counts::add(&first, count);
-                Ok(ids.into_iter().map(|id| Handle::new(client.clone(), id, true)).collect())
+                Ok(ids.into_iter().map(|id| Handle::created(client.clone(), id)).collect())
             }
             TransactionOutcome::Full(QueueFull { queue, depth, limit }) => {
                 Err(EnqueueError::QueueFull { queue, depth, limit, enqueued: Arc::default() })

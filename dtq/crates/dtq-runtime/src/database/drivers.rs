@@ -70,8 +70,8 @@ pub trait Database<M>: Send + Sync + 'static {
 
     /// Runs a statement with one text parameter, and returns the only column of its rows, which is text.
     ///
-    /// The statement may write, and must commit by itself. It can run on any connection. A relay makes two calls at the
-    /// same time, or up to four while they are slow. It drops the future of a call after a minute.
+    /// The statement may write, and must commit by itself. It can run on any connection. A relay makes several calls at
+    /// the same time. It drops the future of a call after a minute.
     fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>>;
 }
 
@@ -129,8 +129,8 @@ macro_rules! driver {
                 rows.iter().map(|row| Ok(row.try_get_by_index(0)?)).collect()
             }
 
-            $crate::driver!(@transaction &DatabaseTransaction, texts, |_own| "postgres", true);
-            $crate::driver!(@transaction &DatabaseConnection, texts, |_own| "postgres", false);
+            $crate::driver!(@transaction &DatabaseTransaction, texts, |_own| "postgres", /* is_open */ true);
+            $crate::driver!(@transaction &DatabaseConnection, texts, |_own| "postgres", /* is_open */ false);
             $crate::driver!(@transaction &DatabaseExecutor<'_>, texts, |_own| "postgres", !::std::matches!(_own, DatabaseExecutor::Connection(_)));
 
             impl Database<Driver> for DatabaseConnection {
@@ -148,16 +148,16 @@ macro_rules! driver {
         $crate::driver!(@scope {
             use ::tokio_postgres::types::Type;
 
-            $crate::driver!(@tokio_postgres ::tokio_postgres::Transaction<'_>, true);
-            $crate::driver!(@tokio_postgres ::tokio_postgres::Client, false);
+            $crate::driver!(@tokio_postgres ::tokio_postgres::Transaction<'_>, /* is_open */ true);
+            $crate::driver!(@tokio_postgres ::tokio_postgres::Client, /* is_open */ false);
         });
     };
     (deadpool_postgres) => {
         $crate::driver!(@scope {
             use ::deadpool_postgres::tokio_postgres::types::Type;
 
-            $crate::driver!(@tokio_postgres ::deadpool_postgres::Transaction<'_>, true);
-            $crate::driver!(@tokio_postgres ::deadpool_postgres::Client, false);
+            $crate::driver!(@tokio_postgres ::deadpool_postgres::Transaction<'_>, /* is_open */ true);
+            $crate::driver!(@tokio_postgres ::deadpool_postgres::Client, /* is_open */ false);
 
             impl Database<Driver> for ::deadpool_postgres::Pool {
                 fn dialect(&self) -> Dialect {

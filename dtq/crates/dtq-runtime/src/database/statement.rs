@@ -95,6 +95,7 @@ pub(crate) fn run<'a, M, T: Send + 'a, E: From<DatabaseError> + Send + 'a>(
     prepare: impl FnOnce(Connection) -> Result<Statement<T, E>, E>,
 ) -> BoxFuture<'a, Result<T, E>> {
     if CallGuard::intercept() {
+        // The caller is a workflow's function, which the guard has now blocked.
         return Box::pin(std::future::pending());
     }
     match prepare(Connection { dialect: transaction.dialect(), is_in_transaction: transaction.is_open() }) {

@@ -65,5 +65,6 @@ fn parse(traceparent: &str) -> Option<SpanContext> {
     let trace = TraceId::from_hex(parts.next()?).ok()?;
     let span = SpanId::from_hex(parts.next()?).ok()?;
     let flags = TraceFlags::new(u8::from_str_radix(parts.next()?, 16).ok()?);
-    Some(SpanContext::new(trace, span, flags, true, TraceState::NONE))
+    let is_remote = true;
+    Some(SpanContext::new(trace, span, flags, is_remote, TraceState::NONE))
 }

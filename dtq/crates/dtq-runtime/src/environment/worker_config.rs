@@ -270,7 +270,7 @@ impl WorkerConfig {
         self.heartbeat.min((self.lease / MISSED_HEARTBEATS).max(MIN_INTERVAL))
     }
 
-    /// Returns how long a heartbeat keeps the worker in the registry.
+    /// Returns how long a heartbeat keeps the worker in the list of live workers.
     pub(crate) fn heartbeat_timeout(&self) -> Duration {
         self.heartbeat_interval().saturating_mul(MISSED_HEARTBEATS)
     }
@@ -278,6 +278,8 @@ impl WorkerConfig {
     /// Returns how long an idle worker waits before it claims without a notification. No worker sends a
     /// notification for the tasks of a dead worker.
     pub(crate) fn poll_interval(&self) -> Duration {
+        // This is the ratio of the defaults, 3 s to 2 s, so a shorter lease or heartbeat shortens the poll in
+        // proportion.
         self.poll.min(self.heartbeat_interval() * 3 / 2)
     }
 

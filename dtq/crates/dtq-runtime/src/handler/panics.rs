@@ -42,9 +42,14 @@ pub(crate) fn is_silent() -> bool {
     IS_SILENT.try_get().unwrap_or(false)
 }
 
+/// Calls a function without printing its panics.
+pub(crate) fn silently<R>(function: impl FnOnce() -> R) -> R {
+    IS_SILENT.sync_scope(true, function)
+}
+
 /// Calls a function whose panics are not printed if `is_silent` is true.
 pub(crate) fn silent_if<R>(is_silent: bool, function: impl FnOnce() -> R) -> R {
-    if is_silent { IS_SILENT.sync_scope(true, function) } else { function() }
+    if is_silent { silently(function) } else { function() }
 }
 
 /// Awaits a future. A panic in it becomes a failed attempt.

@@ -83,7 +83,8 @@ pub(crate) enum Kind {
     Any,
 }
 
-/// What a probe has found. A type may replace or ignore an error, so this cannot travel in one.
+/// What a probe has found. It is kept in a thread-local variable, because a type may replace or ignore the probe's
+/// error.
 #[derive(Default)]
 pub(crate) struct Answer {
     /// The Rust type at the end of the path, if the probe got there.
@@ -113,7 +114,7 @@ pub(crate) fn report_secret<T: DeserializeOwned>() {
     report(Kind::Secret(TypeOf::<T>::STORED), "");
 }
 
-/// The same for the `FailedTask` of a task.
+/// Tells a probe that it has reached the `FailedTask` of this task.
 pub(crate) fn report_failed_task(task: &'static str) {
     report(Kind::FailedTask(task), "");
 }

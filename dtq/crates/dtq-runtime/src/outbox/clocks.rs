@@ -29,7 +29,7 @@ impl Reading {
         Ok(Self { time: Duration::from_millis(now.as_millis().unsigned_abs()), sent_at, received_at: Instant::now() })
     }
 
-    /// Returns what the clock of a later reading showed during this one.
+    /// Converts this reading to another clock, given a `later` reading of that clock.
     ///
     /// The requests bound the offset between the clocks, as in Cristian's algorithm. Within these bounds, the smallest offset is
     /// assumed. So the result is exact for synchronized clocks, however slow the requests were.

@@ -37,7 +37,7 @@ pub(super) enum DeliveryError {
 /// A row that the store has answered, or that is invalid.
 pub(super) struct Answered {
     pub(super) row: RowState,
-    /// The row as it was sent, with the store's reply. Otherwise, why it cannot be applied.
+    /// Whether the store has a receipt for it.
     pub(super) result: Result<Accepted, Failing>,
 }
 
@@ -115,7 +115,7 @@ impl Prepared {
     }
 
     /// Returns the order key of the rows that this one waits for.
-    fn waits_on(&self) -> Option<&str> {
+    fn awaited_key(&self) -> Option<&str> {
         let order = self.order.as_ref()?;
         if order.waits { Some(order.key.as_str()) } else { None }
     }
@@ -134,9 +134,10 @@ fn unless_outage<T>(result: Result<T, ResolveError>) -> Result<Result<T, String>
 struct Obstacles(HashMap<String, FailingRow>);
 
 impl Obstacles {
-    /// Reads the obstacles to these rows that are outside of this batch.
+    /// Reads the failing rows outside of this batch that have an order key of these rows.
     async fn read(outbox: &Outbox, rows: &[Prepared]) -> Result<Self, DatabaseError> {
-        let keys = rows.iter().filter(|row| row.state.may_wait).filter_map(Prepared::waits_on).collect();
+        let keys =
+            rows.iter().filter(|row| row.state.outbox_has_order_keys).filter_map(Prepared::awaited_key).collect();
         let tokens: Vec<_> = rows.iter().map(|row| row.state.token.as_str()).collect();
         let found = outbox.first_failing(&keys, &tokens).await?;
         Ok(Self(found.into_iter().map(|row| (row.order_key.clone(), row)).collect()))
@@ -153,7 +154,7 @@ impl Obstacles {
 
     /// Returns the token of the row that a row must wait for.
     fn before(&self, row: &Prepared) -> Option<&str> {
-        let first = self.0.get(row.waits_on()?)?;
+        let first = self.0.get(row.awaited_key()?)?;
         if first.seq < row.state.seq { Some(first.token.as_str()) } else { None }
     }
 }
@@ -184,7 +185,7 @@ pub(super) fn deliver<'a>(
             Ok(action) if !row.precedes_workflow && obstacles.before(row).is_none() => OutboxRow {
                 token: row.state.token.clone(),
                 action: with_position(action.clone(), &row.state, clock),
-                order_key: row.waits_on().map(str::to_owned),
+                order_key: row.awaited_key().map(str::to_owned),
             },
             _ => OutboxRow { token: row.state.token.clone(), action: RowAction::Unknown, order_key: None },
         };
@@ -261,12 +262,14 @@ impl Answers<'_> {
         Answered { row: row.state, result: Err(Failing { reason, order_key, has_expired }) }
     }
 
+    /// Returns true for a signal whose workflow is unknown, or has started too long after it.
     fn has_no_workflow(&self, row: &Prepared) -> bool {
-        let order_key = row.waits_on().unwrap_or(&row.state.token);
+        let order_key = row.awaited_key().unwrap_or(&row.state.token);
         let was_not_found = row.action.is_ok() && self.without_workflow.contains(order_key);
         row.precedes_workflow || was_not_found
     }
 
+    /// Returns true for a signal that will never be applied. See `expiry.rs`.
     fn has_expired(&self, row: &Prepared) -> bool {
         if row.precedes_workflow {
             return true;
@@ -299,7 +302,7 @@ impl Answers<'_> {
     /// Returns the error message of a refused row. Also records an unknown workflow, for the later signals to it.
     fn explain(&mut self, row: &Prepared, refusal: &RelayOutcome) -> String {
         if *refusal == RelayOutcome::Signal(SignalOutcome::NotFound) {
-            self.without_workflow.insert(row.waits_on().unwrap_or(&row.state.token).to_owned());
+            self.without_workflow.insert(row.awaited_key().unwrap_or(&row.state.token).to_owned());
         }
         match (&row.action, refusal) {
             (Err(reason), _) => reason.clone(),

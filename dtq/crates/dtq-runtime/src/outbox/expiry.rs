@@ -1,4 +1,5 @@
-//! A signal is not meant for a workflow that starts much later with the same key. Such a signal *expires*.
+//! A signal in the outbox may be inserted before its workflow starts. It *expires* if the workflow does not follow
+//! soon, so that it cannot reach a much later one with the same key.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ pub(super) const SIGNAL_TTL: Duration = Duration::from_secs(300);
 /// Shorter delays are not recorded, because [`SIGNAL_TTL`] covers them.
 const MIN_DELAY: Duration = Duration::from_secs(120);
 
-/// Records that a workflow was committed long before it is enqueued, so that an outage does not make its signals expire.
+/// Records in a workflow's metadata how long its row has waited in the outbox. [`workflow_age`] adds that time, so that
+/// an outage does not make the workflow's signals expire.
 pub(super) fn record_delay(workflow: &mut NewTask) {
     if workflow.idempotency.is_some() && workflow.age >= MIN_DELAY {
         workflow.metadata.insert(Metadata::OUTBOX_DELAY, workflow.age.as_secs().to_string());

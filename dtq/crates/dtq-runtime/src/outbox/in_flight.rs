@@ -1,4 +1,5 @@
-//! The deliveries of a relay that are in progress. Each queue has its own, so that a slow or failing one delays no other.
+//! The deliveries of a relay that are in progress. A delivery sends the rows of one queue, so that a slow or failing
+//! queue delays no other.
 
 use std::collections::{HashMap, HashSet};
 use std::future::{pending, poll_fn};
@@ -20,7 +21,8 @@ use super::table::{DueRow, Outbox};
 use crate::client::Client;
 use crate::registry::Registry;
 
-/// Rows are not sent later than this after they were read. Another relay may have deleted them and released their receipts.
+/// How long after their read rows may still be sent. Later, another relay may have deleted them and released their
+/// receipts, so the store would apply them twice.
 const MAX_BATCH_AGE: Duration = Duration::from_secs(60);
 
 /// How long [`InFlight::deliver`] waits for the store.

@@ -11,7 +11,9 @@ use crate::client::validation::has_valid_key_length;
 use crate::database::drivers::{BlockingTransaction, Transaction};
 use crate::database::statement::{Connection, Statement, run, run_blocking};
 
-/// Longer retentions count as this one, which every database can add to the current time.
+/// The scope of the keys that all tasks share. No task has this name.
+const SHARED_SCOPE: &str = "";
+/// Retentions are capped at 1,000 years, so that every database can add them to the current time.
 const MAX_RETENTION: Duration = Duration::from_secs(1000 * 365 * 24 * 3600);
 
 /// An error of [`first_time`].
@@ -44,7 +46,8 @@ pub enum InboxError {
 #[derive(Debug, Clone)]
 pub struct InboxKey {
     key: String,
-    /// The name and the aliases of its task. A shared key has the empty name.
+    /// The prefixes under which it is stored: the name and the aliases of its task, or only [`SHARED_SCOPE`]. Empty if
+    /// [`InboxKey::new`] was called outside of a task.
     scopes: BTreeSet<&'static str>,
 }
 
@@ -57,7 +60,7 @@ impl InboxKey {
 
     /// Creates a key that all tasks share. It also works outside of a task.
     pub fn shared(key: impl Into<String>) -> Self {
-        Self { key: key.into(), scopes: BTreeSet::from([""]) }
+        Self { key: key.into(), scopes: BTreeSet::from([SHARED_SCOPE]) }
     }
 }
 

@@ -22,7 +22,8 @@ const CAPACITY: usize = 20_000;
 pub(super) struct LockedRows(HashMap<String, Instant>);
 
 impl LockedRows {
-    /// Records a row. Returns true if it was recorded before, so it is locked and not deleted.
+    /// Records a row. Returns true if it was recorded before. It must then be locked, because a deleted row is not read
+    /// again.
     pub(super) fn add(&mut self, token: &str) -> bool {
         let is_known = self.0.contains_key(token);
         if is_known || self.0.len() < CAPACITY {

@@ -1,8 +1,6 @@
 //! Which rows must not overtake each other: the signals to one workflow, the tasks of one ordered group, and the calls that replace
 //! each other. Such rows have the same *order key*, and wait for an earlier one that is failing.
 
-use std::fmt::Display;
-
 use dtq_core::internal::canonical::text_hash;
 use dtq_core::internal::codec::json;
 use dtq_core::store::{RowAction, WorkflowRef};
@@ -14,10 +12,11 @@ use super::row_format::{Options, Resolved};
 use super::table::Content;
 use crate::task::keys;
 
-/// The place of a row among others.
+/// The order key of a row.
 pub(super) struct Order {
     pub(super) key: String,
-    /// False for a row that may start a workflow. Its signals wait for it, but it does not wait for them.
+    /// True if the row waits for earlier failing rows with this key. A row that may start a workflow does not, because
+    /// earlier signals fail until that workflow exists.
     pub(super) waits: bool,
 }
 
@@ -30,7 +29,7 @@ enum Source {
 }
 
 impl Resolver<'_> {
-    /// Returns the place of a valid row.
+    /// Returns the order key of a valid row, or `None` if its order does not matter.
     pub(super) async fn order(&mut self, queue: &QueueName, action: &RowAction) -> Result<Option<Order>, ResolveError> {
         match action {
             RowAction::Enqueue(task) => Ok(self.order_of_task(task)),
@@ -39,7 +38,7 @@ impl Resolver<'_> {
         }
     }
 
-    /// Returns the place of an invalid row, as far as its content shows it.
+    /// Returns the order key of an invalid row, as far as its content shows it.
     pub(super) async fn order_of_invalid(
         &mut self,
         queue: &QueueName,
@@ -78,7 +77,7 @@ impl Resolver<'_> {
         } else {
             (Source::Workflow, idempotency)
         };
-        let key = option(option_name).or_else(|| fill(template?, &content.payload));
+        let key = option(option_name).or_else(|| keys::key_from_payload(template?, content.payload.as_bytes()));
         Ok(key.map(|key| Order {
             key: self.order_key(queue, source, &content.name, &key),
             waits: source != Source::Workflow,
@@ -104,6 +103,7 @@ impl Resolver<'_> {
             WorkflowRef::Key { names, key } => (names.first().cloned().unwrap_or_default(), key.clone()),
             WorkflowRef::Id(id) => match self.recipient(id).await? {
                 Some((name, Some(key))) => (name, key),
+                // Without a known key, the id alone identifies the workflow.
                 _ => (String::new(), id.to_string()),
             },
         };
@@ -114,28 +114,5 @@ impl Resolver<'_> {
     fn order_key(&self, queue: &QueueName, source: Source, task: &str, key: &str) -> String {
         let task = self.registry.get(task).map_or(task, |task| task.def.name);
         format!("{:016x}", text_hash(json(&(queue, source as u8, task, key)).as_bytes()))
-    }
-}
-
-/// Builds a key from arguments that cannot all be decoded. This gives the true key if those in the template are strings or numbers.
-fn fill(template: &str, payload: &str) -> Option<String> {
-    let arguments: Value = serde_json::from_str(payload).ok()?;
-    let mut values: Vec<&dyn Display> = Vec::new();
-    for name in keys::names_in(template) {
-        values.push(match arguments.get(name)? {
-            Value::String(text) => text,
-            other => other,
-        });
-    }
-    Some(keys::key(template, &values))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_key_of_an_invalid_row_is_escaped_like_that_of_a_valid_one() {
-        assert_eq!(fill("{shop}-{user}", r#"{"shop":"eu-1","user":7}"#).as_deref(), Some(r"eu\-1-7"));
     }
 }

@@ -1,8 +1,9 @@
 //! An outbox belongs to one store, because that store has its receipts and the workers for its tasks.
 //!
-//! The first relay records the store's random id in the database. A store that has lost its data, and with it the id, gets the id
-//! back from a relay that is still running, or from one that finds it at the recorded location on its own host. The address of
-//! another host proves nothing, because a name such as `redis` means different servers in different networks.
+//! The first relay records the store's random id and its location in the database. A store that loses its data also
+//! loses its id. A relay gives the id back if it has been running since before the loss, or if the store is on the
+//! relay's own host, at the recorded location. The address of another host proves nothing, because a name such as
+//! `redis` means different servers in different networks.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use dtq_core::types::{DatabaseError, DatabaseProblem, NonExhaustive};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::status::{Activity, RETRY_PAUSE, Status};
+use super::status::{Activity, RETRY_PAUSE, RelayStatus};
 use super::table::{Outbox, Owner};
 
 /// The time between two checks of a running relay.
@@ -23,14 +24,15 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// To whom an outbox belongs, as one relay sees it.
 enum Ownership {
-    /// To its own store, which has this id.
+    /// The relay's store owns it, under this id.
     Own(String),
     Foreign(DatabaseProblem),
     /// The store does not reply.
     Unknown,
 }
 
-/// Returns the problem if an outbox belongs to another store. During an outage, the relay finds that out later.
+/// Returns the problem if an outbox belongs to another store. Returns `None` during an outage, because the relay checks
+/// again before it sends a row.
 pub(crate) async fn find_other_owner(outbox: &Outbox, store: &dyn Store) -> Option<DatabaseProblem> {
     match timeout(TIMEOUT, check(outbox, store, None)).await {
         Ok(Ok(Ownership::Foreign(problem))) => Some(problem),
@@ -39,7 +41,12 @@ pub(crate) async fn find_other_owner(outbox: &Outbox, store: &dyn Store) -> Opti
 }
 
 /// Keeps `is_owner` up to date, and reports another owner as a problem. Never returns.
-pub(super) async fn keep_checking(outbox: &Outbox, store: &dyn Store, status: &Status, is_owner: watch::Sender<bool>) {
+pub(super) async fn keep_checking(
+    outbox: &Outbox,
+    store: &dyn Store,
+    status: &RelayStatus,
+    is_owner: watch::Sender<bool>,
+) {
     let mut own_id = None;
     loop {
         match status.observe(Activity::Ownership, check(outbox, store, own_id.as_deref())).await {
@@ -81,7 +88,7 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
     let own = Owner { store: id, location };
     let owner = match owner {
         Some(owner) => owner,
-        None => outbox.claim(&own).await?,
+        None => outbox.get_or_insert_owner(&own).await?,
     };
     if owner.store == own.store || own_id == Some(&owner.store) {
         return Ok(Ownership::Own(owner.store));

@@ -22,7 +22,8 @@ pub struct PendingRow {
 }
 
 impl Outbox {
-    /// Calls `visit` for each such row. Leaves out the invalid rows that are already failing, because `doctor` reports them.
+    /// Calls `visit` for each row that the store has not accepted. Leaves out the invalid rows that are already
+    /// failing, because `doctor` reports them.
     pub async fn visit_pending_rows(
         &self,
         client: &Client,

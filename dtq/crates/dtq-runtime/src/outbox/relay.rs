@@ -27,7 +27,7 @@ use super::delivery::{Answered, Failing};
 use super::in_flight::InFlight;
 use super::locked_rows::LockedRows;
 use super::ownership;
-use super::status::{Activity, RETRY_PAUSE, Status};
+use super::status::{Activity, RETRY_PAUSE, RelayStatus};
 use super::table::{Batch, Omit, Outbox, Postponement, RowState};
 use crate::client::Client;
 use crate::database::drivers::Database;
@@ -50,7 +50,9 @@ const EXPIRED_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The time between two deliveries of an expired signal.
 const EXPIRED_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// The pause after a slow read is ten times its duration, up to this limit.
+/// Unless more rows are due, a relay pauses for this many times the duration of its read, up to [`MAX_SLOW_PAUSE`].
+/// This limits its load on a slow database.
+const SLOW_PAUSE_FACTOR: u32 = 10;
 const MAX_SLOW_PAUSE: Duration = Duration::from_secs(5);
 
 /// How long a stopping relay waits for its last round, and then for the store.
@@ -122,7 +124,7 @@ impl Relay {
 
     /// Relays rows like [`Relay::run`] until `stop` completes, and then returns within two seconds.
     pub async fn run_until(self, stop: impl Future) {
-        let status = Status::new(self.outbox.clone());
+        let status = RelayStatus::new(self.outbox.clone());
         let stopping = CancellationToken::new();
         let store = self.client.store();
         let (owner_updates, is_owner) = watch::channel(false);
@@ -142,7 +144,7 @@ impl Relay {
             () = boxed(status.keep_reporting(&**store)) => {}
         }
 
-        // Optional: without it, the report expires.
+        // If this fails, the relay's report expires by itself.
         let _ = timeout(STOP_TIMEOUT, store.deregister(status.id())).await;
     }
 }
@@ -150,14 +152,14 @@ impl Relay {
 /// The state of a running relay.
 struct Rounds<'a> {
     relay: &'a Relay,
-    status: &'a Status,
+    status: &'a RelayStatus,
     in_flight: InFlight,
     locked: LockedRows,
     releases: JoinSet<()>,
 }
 
 impl<'a> Rounds<'a> {
-    fn new(relay: &'a Relay, status: &'a Status) -> Self {
+    fn new(relay: &'a Relay, status: &'a RelayStatus) -> Self {
         let in_flight = InFlight::new(relay.outbox.clone(), relay.client.clone(), relay.registry.clone());
         Self { relay, status, in_flight, locked: LockedRows::default(), releases: JoinSet::new() }
     }
@@ -170,7 +172,8 @@ impl<'a> Rounds<'a> {
                 break;
             }
             let pause = self.status.observe(Activity::Relay, boxed(self.round())).await.unwrap_or(RETRY_PAUSE);
-            // The jitter keeps relays from reading the same rows at the same time.
+            // The pause is up to a quarter shorter at random, so that relays do not read the same rows at the same
+            // time.
             let jitter = 0.75 + fastrand::f64() / 4.0;
             stopping.run_until_cancelled(timeout(pause.mul_f64(jitter), self.in_flight.one_ends())).await;
         }
@@ -192,8 +195,9 @@ impl<'a> Rounds<'a> {
         let read_time = read_at.elapsed();
         self.status.record_read(read_time);
 
-        // The deadlines of workflows wait for signals in the outbox, so they need to know how old an unsent row can be. New rows are
-        // read first, oldest first, so those that did not fit into the batch are no older than its first row.
+        // The deadlines of workflows wait for signals in the outbox, so they need to know how old an unsent row can be
+        // (`workflow/relay_progress.rs`). New rows are read first, oldest first, so those that did not fit into the
+        // batch are no older than its first row.
         let backlog_age = match rows.first() {
             Some(first) if is_full && first.state.error.is_none() => first.state.age,
             _ => Duration::ZERO,
@@ -206,16 +210,18 @@ impl<'a> Rounds<'a> {
         let has_progressed = self.record(&answered).await?;
 
         Ok(if !answered.is_empty() && !has_progressed {
-            // Another relay was first with these rows. This one backs off, so that they do not keep sending the same batches.
+            // Another relay has already handled these rows. This one backs off, so that they do not keep sending the
+            // same batches.
             RETRY_PAUSE.max(*poll_interval)
         } else if is_full {
             Duration::ZERO
         } else {
-            (read_time * 10).min(MAX_SLOW_PAUSE).max(*poll_interval)
+            (read_time * SLOW_PAUSE_FACTOR).min(MAX_SLOW_PAUSE).max(*poll_interval)
         })
     }
 
-    /// Postpones or deletes the answered rows. Returns false if another relay was first with all of them.
+    /// Postpones or deletes the answered rows. Returns true if this relay has made progress, and false if another relay
+    /// had already handled all of them.
     async fn record(&mut self, answered: &[Answered]) -> Result<bool, DatabaseError> {
         let mut postponed = BTreeMap::new();
         let mut confirmed = Vec::new();
@@ -282,7 +288,7 @@ impl<'a> Rounds<'a> {
         postponed: &BTreeMap<&str, Postponement>,
     ) {
         let new_error = |row: &RowState| match postponed.get(row.token.as_str()) {
-            Some(Postponement::Retry { error, .. }) => Some(error.as_str()),
+            Some(Postponement::Failing { error, .. }) => Some(error.as_str()),
             _ => None,
         };
         let changed: Vec<_> =
@@ -305,11 +311,11 @@ impl<'a> Rounds<'a> {
 fn postponement(Answered { row, result }: &Answered, retry_interval: Duration) -> Option<Postponement> {
     match result {
         Ok(accepted) => {
-            let left = CONFIRMATION_AGE.saturating_sub(accepted.earlier_receipt().unwrap_or_default());
-            if left.is_zero() {
+            let until_confirmed = CONFIRMATION_AGE.saturating_sub(accepted.earlier_receipt().unwrap_or_default());
+            if until_confirmed.is_zero() {
                 return None;
             }
-            Some(Postponement::Confirm(left + CONFIRMATION_MARGIN))
+            Some(Postponement::Accepted { delay: until_confirmed + CONFIRMATION_MARGIN })
         }
         Err(Failing { reason, order_key, has_expired }) => {
             let error = row.error_text(reason);
@@ -318,13 +324,13 @@ fn postponement(Answered { row, result }: &Answered, retry_interval: Duration) -
                 return None;
             }
             let interval = if *has_expired { EXPIRED_INTERVAL } else { retry_interval };
-            Some(Postponement::Retry { interval, error, order_key: order_key.clone() })
+            Some(Postponement::Failing { interval, error, order_key: order_key.clone() })
         }
     }
 }
 
-/// Returns the time between two deliveries of a failing row, which allows about one batch of them in a second. It is a
-/// power of two, so that relays with different counts still agree on most due times.
+/// Returns the time between two deliveries of a failing row, so that about one batch of failing rows is retried each
+/// second. The number of seconds is a power of two, so that relays with different counts still agree on most due times.
 fn retry_interval(failing_rows: u64) -> Duration {
     Duration::from_secs(failing_rows.div_ceil(BATCH as u64).next_power_of_two()).min(MAX_RETRY_INTERVAL)
 }

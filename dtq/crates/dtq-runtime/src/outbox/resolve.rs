@@ -138,7 +138,8 @@ impl<'a> Resolver<'a> {
                 Ok(WorkflowRef::Key { names: [vec![name], aliases].concat(), key })
             }
             SignalOptions { workflow: None, workflow_key: None, workflow_id: Some(id) } => {
-                // Without a record, the store decides, because the row may have a receipt.
+                // An unknown id is no error here: the signal may have been applied before the workflow was deleted. The
+                // store then answers with its receipt.
                 if let Some((name, _)) = self.recipient(&id).await? {
                     self.workflow_definition(&name).await?;
                 }
@@ -158,7 +159,7 @@ impl<'a> Resolver<'a> {
         Ok(definition)
     }
 
-    /// Returns true for a signal whose workflow has started too long after it.
+    /// Returns true for a signal whose workflow has started more than [`SIGNAL_TTL`] after it.
     pub(super) async fn precedes_workflow(
         &mut self,
         queue: &QueueName,

@@ -86,7 +86,8 @@ pub(super) struct StoredTask {
     stamp: Option<CallStamp>,
 }
 
-/// Like `deny_unknown_fields`, for a type whose other readers must ignore such fields.
+/// Deserializes a value, and rejects unknown fields. Its type cannot have `deny_unknown_fields`, because the type's
+/// other readers must ignore them.
 fn strictly<'de, D: Deserializer<'de>, T: Serialize + DeserializeOwned>(deserializer: D) -> Result<T, D::Error> {
     let stored = Value::deserialize(deserializer)?;
     let value = T::deserialize(&stored).map_err(Error::custom)?;
@@ -113,7 +114,8 @@ fn lost_field<'a>(stored: &'a Value, decoded: &Value) -> Option<&'a str> {
 }
 
 pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
-    // Names every field, so that a new option needs a decision. Only workers set the step, the schedule and the age.
+    // Names every field, so that a new option needs a decision. Only workers and relays set the step, the schedule and
+    // the age, and `is_limited` is only a hint.
     let NewTask {
         queue,
         task,

@@ -41,7 +41,7 @@ pub(super) enum Activity {
     Ownership,
 }
 
-pub(super) struct Status {
+pub(super) struct RelayStatus {
     id: String,
     outbox: Outbox,
     state: Mutex<State>,
@@ -52,7 +52,7 @@ pub(super) struct Status {
 #[derive(Default)]
 struct State {
     backlog: Option<Backlog>,
-    /// By [`Activity`].
+    /// The current problem of each loop, indexed by [`Activity`].
     problems: [Option<DatabaseProblem>; 3],
     other_owner: Option<DatabaseProblem>,
     delivery_error: Option<(String, Instant)>,
@@ -67,7 +67,7 @@ impl State {
     }
 }
 
-impl Status {
+impl RelayStatus {
     pub(super) fn new(outbox: Outbox) -> Self {
         Self {
             id: WorkerId::random().to_string(),
@@ -99,8 +99,8 @@ impl Status {
 
     /// Reports why a statement takes long, and returns when it should be abandoned because its connection may be dead.
     ///
-    /// That never happens while the table is locked. An abandoned statement keeps its connection until it gets the lock, so new ones
-    /// would use up the application's pool.
+    /// A statement is never abandoned while the table is locked. An abandoned statement keeps its connection until it
+    /// gets the lock, so new ones would use up the application's pool.
     async fn watch_slow_statement(&self, activity: Activity) {
         let began = Instant::now();
         let mut is_locked = false;
@@ -196,7 +196,7 @@ impl Status {
                 self.changed.notify_one();
                 backlog?;
 
-                // A policy may well cover all rows, so this is only a warning.
+                // This is only a warning, because a policy may let the relay see all rows.
                 let has_row_security = self.outbox.has_row_security().await.unwrap_or(had_row_security);
                 if has_row_security && !had_row_security {
                     let remedy = "give the relay's role BYPASSRLS, or a policy for all rows of dtq_outbox";

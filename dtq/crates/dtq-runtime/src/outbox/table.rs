@@ -1,4 +1,10 @@
-//! The statements of a relay, with their parameters and results.
+//! Runs a relay's statements on the outbox. [`Statements`] has their SQL, and defines their parameters and results.
+//!
+//! A row is *new* until a relay has sent it. It is then *accepted* if the store has applied it, and *failing*
+//! otherwise. Both are sent again when they are due, as `relay.rs` explains.
+//!
+//! A row's *token* is its random primary key, which also names its receipt in the store. Rows with the same *order key*
+//! must not overtake each other (`order.rs`). The table has that key only for failing rows.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
@@ -21,11 +27,13 @@ use crate::database::drivers::{Database, DatabaseFuture};
 const MAX_OVERHEAD: usize = 64 << 10;
 
 /// A batch ends with the row that reaches this size in bytes.
-const BATCH_SIZE: usize = 4 << 20;
+const MAX_BATCH_BYTES: usize = 4 << 20;
 
 /// The maximum length of the `error` column in bytes.
 const MAX_ERROR_LEN: usize = 1000;
 
+/// The parameter of a statement that needs no input.
+const NO_INPUT: &str = "null";
 /// The number of inbox keys that one statement deletes.
 const EXPIRY_BATCH: usize = 1000;
 
@@ -49,18 +57,19 @@ impl<D: Database<M>, M: 'static> Database<()> for Unmarked<D, M> {
     }
 }
 
-/// The columns of a row that the relay manages.
+/// What a read says about a row, apart from its content.
 #[derive(Debug, Clone)]
 pub(super) struct RowState {
     pub(super) token: String,
     /// The order of the inserts.
     pub(super) seq: i64,
-    /// False if the outbox has no failing row that this one could have to wait for.
-    pub(super) may_wait: bool,
-    /// The time since its insert, by the database's clock.
+    /// True if any row of the table had an order key at this read. Only then is [`Outbox::first_failing`] worth
+    /// calling.
+    pub(super) outbox_has_order_keys: bool,
+    /// The time from its insert to this read, by the database's clock.
     pub(super) age: Duration,
-    /// The database's clock at that age. `None` in a test, whose clock stands still.
-    pub(super) clock: Option<Reading>,
+    /// The database's time during this read. `None` in a `TestApp`, whose clock stands still.
+    pub(super) database_time: Option<Reading>,
     /// Why it could not be applied the last time.
     pub(super) error: Option<String>,
 }
@@ -118,7 +127,8 @@ pub(super) struct Owner {
 struct Line {
     token: String,
     seq: i64,
-    may_wait: u8,
+    /// 0 or 1, because SQLite has no booleans.
+    outbox_has_order_keys: u8,
     age: f64,
     now: f64,
     error: Option<String>,
@@ -132,12 +142,13 @@ struct Line {
     options: String,
 }
 
-/// When a row is due again.
+/// The new state of a row that was sent, and when it is due again.
 pub(super) enum Postponement {
-    /// After this time. The row loses its error.
-    Confirm(Duration),
-    /// At the next multiple of the interval on the database's clock. So failing rows are due together, and keep their order.
-    Retry { interval: Duration, error: String, order_key: Option<String> },
+    /// The store has applied it. It is sent again after `delay`, to confirm that no failover has lost it.
+    Accepted { delay: Duration },
+    /// It is retried at the next multiple of `interval` on the database's clock. So failing rows are due together, and
+    /// keep their order.
+    Failing { interval: Duration, error: String, order_key: Option<String> },
 }
 
 impl Outbox {
@@ -161,10 +172,11 @@ impl Outbox {
     /// Returns the first due rows, except for the omitted ones. It does not load rows that far exceed `max_payload` bytes.
     pub(super) async fn read_due(&self, omit: &Omit<'_>, max_payload: usize) -> Result<Batch, DatabaseError> {
         let sent_at = Instant::now();
+        // The statement takes this set as a JSON object: `{"token": null}`.
         let tokens: BTreeMap<_, _> = omit.tokens.iter().map(|token| (token, ())).collect();
         let row_size = max_payload.saturating_add(MAX_OVERHEAD);
         let parameter =
-            json!({ "queues": omit.queues, "tokens": tokens, "row_size": row_size, "batch_size": BATCH_SIZE });
+            json!({ "queues": omit.queues, "tokens": tokens, "row_size": row_size, "batch_size": MAX_BATCH_BYTES });
         read_batch(&self.query(|sql| sql.read_due, parameter.to_string()).await?, max_payload, sent_at)
     }
 
@@ -189,12 +201,12 @@ impl Outbox {
     }
 
     pub(super) async fn owner(&self) -> Result<Option<Owner>, DatabaseError> {
-        let lines = self.query(|sql| sql.read_owner, "null".into()).await?;
+        let lines = self.query(|sql| sql.read_owner, NO_INPUT.into()).await?;
         lines.first().map(|line| serde_json::from_str(line).map_err(unexpected)).transpose()
     }
 
     /// Gives the outbox an owner unless it has one, and returns its owner.
-    pub(super) async fn claim(&self, owner: &Owner) -> Result<Owner, DatabaseError> {
+    pub(super) async fn get_or_insert_owner(&self, owner: &Owner) -> Result<Owner, DatabaseError> {
         self.query(|sql| sql.insert_owner, json(&[&owner.store, &owner.location])).await?;
         self.owner().await?.ok_or_else(|| unexpected("dtq_outbox_owner is empty after an insert"))
     }
@@ -205,8 +217,8 @@ impl Outbox {
             return Ok(HashSet::new());
         }
         let columns = |postponement: &Postponement| match postponement {
-            Postponement::Confirm(delay) => json!([delay.as_secs_f64(), null]),
-            Postponement::Retry { interval, error, order_key } => json!([interval.as_secs_f64(), error, order_key]),
+            Postponement::Accepted { delay } => json!([delay.as_secs_f64(), null]),
+            Postponement::Failing { interval, error, order_key } => json!([interval.as_secs_f64(), error, order_key]),
         };
         let changes: BTreeMap<_, _> = rows.iter().map(|(token, postponement)| (token, columns(postponement))).collect();
         self.query(|sql| sql.postpone, json(&changes)).await.map(HashSet::from_iter)
@@ -221,7 +233,7 @@ impl Outbox {
     }
 
     pub(super) async fn count(&self) -> Result<Backlog, DatabaseError> {
-        let line = self.query(|sql| sql.count, "null".into()).await?.concat();
+        let line = self.query(|sql| sql.count, NO_INPUT.into()).await?.concat();
         let line = from_hex(&line).ok_or_else(|| unexpected("the counts are not hexadecimal"))?;
         let (pending, oldest, failing, last_error) =
             serde_json::from_str(&String::from_utf8_lossy(&line)).map_err(unexpected)?;
@@ -230,12 +242,12 @@ impl Outbox {
 
     /// Returns true if statements are waiting for a lock on one of the tables.
     pub(super) async fn is_locked(&self) -> Result<bool, DatabaseError> {
-        Ok(!self.query(|sql| sql.find_lock_waits, "null".into()).await?.is_empty())
+        Ok(!self.query(|sql| sql.find_lock_waits, NO_INPUT.into()).await?.is_empty())
     }
 
     /// Returns true if row-level security can hide rows from the relay.
     pub(super) async fn has_row_security(&self) -> Result<bool, DatabaseError> {
-        Ok(!self.query(|sql| sql.find_row_security, "null".into()).await?.is_empty())
+        Ok(!self.query(|sql| sql.find_row_security, NO_INPUT.into()).await?.is_empty())
     }
 
     /// Deletes a batch of expired inbox keys. Returns true if there may be more.
@@ -251,19 +263,24 @@ impl fmt::Debug for Outbox {
 }
 
 impl RowState {
-    /// Returns the position of the row, given a later reading of the store's clock.
-    pub(super) fn position(&self, store: Reading) -> RowPosition {
-        let read_at = self.clock.map_or(store.time, |database| database.on_clock_of(store));
-        // A whole millisecond may be a little too low as a floating-point number.
-        let inserted_at = read_at.saturating_sub(self.age) + Duration::from_micros(100);
+    /// Returns the row's sequence number and the time of its insert, converted from the database's clock to the
+    /// store's. `store_time` must have been read after the row.
+    pub(super) fn position(&self, store_time: Reading) -> RowPosition {
+        let read_at = match self.database_time {
+            Some(database_time) => database_time.on_clock_of(store_time),
+            None => store_time.time,
+        };
+        // The database reports floating-point seconds, so 5 ms may arrive as 4.9999 ms, which would be truncated to 4.
+        let float_tolerance = Duration::from_micros(100);
+        let inserted_at = read_at.saturating_sub(self.age) + float_tolerance;
         RowPosition {
             seq: self.seq,
             inserted_at: Timestamp::from_millis(inserted_at.as_millis().try_into().unwrap_or(0)),
         }
     }
 
-    /// Returns the text for the `error` column. It has only printable ASCII characters, because a database may reject others, and
-    /// the statement also updates other rows.
+    /// Returns the text for the `error` column. It is escaped to printable ASCII, because a character that the database
+    /// rejects would fail the update of the whole batch.
     pub(super) fn error_text(&self, reason: &str) -> String {
         let mut text = format!("row {}: ", self.token);
         for character in reason.chars().take(MAX_ERROR_LEN) {
@@ -281,14 +298,15 @@ fn read_batch(lines: &[String], max_payload: usize, sent_at: Instant) -> Result<
     let lines: Option<Vec<_>> = lines.iter().map(|line| from_hex(line)).collect();
     let lines = lines.ok_or_else(|| unexpected("a row is not hexadecimal"))?;
 
-    let is_full = lines.len() == BATCH || lines.iter().map(Vec::len).sum::<usize>() >= BATCH_SIZE;
+    // `BATCH` is the statement's `LIMIT`, which an assertion beside the SQL checks.
+    let is_full = lines.len() == BATCH || lines.iter().map(Vec::len).sum::<usize>() >= MAX_BATCH_BYTES;
     let rows =
         lines.into_iter().map(|line| read_row(&line, max_payload, sent_at, received_at)).collect::<Result<_, _>>()?;
     Ok(Batch { rows, is_full })
 }
 
 fn read_row(json: &[u8], max_payload: usize, sent_at: Instant, received_at: Instant) -> Result<DueRow, DatabaseError> {
-    let Line { token, seq, may_wait, age, now, error, queue, name, payload, options } =
+    let Line { token, seq, outbox_has_order_keys, age, now, error, queue, name, payload, options } =
         serde_json::from_str(&String::from_utf8_lossy(json)).map_err(unexpected)?;
     let content = match name {
         None => Err(format!(
@@ -301,14 +319,16 @@ fn read_row(json: &[u8], max_payload: usize, sent_at: Instant, received_at: Inst
     let state = RowState {
         token,
         seq,
-        may_wait: may_wait > 0,
+        outbox_has_order_keys: outbox_has_order_keys > 0,
         age: seconds(age),
-        clock: Some(Reading { time: seconds(now), sent_at, received_at }),
+        database_time: Some(Reading { time: seconds(now), sent_at, received_at }),
         error,
     };
     Ok(DueRow { state, queue, content })
 }
 
+/// Decodes a result that contains text of the application. The statements return those in hexadecimal, because a driver
+/// would reject the whole result if one row were not UTF-8.
 fn from_hex(digits: &str) -> Option<Vec<u8>> {
     let value = |digit: u8| match digit {
         b'0'..=b'9' => Some(digit - b'0'),

@@ -23,7 +23,7 @@ pub(crate) async fn relay_for_test(
         let mut rows = outbox.read_due(&Omit::default(), client.limits().max_payload).await?.rows;
         for row in &mut rows {
             row.state.age = Duration::ZERO;
-            row.state.clock = None;
+            row.state.database_time = None;
         }
         let (queues, mut answered) = delivery::by_queue(rows);
         for (queue, rows) in queues {

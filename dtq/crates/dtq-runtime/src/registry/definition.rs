@@ -1,4 +1,8 @@
-//! What a program knows about a task name. Workers store it as JSON, so that programs without the function can enqueue the task.
+//! What a program knows about a task name. Workers store it as JSON, so that programs without the function can enqueue
+//! the task.
+//!
+//! Some fields, such as `idempotency_keep_ms`, have no reader in this crate. The CLI and the HTTP API show the JSON,
+//! and Postgres reads it in `interface.sql` and `arguments.sql`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -96,7 +100,7 @@ impl Definition {
                 return Ok(Self::of(signature));
             }
             let Some(text) = stored_json(&**client.store(), task).await? else {
-                return Ok(Self { name: task.to_owned(), is_unknown: true, ..Self::new(&TaskDef::new("")) });
+                return Ok(Self::unknown(task));
             };
             serde_json::from_str(&text).map_err(|error| StoreError::Corrupt {
                 operation: "definitions",
@@ -132,6 +136,13 @@ impl Definition {
         Self { signature: Some(Box::new(signature)), ..Self::new(&signature.def) }
     }
 
+    /// Returns the default options under this name.
+    fn unknown(name: &str) -> Self {
+        // A `TaskDef` needs a `'static` name, so the real one is set afterwards.
+        let defaults = Self::new(&TaskDef::new(""));
+        Self { name: name.to_owned(), is_unknown: true, ..defaults }
+    }
+
     fn new(def: &TaskDef) -> Self {
         Self {
             name: def.name.to_owned(),
@@ -140,7 +151,7 @@ impl Definition {
             priority: def.priority,
             policy: def.stored_policy(),
             concurrency: def.concurrency,
-            has_limits: def.defaults().has_limits,
+            has_limits: def.defaults().is_bound_to_queue,
             backoff: backoff(def),
             idempotency_key: def.idempotency_key.map(str::to_owned),
             idempotency_keep_ms: millis(def.idempotency_keep),
@@ -176,7 +187,8 @@ impl Definition {
         self.name == name || self.aliases.iter().any(|alias| alias == name)
     }
 
-    /// Returns whether the task is a workflow, if that is known. A declaration does not say it.
+    /// Returns whether the task is a workflow, if that is known. A task without a body leaves that to its
+    /// implementation.
     pub fn is_workflow(&self) -> Option<bool> {
         let is_declaration = self.signature.as_ref().is_some_and(|own| own.def.is_declaration);
         if self.is_unknown || is_declaration { None } else { Some(self.policy.workflow) }
@@ -191,8 +203,10 @@ impl Definition {
             priority,
             policy,
             ordered,
-            has_limits: self.has_limits,
-            is_limited: self.signature.as_ref().is_some_and(|own| own.def.defaults().is_limited),
+            is_bound_to_queue: self.has_limits,
+            // False for a stored definition, because this hint is only for the time before the task's first worker
+            // starts.
+            announces_limits: self.signature.as_ref().is_some_and(|own| own.def.defaults().announces_limits),
             has_unique_key: self.unique.is_some(),
             on_failure: self.on_failure.clone().map(Arc::new),
         }

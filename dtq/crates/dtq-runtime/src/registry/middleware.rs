@@ -118,10 +118,10 @@ impl Next {
 
     /// Calls the task function. The timeout is applied here, inside the middleware, so that the middleware sees it.
     fn call_handler(self) -> HandlerFuture {
-        let (Some(limit), Some(left)) = (self.call.ctx.timeout(), self.call.ctx.time_until_timeout()) else {
+        let (Some(limit), Some(time_left)) = (self.call.ctx.timeout(), self.call.ctx.time_until_timeout()) else {
             return (self.handler)(self.call);
         };
-        let limited = tokio::time::timeout(left, (self.handler)(self.call));
+        let limited = tokio::time::timeout(time_left, (self.handler)(self.call));
         Box::pin(async move { limited.await.unwrap_or_else(|_| AttemptOutcome::timed_out(limit)) })
     }
 }

@@ -200,8 +200,9 @@ impl Registry {
         self.tasks.get(self.aliases.get(name).copied().unwrap_or(name))
     }
 
-    /// Returns an alias under which this program can run a task that another version has renamed. `stored` is the definition of
-    /// that version. It serves the tasks that are stored without aliases, such as `on_failure` tasks and the runs of a schedule.
+    /// Returns an alias under which this program can run a task that another version has renamed. `stored` is the
+    /// definition of that version. Its aliases apply to the tasks that are stored without aliases, such as `on_failure`
+    /// tasks and the runs of a schedule.
     pub fn known_alias(&self, task: &TaskSummary, stored: Option<&Definition>) -> Option<String> {
         let mut aliases = &task.aliases;
         // A key or a position in an ordered group exists only under the names that the task was enqueued with.

@@ -81,8 +81,8 @@ pub(crate) fn check(task: &Signature, payload: &[u8]) -> Result<(), PayloadError
 
 /// Checks the types of encoded arguments. The error may quote a value, so it is only for the caller who has sent them.
 pub(crate) fn check_types(task: &Signature, payload: &[u8]) -> Result<(), PayloadError> {
-    // `keys` decodes the arguments as a worker does. Its error names the argument in one of two forms:
-    // "missing field `user`" or "argument `user`: invalid type ..".
+    // `keys` decodes the arguments as a worker does. Its error names the argument in one of two forms, from
+    // `task/arguments.rs`: "missing field `user`" or "argument `user`: invalid type ..".
     let Err(error) = task.keys(payload) else { return Ok(()) };
     let quoted = |prefix: &str| error.strip_prefix(prefix)?.split_once('`');
     if let Some((name, _)) = quoted("missing field `") {

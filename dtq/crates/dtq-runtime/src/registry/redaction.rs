@@ -37,7 +37,7 @@ impl ErrorRedaction {
 }
 
 fn redact(function: &Function, message: &str) -> String {
-    let redacted = panics::silent_if(true, || catch_unwind(AssertUnwindSafe(|| function(message))));
+    let redacted = panics::silently(|| catch_unwind(AssertUnwindSafe(|| function(message))));
     redacted.unwrap_or_else(|_| "[redacted: the `App::redact_errors` function panicked]".to_owned())
 }
 

@@ -55,7 +55,7 @@ impl Registration {
         }
     }
 
-    /// Returns false if the result type is `()`.
+    /// Returns true unless the result type is `()`.
     pub fn has_result(&self) -> bool {
         (self.result_type)() != TypeId::of::<()>()
     }

@@ -2,7 +2,7 @@
 //!
 //! A secret encrypts itself while it is serialized, so its plaintext never reaches an encoded payload. It finds the key
 //! ring in a task-local variable, which the client sets for its calls and the worker for its attempts.
-//! `types/stored_secrets.rs` describes the stored form.
+//! `types/stored_secrets.rs` in `dtq-core` describes the stored form.
 
 #[cfg_attr(not(feature = "encryption"), path = "no_cipher.rs")]
 mod cipher;
@@ -23,7 +23,8 @@ use serde_json::Value;
 pub(crate) use self::key_ring::OpenError;
 pub use self::key_ring::{KeyRing, KeyRingError};
 
-/// How long a task waits for a worker that has the key of its secrets.
+/// The delay after which a task is ready again if its worker lacks the key of its secrets. A rate limit can lengthen
+/// it: see `worker/state/postponements.rs`.
 pub const MISSING_KEY_DELAY: Duration = Duration::from_secs(10);
 
 tokio::task_local! {

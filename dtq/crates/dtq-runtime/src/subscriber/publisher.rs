@@ -58,7 +58,8 @@ impl Publisher {
     /// Returns an error if the server fails or rejects the message. After a connection error, the message may
     /// still have been sent.
     pub async fn publish(&self, message: OutgoingMessage) -> Result<PublishReceipt, StoreError> {
-        let mut answers = self.send(vec![message], false).await?;
+        let atomic = false;
+        let mut answers = self.send(vec![message], atomic).await?;
         answers.pop().ok_or_else(|| self.unanswered())
     }
 
@@ -72,12 +73,13 @@ impl Publisher {
         messages: impl IntoIterator<Item = OutgoingMessage>,
     ) -> impl Future<Output = Result<Vec<PublishReceipt>, StoreError>> + Send {
         // Collected first, because a future that contains the iterator may not be `Send`.
-        let mut left = Vec::from_iter(messages).into_iter();
+        let mut unsent = Vec::from_iter(messages).into_iter();
         async move {
             let mut answers = Vec::new();
-            while left.len() > 0 {
-                let batch = left.by_ref().take(BATCH).collect();
-                answers.extend(self.send(batch, false).await?);
+            while unsent.len() > 0 {
+                let batch = unsent.by_ref().take(BATCH).collect();
+                let atomic = false;
+                answers.extend(self.send(batch, atomic).await?);
             }
             Ok(answers)
         }
@@ -92,7 +94,8 @@ impl Publisher {
         &self,
         messages: impl IntoIterator<Item = OutgoingMessage>,
     ) -> impl Future<Output = Result<Vec<PublishReceipt>, StoreError>> + Send {
-        self.send(messages.into_iter().collect(), true)
+        let atomic = true;
+        self.send(messages.into_iter().collect(), atomic)
     }
 
     async fn send(&self, messages: Vec<OutgoingMessage>, atomic: bool) -> Result<Vec<PublishReceipt>, StoreError> {

@@ -36,7 +36,7 @@ pub fn settled<E: IntoTaskError>(returned: Result<Outcome, E>) -> AttemptOutcome
     }
 }
 
-/// The same for a subscriber with `permanent_if = rule`.
+/// Converts the return value of a subscriber with `permanent_if = rule`. An error is permanent if `rule` returns true.
 pub fn permanent_if<E: IntoTaskError>(returned: Result<Outcome, E>, rule: fn(&E) -> bool) -> AttemptOutcome {
     settled(returned.map_err(|error| classify(error, rule)))
 }

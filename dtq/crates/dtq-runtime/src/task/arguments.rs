@@ -292,6 +292,7 @@ impl<'de> Visitor<'de> for Object {
 fn parse<T: DeserializeOwned>(value: &RawValue, name: &Name<'_>) -> Result<T, Error> {
     // `from_slice` is also used for results, so that the decoder of a type is compiled once.
     let read = serde_json::from_slice(value.get().as_bytes());
+    // `registry/payload_check.rs` and `decode_errors.rs` in `dtq-core` parse this message.
     read.map_err(|error| Error::custom(format_args!("argument `{}`: {error}", name.0)))
 }
 

@@ -338,8 +338,8 @@ impl TaskDef {
             priority,
             policy: self.stored_policy(),
             ordered,
-            has_limits: self.has_limits() || self.on_failure.is_some_and(Self::has_limits),
-            is_limited: self.concurrency.is_some() || self.rate.is_some(),
+            is_bound_to_queue: self.has_limits() || self.on_failure.is_some_and(Self::has_limits),
+            announces_limits: self.concurrency.is_some() || self.rate.is_some(),
             has_unique_key: self.unique.is_some(),
             on_failure: self.failure_handler(),
         }
@@ -353,10 +353,11 @@ pub(crate) struct Defaults<'a> {
     pub(crate) priority: u8,
     pub(crate) policy: Policy,
     pub(crate) ordered: Option<OnDeadLetter>,
-    /// True if the task or its `on_failure` task has limits of any kind.
-    pub(crate) has_limits: bool,
-    /// See `NewTask::is_limited`.
-    pub(crate) is_limited: bool,
+    /// True if a call cannot choose another queue, because the task or its `on_failure` task has limits in this one.
+    pub(crate) is_bound_to_queue: bool,
+    /// True if a call tells the store that its name has a concurrency limit or a rate, which no worker may have
+    /// declared yet. This hint, `NewTask::is_limited`, lets the store park the task at once.
+    pub(crate) announces_limits: bool,
     pub(crate) has_unique_key: bool,
     pub(crate) on_failure: Option<Arc<FailureHandler>>,
 }

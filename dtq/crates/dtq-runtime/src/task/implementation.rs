@@ -31,8 +31,8 @@ pub trait Implementation: 'static {
     #[doc(hidden)]
     const STATE: &'static [StateType] = &[];
 
-    /// Runs one attempt for a batch of calls. They differ only in the argument that is
-    /// collected. The context is that of the first.
+    /// Runs one attempt for a batch of calls. They differ only in the argument that is collected. The context belongs
+    /// to the first call.
     #[doc(hidden)]
     fn batch(ctx: Context, calls: Vec<Self::Task>) -> impl Future<Output = AttemptOutcome> + Send {
         drop((ctx, calls));
@@ -98,7 +98,7 @@ pub const fn implementation_conflict(def: &TaskDef, arguments: usize, each: Opti
         (None, None) => true,
         _ => false,
     };
-    let has_limits = limits_attempts(def)
+    let has_step_options = limits_attempts(def)
         || def.concurrency.is_some()
         || def.rate.is_some()
         || def.group.is_some()
@@ -110,10 +110,10 @@ pub const fn implementation_conflict(def: &TaskDef, arguments: usize, each: Opti
         Some("the implementation must take all arguments of its declaration: write an unused one as `_name: Type`")
     } else if !collects_as_declared {
         Some("the implementation must have `#[each]` on the same argument as its declaration")
-    } else if def.workflow && has_limits {
+    } else if def.workflow && has_step_options {
         Some(
             "a workflow cannot have `timeout`, `max_attempts`, `max_crashes`, `concurrency`, `rate`, `group` or `batch`: \
-             move these options from its declaration to its steps",
+             move these options from its declaration, or from the `policy` that it names, to its steps",
         )
     } else if def.workflow && is_scheduled && !handles_overlap {
         Some(

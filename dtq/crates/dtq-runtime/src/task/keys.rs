@@ -57,10 +57,11 @@ pub(crate) fn names_in(template: &str) -> impl Iterator<Item = &str> {
     template.split(['{', '}']).skip(1).step_by(2)
 }
 
-/// The template of a unique key that consists of all arguments.
+/// The template of a unique key that consists of all arguments. `arguments.sql` in `dtq-postgres` has the same text.
 pub const ALL_ARGUMENTS: &str = "{..}";
 
-/// Returns the key for [`ALL_ARGUMENTS`]: their canonical JSON, or its hash if that is too long. It is empty if they have a secret.
+/// Returns the key for [`ALL_ARGUMENTS`]: their canonical JSON, or its hash if that is too long. If they have a secret,
+/// the key is empty, which the client rejects.
 pub fn key_of_arguments(payload: &[u8]) -> String {
     if stored_secrets::any(payload) {
         return String::new();
@@ -70,6 +71,23 @@ pub fn key_of_arguments(payload: &[u8]) -> String {
         return format!("sha256:{}", BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text)));
     }
     String::from_utf8(text).unwrap_or_default()
+}
+
+/// Returns the key of a template without decoding the arguments into their types. It equals the true key if each
+/// argument in the template is displayed as it is stored, as strings and integers are.
+pub(crate) fn key_from_payload(template: &str, payload: &[u8]) -> Option<String> {
+    if template == ALL_ARGUMENTS {
+        return Some(key_of_arguments(payload));
+    }
+    let arguments: serde_json::Value = serde_json::from_slice(payload).ok()?;
+    let mut values: Vec<&dyn Display> = Vec::new();
+    for name in names_in(template) {
+        values.push(match arguments.get(name)? {
+            serde_json::Value::String(text) => text,
+            other => other,
+        });
+    }
+    Some(key(template, &values))
 }
 
 #[cfg(test)]
@@ -95,6 +113,14 @@ mod tests {
         let parts = ["", ":", "::", r"\", r"\:", r":\", "a"];
         let keys: std::collections::HashSet<_> = parts.iter().flat_map(|a| parts.iter().map(|b| of(a, b))).collect();
         assert_eq!(keys.len(), parts.len() * parts.len());
+    }
+
+    #[test]
+    fn a_payload_gives_the_same_key_as_its_arguments() {
+        let payload = br#"{"user":7,"shop":"eu-1"}"#;
+        assert_eq!(key_from_payload("{shop}-{user}", payload).as_deref(), Some(r"eu\-1-7"));
+        assert_eq!(key_from_payload(ALL_ARGUMENTS, payload).as_deref(), Some(r#"{"shop":"eu-1","user":7}"#));
+        assert_eq!(key_from_payload("{order}", payload), None);
     }
 
     #[test]

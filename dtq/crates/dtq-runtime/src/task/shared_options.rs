@@ -79,6 +79,7 @@ impl QueueValue for QueueDef {}
 impl QueueOption<&'static str> {
     /// Puts a task into this queue.
     pub const fn apply(self, def: &mut TaskDef) {
+        // If the task's policy has the same queue, its limits stay.
         if !is_same_text(def.queue, self.0) {
             def.queue = self.0;
             def.queue_limits = None;
@@ -104,7 +105,9 @@ pub(super) const fn limits_attempts(def: &TaskDef) -> bool {
 /// Returns a conflict between options that the macro cannot see, because they come from constants. The compiler reports it.
 pub const fn constant_conflict(def: &TaskDef) -> Option<&'static str> {
     if def.workflow && limits_attempts(def) {
-        Some("the policy of a workflow cannot have `timeout`, `max_attempts` or `max_crashes`: put these on its steps")
+        Some(
+            "a workflow cannot use a `policy` with `timeout`, `max_attempts` or `max_crashes`: move `policy` to its steps",
+        )
     } else if matches!(def.ordered, Some(OnDeadLetter::Hold)) && !def.policy.dead_letter {
         Some("only a dead letter can hold an ordered group: write `dead_letter = true`")
     } else {

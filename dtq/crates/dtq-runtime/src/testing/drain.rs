@@ -78,6 +78,7 @@ impl TestApp {
     #[track_caller]
     pub fn run_next(&self) -> impl Future<Output = Option<AttemptReport>> + '_ {
         let run = self.run_tasks(Amount::One, DRAIN_TIMEOUT, Location::caller());
+        // Attempt 0 stands for a task that ended without running.
         async { run.await.ran.into_iter().find(|report| report.attempt > 0) }
     }
 
@@ -211,7 +212,8 @@ impl TestApp {
             Some(run) => run.wrap(registry, lock(&self.mocks).keys().copied().collect()),
             None => registry,
         };
-        // No other program can run the tasks of a test. Functions may wait for each other on any machine.
+        // An unknown task fails at once, because no other program can run it. Threads are not limited to the cores, so
+        // that plain functions can wait for each other on any machine.
         let config = WorkerConfig::new().unknown_task_timeout(Duration::ZERO).threads(usize::MAX);
         // Each resumption replays its workflow, so that a test finds code that is not deterministic.
         let config = config.workflow_cache(0);

@@ -86,7 +86,7 @@ impl CallLog {
         }
     }
 
-    /// Adds the missing ones among the tasks of a Postgres store, whose numbers give their order.
+    /// Adds the tasks of a Postgres store that are not in the log yet. The numbers in their ids give their order.
     pub(super) fn record_stored(&mut self, records: Vec<Record>) {
         let known: HashSet<TaskId> = self.0.iter().map(|call| call.id.clone()).collect();
         for Record { id, task, payload, priority, metadata, due_at, enqueued_at, .. } in records {
@@ -196,7 +196,7 @@ impl TestApp {
         };
         if !unwanted.is_empty() {
             let count = calls(unwanted.len());
-            let list = listed(&unwanted);
+            let list = bullet_list(&unwanted);
             panic!("{count} of `{}` should not have been enqueued:\n{list}", T::DEF.name);
         }
     }
@@ -208,7 +208,7 @@ impl TestApp {
         let mut message = match of_task.len() {
             0 => format!("no call of `{name}` was enqueued"),
             count => {
-                let list = listed(&of_task);
+                let list = bullet_list(&of_task);
                 format!("no enqueued call of `{name}` matches the condition; enqueued: {}\n{list}", calls(count))
             }
         };
@@ -244,7 +244,7 @@ fn calls(count: usize) -> String {
     if count == 1 { "1 call".into() } else { format!("{count} calls") }
 }
 
-fn listed(lines: &[String]) -> String {
+fn bullet_list(lines: &[String]) -> String {
     let mut list: Vec<String> = lines.iter().take(MAX_LISTED).map(|line| format!("  - {line}")).collect();
     if lines.len() > MAX_LISTED {
         list.push(format!("  - and {} more", lines.len() - MAX_LISTED));

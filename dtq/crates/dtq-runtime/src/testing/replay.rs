@@ -30,8 +30,9 @@ impl TestApp {
             failure(format!("this program has no task `{name}`; if it was renamed, add the old name to its `aliases`"))
         })?;
 
-        let runtime =
-            Runtime::new(0, Host::Check).map_err(|error| failure(format!("a thread could not be started: {error}")))?;
+        let cache_size = 0;
+        let runtime = Runtime::new(cache_size, Host::Check)
+            .map_err(|error| failure(format!("a thread could not be started: {error}")))?;
         self.scope(task.replay(history, &runtime)).await.map(drop)
     }
 }

@@ -27,15 +27,15 @@ impl Schedules {
     #[allow(clippy::panic, reason = "a test fails by panicking")]
     pub(super) async fn advance(&self, store: &dyn Store, clock: &ManualClock, by: Duration, caller: &Location<'_>) {
         let Some(specs) = lock(&self.specs).clone() else { return clock.advance(by) };
-        let mut left = by;
+        let mut remaining = by;
         loop {
             let next = run_due_schedules(store, &specs).await.unwrap_or_else(|error| panic!("{caller}: {error}"));
-            if left.is_zero() {
+            if remaining.is_zero() {
                 return;
             }
-            let advance = next.unwrap_or(left).max(MIN_ADVANCE).min(left);
+            let advance = next.unwrap_or(remaining).max(MIN_ADVANCE).min(remaining);
             clock.advance(advance);
-            left -= advance;
+            remaining -= advance;
         }
     }
 }

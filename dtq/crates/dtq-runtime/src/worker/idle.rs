@@ -38,12 +38,12 @@ impl IdleCheck {
             if let Some(counts) = &current
                 && current == previous
             {
-                let left = |status| counts.iter().map(|counts| counts.of(status)).sum::<u64>();
+                let total = |status| counts.iter().map(|counts| counts.of(status)).sum::<u64>();
                 tracing::info!(
-                    delayed = left(Status::Delayed),
-                    retrying = left(Status::Retrying),
-                    waiting = left(Status::Waiting),
-                    unable_to_start = left(Status::Queued),
+                    delayed = total(Status::Delayed),
+                    retrying = total(Status::Retrying),
+                    waiting = total(Status::Waiting),
+                    unable_to_start = total(Status::Queued),
                     "no task is ready or running"
                 );
                 return;

@@ -239,7 +239,8 @@ impl RunningWorker {
         let running_subscriptions = subscriptions.launch(&worker, &monitor)?;
 
         let (finished, when_finished) = mpsc::unbounded_channel();
-        let executor = Executor::new(worker.clone(), finished, Duration::MAX);
+        let max_batch_wait = Duration::MAX;
+        let executor = Executor::new(worker.clone(), finished, max_batch_wait);
         let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(!subscriptions.is_empty()));
         let idle = IdleCheck {
             worker: worker.clone(),
@@ -371,25 +372,25 @@ impl RunningWorker {
         worker.tracker.close();
         worker.abort.cancel();
         self.claim.abort();
-        let last = async {
+        let final_settlements = async {
             // The settler ends when the claim loops and all attempts have dropped their senders.
             worker.tracker.wait().await;
             let _ = (&mut self.settle).await;
         };
-        let settled = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, last).await.is_ok();
+        let settled = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, final_settlements).await.is_ok();
         if !settled {
             tracing::warn!(worker = %worker.id, "some attempts were not settled before shutdown; other workers will reclaim their tasks");
         }
         self.settle.abort();
 
         worker.leaving.cancel();
-        // The renewal thread removes the worker from the store. Do not wait longer than this.
-        let left = async {
+        // The renewal thread, the subscribers and the relays now remove themselves from the store.
+        let deregistered = async {
             (&mut self.renewal_ended).await.ok();
-            self.running_subscriptions.left().await;
+            self.running_subscriptions.deregistered().await;
             join_boxed(self.relays).await;
         };
-        let _ = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, left).await;
+        let _ = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, deregistered).await;
 
         tracing::info!(worker = %worker.id, drained, "worker stopped");
         ShutdownReport {

@@ -81,7 +81,7 @@ impl ManualWorker {
             tokio::spawn(in_process(boxed(async move { reports::run(&reporting, reporting.store()).await })));
         // The caller settles explicitly, so a finished task keeps its capacity until then.
         let capacity = Capacity::new(worker.slots.free.clone(), 0);
-        // A batch takes the tasks that were claimed together.
+        // Batches do not wait, so each has the tasks that were claimed together.
         let executor = Executor::new(worker, sender, Duration::ZERO);
         Ok(Self {
             executor,
@@ -201,6 +201,7 @@ pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSp
     let mut next_due = None;
     for queue in queues {
         for _ in 0..MAX_ROUNDS {
+            // A claim of zero tasks still returns the due schedules.
             let claimed = store.claim(Claim::new(queue.clone(), worker.clone(), 0, config.lease)).await?;
             if claimed.due_schedules.is_empty() {
                 next_due = [next_due, claimed.next_due].into_iter().flatten().min();

@@ -50,7 +50,7 @@ impl Subscriptions {
 pub(crate) struct Running;
 
 impl Running {
-    pub(crate) async fn left(&mut self) {}
+    pub(crate) async fn deregistered(&mut self) {}
 
     pub(crate) fn counters(&self) -> Vec<Arc<Mutex<SubscriberStats>>> {
         Vec::new()

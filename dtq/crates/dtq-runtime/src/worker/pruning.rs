@@ -13,7 +13,8 @@ use dtq_core::store::{PruneReply, PruneRequest, RECORD_OVERHEAD, Settlement, Sto
 use dtq_core::types::QueueName;
 use tokio::sync::Notify;
 
-/// How many bytes of records a worker adds to a queue before it prunes it, unless the limit is small.
+/// How many bytes of records a worker adds to a queue before it prunes it. With a small limit, it prunes after a
+/// quarter of that limit instead.
 const THRESHOLD: u64 = 256 * 1024;
 
 /// The minimum time between two rounds.

@@ -30,6 +30,8 @@ use crate::handler::{self, ExecutionCall, HandlerFuture};
 use crate::task::implementation::Implementation;
 use crate::task::outcome::AttemptOutcome;
 
+/// The value of [`CancelStepsRequest::numbers`] that selects every step.
+const ALL_STEPS: Option<Vec<Number>> = None;
 /// The number of lost attempts in a row after which a workflow becomes a dead letter. Its attempts are otherwise
 /// unlimited, so it could crash workers forever.
 const MAX_CRASHES: u32 = 5;
@@ -74,7 +76,7 @@ fn start(
 pub(crate) async fn cancel_all_steps(store: &dyn Store, lease: &Lease) -> Result<(), StoreError> {
     let reason = format!("its workflow {} has ended", lease.task_id);
     store
-        .cancel_steps(CancelStepsRequest { lease: lease.clone(), numbers: None, reason, mode: CancelMode::Normal })
+        .cancel_steps(CancelStepsRequest { lease: lease.clone(), numbers: ALL_STEPS, reason, mode: CancelMode::Normal })
         .await
 }
 
@@ -82,7 +84,8 @@ pub(crate) async fn cancel_all_steps(store: &dyn Store, lease: &Lease) -> Result
 enum Abort {
     Stop(Stop),
     Store(StoreError),
-    /// The store refused a write, see [`WorkflowStore::advance`](dtq_core::store::WorkflowStore::advance).
+    /// The store refused a write, so the next attempt must read the history again. See
+    /// [`WorkflowStore::advance`](dtq_core::store::WorkflowStore::advance).
     Refused,
 }
 
@@ -124,7 +127,7 @@ impl Attempt<'_> {
     }
 
     async fn run(&self) -> Result<AttemptOutcome, Abort> {
-        // This precedes the reads of the history, which then has all signals up to the watermark.
+        // The outbox relay's watermark is read before the history, so that the history has all signals up to it.
         let watermark = self.runtime.watermark(self.program.id.queue());
         if let Some((execution, next)) = self.resume_cached(watermark).await? {
             return self.store_progress(execution, next).await;
@@ -167,7 +170,7 @@ impl Attempt<'_> {
     }
 
     async fn end_by_force(&self, reason: String) -> Result<AttemptOutcome, Abort> {
-        self.cancel_steps(None, CancelMode::Force).await?;
+        self.cancel_steps(ALL_STEPS, CancelMode::Force).await?;
         Ok(AttemptOutcome::Drop(reason))
     }
 
@@ -210,7 +213,8 @@ impl Attempt<'_> {
     /// Restarts the workflow, or takes back its failure.
     async fn carry_out_requeue(&self, mut journal: Journal) -> Result<(), Abort> {
         if journal.requeue == Some(Requeue::Restart) {
-            let (begin, kept) = journal.new_history(journal.next_number, 0);
+            let round = 0;
+            let (begin, kept) = journal.new_history(journal.next_number, round);
             return self.write(&mut journal, &begin, Some(Replacement { kept, payload: None })).await;
         }
         let program = self.program.clone();
@@ -224,7 +228,8 @@ impl Attempt<'_> {
         match self.prepare_calls(&mut execution).await {
             Err(Abort::Stop(Stop::Failed(reason))) => {
                 execution.abort(reason)?;
-                next = Next::Wait(Some(execution.journal.now), String::new());
+                // The workflow resumes at once, to continue with its cleanups.
+                next = Next::Wait { until: Some(execution.journal.now), waits_for: String::new() };
             }
             checked => checked?,
         }
@@ -240,7 +245,7 @@ impl Attempt<'_> {
             self.cancel_open_steps(&execution.journal, to_cancel).await?;
             // A failover can lose the cancellations. The store compares the number of writes when it suspends the
             // workflow, so one more write after the cancellations makes that loss visible.
-            must_write = matches!(next, Next::Wait(..));
+            must_write = matches!(next, Next::Wait { .. });
         }
         if matches!(next, Next::End(AttemptOutcome::Drop(_))) && self.must_keep_key().await? {
             execution.milestone = Some(Milestone::Compensating);
@@ -261,7 +266,7 @@ impl Attempt<'_> {
     /// Suspends, continues or ends a workflow whose progress is stored.
     async fn finish(&self, mut execution: Box<Execution>, next: Next) -> Result<AttemptOutcome, Abort> {
         match next {
-            Next::Wait(until, waits_for) => {
+            Next::Wait { until, waits_for } => {
                 let Journal { wakes, writes, .. } = execution.journal;
                 let until = until.into_iter().chain(self.next_offer(&execution.journal)).min();
                 self.runtime.put(execution);
@@ -285,16 +290,16 @@ impl Attempt<'_> {
         self.check_keys(keyed).await
     }
 
-    /// Returns true if this cancelled workflow is a step with a key, and it or a descendant has compensated. A second run could skip
-    /// a payment that was refunded.
+    /// Returns true if this cancelled workflow is a step with a key, and it or a descendant has compensated. It must
+    /// then keep its key, because a second run could skip a payment that was refunded.
     async fn must_keep_key(&self) -> Result<bool, StoreError> {
         let id = &self.program.id;
         let is_keyed_step = |task: Record| task.parent.is_some() && task.idempotency_key.or(task.unique_key).is_some();
         Ok(self.store.get(id).await?.is_some_and(is_keyed_step) && effects::has_compensated(self.store, id).await?)
     }
 
-    /// Returns when unreadable signals are offered again, because another worker may have a suitable version. The pause is the age
-    /// of the latest one, so it doubles.
+    /// Returns when unreadable signals are offered again, because another worker may have a suitable version. The pause
+    /// equals the age of the latest such signal, so the pauses double, up to [`MAX_RETRY_DELAY`].
     fn next_offer(&self, journal: &Journal) -> Option<Timestamp> {
         if self.runtime.is_check() {
             return None;
@@ -304,7 +309,8 @@ impl Attempt<'_> {
         Some(journal.now.plus(age.clamp(Duration::from_secs(1), MAX_RETRY_DELAY)))
     }
 
-    /// Writes `progress` and enqueues the new steps, a batch at a time. `must_write`: writes once even if there is no progress.
+    /// Writes `progress` and enqueues the new steps, a batch at a time. If `must_write` is true, it writes once even if
+    /// there is no progress.
     async fn write_batches(
         &self,
         execution: &mut Execution,
@@ -326,8 +332,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Logs the detached tasks that the store has refused, because the function never learns of them. `names` has them by
-    /// number. The cursor moves to the end of the history.
+    /// Logs the detached tasks that the store has refused, because the function never learns of them. `names` maps
+    /// their commands' numbers to task names. `after` moves to the end of the history.
     async fn report_refusals(
         &self,
         names: &BTreeMap<Number, String>,
@@ -348,7 +354,7 @@ impl Attempt<'_> {
     }
 
     async fn continue_as_new(&self, journal: &mut Journal, payload: Bytes) -> Result<AttemptOutcome, Abort> {
-        self.cancel_steps(None, CancelMode::Normal).await?;
+        self.cancel_steps(ALL_STEPS, CancelMode::Normal).await?;
         // The store keeps the entries after the cursor, so the cursor must be past the activations of this attempt.
         let history = self.store.history(&self.program.id, &journal.cursor).await?;
         if !journal.catch_up(history) || journal.is_being_cancelled() {
@@ -379,7 +385,8 @@ impl Attempt<'_> {
         Ok(resume_at_once(&journal))
     }
 
-    /// Ends a blocked workflow whose cancellation was requested, unless it may have to compensate.
+    /// Decides how the attempt of a blocked workflow ends. It usually stays blocked, but a requested cancellation ends
+    /// it if it has nothing to compensate.
     async fn blocked(&self, reason: String) -> Result<AttemptOutcome, Abort> {
         let history = self.read_history().await?;
         if let Some(reason) = forced_cancellation(&history) {
@@ -535,7 +542,8 @@ fn blocked_delay(attempt: u32) -> Duration {
     }
 }
 
-/// Returns the reason if a forced cancellation was requested since the latest requeue. This needs no readable worker entries.
+/// Returns the reason if a forced cancellation was requested since the latest requeue. It reads only the store's
+/// entries, so it also works if those of the workers are damaged.
 fn forced_cancellation(history: &History) -> Option<String> {
     for (_, entry) in history.entries.iter().rev() {
         match entry {

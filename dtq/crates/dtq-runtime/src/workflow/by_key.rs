@@ -29,7 +29,7 @@ impl<T: Task> KeyLookup<T> {
     /// Returns a [`StoreError`] if the store fails.
     pub fn cancel(self, reason: impl Into<String>) -> ActionCall<Result<ActionOutcome, StoreError>> {
         let query = self.query().clone();
-        ActionCall::new(query.targets(), None, reason.into(), |reason| async move {
+        ActionCall::cancellation(query.targets(), reason.into(), |reason| async move {
             let mut outcome = ActionOutcome::NotFound;
             for task in query.start().await? {
                 outcome = task.cancel(reason.as_str()).await?;

@@ -31,7 +31,7 @@ pub(super) enum Command {
     Signal(String),
     /// A compensation that belongs to no step. A replay does not compare its arguments.
     Compensation(Invocation),
-    /// The same for a final step.
+    /// A final step. A replay does not compare its arguments either.
     Finally(Invocation),
     /// A patch marker.
     Patch(String),
@@ -56,8 +56,8 @@ pub(super) struct Invocation {
     pub(super) name: Option<String>,
     /// The fingerprint of each argument without secrets. For many tasks, it covers the argument in all of them.
     args: BTreeMap<String, u64>,
-    /// The same for the arguments with secrets. A short secret could be guessed from its hash, so these are stored as a secret:
-    /// see [`Recorded::secrets`](super::journal::Recorded::secrets).
+    /// The fingerprint of each argument with secrets. A short secret could be guessed from its hash, so these are
+    /// stored as a secret: see [`Recorded::secrets`](super::journal::Recorded::secrets).
     #[serde(skip)]
     pub(super) secret_args: BTreeMap<String, u64>,
     /// The fingerprint of the options, which a deployment may change.
@@ -75,7 +75,7 @@ pub(super) struct Timer {
     pub(super) name: Option<String>,
     /// The duration in milliseconds; `None` for a timer that waits for an instant.
     delay: Option<u64>,
-    /// The due time in milliseconds. A timer with a duration gets it when it starts.
+    /// The due time in milliseconds. For a timer with a duration, it is 0 until [`Timer::start`].
     due: i64,
 }
 
@@ -182,7 +182,7 @@ impl Invocation {
         Self { task: def.name.to_owned(), aliases, name: None, args, secret_args, options, parts, role: None }
     }
 
-    /// Returns the name of the step, by default that of its task.
+    /// Returns the name of the step, which defaults to the task's name.
     pub(super) fn name(&self) -> &str {
         self.name.as_ref().unwrap_or(&self.task)
     }

@@ -79,7 +79,7 @@ pub(super) struct Trace {
     has_branches: bool,
     /// True if a replayed command was accepted although it differs from the recorded one.
     is_inexact: bool,
-    /// The commands from the first activation with branches on.
+    /// The hash of all commands since the first activation with branches.
     hash: FnvHasher,
 }
 

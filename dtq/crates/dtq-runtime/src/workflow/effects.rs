@@ -14,7 +14,7 @@ use dtq_core::store::{HistoryCursor, RequeueMode, Store, StoreError};
 use dtq_core::types::{Effect, EffectKind, Record, Status, TaskId};
 
 use super::commands::Command;
-use super::journal::{Journal, Recorded, Tasks};
+use super::journal::{CommandTasks, Journal, Recorded};
 use super::requeue::{Rewind, started_from};
 use super::saga::Ending;
 
@@ -242,7 +242,7 @@ fn unsuccessful_children(journal: &Journal) -> impl Iterator<Item = TaskId> {
 struct Child {
     id: TaskId,
     name: String,
-    /// False if it may never have started. Its record is kept otherwise, unless it has succeeded or was purged.
+    /// True if it is known to have started. A missing record then means that its effects are unknown.
     has_started: bool,
 }
 
@@ -272,7 +272,8 @@ impl Reader<'_> {
         Ok(journal)
     }
 
-    /// Adds the `on_failure` tasks that may have done the work of the cleanups that are left, and the children among these.
+    /// Adds the `on_failure` tasks that may have done the work of the cleanups that are left, and the cleanups that are
+    /// child workflows.
     fn add_cleanups(&mut self, journal: &Journal) {
         journal.failure_tasks.iter().for_each(|task| self.add(EffectKind::Ran, &task.name));
         if self.mode == RequeueMode::SkipFailed {
@@ -297,7 +298,8 @@ impl Reader<'_> {
         let rewind = Rewind::new(journal);
         let started = match self.mode {
             RequeueMode::Continue | RequeueMode::SkipFailed => rewind.started_since(),
-            // These also go back behind earlier failures, or compensate for them again.
+            // A restart also repeats what followed the earlier failures, and a cancellation may compensate for them
+            // again.
             RequeueMode::Restart | RequeueMode::Cancel => rewind.started_since_first_failure(),
         };
         self.add_started(journal, started.into_iter());
@@ -382,7 +384,7 @@ impl Reader<'_> {
         }
     }
 
-    fn add_failure_task(&mut self, step: &Recorded, tasks: &Tasks) {
+    fn add_failure_task(&mut self, step: &Recorded, tasks: &CommandTasks) {
         if tasks.failed_at.is_some()
             && let Some(name) = &step.on_failure
         {
@@ -392,7 +394,7 @@ impl Reader<'_> {
 
     /// Notes the child workflows of a step as left to read: those that have ended with a selected status, and those
     /// from before an earlier requeue that no later task has replaced.
-    fn add_children(&mut self, step: &Recorded, tasks: &Tasks, selects: impl Fn(Status) -> bool) {
+    fn add_children(&mut self, step: &Recorded, tasks: &CommandTasks, selects: impl Fn(Status) -> bool) {
         if !step.calls_workflow {
             return;
         }
@@ -465,8 +467,8 @@ impl Reader<'_> {
             }
             if let Some((step, tasks)) = found {
                 // Another caller may still need an ordinary step with a key.
-                let is_own = tasks.is_forward_step && (step.command.role().is_some() || !step.has_key);
-                if is_own && self.mode.goes_forward() && is_undone(&record, &journal) {
+                let belongs_to_workflow = tasks.is_forward_step && (step.command.role().is_some() || !step.has_key);
+                if belongs_to_workflow && self.mode.goes_forward() && is_undone(&record, &journal) {
                     self.survey.saga_conflict = Some(format!(
                         "its workflow {id} has begun to undo its steps, so none of them runs again; to repeat them, restart that workflow"
                     ));
@@ -482,7 +484,7 @@ impl Reader<'_> {
 }
 
 /// Returns the step or the cleanup that has created a finished task.
-fn step_of<'a>(journal: &'a Journal, task: &TaskId) -> Option<(&'a Recorded, &'a Tasks)> {
+fn step_of<'a>(journal: &'a Journal, task: &TaskId) -> Option<(&'a Recorded, &'a CommandTasks)> {
     for recorded in journal.commands().chain(journal.saga.runs()) {
         let Some(tasks) = journal.tasks.get(&recorded.number) else { continue };
         if tasks.ends.values().any(|end| !end.shared && end.task.as_ref() == Some(task)) {

@@ -121,7 +121,8 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     Ok(Forecast { fails, unreadable: unreadable_secret.or(skipped) })
 }
 
-/// Returns the error for the first secret in an unread signal or a step's result that this program cannot decrypt.
+/// Returns the error for the first secret that this program cannot decrypt, among the unread signals and the results of
+/// steps.
 fn first_unreadable_secret(journal: &Journal) -> Option<String> {
     let signals = journal.unread_signals().map(|(_, signal)| &signal.value);
     let steps = journal.commands().filter_map(|step| journal.tasks.get(&step.number));

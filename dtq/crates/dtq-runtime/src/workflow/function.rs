@@ -50,7 +50,7 @@ pub(super) struct Function {
 impl Function {
     pub(super) fn new(program: Program) -> Self {
         let flow = Flow::new(program.id.clone(), program.task, program.metadata.clone());
-        // A workflow takes no context, and an execution outlives the attempt that created it.
+        // The context is a placeholder. A workflow cannot take one, because its execution outlives the attempt.
         let future = (program.entry_point)(Context::detached(), program.payload.clone());
         Self { program, flow, future, woken: Arc::new(Woken(true.into())), returned: None }
     }
@@ -106,7 +106,7 @@ impl Executing {
     fn begin(flow: &Flow) -> Self {
         CURRENT.set(Some(flow.clone()));
 
-        // Otherwise each replay would enqueue another task.
+        // A call that the function awaits directly blocks the workflow, because each replay would enqueue another task.
         let flow = flow.clone();
         let reason = "it awaited `enqueue` directly: pass the call to `flow.run(..)` or `flow.enqueue(..)`";
         Self { _calls: CallGuard::new(move || flow.shared().stop(Stop::Blocked(reason.to_owned()))) }

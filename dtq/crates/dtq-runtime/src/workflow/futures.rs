@@ -31,6 +31,7 @@ pub(super) type FutureId = u64;
 
 /// A command of the current activation.
 pub(super) struct Issued {
+    /// 0 until [`Shared::issue`] assigns it.
     pub(super) id: FutureId,
     pub(super) command: Command,
     pub(super) source: &'static Location<'static>,
@@ -77,7 +78,7 @@ impl Issued {
         for task in &mut self.tasks {
             check_task(task, is_step)?;
             if is_step {
-                // The workflow gets the error instead.
+                // A failed step returns its error to the workflow instead of becoming a dead letter.
                 task.policy.dead_letter = false;
             }
         }
@@ -154,10 +155,13 @@ pub(super) struct Shared {
     futures: HashMap<FutureId, Option<Waker>>,
     next_id: FutureId,
 
-    /// What the function has done since the execution last looked.
+    /// The commands of the current activation.
     issued: Vec<Issued>,
+    /// The futures that the function has begun to await since the last `Execution::observe`.
     pub(super) awaited: Vec<FutureId>,
+    /// The futures that it has dropped since then.
     pub(super) dropped: Vec<FutureId>,
+    /// The new lines from [`Flow::log`].
     pub(super) lines: Vec<String>,
     /// The latest arguments of [`Flow::progress`].
     pub(super) report: Option<(f64, String)>,

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::commands::{Command, Invocation, Role};
 use super::errors::StepError;
-use super::journal::{Cancellation, Journal, Number, Received, Recorded, Tasks};
+use super::journal::{Cancellation, CommandTasks, Journal, Number, Received, Recorded};
 use super::saga::{Cleanup, CleanupRun, CleanupState};
 use crate::client::Client;
 
@@ -264,8 +264,9 @@ impl HistoryEvent {
 /// Builds the events from a whole journal.
 struct Events<'a> {
     journal: &'a Journal,
-    /// When the function received the result of each command, and when it dropped its future or was cancelled.
+    /// The result that the function has received for each command, with its time.
     received: HashMap<Number, (Received, Timestamp)>,
+    /// When the function dropped the future of each command, or a cancellation ended it.
     dropped: HashMap<Number, Timestamp>,
     /// An unfinished task of each step, by the number that the store knows.
     unfinished: HashMap<Number, TaskId>,
@@ -288,7 +289,8 @@ impl<'a> Events<'a> {
         let cleanups = journal.saga.cleanups.values().filter_map(|cleanup| Some(cleanup.run.as_ref()?.started_at));
         if let Some(at) = cleanups.chain(request.map(|request| request.at)).min() {
             for Recorded { number, command, .. } in journal.commands() {
-                let is_running_step = command.is_step() && journal.tasks.get(number).is_some_and(Tasks::is_running);
+                let is_running_step =
+                    command.is_step() && journal.tasks.get(number).is_some_and(CommandTasks::is_running);
                 if !is_running_step {
                     dropped.entry(*number).or_insert(at);
                 }
@@ -454,7 +456,7 @@ impl<'a> Events<'a> {
         Some(event)
     }
 
-    fn add_tasks(&self, event: &mut HistoryEvent, invocation: &Invocation, tasks: &Tasks) {
+    fn add_tasks(&self, event: &mut HistoryEvent, invocation: &Invocation, tasks: &CommandTasks) {
         let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
         let results = || tasks.results(&invocation.task);
         event.tasks = tasks.count;
@@ -467,7 +469,7 @@ impl<'a> Events<'a> {
             event.value = Some(redacted_text(json.get()));
         }
         event.task = (event.error.as_ref().and_then(|error| error.id.clone()))
-            .or_else(|| self.unfinished.get(&tasks.number).cloned())
+            .or_else(|| self.unfinished.get(&tasks.store_number).cloned())
             .or_else(|| tasks.ends.values().next()?.task.clone());
 
         if tasks.is_complete() {

@@ -4,8 +4,8 @@
 //! cancellations. Workers append an [`Entry`], which is JSON that the store does not interpret. A [`Journal`] applies
 //! both in order. It is *whole* until an execution begins to consume its activations and results.
 //!
-//! A step has two numbers. That of its command never changes. The *store's number* is the same at first, but a requeue
-//! *reopens* the step under a new one, so that the end of an old task is not mistaken for that of a new one.
+//! A step has two numbers. Its *command's number* never changes. The *store's number* is the same at first, but a
+//! requeue *reopens* the step under a new one, so that the end of an old task is not mistaken for that of a new one.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::mem::take;
@@ -47,7 +47,8 @@ pub(super) enum Entry {
     Reopen(Reopening),
     /// Carries out the requeue of a workflow that does not go forward: its failed cleanups run again.
     ContinueEnding,
-    /// The same if an operator has dealt with the failed cleanups, or else with the steps in doubt.
+    /// Carries out a requeue with `--skip-failed`: skips the failed cleanups, or the steps in doubt if no cleanup has
+    /// failed. The remaining cleanups then run.
     SkipFailed,
 }
 
@@ -66,13 +67,13 @@ pub(crate) fn first_number(history: &History) -> Number {
 pub(super) struct Progress {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) activations: Vec<Activation>,
-    /// Commands whose tasks are now enqueued up to a count.
+    /// The commands that have enqueued tasks, each with its total number of enqueued parts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) enqueued: Vec<(Number, u32)>,
     /// Signals that the function could not decode or decrypt. They stay unread, because another version may be able to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) unreadable: Vec<Position>,
-    /// Carries out a [`HistoryEntry::DropSignals`].
+    /// The signals that a [`HistoryEntry::DropSignals`] has removed. Even an empty list marks that request as done.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) dropped_signals: Option<Vec<Position>>,
     /// See [`Journal::has_concluded`].
@@ -83,7 +84,7 @@ pub(super) struct Progress {
     /// A cleanup that begins: the number of the command that has declared it, and its step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cleanup: Option<(Number, Box<Recorded>)>,
-    /// Cleanups whose calls are invalid, by the same number.
+    /// The cleanups whose calls are invalid: the number of the declaring command, and the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) defects: Vec<(Number, String)>,
 }
@@ -141,7 +142,8 @@ pub(super) struct Recorded {
     pub(super) command: Command,
     /// The file and the line.
     pub(super) source: String,
-    /// Zero, or the first number of the extension that added the command to its activation.
+    /// Zero for an original command of its activation. For one that a newer version has added, the number of the first
+    /// command in that extension. See `execution/replay.rs`.
     #[serde(skip)]
     pub(super) extension: Number,
     /// The fingerprints of the arguments that have secrets, as a stored secret.
@@ -232,10 +234,10 @@ pub(super) struct Reopening {
 /// What is stored about the tasks of a step or of a detached call. Each task is identified by its *part*, an index
 /// below `count`.
 #[derive(Debug, Clone)]
-pub(super) struct Tasks {
-    /// The number that the store knows. It differs from that of the command once the step is reopened.
-    pub(super) number: Number,
-    /// False for a detached call and for a cleanup.
+pub(super) struct CommandTasks {
+    /// Equal to the command's number until the step is reopened.
+    pub(super) store_number: Number,
+    /// True for a step that the function awaits, as opposed to a detached call or a cleanup.
     pub(super) is_forward_step: bool,
     pub(super) count: u32,
     /// The parts below this one are enqueued.
@@ -254,13 +256,13 @@ pub(super) struct Tasks {
     pub(super) failed_at: Option<Timestamp>,
 }
 
-impl Tasks {
+impl CommandTasks {
     /// Returns true if a task was ever enqueued.
     pub(super) fn was_enqueued(&self) -> bool {
         self.enqueued > 0 || !self.ends.is_empty() || !self.previous.is_empty()
     }
 
-    /// Returns false if no worker has ever claimed the task of a part, or will.
+    /// Returns true if the task of a part was enqueued, unless it has ended before any worker claimed it.
     pub(super) fn may_have_started(&self, part: u32) -> bool {
         if self.started_before.contains(&part) {
             return true;
@@ -315,7 +317,7 @@ impl Tasks {
                 self.previous.insert(part, task);
             }
         }
-        self.number = number;
+        self.store_number = number;
         self.enqueued = 0;
     }
 }
@@ -362,26 +364,29 @@ pub(super) enum Requeue {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Journal {
     pub(super) cursor: HistoryCursor,
-    /// The time and the counters of the latest read, see [`History`]. `writes` includes the writes since.
+    /// The store's time at the latest read.
     pub(super) now: Timestamp,
+    /// [`History::writes`] at the latest read, plus this journal's writes since.
     pub(super) writes: u64,
+    /// [`History::wakes`] at the latest read.
     pub(super) wakes: u64,
+    /// [`History::signals`] at the latest read.
     signal_count: u64,
     /// The size of all results and signals so far, in bytes.
     pub(super) value_bytes: usize,
 
     pub(super) activations: VecDeque<Activation>,
-    pub(super) tasks: HashMap<Number, Tasks>,
+    pub(super) tasks: HashMap<Number, CommandTasks>,
     pub(super) signals: BTreeMap<Position, ReceivedSignal>,
     /// The signals that a worker could not decode or decrypt. Another one may have received them since.
     pub(super) unreadable: BTreeSet<Position>,
     /// The position of a request to drop the unreadable signals that no worker has carried out yet.
     pub(super) drop_request: Option<Position>,
-    /// Set if signals may be on their way through an outbox.
+    /// How far the worker's outbox relays have come; `None` if it has none. See `relay_progress.rs`.
     pub(super) horizon: Option<Horizon>,
     /// The steps that have become complete since the execution last looked.
     pub(super) completed: Vec<Number>,
-    /// The request since the latest requeue.
+    /// The cancellation request that is in effect. A requeue usually moves it to `earlier_cancellations`.
     pub(super) cancellation: Option<Cancellation>,
     pub(super) earlier_cancellations: Vec<Cancellation>,
     /// A requeue that no worker has carried out yet.
@@ -432,7 +437,8 @@ impl Journal {
         has_read_all && !has_lost_writes && self.requeue.is_none()
     }
 
-    /// Returns false at the first entry of another worker that is not accepted.
+    /// Applies the entries in order, and returns true if it has applied all. It stops at a worker's entry that
+    /// `accepts` rejects, or that has taken the place of one that this journal has written.
     fn read(&mut self, history: History, accepts: impl Fn(&Entry) -> bool) -> serde_json::Result<bool> {
         let start = history.start();
         let History { entries, end, now, writes, wakes, signals } = history;
@@ -497,7 +503,7 @@ impl Journal {
     fn apply_step_end(&mut self, position: Position, at: Timestamp, end: StepEnd) {
         let command = self.reopened.get(&end.number).copied().unwrap_or(end.number);
         let Some(tasks) = self.tasks.get_mut(&command) else { return };
-        if tasks.number != end.number {
+        if tasks.store_number != end.number {
             // The task is from before the step was reopened.
             return;
         }
@@ -583,7 +589,7 @@ impl Journal {
         self.add_tasks(recorded, recorded.command.is_step());
     }
 
-    /// The same for the step of a cleanup.
+    /// Records the step that performs a cleanup, and starts to track its tasks.
     pub(super) fn begin_cleanup(&mut self, declared_by: Number, at: Timestamp, step: Recorded) {
         let is_forward_step = false;
         self.add_tasks(&step, is_forward_step);
@@ -602,8 +608,8 @@ impl Journal {
     fn add_tasks(&mut self, &Recorded { number, ref command, .. }: &Recorded, is_forward_step: bool) {
         self.next_number = self.next_number.max(number.saturating_add(1));
         let Some(invocation) = command.invocation() else { return };
-        let tasks = Tasks {
-            number,
+        let tasks = CommandTasks {
+            store_number: number,
             is_forward_step,
             count: invocation.count(),
             enqueued: 0,
@@ -628,7 +634,8 @@ impl Journal {
             let is_removed = activations.contains(&index);
             let removed =
                 activation.commands.extract_if(.., |recorded| is_removed || commands.contains(&recorded.number));
-            let started = removed.filter(|recorded| self.tasks.get(&recorded.number).is_some_and(Tasks::was_enqueued));
+            let started =
+                removed.filter(|recorded| self.tasks.get(&recorded.number).is_some_and(CommandTasks::was_enqueued));
             self.rewound.extend(started.map(|recorded| (Timestamp::from_millis(activation.at), recorded)));
 
             activation.dropped.retain(|number| !steps.contains_key(number) && !timers.contains(number));
@@ -681,7 +688,7 @@ impl Journal {
         self.first_after_requeue = self.next_number;
         let needed = self.saga.cleanups.values().filter(|cleanup| !cleanup.is_skipped);
         for step in Vec::from_iter(needed.filter_map(|cleanup| Some(cleanup.run.as_ref()?.step.number))) {
-            if !self.tasks.get(&step).is_some_and(Tasks::has_succeeded) {
+            if !self.tasks.get(&step).is_some_and(CommandTasks::has_succeeded) {
                 self.reopen_step(step);
             }
         }
@@ -722,7 +729,7 @@ impl Journal {
         self.unread_signals().filter(|(position, _)| self.unreadable.contains(position))
     }
 
-    /// Returns how many of all signals to the workflow are not unread.
+    /// Returns how many signals the workflow has received or dropped, in all of its rounds.
     pub(super) fn handled_signals(&self) -> u64 {
         self.signal_count.saturating_sub(self.unread_signals().count() as u64)
     }
@@ -767,7 +774,7 @@ impl Journal {
         }
         let closed: BTreeSet<_> = self.activations.iter().flat_map(Activation::closed).collect();
         let mut open = self.commands().filter(|recorded| !closed.contains(&recorded.number));
-        open.any(|step| self.tasks.get(&step.number).is_some_and(Tasks::has_succeeded))
+        open.any(|step| self.tasks.get(&step.number).is_some_and(CommandTasks::has_succeeded))
     }
 
     /// Returns the recorded commands of the activations that are not consumed.

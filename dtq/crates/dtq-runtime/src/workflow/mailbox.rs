@@ -9,7 +9,7 @@ use dtq_core::types::Timestamp;
 
 use super::commands::{Command, Length};
 use super::futures::FutureId;
-use super::journal::{Journal, Number, Position, Received, Recorded, Tasks};
+use super::journal::{CommandTasks, Journal, Number, Position, Received, Recorded};
 
 /// A command whose future has neither completed nor been dropped.
 pub(super) struct Open {
@@ -173,7 +173,7 @@ impl Mailbox {
     pub(super) fn next_success(&self, journal: &Journal) -> Option<Received> {
         let mut steps = self.complete_steps.iter().map(|&(_, number)| number);
         steps
-            .find(|number| journal.tasks.get(number).is_some_and(Tasks::has_succeeded))
+            .find(|number| journal.tasks.get(number).is_some_and(CommandTasks::has_succeeded))
             .map(|command| Received { command, signal: None })
     }
 }

@@ -242,6 +242,7 @@ impl Flow {
 
     #[track_caller]
     fn declare(&self, command: fn(Invocation) -> Command, def: &'static TaskDef, tasks: Vec<NewTask>) {
+        // The invocation gets no tasks, so that a replay does not compare the arguments of a cleanup.
         let issued = Issued::new(command(Invocation::new(def, &[], None)));
         self.shared().issue(Issued { cleanup: Some(CleanupCalls::Fixed(def, tasks)), ..issued });
     }
@@ -369,7 +370,7 @@ impl Flow {
         FlowFuture::new(self.clone(), id, read)
     }
 
-    /// `parts`: the number of tasks, for a step with many.
+    /// Issues a step. `parts` is the number of tasks for `run_many`, and `None` for `run`.
     #[track_caller]
     fn step<T>(&self, def: &TaskDef, tasks: Vec<NewTask>, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
         let command = Command::Step(Invocation::new(def, &tasks, parts));
@@ -396,8 +397,11 @@ impl Flow {
 
 fn tasks_of(calls: &impl Calls) -> Result<Vec<NewTask>, Stop> {
     let mut tasks = Vec::new();
-    calls.add_to(&mut tasks, ClientLimits::default().max_payload).map_err(|error| Stop::Failed(error.to_string()))?;
-    Ok(tasks)
+    // A closure here would be compiled again for each task.
+    match calls.add_to(&mut tasks, ClientLimits::default().max_payload) {
+        Ok(()) => Ok(tasks),
+        Err(error) => Err(Stop::Failed(error.to_string())),
+    }
 }
 
 impl fmt::Debug for Flow {

@@ -1,5 +1,7 @@
-//! How far a worker's outbox relay has come. A signal that was committed before a deadline must win against it, so the deadline
-//! waits until the relay has passed it.
+//! How far a worker's outbox relay has come. A signal that was committed before a workflow's timer was due must win the
+//! race against it. So such a timer fires only once the relay has sent all older rows.
+//!
+//! `outbox/relay.rs` reports the progress, and `Mailbox::waits_for_relay` delays the timer.
 
 use std::collections::HashMap;
 use std::sync::Mutex;

@@ -19,7 +19,7 @@ use super::commands::Command;
 use super::errors::Stop;
 use super::execution::Execution;
 use super::function::Program;
-use super::journal::{Activation, Entry, Journal, Number, Recorded, Reopening, Requeue, Tasks};
+use super::journal::{Activation, CommandTasks, Entry, Journal, Number, Recorded, Reopening, Requeue};
 
 /// The failures that a requeue takes back in a whole journal.
 pub(super) struct Rewind<'a> {
@@ -43,24 +43,24 @@ impl<'a> Rewind<'a> {
         self.started_from(self.activations.first().copied())
     }
 
-    /// The same since any failure, including those that the function has handled.
+    /// Returns the commands whose tasks have started since the very first failure, even if the function has handled it.
+    /// Leaves out the failed steps that are taken back.
     pub(super) fn started_since_first_failure(&self) -> Vec<&'a Recorded> {
         self.started_from(self.first_failure)
     }
 
     fn started_from(&self, activation: Option<usize>) -> Vec<&'a Recorded> {
+        let Some(activation) = activation else { return Vec::new() };
         let failed = self
             .activations
             .iter()
             .filter_map(|&activation| Some(self.journal.activations[activation].received?.command));
         let failed: BTreeSet<_> = failed.collect();
-        started_from(self.journal, activation.unwrap_or(usize::MAX))
-            .filter(|recorded| !failed.contains(&recorded.number))
-            .collect()
+        started_from(self.journal, activation).filter(|recorded| !failed.contains(&recorded.number)).collect()
     }
 
     /// Returns the steps that may run again: those that have not succeeded, and were still open at the first of the failures.
-    pub(super) fn steps(&self) -> impl Iterator<Item = (&'a Recorded, &'a Tasks)> + use<'a> {
+    pub(super) fn steps(&self) -> impl Iterator<Item = (&'a Recorded, &'a CommandTasks)> + use<'a> {
         let journal = self.journal;
         let end = if let Some(&first) = self.activations.first() {
             first
@@ -83,7 +83,7 @@ impl<'a> Rewind<'a> {
 /// Returns the commands whose tasks have started, in the activation with this index and in all later ones.
 pub(super) fn started_from(journal: &Journal, activation: usize) -> impl Iterator<Item = &Recorded> {
     let commands = journal.activations.iter().skip(activation).flat_map(|activation| &activation.commands);
-    commands.filter(|recorded| journal.tasks.get(&recorded.number).is_some_and(Tasks::was_enqueued))
+    commands.filter(|recorded| journal.tasks.get(&recorded.number).is_some_and(CommandTasks::was_enqueued))
 }
 
 /// A failure that the function has received.
@@ -108,7 +108,7 @@ fn failures(journal: &Journal) -> Vec<Failure> {
             let number = received.command;
             let is_failure = match commands.get(&number) {
                 Some(Command::Step(_)) => {
-                    open_steps.contains(&number) && !journal.tasks.get(&number).is_some_and(Tasks::has_succeeded)
+                    open_steps.contains(&number) && !journal.tasks.get(&number).is_some_and(CommandTasks::has_succeeded)
                 }
                 // A timer was a deadline if it made the function stop waiting for something else.
                 Some(Command::Timer(_)) => activation.dropped.iter().any(is_step_or_signal),
@@ -167,7 +167,8 @@ fn reopening(program: &Program, journal: &Journal) -> Result<Reopening, Stop> {
 
     let mut unchanged = Execution::new(program.clone(), journal.clone());
     unchanged.replay_correcting(may_correct)?;
-    // Without some activations, a branch that was taken by chance would look like one that depended on them.
+    // The second replay leaves out activations. It would mistake a branch that was taken by chance for one that depends
+    // on them.
     if unchanged.has_branches() {
         Execution::verify(program, journal, |execution| execution.replay_correcting(may_correct))?;
     }
@@ -215,7 +216,7 @@ fn replay_without(
         let is_last = false;
         let differences = execution.replay_activation(activation, is_last, &may_correct)?;
         execution.observe();
-        if differences.is_refused {
+        if differences.has_ignored_result {
             reopening.activations.insert(index);
         }
         reopening.commands.extend(differences.missing.iter().map(|recorded| recorded.number));

@@ -43,7 +43,8 @@ pub struct Runtime {
 pub enum Host {
     /// A worker, with the progress of each of its outbox relays.
     Worker(Vec<Arc<RelayProgress>>),
-    /// A test or a command. It is stricter about determinism, and does not wait for other versions.
+    /// A test, or a trial replay for the CLI or a requeue. It is stricter about determinism, and does not wait for
+    /// other versions.
     Check,
 }
 
@@ -146,7 +147,8 @@ impl Runtime {
         receiver.try_recv().unwrap_or_else(|_| Err(panicked(&outcome)))
     }
 
-    /// Returns true if an earlier attempt of a workflow still blocks a thread. Its retries must not use up the others.
+    /// Returns true if an earlier attempt of a workflow still blocks a thread. Each retry would otherwise block another
+    /// one.
     fn is_hanging(&self, id: &TaskId) -> bool {
         let mut hanging = lock(&self.hanging);
         hanging.retain(|_, returned| !returned.is_cancelled());
@@ -164,6 +166,8 @@ fn blocks_thread() -> Stop {
 
 fn panicked(outcome: &AttemptOutcome) -> Stop {
     let message = outcome.failure().map(|failure| failure.message.as_str()).unwrap_or_default();
+    // Outside of its runtime, Tokio panics with a message that names its version. `handler/panics.rs` has put "panicked
+    // at FILE:LINE:COLUMN: " before that.
     Stop::Blocked(if message.contains("Tokio 1.x") {
         let location = message.split(": ").next().unwrap_or_default();
         format!(

@@ -22,7 +22,7 @@ use super::journal::{Journal, Number, Recorded, result_of};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Ending {
-    /// With this result.
+    /// The function has returned this result.
     Succeeded(Option<Box<RawValue>>),
     /// It continues as new with these arguments.
     Continued(Box<RawValue>),
@@ -151,7 +151,7 @@ impl Journal {
         self.is_being_cancelled() || matches!(self.saga.ending, Some(Ending::Cancelled(_) | Ending::Aborted(_)))
     }
 
-    /// Returns false if the workflow can end at once.
+    /// Returns true if the workflow may have to record an [`Ending`], instead of ending at once.
     pub(super) fn needs_ending(&self) -> bool {
         !self.saga.cleanups.is_empty() || self.is_pivot_in_doubt() || !self.running_steps().is_empty()
     }
@@ -161,14 +161,14 @@ impl Journal {
         self.tasks
             .values()
             .filter(|tasks| tasks.is_forward_step && tasks.is_running())
-            .map(|tasks| tasks.number)
+            .map(|tasks| tasks.store_number)
             .collect()
     }
 
-    /// The same for the pivots.
+    /// Returns the store's numbers of the unfinished pivots.
     pub(super) fn running_pivots(&self) -> BTreeSet<Number> {
         let pivots = self.saga.pivots.keys().filter_map(|number| self.tasks.get(number));
-        pivots.filter(|tasks| tasks.is_running()).map(|tasks| tasks.number).collect()
+        pivots.filter(|tasks| tasks.is_running()).map(|tasks| tasks.store_number).collect()
     }
 
     /// Returns the store's numbers of the steps that the end of the workflow cancels. A cancellation spares the other steps
@@ -200,7 +200,7 @@ impl Journal {
         for (number, cleanup) in &self.saga.cleanups {
             let Some(tasks) = self.tasks.get(number) else { continue };
             if cleanup.needs_result() && !cleanup.declared_by.calls_workflow && tasks.is_running() {
-                awaited.insert(tasks.number, cleanup);
+                awaited.insert(tasks.store_number, cleanup);
             }
         }
         awaited
@@ -258,7 +258,7 @@ impl Journal {
         self.in_doubt_among(self.saga.pivots.values()).next().is_some()
     }
 
-    /// Returns the positions of the tasks of a step that its compensation undoes. A cleanup without a step has one position.
+    /// Returns the parts of a step that its compensation undoes. A cleanup without a step has a single call, part 0.
     pub(super) fn parts_to_undo(&self, cleanup: &Cleanup) -> Vec<u32> {
         let step = &cleanup.declared_by;
         let Some(tasks) = self.tasks.get(&step.number) else { return vec![0] };
@@ -359,13 +359,16 @@ impl Journal {
 
     /// Returns the error of a workflow that cannot finish its cleanups.
     pub(super) fn describe_unfinished_cleanups(&self, cause: &str) -> String {
-        let left = self.unfinished_cleanups().map(|(cleanup, _)| match cleanup.undoes() {
+        let unfinished = self.unfinished_cleanups().map(|(cleanup, _)| match cleanup.undoes() {
             Some(step) => format!("undo `{step}` with `{}`", cleanup.task),
             None => format!("run `{}`", cleanup.task),
         });
         let doubts = if self.has_steps_in_doubt() { format!(", and {}", self.list_doubts()) } else { String::new() };
         // The cause comes last, because a long message is truncated.
-        format!("it still has to {}{doubts}; requeue it to continue once this is fixed: {cause}", list(left.collect()))
+        format!(
+            "it still has to {}{doubts}; requeue it to continue once this is fixed: {cause}",
+            list(unfinished.collect())
+        )
     }
 
     /// Returns what an operator can do about a workflow that is [stopped by doubt](Self::is_stopped_by_doubt).

@@ -261,7 +261,8 @@ impl Client {
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
     pub async fn force_cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
-        ActionRequest::cancel(id, true, self.actor(reason)).send_one(&**self.store()).await
+        let force = true;
+        ActionRequest::cancel(id, force, self.actor(reason)).send_one(&**self.store()).await
     }
 }
 

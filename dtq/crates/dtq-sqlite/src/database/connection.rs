@@ -7,7 +7,7 @@ use rusqlite::Params;
 use super::row::{FromColumn, Row};
 use crate::errors::{JobError, JobResult};
 
-/// Free pages are kept for reuse up to a quarter of the file, and at least up to this number: 4 MB.
+/// The file shrinks only if its free pages exceed both this number (4 MB) and a quarter of its size.
 const SPARE_PAGES: i64 = 1024;
 /// The number of pages by which the file shrinks at a time.
 const SHRINK_PAGES: i64 = 256;

@@ -85,7 +85,7 @@ impl<'a> Call<'a> {
         Self { store, operation, began: Instant::now(), answer }
     }
 
-    /// Returns the future of the output, whose type must be that of the job's work.
+    /// Returns the future of the output, where `T` must be the type that the job's work returns.
     pub(crate) fn reply<T>(self) -> Reply<'a, T> {
         Reply(self, PhantomData)
     }

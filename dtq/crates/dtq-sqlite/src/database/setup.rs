@@ -18,7 +18,7 @@ const CHECKPOINT_PAGES: i64 = 4_000;
 /// ordinary checkpoints truncate nothing.
 const LOG_LIMIT: i64 = 17 << 20;
 /// The page cache of one connection, in KiB; negative by SQLite's convention.
-const CACHE: i64 = -32_768;
+const CACHE_KIB: i64 = -32_768;
 /// The size of the statement cache; larger than the number of distinct statements.
 const STATEMENTS: usize = 384;
 
@@ -26,9 +26,9 @@ const STATEMENTS: usize = 384;
 /// opening does not wait for another process's write lock.
 ///
 /// `limit` is the maximum wait for a lock while opening.
-pub(crate) fn writer(place: &Location, options: &SqliteOptions, limit: Duration) -> JobResult<Connection> {
+pub(crate) fn writer(location: &Location, options: &SqliteOptions, limit: Duration) -> JobResult<Connection> {
     locks::wait_up_to(limit);
-    let mut conn = match place {
+    let mut conn = match location {
         Location::File(path) => rusqlite::Connection::open_with_flags(path, flags())?,
         Location::Memory => rusqlite::Connection::open_in_memory()?,
     };
@@ -55,7 +55,7 @@ pub(crate) fn writer(place: &Location, options: &SqliteOptions, limit: Duration)
         let _snapshot = conn.unchecked_transaction()?;
         schema::check(&conn)?
     };
-    if let Location::File(_) = place {
+    if let Location::File(_) = location {
         use_log(&conn, limit)?;
     }
     conn.pragma_update(None, "synchronous", synchronous_pragma(options.synchronous))?;
@@ -66,8 +66,8 @@ pub(crate) fn writer(place: &Location, options: &SqliteOptions, limit: Duration)
 }
 
 /// Opens a connection that reads. Creates missing tables, because [`writer`] may still be waiting for a lock.
-pub(crate) fn reader(place: &Location, options: &SqliteOptions, limit: Duration) -> JobResult<Connection> {
-    let conn = writer(place, options, limit)?;
+pub(crate) fn reader(location: &Location, options: &SqliteOptions, limit: Duration) -> JobResult<Connection> {
+    let conn = writer(location, options, limit)?;
     conn.raw.pragma_update(None, "query_only", true)?;
     Ok(conn)
 }
@@ -92,7 +92,7 @@ fn set_up(conn: &rusqlite::Connection) -> JobResult<()> {
     conn.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
     conn.pragma_update(None, "foreign_keys", false)?;
     conn.pragma_update(None, "temp_store", "MEMORY")?;
-    conn.pragma_update(None, "cache_size", CACHE)?;
+    conn.pragma_update(None, "cache_size", CACHE_KIB)?;
     Ok(())
 }
 

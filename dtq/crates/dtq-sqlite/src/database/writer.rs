@@ -47,7 +47,7 @@ impl Message {
 pub(crate) struct Writer {
     conn: Connection,
     shared: Arc<Shared>,
-    watch: ChangeDetector,
+    detector: ChangeDetector,
     yield_until: Option<Instant>,
 }
 
@@ -97,8 +97,8 @@ enum Aborted {
 
 impl Writer {
     pub(crate) fn new(conn: Connection, shared: Arc<Shared>, is_file: bool) -> Self {
-        let watch = ChangeDetector { shared: Arc::clone(&shared), is_file, seen: None };
-        Self { conn, shared, watch, yield_until: None }
+        let detector = ChangeDetector { shared: Arc::clone(&shared), is_file, seen: None };
+        Self { conn, shared, detector, yield_until: None }
     }
 
     /// Starts the thread. It ends when the last sender is dropped.
@@ -131,14 +131,14 @@ impl Writer {
                 self.truncate_file();
                 self.yield_lock();
             }
-            self.watch.check(&self.conn.raw);
+            self.detector.check(&self.conn.raw);
             next = self.next(messages);
         }
     }
 
     /// Returns `None` when the last sender is dropped.
     fn next(&self, messages: &Receiver<Message>) -> Option<Message> {
-        let Some(interval) = self.watch.check_interval() else { return messages.recv().ok() };
+        let Some(interval) = self.detector.check_interval() else { return messages.recv().ok() };
         match messages.recv_timeout(interval) {
             Ok(message) => Some(message),
             Err(RecvTimeoutError::Timeout) => Some(Message::Check),

@@ -28,7 +28,7 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Gives a name the overrides that it lacks and its alias has, and the longer cooldown.
+    /// Copies an alias's overrides to a name that lacks them, and keeps the longer cooldown.
     fn inherit(&self, name: &str, alias: &str) -> JobResult<()> {
         let sql = "SELECT setting, rate, cooldown_until, cooldown_ms FROM limits WHERE queue = ?1 AND name = ?2";
         let (setting, rate, cooldown_until, cooldown_ms): (Option<i64>, Option<String>, i64, i64) =
@@ -40,7 +40,7 @@ impl QueueTxn<'_> {
         self.conn.execute(sql, params![self.queue.id, name, setting, rate, cooldown_until, cooldown_ms])
     }
 
-    /// Returns an operator's changes, with a copy for each other name of their tasks that has no such change itself.
+    /// Returns an operator's changes, extended to the aliases of their tasks. An alias keeps a change of its own.
     pub(crate) fn for_all_names(&self, changes: &LimitChanges) -> JobResult<LimitChanges> {
         let mut all = changes.clone();
         self.copy_to_aliases(&mut all.tasks)?;

@@ -1,6 +1,6 @@
 //! The configured limits of task names, in the table `limits`. Those of the whole queue are in its row.
 //!
-//! `queue_states.by_name` is set while any name has a limit, a cooldown or parked tasks. Other claims skip all of `limits/`.
+//! `queue_states.by_name` is set while any name has a limit, a cooldown or parked tasks. Otherwise claims do not read this table.
 
 use std::sync::LazyLock;
 
@@ -77,8 +77,8 @@ impl Rules {
         std::iter::once(&self.name).chain(&self.aliases).map(String::as_str)
     }
 
-    /// Returns true if the name itself has a limit or a cooldown.
-    pub(super) fn is_limited(&self, now: Timestamp) -> bool {
+    /// Returns true if the name itself is restricted. The limits of its groups do not count.
+    pub(super) fn has_limit_or_cooldown(&self, now: Timestamp) -> bool {
         self.concurrency.is_some() || self.rate.is_some() || self.cooldown_until > now
     }
 
@@ -94,15 +94,15 @@ pub(super) fn priorities(bits: i64) -> Vec<Priority> {
 }
 
 impl QueueTxn<'_> {
-    /// Returns true if a column of a task name's limits has a value.
-    fn has_limit(&self, name: &str, column: &str, value: &dyn ToSql) -> JobResult<bool> {
+    /// Returns true if a column of a task name's limits has this value.
+    fn column_equals(&self, name: &str, column: &str, value: &dyn ToSql) -> JobResult<bool> {
         let sql = format!("SELECT ?3 IS (SELECT {column} FROM limits WHERE queue = ?1 AND name = ?2)");
         self.conn.query_one(&sql, params![self.queue.id, name, value], |row| row.get(0))
     }
 
     /// Sets a column of a task name's limits. Returns false if the value is unchanged.
     pub(crate) fn set_limit(&self, name: &str, column: &str, value: &dyn ToSql) -> JobResult<bool> {
-        if self.has_limit(name, column, value)? {
+        if self.column_equals(name, column, value)? {
             return Ok(false);
         }
         let sql = format!(
@@ -141,7 +141,7 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Ends the limits of a queue. Claims then no longer check task names.
+    /// Clears `by_name`, once no task name has a limit, a cooldown or parked tasks.
     pub(crate) fn end_limits(&mut self) -> JobResult<()> {
         self.delete_unused_limits()?;
         self.queue.state.by_name = false;
@@ -151,6 +151,7 @@ impl QueueTxn<'_> {
     /// Deletes the rows of names without limits, aliases, cooldowns and parked tasks. Recent starts keep a row, because they count
     /// if the name gets a rate again.
     fn delete_unused_limits(&self) -> JobResult<()> {
+        // `tat` is in microseconds, see `rate.rs`.
         let sql = "DELETE FROM limits WHERE queue = ?1 AND coalesce(declared, setting) IS NULL
                    AND coalesce(declared_rate, rate, groups, counted_as) IS NULL AND cooldown_until <= ?2 AND tat <= ?2 * 1000
                    AND priorities = 0 AND NOT EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name)";

@@ -35,13 +35,13 @@ impl QueueTxn<'_> {
             self.conn.execute(sql, params![self.queue.id, name, group, until.as_millis(), millis(delay)])?;
         }
         if let Some(rate) = state.limits.rate {
-            // After that time, its tasks start at the even rate.
+            // Use up the burst, so that the group's tasks start at the even rate after the cooldown.
             self.set_group_tat(&rules, &group, state.tat.max(rate.used_until_for(until)))?;
         }
         self.rescore(&rules, &group)
     }
 
-    /// Lets no task with a name start for `delay`, or until the end of an earlier cooldown if that is later.
+    /// Lets no task with a name start for `delay`. This never shortens a current cooldown.
     fn start_name_cooldown(&mut self, name: &str, delay: Duration) -> JobResult<()> {
         let sql = "INSERT INTO limits (queue, name, cooldown_until, cooldown_ms) VALUES (?1, ?2, ?3, ?4)
                    ON CONFLICT (queue, name) DO UPDATE SET cooldown_until = excluded.cooldown_until, cooldown_ms = excluded.cooldown_ms
@@ -77,7 +77,7 @@ impl QueueTxn<'_> {
 
     /// Ends the cooldowns of one group. Returns false if there were none. The caller rescores it.
     pub(super) fn end_cooldowns_of_group(&self, group: &str) -> JobResult<bool> {
-        // The addition keeps the planner from reading the cooldowns of all groups.
+        // `+ 0` keeps the planner from reading the cooldowns of all groups.
         let sql = "DELETE FROM group_cooldowns WHERE queue = ?1 AND grp = ?2 AND cooldown_until + 0 > ?3";
         Ok(self.conn.count_changes(sql, params![self.queue.id, group, self.now.as_millis()])? > 0)
     }

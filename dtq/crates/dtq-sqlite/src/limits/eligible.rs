@@ -60,7 +60,8 @@ pub(crate) struct TaskLimits {
     now: Timestamp,
     names: Vec<NameState>,
     permits: Permits,
-    /// The theoretical arrival times by counted lane, see `rate.rs`: those of all names, and of the groups that this claim has served.
+    /// The theoretical arrival times (see `rate.rs`) of all names, and of the groups that this claim has served. The key is the lane
+    /// under the name `counted_as`.
     tats: HashMap<String, i64>,
     /// The turns of the current round, by lane.
     turns: HashMap<String, Turn>,
@@ -83,16 +84,16 @@ impl TaskLimits {
             Ok(NameRow { state, tat: row.get(first + 2)?, queue_has_overrides: row.get(first + 3)? })
         };
         // Counting permits reads all running tasks, so it is skipped unless a concurrency limit may apply.
-        let mut has_permits = false;
+        let mut needs_permits = false;
         for NameRow { state, tat, queue_has_overrides } in conn.query_all(&sql, [queue.id], read)? {
             let Rules { counted_as, concurrency, groups, .. } = &state.rules;
-            has_permits |=
+            needs_permits |=
                 queue_has_overrides || concurrency.is_some() || groups.unwrap_or_default().concurrency.is_some();
             let latest = limits.tats.entry(counted_as.clone()).or_default();
             *latest = tat.max(*latest);
             limits.names.push(state);
         }
-        if has_permits {
+        if needs_permits {
             let counted_as = limits.all_rules().map(|rules| (rules.name.as_str(), rules.counted_as.as_str())).collect();
             limits.permits = Permits::count(conn, queue, &counted_as)?;
         }
@@ -150,7 +151,8 @@ impl TaskLimits {
     /// instead of a worker. An unused rate delays none.
     pub(crate) fn running_and_throttled(&self, name: &str, parked: u64) -> (u64, u64) {
         let Some(rules) = self.rules(name) else { return (0, 0) };
-        let has_used_rate = rules.rate.is_some() && self.tat(rules) / 1000 > self.now.as_millis();
+        let tat_millis = self.tat(rules) / 1000;
+        let has_used_rate = rules.rate.is_some() && tat_millis > self.now.as_millis();
         let is_slowed = rules.cooldown_until > self.now || has_used_rate;
         let may_start = if is_slowed {
             self.allowance(rules, usize::MAX) as u64
@@ -237,6 +239,7 @@ impl TaskLimits {
                 turns.truncate(count);
                 return Ok(turns);
             }
+            // Overrides have left more groups without a permit than expected, so read a larger window.
             wanted *= 4;
         }
     }
@@ -343,7 +346,7 @@ impl TaskLimits {
     /// Returns true if no name has a limit, a cooldown or parked tasks.
     pub(crate) fn are_unused(&self) -> bool {
         self.names.iter().all(|NameState { rules, has_parked, .. }| {
-            !rules.is_limited(self.now) && rules.groups.is_none() && rules.priorities == 0 && !has_parked
+            !rules.has_limit_or_cooldown(self.now) && rules.groups.is_none() && rules.priorities == 0 && !has_parked
         })
     }
 
@@ -384,11 +387,11 @@ impl TaskLimits {
 
         let next_start = state.start_time(self.now);
         let mut open_turn = None;
-        if let Some(Turn { size: Some(left), .. }) = self.turns.get_mut(&lane(&rules.name, group)) {
-            *left = left.saturating_sub(1);
-            if *left > 0 && next_start == self.now {
+        if let Some(Turn { size: Some(batch_left), .. }) = self.turns.get_mut(&lane(&rules.name, group)) {
+            *batch_left = batch_left.saturating_sub(1);
+            if *batch_left > 0 && next_start == self.now {
                 // The batch is incomplete, so this worker may continue the turn.
-                open_turn = Some((worker, *left));
+                open_turn = Some((worker, *batch_left));
             }
         }
         txn.move_to_back(Rotation { queue: self.queue, rules, priority }, group, next_start, open_turn)

@@ -27,7 +27,7 @@ impl Candidate {
         Ok(Self { head: Head::read(row)?, body: Body::read(row)? })
     }
 
-    /// The same for a task in the lane of a name or group. It is damaged if its row names another lane.
+    /// Reads a task that was found in a lane. It counts as damaged if its row names another lane.
     pub(super) fn read_parked(row: &Row<'_>, name: &str, group: Option<&str>) -> JobResult<Self> {
         let mut task = Self::read(row)?;
         if task.body.name != name {
@@ -72,7 +72,8 @@ pub(super) fn any(conn: &Connection, queue: i64, lane: &str) -> JobResult<bool> 
     conn.exists("SELECT 1 FROM parked WHERE queue = ?1 AND lane = ?2", params![queue, lane])
 }
 
-/// Returns the place of a task in the lane of its group. One that would start before all others goes to the front of its priority.
+/// Returns the place of a task in the lane of its group. Groups have no rank 0, so a task with that rank goes to the front of its
+/// priority instead: it gets a number below [`FIRST_SEQUENCE`].
 fn place_in_group(head: &Head, wanted: i64) -> i64 {
     if wanted <= SEQUENCE_MASK { place(head.priority, wanted % FIRST_SEQUENCE) } else { wanted }
 }
@@ -95,7 +96,7 @@ impl QueueTxn<'_> {
 
     /// Returns true if the tasks with a name are parked as soon as they are ready.
     pub(crate) fn parks(&self, name: &str) -> JobResult<bool> {
-        Ok(self.queue.state.by_name && self.rules(name)?.is_limited(self.now))
+        Ok(self.queue.state.by_name && self.rules(name)?.has_limit_or_cooldown(self.now))
     }
 
     /// Returns the key of a task that becomes ready at a place. If the task has a group or a limit, this parks it.

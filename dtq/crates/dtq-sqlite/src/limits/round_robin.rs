@@ -121,7 +121,7 @@ pub(super) struct Turn {
     pub(super) next_start: Timestamp,
     pub(super) sequence: i64,
     pub(super) parked: i64,
-    /// How many tasks it may take, if they are for a batch.
+    /// How many tasks the worker still needs for its batch; `None` if the tasks do not run in batches.
     pub(super) size: Option<u32>,
 }
 
@@ -189,16 +189,17 @@ impl QueueTxn<'_> {
     ) -> JobResult<()> {
         let Rotation { queue, rules, priority } = rotation;
         let sequence = self.queue.next_sequence();
-        let (worker, left) = open_turn.map_or((None, 0), |(worker, left)| (Some(worker.as_str()), left));
+        let (worker, batch_left) =
+            open_turn.map_or((None, 0), |(worker, batch_left)| (Some(worker.as_str()), batch_left));
         let sql = "UPDATE round_robin SET next_start = ?5, sequence = ?6, turn_worker = ?7, turn_left = ?8
                    WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND priority = ?4";
         self.conn.execute(
             sql,
-            params![queue, rules.name, group, priority.level(), next_start.as_millis(), sequence, worker, left],
+            params![queue, rules.name, group, priority.level(), next_start.as_millis(), sequence, worker, batch_left],
         )
     }
 
-    /// Computes again when a group may start a task. If it could and still can, it keeps its position.
+    /// Computes again when a group may start a task. A group that may start both before and after keeps its position.
     pub(super) fn rescore(&self, rules: &Rules, group: &str) -> JobResult<()> {
         let next_start = self.group_state(rules, group)?.start_time(self.now);
         let sql = "UPDATE round_robin SET next_start = ?4 WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND max(next_start, ?4) > ?5";
@@ -207,13 +208,13 @@ impl QueueTxn<'_> {
         })
     }
 
-    /// Lets claims [rescore](Self::rescore) all groups of a name.
+    /// Lets claims [rescore](Self::rescore) all groups of a name. The empty cursor sorts before every group.
     pub(crate) fn begin_rescoring(&self, name: &str) -> JobResult<()> {
         let sql = "UPDATE limits SET rescore_after = '' WHERE queue = ?1 AND name = ?2 AND priorities <> 0";
         self.conn.execute(sql, params![self.queue.id, name])
     }
 
-    /// Continues with up to [`BATCH`] groups.
+    /// Rescores up to [`BATCH`] groups. After a partial batch the cursor becomes NULL, which ends the rescoring.
     pub(super) fn continue_rescoring(&self, rules: &Rules, after: &str) -> JobResult<()> {
         let sql = "SELECT grp FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp > ?3 ORDER BY grp LIMIT ?4";
         let groups: Vec<String> =

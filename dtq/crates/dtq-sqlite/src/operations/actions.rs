@@ -30,6 +30,7 @@ pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]
     let changed_tasks = replies.iter().filter(|reply| reply.has_changed).count();
     let discarded = replies.iter().filter(|reply| discards(&reply.outcome)).count();
     for (action, count) in [(AuditAction::Discard, discarded), (request.action.audited_as(), changed_tasks)] {
+        // An action without an actor is not audited.
         if count > 0 && !request.actor.name.is_empty() {
             queue_txn.audit(action, &request.description, count, &request.actor)?;
         }
@@ -73,12 +74,13 @@ fn act_on_task(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target)
     }
 
     let reason = &request.actor.reason;
+    let force = matches!(request.action, TaskAction::Cancel { force: true, .. });
     match &request.action {
-        TaskAction::Cancel { force, .. } => return cancel(txn, head, reason, *force),
+        TaskAction::Cancel { .. } => return cancel(txn, head, reason, force),
         TaskAction::PurgeBacklog { .. } => {
-            // The row keeps its retention, which applies if the task ends later.
+            // This deletes a task that ends now. A started workflow ends later, with the retention in its row.
             head.policy.retention = Duration::ZERO;
-            return cancel(txn, head, reason, false);
+            return cancel(txn, head, reason, force);
         }
         TaskAction::RunNow if head.status == Status::Waiting => txn.wake(head.seq)?,
         TaskAction::RunNow => promote_task(txn, &head)?,
@@ -92,7 +94,7 @@ fn act_on_task(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target)
             if *mode == RequeueMode::Cancel
                 && let Some(head) = txn.by_row(head.seq)?
             {
-                cancel(txn, head, reason, false)?;
+                cancel(txn, head, reason, force)?;
             }
         }
         TaskAction::Purge => purge(txn, &head)?,
@@ -110,12 +112,12 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
         return Ok(Reply { outcome: ActionOutcome::Done, has_changed: true });
     }
 
-    let is_first = head.cancel_reason.is_none();
+    let is_first_request = head.cancel_reason.is_none();
     let reason = head.cancel_reason.get_or_insert(reason.message).clone();
     txn.conn.execute("UPDATE tasks SET cancel_reason = ?2 WHERE seq = ?1", params![head.seq, reason])?;
     if !head.flags.is_started_workflow() {
         cancellations::add(txn, &head)?;
-        return Ok(Reply { outcome: ActionOutcome::Requested, has_changed: is_first });
+        return Ok(Reply { outcome: ActionOutcome::Requested, has_changed: is_first_request });
     }
 
     if force {
@@ -139,14 +141,14 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
         txn.resume(&head)?;
     } else if head.status == Status::Running {
         txn.set_flags(head.seq, TaskFlags::INTERRUPTED)?;
-    } else if is_first {
+    } else if is_first_request {
         txn.make_ready(&head, head.attempt, head.settled, txn.now)?;
     }
-    if is_first || force {
+    if is_first_request || force {
         txn.append(head.seq, &HistoryEntry::Cancel { reason, force })?;
         txn.wake(head.seq)?;
     }
-    Ok(Reply { outcome: ActionOutcome::Requested, has_changed: is_first || force })
+    Ok(Reply { outcome: ActionOutcome::Requested, has_changed: is_first_request || force })
 }
 
 /// Returns why the action does not apply to this task, or `None` if it applies.
@@ -203,6 +205,7 @@ fn refusal_of_finished(
     {
         return Ok(Some(ActionOutcome::Changed));
     }
+    // A purge and a discard apply to the same tasks as a requeue of dead letters.
     let from = if let TaskAction::Requeue { from, .. } = action { *from } else { RequeueFrom::DeadLetters };
     if !from.allows(head.status, head.discarded) {
         return Ok(Some(if head.discarded {
@@ -274,7 +277,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     if head.flags.is_step() {
         txn.check_step_at(head.seq, None)?;
     }
-    unlist(txn, head);
+    uncount_dead_letter(txn, head);
     if head.flags.is_started_workflow() {
         txn.append(head.seq, &HistoryEntry::Requeue { restart, skip_failed: mode == RequeueMode::SkipFailed })?;
         txn.notify_resumptions();
@@ -301,14 +304,14 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
 }
 
 /// Updates the number of dead letters for a finished task that may leave their list.
-fn unlist(txn: &mut QueueTxn<'_>, head: &Head) {
+fn uncount_dead_letter(txn: &mut QueueTxn<'_>, head: &Head) {
     if head.status == Status::DeadLettered && !head.discarded {
         txn.queue.dead_letter_removed();
     }
 }
 
 pub(super) fn purge(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
-    unlist(txn, head);
+    uncount_dead_letter(txn, head);
     if head.status == Status::DeadLettered && head.flags.holds_group() {
         txn.leave_order(head.seq)?;
     }
@@ -316,7 +319,7 @@ pub(super) fn purge(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
 }
 
 fn discard(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
-    unlist(txn, head);
+    uncount_dead_letter(txn, head);
     let sql = "UPDATE tasks SET status = ?2, discarded_at = ?3 WHERE seq = ?1";
     txn.conn.execute(sql, params![head.seq, DISCARDED, txn.now.as_millis()])?;
     if head.flags.is_ordered() { txn.leave_order(head.seq) } else { Ok(()) }

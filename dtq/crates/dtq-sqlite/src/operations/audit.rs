@@ -8,7 +8,7 @@ use crate::database::row::Row;
 use crate::errors::{JobError, JobResult};
 use crate::transaction::{QueueTxn, View};
 
-/// How many entries are written between two trims. Each trim scans all entries that are kept.
+/// How many entries all queues together write between two trims. A trim scans the entries that a queue keeps.
 const TRIM_EVERY: i64 = 100;
 
 impl QueueTxn<'_> {
@@ -29,16 +29,19 @@ impl QueueTxn<'_> {
         };
         let seq: i64 = self.conn.query_one(sql, values, |row| row.get(0))?;
         if seq % TRIM_EVERY == 0 {
-            self.trim_audit()?;
+            self.trim_audit(seq - TRIM_EVERY)?;
         }
         Ok(())
     }
 
-    fn trim_audit(&self) -> JobResult<()> {
+    /// Trims the log of each queue that has written an entry since the last trim.
+    fn trim_audit(&self, last_trim: i64) -> JobResult<()> {
+        let sql = "SELECT DISTINCT queue FROM audit NOT INDEXED WHERE seq > ?1";
+        let queues: Vec<i64> = self.conn.query_all(sql, [last_trim], |row| row.get(0))?;
         let sql = "DELETE FROM audit WHERE queue = ?1 AND seq <=
                    (SELECT seq FROM audit WHERE queue = ?1 ORDER BY seq DESC LIMIT 1 OFFSET ?2)";
         let kept = i64::try_from(AuditEntry::MAX_KEPT).unwrap_or(i64::MAX);
-        self.conn.execute(sql, [self.queue.id, kept])
+        queues.into_iter().try_for_each(|queue| self.conn.execute(sql, [queue, kept]))
     }
 }
 
@@ -65,4 +68,27 @@ pub(super) fn list(view: &View<'_>, query: &AuditQuery) -> JobResult<Vec<AuditEn
     let limit = i64::try_from(query.limit).unwrap_or(i64::MAX);
     let params = params![query.queue.as_str(), before, limit];
     view.conn.query_all(sql, params, read)
+}
+
+#[cfg(test)]
+mod tests {
+    use dtq_core::types::QueueName;
+
+    use super::*;
+    use crate::{SqliteOptions, SqliteStore};
+
+    #[tokio::test]
+    async fn queues_that_write_alternately_are_both_trimmed() {
+        let store = SqliteStore::in_memory(SqliteOptions::default()).unwrap();
+        let queues = ["a", "b"].map(|name| QueueName::new(name).unwrap());
+        let entries = store.write("test", move |txn| {
+            for _ in 0..AuditEntry::MAX_KEPT + 100 {
+                for queue in &queues {
+                    txn.queue_or_create(queue)?.audit(AuditAction::Pause, "", 0, &Actor::new("ann", ""))?;
+                }
+            }
+            txn.conn.query_all("SELECT count(*) FROM audit GROUP BY queue", (), |row| row.get::<u64>(0))
+        });
+        assert_eq!(entries.await.unwrap(), [AuditEntry::MAX_KEPT as u64; 2]);
+    }
 }

@@ -25,6 +25,7 @@ const EXPIRING: [(&str, &str, &str); 7] = [
     ("receipts", "token", "queue = ?1 AND expires_at <= ?2"),
     ("keys", "seq", "orphaned = 1 AND queue = ?1 AND expires_at <= ?2"),
     ("latest_calls", "queue, name, grp", "is_open = 0 AND queue = ?1 AND expires_at <= ?2"),
+    // `tat` is in microseconds.
     ("group_rates", "queue, name, grp", "queue = ?1 AND tat <= ?2 * 1000"),
     ("group_cooldowns", "queue, grp, name", "queue = ?1 AND cooldown_until <= ?2"),
     ("outbox_names", "queue, name", "queue = ?1 AND expires_at <= ?2"),

@@ -14,7 +14,7 @@ use crate::transaction::QueueTxn;
 /// How many tasks of all queues one call examines to restart delays.
 const RESTART_BATCH: i64 = 2048;
 
-/// Restarts the waits of a queue if the time of its last write is in the future, or continues to do so.
+/// Restarts the waits of a queue if its last write is in the future. Delays may need several calls, one for each batch.
 pub(super) fn recover(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     if txn.queue.state.written_at > txn.now {
         txn.queue.state.written_at = txn.now;
@@ -43,7 +43,7 @@ fn restart_delays(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     let last = txn.conn.query_optional(sql, [after, RESTART_BATCH - 1], |row| row.get(0))?;
     txn.queue.state.restart_after = last;
 
-    // The additions keep the planner from reading all tasks with the status.
+    // `+ 0` keeps the planner from reading all tasks with the status.
     let sql = "UPDATE tasks SET key = ?3 + wait_ms
                WHERE seq > ?4 AND seq <= ?5 AND queue + 0 = ?1 AND status + 0 = ?2 AND max(key, ?3) - ?3 > wait_ms";
     for status in [Status::Delayed, Status::Retrying, Status::Waiting] {

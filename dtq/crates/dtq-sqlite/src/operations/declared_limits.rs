@@ -13,7 +13,7 @@ use crate::limit_format::{rate_at, read_declared, read_groups, write_declared};
 use crate::task_format::millis;
 use crate::transaction::{QueueTxn, Txn};
 
-/// Returns false if a claim needs limits that are not declared.
+/// Returns true if the store has the limits of the claiming worker's manifest, or the claim names none.
 pub(super) fn are_stored(txn: &QueueTxn<'_>, claim: &Claim) -> JobResult<bool> {
     let Some(hash) = &claim.manifest else { return Ok(true) };
     txn.conn.exists("SELECT 1 FROM declared_limits WHERE queue = ?1 AND manifest = ?2", [claim.queue.as_str(), hash])
@@ -28,6 +28,7 @@ pub(super) fn set(txn: &mut Txn<'_>, queue: &QueueName, hash: &str, own: Option<
         "UPDATE declared_limits SET declared_at = ?2 WHERE queue = ?1 AND declared_at > ?2",
         params![name, now],
     )?;
+    // Expiry is measured at this manifest's previous declaration, so that an outage of the store does not expire the others.
     let sql = "SELECT declared_at FROM declared_limits WHERE queue = ?1 AND manifest = ?2";
     let previous: i64 = txn.conn.query_optional(sql, [name, hash], |row| row.get(0))?.unwrap_or(now);
     let sql = "DELETE FROM declared_limits WHERE queue = ?1 AND (manifest = ?2 OR declared_at <= ?3)";
@@ -61,9 +62,9 @@ fn apply_strictest(txn: &mut Txn<'_>, queue: &QueueName) -> JobResult<()> {
     }
 
     // A declaration without limits does not create the queue.
-    let is_limited = of_queue.unwrap_or_default() != DeclaredQueueLimits::default()
+    let declares_any_limit = of_queue.unwrap_or_default() != DeclaredQueueLimits::default()
         || tasks.values().any(|limits| *limits != DeclaredLimits::default());
-    if !is_limited && txn.queue(queue)?.is_none() {
+    if !declares_any_limit && txn.queue(queue)?.is_none() {
         return Ok(());
     }
     apply(&mut txn.queue_or_create(queue)?, of_queue, &Vec::from_iter(tasks))

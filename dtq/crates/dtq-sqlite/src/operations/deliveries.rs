@@ -19,7 +19,7 @@ const MAX_BYTES: usize = 4 << 20;
 pub(super) struct Deliveries<'a> {
     pub(super) claim: &'a Claim,
     pub(super) max: usize,
-    /// The number of this claim's grants. Assigned with the first grant, so that an idle claim writes nothing.
+    /// The grant number that this claim's leases share. Assigned with the first grant, so that an idle claim writes nothing.
     grant: Option<i64>,
     /// The row number of the worker, read with the first grant.
     worker: Option<i64>,
@@ -32,7 +32,7 @@ pub(super) struct Deliveries<'a> {
     /// What is left of [`Claim::quota`].
     quota_left: usize,
     pub(super) over_quota: bool,
-    /// When the next ready task may start that waits for a rate or a cooldown.
+    /// When a rate or a cooldown next lets a ready task start.
     pub(super) next_start: Option<Timestamp>,
 }
 
@@ -79,14 +79,14 @@ impl<'a> Deliveries<'a> {
         self.exceeds_quota(name) || self.claim.unknown.iter().any(|other| other == name)
     }
 
-    /// Reduces the number of free slots to what the concurrency limit and the rate of the queue permit. Returns true if that reduced it.
-    pub(super) fn limit_to(&mut self, left: Option<u64>) -> bool {
-        let Some(left) = left else { return false };
-        let left = usize::try_from(left).unwrap_or(usize::MAX);
-        if left >= self.free_slots() {
+    /// Reduces the number of free slots to what the concurrency limit and the rate of the queue permit. Returns true if there are now fewer.
+    pub(super) fn limit_to(&mut self, permitted: Option<u64>) -> bool {
+        let Some(permitted) = permitted else { return false };
+        let permitted = usize::try_from(permitted).unwrap_or(usize::MAX);
+        if permitted >= self.free_slots() {
             return false;
         }
-        self.max = self.deliveries.len() + left;
+        self.max = self.deliveries.len() + permitted;
         true
     }
 

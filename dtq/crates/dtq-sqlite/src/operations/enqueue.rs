@@ -33,7 +33,7 @@ fn enqueue(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> 
     within_depth(txn, task, txn.queue.max_depth)
 }
 
-/// Like [`enqueue`], with this depth limit instead of that of the queue.
+/// Like [`enqueue`], but `max_depth` replaces the queue's depth limit. `None` is unlimited.
 pub(super) fn within_depth(
     txn: &mut QueueTxn<'_>,
     task: &NewTask,
@@ -109,6 +109,7 @@ fn prepare_lane(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<bool> {
     if task.group.is_some() || txn.parks(&task.task)? {
         return Ok(true);
     }
+    // The caller knows that the name has a limit, although no worker may have declared it yet.
     if task.is_limited && !txn.has_name(&task.task)? {
         txn.add_name(&task.task)?;
     }

@@ -25,7 +25,7 @@ impl QueueTxn<'_> {
     }
 }
 
-/// Returns the earliest time in a queue.
+/// Returns since when the longest-failing task of a queue has been failing.
 pub(super) fn since(view: &View<'_>, queue: &QueueName) -> JobResult<Option<Timestamp>> {
     let sql = "SELECT min(since) FROM failing WHERE queue = (SELECT id FROM queues WHERE name = ?1)";
     let since: Option<i64> = view.conn.query_one(sql, [queue.as_str()], |row| row.get(0))?;

@@ -41,7 +41,7 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?, RecordColumns::read(row)?));
     let local = LocalId::of(id);
     let found = view.conn.query_optional(sql, params![local.seq, id.queue().as_str()], read)?;
-    let Some((head, body, tail)) = found else { return Ok(None) };
+    let Some((head, body, columns)) = found else { return Ok(None) };
     if head.id() != local || head.is_past_retention(view.now) {
         return Ok(None);
     }
@@ -54,7 +54,7 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     let has_attempt = matches!(head.status, Status::Running | Status::Succeeded);
     let started_at = if has_attempt { Some(head.started_at) } else { None };
     let worker = if has_attempt { workers::id_of(view.conn, head.worker)? } else { None };
-    let record = record(id.clone(), head, body, tail, attempts, reports);
+    let record = record(id.clone(), head, body, columns, attempts, reports);
     Ok(Some(Record { idempotency_key, unique_key, waits_for, parent, started_at, worker, ..record }))
 }
 
@@ -74,9 +74,16 @@ impl RecordColumns {
     }
 }
 
-fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec<Attempt>, reports: Reports) -> Record {
+fn record(
+    id: TaskId,
+    head: Head,
+    body: Body,
+    columns: RecordColumns,
+    attempts: Vec<Attempt>,
+    reports: Reports,
+) -> Record {
     let due_at = head.due_at();
-    let RecordColumns { requeues, earlier, discarded_at, .. } = tail;
+    let RecordColumns { requeues, earlier, discarded_at, .. } = columns;
     let requeued = if head.was_requeued() {
         Some(RequeueInfo { times: requeues, attempts: earlier, at: head.requeued_at, _non_exhaustive: NonExhaustive })
     } else {
@@ -92,24 +99,24 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         crashes: head.crashes,
         priority: head.priority,
         policy: head.policy,
-        payload: tail.payload,
+        payload: columns.payload,
         metadata: body.metadata,
-        result: tail.result,
+        result: columns.result,
         enqueued_at: head.enqueued_at,
         due_at,
         waits_for: None,
         parent: None,
         is_shared: head.flags.is_shared(),
         step_kind: head.flags.step_kind(),
-        on_failure: tail.on_failure,
+        on_failure: columns.on_failure,
         started_at: None,
         worker: None,
-        finished_at: if head.status.is_terminal() { Some(tail.finished_at) } else { None },
+        finished_at: if head.status.is_terminal() { Some(columns.finished_at) } else { None },
         attempts,
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
         idempotency_key: None,
         unique_key: None,
-        aliases: tail.aliases,
+        aliases: columns.aliases,
         group: body.group,
         progress: reports.progress,
         log: reports.log,

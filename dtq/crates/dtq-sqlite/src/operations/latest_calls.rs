@@ -13,7 +13,7 @@ use crate::errors::JobResult;
 use crate::task_format::{Head, LocalId};
 use crate::transaction::QueueTxn;
 
-/// A row of `latest_calls`.
+/// A row of `latest_calls`. It is *open*, and does not expire, while its key has unfinished tasks.
 pub(super) struct LatestCall {
     pub(super) task: TaskId,
     called_at: Timestamp,
@@ -38,7 +38,7 @@ impl LatestCall {
         }))
     }
 
-    /// Returns true if this call was made after that of an outbox row.
+    /// Returns true if this call was made after the call in an outbox row.
     fn is_newer(&self, origin: &CallOrigin, now: Timestamp) -> bool {
         let Some(row) = origin.row else { return false };
         if let Some(own) = self.stamp
@@ -56,7 +56,7 @@ impl LatestCall {
     }
 }
 
-/// Returns those ordered groups that stand for a unique key.
+/// Returns those ordered groups that stand for a unique key. Their name ends with a slash, see `order.rs`.
 fn merge_keys(groups: &[(String, String)]) -> impl Iterator<Item = &(String, String)> {
     groups.iter().filter(|(name, _)| name.ends_with('/'))
 }
@@ -110,8 +110,9 @@ impl QueueTxn<'_> {
         if call.aliases.is_empty() {
             return Ok(());
         }
-        // A call can be merged into a task that lacks one of its names.
-        self.keep_latest_call(&Vec::from_iter(order::groups(call).map(|(name, key)| (name, key.to_owned()))), 0)
+        // A call can be merged into a task that lacks one of its names. The row of that name must not stay open.
+        let groups = Vec::from_iter(order::groups(call).map(|(name, key)| (name, key.to_owned())));
+        self.keep_latest_call(&groups, self.now.as_millis())
     }
 
     /// Returns true if the task function of a call is also called through an outbox.

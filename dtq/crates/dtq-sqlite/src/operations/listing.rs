@@ -53,15 +53,15 @@ impl std::fmt::Display for Cursor {
 
 /// Reads tasks until the page is full or [`TaskQuery::max_scan`] were examined.
 pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks> {
-    let newest = query.order == ListOrder::NewestFirst;
-    let first = if newest { i64::MAX } else { i64::MIN };
+    let newest_first = query.order == ListOrder::NewestFirst;
+    let first = if newest_first { i64::MAX } else { i64::MIN };
     let mut last = match &query.after {
         Some(cursor) => Cursor::read(cursor).ok_or_else(|| JobError::InvalidCursor(cursor.clone()))?,
         None => Cursor { key: first, seq: first },
     };
     // The key of a finished task is the end of its retention. Expired rows must not use up the scan.
     let now = view.now.as_millis();
-    if query.status.is_terminal() && !newest && last.key <= now {
+    if query.status.is_terminal() && !newest_first && last.key <= now {
         last = Cursor { key: now, seq: i64::MAX };
     }
 
@@ -76,7 +76,7 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
         group
     ];
     let rows: Vec<i64> =
-        view.conn.query_all(&statement(query.status, newest, group.is_some()), params, |row| row.get(0))?;
+        view.conn.query_all(&statement(query.status, newest_first, group.is_some()), params, |row| row.get(0))?;
 
     let mut page = ListedTasks { tasks: Vec::new(), next: None, now: view.now };
     let mut examined = 0;
@@ -98,7 +98,7 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
     Ok(page)
 }
 
-/// See [`TaskQuery::group`].
+/// Returns the [group](TaskQuery::group) of a query if it is small enough to be read through the index `tasks_of_group`.
 fn small_group<'a>(view: &View<'_>, query: &'a TaskQuery) -> JobResult<Option<&'a str>> {
     let Some(group) = &query.group else { return Ok(None) };
     let sql = "SELECT 1 FROM tasks WHERE grp || '' = ?1 AND grp IS NOT NULL LIMIT 1 OFFSET ?2 - 1";
@@ -123,13 +123,13 @@ fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSum
 /// page needs.
 ///
 /// Parameters: `?1` the queue, `?2` the status, `?3` and `?4` the [`Cursor`], `?5` the limit, `?6` the group.
-fn statement(status: Status, newest: bool, has_group: bool) -> String {
+fn statement(status: Status, newest_first: bool, has_group: bool) -> String {
     let source = if has_group {
         "INDEXED BY tasks_of_group WHERE grp || '' = ?6 AND grp IS NOT NULL"
     } else {
         "WHERE ?6 IS NULL"
     };
-    let (sign, order) = if newest { ("<", " DESC") } else { (">", "") };
+    let (sign, order) = if newest_first { ("<", " DESC") } else { (">", "") };
     let part = |place: &str, by: &str| {
         format!(
             "SELECT seq, key FROM tasks {source} AND queue = (SELECT id FROM queues WHERE name = ?1) AND status = ?2
@@ -138,17 +138,17 @@ fn statement(status: Status, newest: bool, has_group: bool) -> String {
     };
     let by = format!("key{order}, seq{order}");
     match status {
-        // The sums keep the planner from reading all tasks in the order of the primary key.
+        // `+ 0` keeps the planner from reading all tasks in the order of the primary key.
         Status::Running => part(&format!("seq + 0 {sign} ?4"), &format!("seq + 0{order}")),
         Status::Queued => {
             // One bound of each part is the position itself, limited to that part. The index then serves both bounds.
-            let (ready_too, parked_too) = if newest {
+            let (ready_bound, parked_bound) = if newest_first {
                 (String::new(), format!("key >= {PARKED} AND "))
             } else {
                 (format!("key < {PARKED} AND "), String::new())
             };
-            let ready = part(&format!("{ready_too}(key, seq) {sign} (min(?3, {PARKED} - 1), ?4)"), &by);
-            let parked = part(&format!("{parked_too}(key, seq) {sign} (max(?3, 0) | {PARKED}, ?4)"), &by);
+            let ready = part(&format!("{ready_bound}(key, seq) {sign} (min(?3, {PARKED} - 1), ?4)"), &by);
+            let parked = part(&format!("{parked_bound}(key, seq) {sign} (max(?3, 0) | {PARKED}, ?4)"), &by);
             format!(
                 "SELECT * FROM (SELECT * FROM ({ready}) UNION ALL SELECT * FROM ({parked}))
                  ORDER BY key & ~{PARKED}{order}, seq{order} LIMIT ?5"

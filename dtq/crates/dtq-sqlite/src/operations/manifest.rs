@@ -1,4 +1,6 @@
 //! `declare`, `withdraw`, `definitions`: the manifests of workers.
+//!
+//! If workers disagree on a definition or a schedule, the newest one wins. A worker's *stamp* is the time of its first declaration.
 
 use std::collections::BTreeMap;
 

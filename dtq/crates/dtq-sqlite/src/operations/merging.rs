@@ -52,7 +52,7 @@ impl QueueTxn<'_> {
         Ok(None)
     }
 
-    /// Merges a call into one task. Returns true if that continues from its checkpoint, so that the call needs a successor.
+    /// Merges a call into one task. Returns true if the task continues from its checkpoint, so that the call needs a successor.
     fn merge_into(&mut self, mut head: Head, call: &NewTask) -> JobResult<bool> {
         let continues = self.continues(&head, &call.payload)?;
         let due = if continues { None } else { self.merged_due_time(&head, call) };
@@ -90,7 +90,8 @@ impl QueueTxn<'_> {
         Ok(head.flags.has_checkpoint() && !self.differs(head.id(), payload)?)
     }
 
-    /// Returns true if a task that would run again continues although it has a successor. It then gets the newer secrets.
+    /// Returns true if a task has a checkpoint and the same arguments as its successor, and so is not superseded. It then gets the
+    /// successor's payload, whose secrets are newer.
     pub(super) fn continue_before(&self, head: &Head, successor: &Head) -> JobResult<bool> {
         if !head.flags.has_checkpoint() {
             return Ok(false);
@@ -107,7 +108,7 @@ impl QueueTxn<'_> {
         self.conn.query_one("SELECT payload FROM tasks WHERE seq = ?1", [head.seq], |row| row.get(0))
     }
 
-    /// Returns the longest backoff after the failed attempt of a task, if the next one has these arguments.
+    /// Returns the longest backoff after the failed attempt of a task, or `None` if `payload` has the same arguments.
     fn max_backoff(&self, failed: &Head, payload: &[u8]) -> JobResult<Option<Duration>> {
         let may_differ = stored_secrets::any(payload) || self.differs(failed.id(), payload)?;
         let backoff = Duration::from_secs(2_u64.saturating_pow(failed.attempt.saturating_sub(1)));
@@ -227,7 +228,7 @@ impl QueueTxn<'_> {
         Ok(head.started_at.plus(Duration::from_millis(self.conn.query_one(sql, [head.seq], |row| row.get(0))?)))
     }
 
-    /// Returns when a task that is not retrying is due. That time is lost if the task expires earlier.
+    /// Returns when a task that is not retrying is due. If it expires first, its key has only the expiry, and this returns `MAX`.
     fn own_due_time(&self, head: &Head) -> Timestamp {
         let due = Timestamp::from_millis(head.key);
         match head.status {
@@ -263,7 +264,8 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Gives a task another time to live, with its start, if that ends later. Returns true if it does.
+    /// Replaces a task's time to live unless the new one ends earlier, and returns whether it did. `ttl` is a length and a start, or
+    /// `None` for no expiry.
     fn extend_ttl(&self, head: &mut Head, ttl: Option<(Duration, Timestamp)>) -> JobResult<bool> {
         let is_later = head.expires_at().is_some_and(|own| ttl.is_none_or(|(ttl, from)| from.plus(ttl) >= own));
         if is_later {

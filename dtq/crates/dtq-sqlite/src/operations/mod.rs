@@ -332,9 +332,8 @@ impl AdminStore for SqliteStore {
         let mut may_have_cooldowns = has_changed && resumes_queue;
         while may_have_cooldowns {
             let name = queue.clone();
-            let released =
-                self.write("end_group_cooldowns", move |txn| txn.queue_or_create(&name)?.end_group_cooldowns());
-            may_have_cooldowns = released.await? == BATCH;
+            let ended = self.write("end_group_cooldowns", move |txn| txn.queue_or_create(&name)?.end_group_cooldowns());
+            may_have_cooldowns = ended.await? == BATCH;
         }
         Ok(has_changed)
     }

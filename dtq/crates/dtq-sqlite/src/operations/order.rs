@@ -1,7 +1,7 @@
 //! Ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are `waiting`, so no
 //! retry, release or reclaim can change the order.
 //!
-//! A task is in the group of its name and of each of its aliases, so that the order holds while it is renamed. It starts when it is
+//! A task is in the group of its name and of each of its aliases, so that the order is preserved while it is renamed. It starts when it is
 //! the first in all of them.
 //!
 //! The tasks with a unique key that merges calls form such a group, too. Its `name` is the task name with a trailing
@@ -142,9 +142,10 @@ impl QueueTxn<'_> {
 
     /// Makes the first task ready in each group of this queue that another task has left.
     pub(super) fn start_followers(&mut self) -> JobResult<()> {
-        let left: Vec<_> = self.follow_ups.left_groups.extract_if(.., |(queue, _)| *queue == self.queue.name).collect();
+        let groups: Vec<_> =
+            self.follow_ups.left_groups.extract_if(.., |(queue, _)| *queue == self.queue.name).collect();
         let mut firsts = Vec::new();
-        for (_, (name, group)) in &left {
+        for (_, (name, group)) in &groups {
             firsts.extend(self.first_in_order(name, group)?);
         }
         firsts.iter().try_for_each(|head| self.start_if_first(head.seq))

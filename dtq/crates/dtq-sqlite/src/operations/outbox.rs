@@ -1,4 +1,4 @@
-//! The rows of outboxes with their receipts, and the reports of relays.
+//! Applies the rows of outboxes. A *receipt* records that the row with a token was applied, so that it is applied once.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -171,7 +171,7 @@ fn find(txn: &mut Txn<'_>, queue: &QueueName, workflow: &WorkflowRef) -> JobResu
             return Ok(Some(owner.task.in_queue(queue)));
         }
     }
-    // A successor must not take the signal that the running workflow waits for.
+    // A successor must not take the signal that the running workflow waits for. `order.rs` explains the slash.
     let mut firsts = Vec::new();
     for name in names {
         firsts.extend(txn.first_in_order(&format!("{name}/"), key)?);

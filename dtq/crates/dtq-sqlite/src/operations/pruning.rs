@@ -1,5 +1,5 @@
-//! `prune`: deletes the records of finished tasks before their retention ends. The row of each queue has their total size,
-//! and a key that no such record precedes. A scan starts there, because many records that may not be pruned can come first.
+//! `prune`: deletes the records of finished tasks before their retention ends. `queue_states.retained` is their total size.
+//! A scan starts at the key `queue_states.prune_from`, because many records that may not be pruned can come first.
 
 use std::time::Duration;
 
@@ -28,9 +28,9 @@ const STATUSES: [i64; 4] = [
     status_code(Status::Expired),
 ];
 
-/// Returns the flags of a task with this status whose record a workflow may need: a child workflow that did not succeed.
+/// Returns the flags that together protect a record with this status. A workflow may need a child workflow that did not succeed.
 fn needed_flags(status: i64) -> i64 {
-    // No task has all bits.
+    // -1 has all bits set, so it matches no task.
     if status == status_code(Status::Succeeded) { -1 } else { (TaskFlags::STEP | TaskFlags::STARTED).bits() }
 }
 
@@ -65,7 +65,7 @@ pub(super) fn pruned_payload(payload: &[u8]) -> Vec<u8> {
     format!("{PRUNED}{:016x}\"", payload_hash(payload)).into_bytes()
 }
 
-/// Returns the hash in such a replacement.
+/// Returns the hash in a [`pruned_payload`].
 pub(crate) fn hash_of_pruned(payload: &[u8]) -> Option<u64> {
     let digits = payload.strip_prefix(PRUNED.as_bytes())?.strip_suffix(b"\"")?;
     u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()

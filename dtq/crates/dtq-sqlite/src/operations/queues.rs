@@ -10,7 +10,7 @@ use rusqlite::params;
 use super::{order, queue_limits};
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::limit_format::{effective_limit, manual_limit, rate_at, read_groups, read_rate};
+use crate::limit_format::{UNLIMITED, effective_limit, manual_limit, rate_at, read_groups, read_rate};
 use crate::limits::eligible::TaskLimits;
 use crate::limits::overrides;
 use crate::task_format::sql_int;
@@ -61,11 +61,11 @@ fn set_limits(txn: &mut QueueTxn<'_>, changes: &LimitChanges) -> JobResult<bool>
     let changes = &txn.for_all_names(changes)?;
     let mut changed = txn.override_queue_limits(changes)?;
     for (name, limit) in &changes.tasks {
-        let setting = limit.map(|limit| limit.bound().map_or(-1, i64::from));
+        let setting = limit.map(|limit| limit.bound().map_or(UNLIMITED, i64::from));
         changed |= txn.set_limit(name, "setting", &setting)?;
     }
     for (name, rate) in &changes.rates {
-        let rate = rate.map(|rate| rate.bound().map_or_else(|| "-1".to_owned(), Rate::write));
+        let rate = rate.map(|rate| rate.bound().map_or_else(|| UNLIMITED.to_string(), Rate::write));
         changed |= txn.set_limit(name, "rate", &rate)?;
     }
     if changed {
@@ -111,13 +111,13 @@ fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<Task
         let declared = row.get("declared")?;
         let setting = row.get("setting")?;
 
-        let limited = effective_limit(declared, setting).is_some();
+        let has_concurrency_limit = effective_limit(declared, setting).is_some();
         let parked = row.get("parked_count")?;
         let (running, throttled) = in_use.running_and_throttled(&task, parked);
-        let set_rate =
+        let rate_override =
             row.get::<Option<String>>("rate")?.map(|text| read_rate(&text).map_or(Limit::Unlimited, Limit::AtMost));
         let declared_rate = rate_at(row, "declared_rate")?;
-        let set = manual_limit(setting);
+        let concurrency_override = manual_limit(setting);
         let cooldown_until = Some(Timestamp::from_millis(row.get("cooldown_until")?)).filter(|time| *time > view.now);
         let mut groups = row.get::<Option<String>>("groups")?.as_deref().and_then(read_groups);
         if groups.is_none() && row.get::<bool>("has_parked_groups")? {
@@ -126,16 +126,20 @@ fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<Task
         let (queued_groups, busiest_groups) =
             if groups.is_some() { queued_groups(view, queue, &task)? } else { Default::default() };
         // A name keeps its row for a while after a worker has skipped it.
-        let is_limited = limited || set.is_some() || declared_rate.is_some() || set_rate.is_some() || groups.is_some();
-        if !is_limited && cooldown_until.is_none() && parked == 0 {
+        let is_configured = has_concurrency_limit
+            || concurrency_override.is_some()
+            || declared_rate.is_some()
+            || rate_override.is_some()
+            || groups.is_some();
+        if !is_configured && cooldown_until.is_none() && parked == 0 {
             return Ok(None);
         }
         Ok(Some(TaskLimit {
             task,
             declared_concurrency: declared,
-            concurrency_override: set,
+            concurrency_override,
             declared_rate,
-            rate_override: set_rate,
+            rate_override,
             groups,
             queued_groups,
             busiest_groups,

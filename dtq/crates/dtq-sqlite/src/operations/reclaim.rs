@@ -50,23 +50,24 @@ fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResu
     txn.set_crashes(head.seq, head.crashes)?;
     let crashes_left =
         if head.policy.workflow { u32::MAX } else { head.policy.max_crashes.saturating_sub(head.crashes) };
-    let left =
+    let attempts_left =
         head.policy.max_attempts.map_or(crashes_left, |limit| crashes_left.min(limit.saturating_sub(head.attempt)));
     if let Some(successor) = successor
         && crashes_left > 0
-        && (left == 0 || !txn.continue_before(head, &successor)?)
+        && (attempts_left == 0 || !txn.continue_before(head, &successor)?)
     {
         return txn.supersede(head, successor, &Transition::Failed { failure }, OPEN);
     }
-    if left == 0 {
+    if attempts_left == 0 {
         return txn.finish(head, &TaskEnd::failed(head, failure, OPEN));
     }
 
     txn.add_attempt(head, &failure)?;
+    txn.mark_failing(head, head)?;
     txn.queue.event(EventKind::Reclaimed, head.attempt, head.id());
     let attempt = head.attempt.saturating_add(1);
     // A task becomes a suspect if it has lost two workers in a row, or has only one attempt left.
-    if head.flags.was_reclaimed() || left == 1 {
+    if head.flags.was_reclaimed() || attempts_left == 1 {
         suspects::add(txn, head, attempt, OPEN, txn.now)?;
         return Ok(Status::Queued);
     }

@@ -18,7 +18,7 @@ use crate::task_format::{CANCELLED, Head, RESUMED, SEQUENCE_MASK, TaskFlags, pla
 use crate::transaction::QueueTxn;
 use crate::transaction::queue_row::Queue;
 
-/// The timer of a workflow that is due and whose cancellation was requested.
+/// The timer of a workflow that is due and whose cancellation was requested. A paused queue promotes only these.
 pub(super) const TIMER_OF_CANCELLED: i64 = 0;
 
 /// Claims resumptions of one queue.
@@ -40,7 +40,7 @@ pub(super) fn claim(txn: &mut QueueTxn<'_>, claim: &Claim) -> JobResult<ClaimRep
     Ok(ClaimReply { deliveries: claimed.deliveries, more, next_due, paused: paused && !more, ..ClaimReply::default() })
 }
 
-/// Returns when the queue has the next resumption to claim.
+/// Returns when the queue has the next resumption to claim. The time is 0 if one is ready.
 pub(super) fn next_work(conn: &Connection, queue: &Queue) -> JobResult<Option<i64>> {
     if queue.depth() == 0 {
         return Ok(None);

@@ -65,7 +65,7 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
         }
         _ => false,
     };
-    let would_overlap = previous.is_some() && skips(&stored, run);
+    let would_overlap = previous.is_some() && skips_overlaps(&stored, run);
     let skipped = !run.tasks.is_empty() && run.requested_by.is_none() && (would_overlap || would_pile_up);
     stored.skipped += i64::from(run.missed);
     let mut enqueued_ids = Vec::new();
@@ -96,7 +96,7 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
     Ok(if skipped { RunOutcome::Skipped } else { RunOutcome::Applied(enqueued_ids) })
 }
 
-fn skips(stored: &StoredSchedule, run: &ScheduleRun) -> bool {
+fn skips_overlaps(stored: &StoredSchedule, run: &ScheduleRun) -> bool {
     let spec = schedule_text::read(run.id.clone(), &stored.spec, stored.payload.clone());
     spec.is_some_and(|spec| spec.overlap == OverlapPolicy::Skip)
 }
@@ -113,7 +113,7 @@ fn continue_attempts(txn: &QueueTxn<'_>, retrying: &Head, new: &TaskId) -> JobRe
     txn.allow_attempts(&new, retrying.attempt, Some(1))
 }
 
-/// Returns the latest run of a task's schedule, if that supersedes the task's retries.
+/// Returns the later run of a task's schedule that supersedes the task's retries, if there is one.
 pub(super) fn later_run(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Option<TaskId>> {
     if !head.yields_to_later_runs() {
         return Ok(None);

@@ -36,11 +36,11 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     selection.report_parked(txn)
 }
 
-/// The first ready tasks that are in no lane, as far as a claim has read and not used them.
+/// A buffer of the first ready tasks that are in no lane.
 #[derive(Default)]
 struct Unparked {
     tasks: Vec<Candidate>,
-    /// True if there are no others.
+    /// True if the buffer contains all such tasks.
     is_complete: bool,
 }
 

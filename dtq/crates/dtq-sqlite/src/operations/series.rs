@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::errors::JobResult;
 use crate::transaction::{Txn, View};
 
-/// Merges a measurement into the current points. Deletes expired points of any queue, more than it can add.
+/// Merges a measurement into the current points. Also deletes expired points of any queue, faster than it adds new ones.
 pub(super) fn add(txn: &mut Txn<'_>, queue: &QueueName, measurement: &Measurement) -> JobResult<()> {
     let additions = point_text::additions(measurement);
     let sql = "DELETE FROM series WHERE (queue, span, task, at) IN
@@ -38,6 +38,7 @@ fn merge(txn: &Txn<'_>, queue: &QueueName, Addition { task, span, numbers }: &Ad
 }
 
 pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> JobResult<StoredPoints> {
+    // The series of the whole queue is stored under the empty name.
     let (sign, task) = match &query.of {
         SeriesSelector::Queue => ("=", ""),
         SeriesSelector::Task(name) => ("=", name.as_str()),

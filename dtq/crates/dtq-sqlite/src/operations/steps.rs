@@ -25,7 +25,7 @@ use crate::errors::{JobError, JobResult};
 use crate::task_format::{Head, LocalId, TaskFlags, queue_name, status_of};
 use crate::transaction::{EndedStep, QueueTxn, Txn, View};
 
-/// Why a step gets no task, each after the id of the task that owns its key.
+/// Why a step gets no task. Each text continues "not enqueued, because task ID".
 const OTHER_ARGUMENTS: &str = "has the same key but other arguments: use another key, or pass the same arguments";
 const NOT_SHAREABLE: &str =
     "has the same key, and a step with a compensation cannot be shared: give each call its own key";
@@ -59,7 +59,8 @@ struct Link {
 }
 
 impl Link {
-    fn new(step: &WorkflowStep, shared: bool) -> Self {
+    /// Returns a link to a task that the step has created.
+    fn new(step: &WorkflowStep) -> Self {
         Self {
             row: 0,
             has_dropped: false,
@@ -67,7 +68,7 @@ impl Link {
             workflow: LocalId::of(&step.workflow).seq,
             number: step.number,
             part: step.part,
-            shared,
+            shared: false,
             is_pivot: step.kind == StepKind::Pivot,
         }
     }
@@ -266,7 +267,7 @@ impl QueueTxn<'_> {
         if !force && (head.is_protected() || needs_outcome && head.has_started()) {
             return Ok(false);
         }
-        // A workflow that has committed is never revived. It keeps the request for its next round.
+        // A workflow that has committed is never revived. The request applies once it continues as new.
         if head.cancel_reason.is_none() && !head.flags.has_committed() {
             self.conn.execute("UPDATE steps SET dropped = 1 WHERE seq = ?1", [link.row])?;
             self.set_flags(task, TaskFlags::DROPPED)?;
@@ -350,7 +351,7 @@ impl QueueTxn<'_> {
         Ok(self.owner_for(call, Kind::Idempotency, &idempotency.key)?.is_some_and(|(owner, _)| owner.task != head.id()))
     }
 
-    /// Returns true if a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
+    /// Returns true if a task can run with the arguments of a call. Other arguments must yield the same group and keys.
     fn accepts_arguments(&self, head: &Head, call: &NewTask) -> JobResult<bool> {
         if !self.differs(head.id(), &call.payload)? {
             return Ok(true);
@@ -426,7 +427,7 @@ impl QueueTxn<'_> {
         let insert = "INSERT INTO parents (task, queue, workflow, number) VALUES (?1, ?2, ?3, ?4)
                       ON CONFLICT (task) DO UPDATE SET workflow = excluded.workflow, number = excluded.number, check_at = NULL";
         self.conn.execute(insert, params![task, self.queue.id, step.workflow.to_string(), step.number])?;
-        self.link(&Link::new(step, false), task, TaskFlags::of_step(step))
+        self.link(&Link::new(step), task, TaskFlags::of_step(step))
     }
 
     fn link(&self, link: &Link, task: i64, flags: TaskFlags) -> JobResult<()> {
@@ -442,9 +443,9 @@ impl QueueTxn<'_> {
         })
     }
 
-    /// Lets a step end as another task does.
+    /// Makes a step wait for a task that it did not create. If the task has finished, the step ends at once.
     fn share(&mut self, step: &WorkflowStep, head: &Head) -> JobResult<()> {
-        let link = Link::new(step, true);
+        let link = Link { shared: true, ..Link::new(step) };
         if head.status.is_unsuccessful() {
             self.set_flags(head.seq, TaskFlags::SHARED)?;
         }
@@ -468,7 +469,7 @@ impl QueueTxn<'_> {
 
     /// Fails a step that gets no task because of another one.
     fn refuse(&mut self, step: &WorkflowStep, other: LocalId, reason: &str) -> JobResult<()> {
-        let link = Link::new(step, true);
+        let link = Link { shared: true, ..Link::new(step) };
         let other = other.in_queue(&self.queue.name);
         let message = message_value(&format!("not enqueued, because task {other} {reason}"))?;
         self.end_step(

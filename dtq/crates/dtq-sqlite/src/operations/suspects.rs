@@ -38,7 +38,8 @@ pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head, attempt: u32, settled: i6
     txn.set_flags(head.seq, TaskFlags::SUSPECT | TaskFlags::RECLAIMED)
 }
 
-/// Lets a running task wait as a suspect. It counts as ready since its reclaim, so that it awaits no further leases.
+/// Lets a running task wait as a suspect. It counts as ready since its reclaim, so that [`awaits_overdue_lease`] ignores
+/// the leases that began later.
 pub(super) fn release(txn: &mut QueueTxn<'_>, head: &Head, settled: i64) -> JobResult<()> {
     let sql = "SELECT max(ended_at) FROM attempts WHERE task = ?1";
     let reclaimed_at: Option<i64> = txn.conn.query_one(sql, [head.seq], |row| row.get(0))?;
@@ -88,7 +89,7 @@ fn others_start_first(txn: &QueueTxn<'_>) -> JobResult<bool> {
     let from = txn.now.minus(PRECEDENCE).as_millis();
     let now = txn.now.as_millis();
     let mut ranges = vec![(0, SEQUENCE_MASK), (PARKED, PARKED | SEQUENCE_MASK)];
-    // One that waits for its group is at the front of its priority.
+    // A reclaimed task has rank 0, unless `place_in_group` in `parked.rs` has moved it to the front of its priority.
     for priority in (0..=Priority::HIGHEST.level()).flat_map(Priority::new) {
         ranges.push((PARKED | place(priority, 0), PARKED | place(priority, FIRST_SEQUENCE - 1)));
     }
@@ -100,7 +101,8 @@ fn others_start_first(txn: &QueueTxn<'_>) -> JobResult<bool> {
     Ok(false)
 }
 
-/// Returns true if an overdue lease was about to expire when a suspect was reclaimed. Its task may have crashed the same worker.
+/// Returns true if a running task had at most half of its lease left when a suspect was reclaimed, and has not been renewed since.
+/// That task may have crashed the same worker, so the suspect waits until it is reclaimed, too.
 fn awaits_overdue_lease(txn: &QueueTxn<'_>, suspect: &Head, own_lease: Duration) -> JobResult<bool> {
     let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2
                AND key - min(coalesce(wait_ms, key - started_at), ?4) / 2 <= ?3";

@@ -181,9 +181,9 @@ impl QueueTxn<'_> {
             "UPDATE keys SET expires_at = ?3 + time_ms WHERE task = ?1 AND kind = ?2 AND is_owner = 1 AND until <> ?4";
         self.conn.execute(sql, params![head.seq, Kind::Idempotency as i64, self.now.as_millis(), MERGED])?;
         // A succeeded task keeps its unique key for the rest of the period.
-        let last = if status == Status::Succeeded { UNTIL_FINISHED } else { UNTIL_PERIOD_ENDS };
+        let last_released_code = if status == Status::Succeeded { UNTIL_FINISHED } else { UNTIL_PERIOD_ENDS };
         let sql = "UPDATE keys SET is_owner = 0 WHERE task = ?1 AND kind = ?2 AND until <= ?3 AND is_owner = 1";
-        self.conn.execute(sql, params![head.seq, Kind::Unique as i64, last])
+        self.conn.execute(sql, params![head.seq, Kind::Unique as i64, last_released_code])
     }
 
     /// Returns another task that owns this task's idempotency key or, failing that, its unique key.
@@ -246,7 +246,7 @@ fn owners(view: &View<'_>, queue: &QueueName, kind: Kind, key: &str) -> JobResul
     let mut found = BTreeMap::new();
     let mut from = String::new();
     while let Some(name) = first_name(view, queue, kind, &from)? {
-        // `0` follows the slash, so this skips all keys of the name.
+        // In ASCII, `0` follows the slash, so this skips all keys of the name.
         from = format!("{name}0");
         if let Some(id) = find_scoped(view, queue, kind, &scoped(&name, key))? {
             found.insert(name, id);

@@ -98,7 +98,7 @@ impl QueueTxn<'_> {
         self.conn.query_optional(sql, [seq, self.queue.id], Head::read)
     }
 
-    /// Returns up to [`BATCH`] tasks with the code of a status whose time in that status is over.
+    /// Returns up to [`BATCH`] tasks with a status code whose key has passed: their due time, lease or retention.
     pub(super) fn overdue(&self, status: i64) -> JobResult<Vec<Head>> {
         let sql = concat!(
             "SELECT ",
@@ -376,6 +376,7 @@ impl QueueTxn<'_> {
         if end.status == Status::Succeeded { workers::keep_until(self, head.worker, delete_at) } else { Ok(()) }
     }
 
+    /// Deletes a task that has just ended without retention.
     fn remove(&mut self, head: &Head) -> JobResult<()> {
         // Only failed attempts are recorded. After one, the attempt number has increased or the task is retrying, unless a
         // service refused a call, or a workflow has made progress since.

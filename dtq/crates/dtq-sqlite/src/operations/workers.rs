@@ -91,7 +91,8 @@ fn start_worker(txn: &mut Txn<'_>, worker: &WorkerInfo) -> JobResult<i64> {
     Ok(seq)
 }
 
-/// Records the start of a worker's version, unless it is the latest one, or this worker or a live one has reported it.
+/// Records that a version of the program has started. Skips the latest recorded version, and any that this worker or a live one has
+/// already reported.
 fn record_version(txn: &Txn<'_>, worker: i64, version: &str) -> JobResult<()> {
     let sql = "INSERT INTO versions (name, since) SELECT ?1, ?2
                WHERE ?1 IS NOT (SELECT name FROM versions ORDER BY seq DESC LIMIT 1)
@@ -120,7 +121,7 @@ fn delete_old(conn: &Connection, now: i64) -> JobResult<()> {
 
 /// Keeps the row of a worker as long as a record refers to it.
 pub(super) fn keep_until(txn: &QueueTxn<'_>, worker: i64, until: i64) -> JobResult<()> {
-    // The usual retentions end before the row is deleted anyway.
+    // The usual retentions end before the row is deleted anyway. Halving leaves a margin for the age of `active_at`.
     if until <= txn.now.plus(WORKER_RETENTION / 2).as_millis() {
         return Ok(());
     }

@@ -244,7 +244,7 @@ impl QueueTxn<'_> {
         self.set_timer(head, Some(now))
     }
 
-    /// Suspends a workflow. It is due at once if it has not read all reasons to resume.
+    /// Suspends a workflow. If a result or a signal has arrived since its worker read the history, it is due at once instead.
     pub(super) fn suspend(&mut self, head: &Head, suspension: &Suspension, settled: i64) -> JobResult<Status> {
         let counters = Counters::read(self.conn, head.seq)?;
         let is_up_to_date = counters.wakes == suspension.wakes && counters.writes == suspension.writes;

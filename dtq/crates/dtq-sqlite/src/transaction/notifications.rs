@@ -7,7 +7,7 @@ use crate::waiters::Wake;
 #[derive(Default)]
 pub(crate) struct Notifications {
     /// How often [`Self::one`] was called.
-    ones: u64,
+    calls_to_wake: u64,
     /// The earliest due time that the transaction gave to a task.
     due: Option<i64>,
     all: bool,
@@ -16,7 +16,7 @@ pub(crate) struct Notifications {
 impl Notifications {
     /// Wakes one waiting call: a task became ready, or may start because another one ended.
     pub(crate) fn one(&mut self) {
-        self.ones += 1;
+        self.calls_to_wake += 1;
     }
 
     /// Wakes all waiting calls.
@@ -32,15 +32,15 @@ impl Notifications {
     /// Returns the calls to wake after all changes are written. `ready` is the number of tasks that may start.
     pub(crate) fn of(self, first_due: impl FnOnce() -> JobResult<Option<i64>>, ready: u64) -> JobResult<Option<Wake>> {
         // Waiting calls already know the first due task. A task that is due later changes nothing for them.
-        let first = match self.due {
+        let is_due_first = match self.due {
             Some(due) => first_due()?.is_some_and(|first| due <= first),
             None => false,
         };
-        if self.all || first {
+        if self.all || is_due_first {
             return Ok(Some(Wake::All));
         }
-        let ones = self.ones.min(ready);
-        Ok(if ones > 0 { Some(Wake::Some(ones)) } else { None })
+        let calls_to_wake = self.calls_to_wake.min(ready);
+        Ok(if calls_to_wake > 0 { Some(Wake::Some(calls_to_wake)) } else { None })
     }
 }
 

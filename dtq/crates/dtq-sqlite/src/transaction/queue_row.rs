@@ -31,6 +31,7 @@ pub(crate) struct QueueState {
     events: i64,
     resuming: u64,
     pub(crate) tat: i64,
+    /// True if a task name has a limit, a cooldown or parked tasks, so that claims must read the table `limits`.
     pub(crate) by_name: bool,
     pub(crate) groups_first: i64,
     pub(crate) schedules_at: Option<i64>,
@@ -181,8 +182,8 @@ impl Queue {
         self.concurrency.map(|most| u64::from(most).saturating_sub(running))
     }
 
-    /// Returns true if the end of a running task permits another one to start.
-    pub(crate) fn is_limited(&self) -> bool {
+    /// Returns true if the end of a running task may permit another one to start.
+    pub(crate) fn may_limit_concurrency(&self) -> bool {
         self.state.by_name || self.concurrency.is_some()
     }
 
@@ -199,7 +200,7 @@ impl Queue {
         self.state.write(conn, self.id)
     }
 
-    /// Returns the statuses with a due time that any task has.
+    /// Returns which of `delayed`, `retrying` and `waiting` currently have tasks.
     pub(crate) fn statuses_with_due_time(&self) -> Vec<Status> {
         let QueueStats { delayed, retrying, waiting, .. } = self.state.counts;
         let counts = [(Status::Delayed, delayed), (Status::Retrying, retrying), (Status::Waiting, waiting)];
@@ -249,7 +250,7 @@ impl Queue {
             *count = count.saturating_sub(1);
         }
         *self.count(to) += 1;
-        let frees_permit = from == Some(Status::Running) && to != Status::Running && self.is_limited();
+        let frees_permit = from == Some(Status::Running) && to != Status::Running && self.may_limit_concurrency();
         if to == Status::Queued || frees_permit {
             self.wakes.one();
         }

@@ -8,7 +8,10 @@
 //! | accepted by the store | when a relay sends it again | null |
 //! | failing | its next retry | the reason |
 //!
-//! `postgres.sql` and `sqlite.sql` define the tables.
+//! A row's *token* is its random id. Rows that must not overtake each other have the same *order key*. The `order_key`
+//! column is set only while a row is failing, so that later rows can find the row that they must wait for.
+//!
+//! `postgres.sql` and `sqlite.sql` define the tables. `outbox/table.rs` in `dtq-runtime` runs the statements.
 
 /// The kind of the application's database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,11 +48,14 @@ pub struct Statements {
     /// Takes a list of `[queue, task, payload, options]`, and inserts these rows in order.
     pub insert: &'static str,
     /// Takes `{queues: [name], tokens: {token: null}, row_size, batch_size}`. Returns the first due rows, except for
-    /// these queues and tokens, until there are 128 or they have `batch_size` bytes. Each is
-    /// `[token, seq, whether any row has an order key, age, current Unix time, error, queue, task, payload, options]`,
-    /// without the last three if it
-    /// exceeds `row_size` bytes. The result is hexadecimal, because some databases accept text that is not UTF-8, and a driver
-    /// would reject the whole batch for it.
+    /// these queues and tokens, until there are [`BATCH`](super::BATCH) or they have `batch_size` bytes.
+    ///
+    /// Each is `[token, seq, has_order_keys, age, current Unix time, error, queue, task, payload, options]`. A row
+    /// above `row_size` bytes lacks the last three. `has_order_keys` is 1 if any row of the table has an order key. The
+    /// age is capped at 1e10 seconds, in case `created_at` is absurd.
+    ///
+    /// The result is hexadecimal, because some databases accept text that is not UTF-8, and a driver would reject the
+    /// whole batch for it.
     pub read_due: &'static str,
     /// Takes `{after, row_size}`. Returns the next rows by `seq` that the store has not accepted, like [`Statements::read_due`].
     pub read_pending: &'static str,
@@ -61,7 +67,7 @@ pub struct Statements {
     /// Takes `[store, location]`, and makes that store the owner unless there is one.
     pub insert_owner: &'static str,
     /// Takes `{token: [delay, error, order key]}`. Sets these columns, and returns the tokens. A row without an error is due after
-    /// the delay, and any other at the next multiple of it.
+    /// the delay, and a failing row when the Unix time is next a multiple of the delay.
     pub postpone: &'static str,
     /// Takes a list of tokens. Deletes these rows, and returns their tokens.
     pub delete: &'static str,
@@ -97,12 +103,12 @@ const POSTGRES: Statements = Statements {
             ORDER BY due_at, seq LIMIT 128
         ), sized AS (
             SELECT *, size::numeric <= (SELECT ($1::text::jsonb ->> text 'row_size')::numeric) AS fits,
-                (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS may_wait FROM due
+                (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS has_order_keys FROM due
         )
         SELECT encode(pg_catalog.convert_to(
-            CASE WHEN fits THEN pg_catalog.json_build_array(token, seq, may_wait::int, age, extract(epoch FROM now()),
+            CASE WHEN fits THEN pg_catalog.json_build_array(token, seq, has_order_keys::int, age, extract(epoch FROM now()),
                     left(error, 10000), left(queue, 100), task, payload, options)
-                ELSE pg_catalog.json_build_array(token, seq, may_wait::int, age, extract(epoch FROM now()),
+                ELSE pg_catalog.json_build_array(token, seq, has_order_keys::int, age, extract(epoch FROM now()),
                     left(error, 10000), left(queue, 100)) END::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - (size * fits::int)::numeric AS bytes_before FROM sized) AS batch
@@ -159,7 +165,7 @@ const POSTGRES: Statements = Statements {
 };
 
 /// Joins the parts of a statement with the current time in seconds between them. `unixepoch('subsec')` would need
-/// SQLite 3.42.
+/// SQLite 3.42, so this converts the Julian day: 2440587.5 is the Unix epoch, and a day has 86400 seconds.
 macro_rules! with_now {
     ($first:literal $(NOW $rest:literal)+) => {
         concat!($first $(, " ((julianday('now') - 2440587.5) * 86400) ", $rest)+)
@@ -178,12 +184,12 @@ const SQLITE: Statements = Statements {
             ORDER BY due_at, seq LIMIT 128
         ), sized AS (
             SELECT *, size <= ?1 ->> 'row_size' AS fits,
-                (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS may_wait FROM due
+                (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS has_order_keys FROM due
         ), batch AS (
-            SELECT seq, fits, may_wait, sum(size * fits) OVER (ORDER BY due_at, seq) - size * fits AS bytes_before FROM sized
+            SELECT seq, fits, has_order_keys, sum(size * fits) OVER (ORDER BY due_at, seq) - size * fits AS bytes_before FROM sized
         )
-        SELECT hex(CASE WHEN fits THEN json_array(token, seq, may_wait, age, " NOW ", error, substr(queue, 1, 100), task, payload, options)
-            ELSE json_array(token, seq, may_wait, age, " NOW ", error, substr(queue, 1, 100)) END)
+        SELECT hex(CASE WHEN fits THEN json_array(token, seq, has_order_keys, age, " NOW ", error, substr(queue, 1, 100), task, payload, options)
+            ELSE json_array(token, seq, has_order_keys, age, " NOW ", error, substr(queue, 1, 100)) END)
         FROM batch CROSS JOIN (SELECT *, min(max(" NOW "- created_at, 0), 1e10) AS age FROM dtq_outbox) USING (seq)
         WHERE bytes_before < ?1 ->> 'batch_size'
         ORDER BY due_at, seq"

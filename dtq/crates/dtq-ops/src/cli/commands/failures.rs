@@ -67,18 +67,20 @@ impl Failures {
 fn print(session: &mut Session, queue: &QueueState, error: &OngoingError, now: Timestamp) -> CliResult {
     let program = session.program;
     let mut rows = vec![
-        ("error", error.describe_error()),
+        ("pattern", error.describe_error()),
+        ("latest error", error.message.lines().next().unwrap_or_default().to_owned()),
         ("in common", error.describe_shared()),
         ("blocking", error.describe_blocked()),
     ];
     rows.extend(error.last_failure_at.map(|at| ("last failure", ago(at, now))));
-    rows.extend(error.last_due_at.map(|at| ("last retry", format!("due {}", relative(at, now)))));
+    rows.extend(error.last_due_at.map(|at| ("all due", relative(at, now))));
     rows.push(("example", format!("{program} get {}", error.example)));
     if error.state == ErrorState::Failing {
         rows.push(("to pause", format!("{program} {}", error.pause_command(queue))));
     }
     if error.retrying > 0 {
         rows.push(("to retry now", format!("{program} {}", error.retry_command())));
+        rows.extend(error.describe_excess().map(|warning| ("", warning)));
     }
 
     session.out.line(&format!("{} in {} ({})", error.describe_tasks(), error.queue, error.state.as_str()))?;

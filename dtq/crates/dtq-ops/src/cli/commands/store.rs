@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Subcommand, ValueEnum};
-use dtq_core::store::{ImportOutcome, ImportProgress, MigrationOutcome};
-use dtq_runtime::client::Client;
+use dtq_core::store::{ImportOutcome, ImportProgress, MigrationOutcome, ServerSchema};
 use dtq_runtime::environment::connect;
 use dtq_runtime::outbox::Dialect;
 
@@ -57,54 +56,52 @@ impl StoreCommand {
     pub(in crate::cli) fn run(self, store: CliResult<StoreSettings>) -> CliResult {
         let mut out = Output::standard();
         match self {
-            Self::Migrate { print, grant } => {
-                let client = store?.postgres_client()?.ok_or_else(needs_postgres)?;
-                if print {
-                    let schema = client.store().schema().ok_or_else(needs_postgres)?;
-                    return out.write(&schema.script(&grant));
-                }
-                migrate(&client, &grant, &mut out)
+            Self::Migrate { print: true, grant } => on_postgres(&store?, |schema, _| out.write(&schema.script(&grant))),
+            Self::Migrate { print: false, grant } => {
+                on_postgres(&store?, |schema, address| migrate(schema, address, &grant, &mut out))
             }
-            Self::Import { file } => {
-                let client = store?.postgres_client()?.ok_or_else(needs_postgres)?;
-                import(&client, &file, &mut out)
-            }
+            Self::Import { file } => on_postgres(&store?, |schema, address| import(schema, address, &file, &mut out)),
             Self::OutboxSchema { database: DatabaseKind::Postgres } => out.write(Dialect::Postgres.schema()),
             Self::OutboxSchema { database: DatabaseKind::Sqlite } => out.write(Dialect::Sqlite.schema()),
         }
     }
 }
 
-fn needs_postgres() -> CliError {
-    CliError::usage("this command is for a Postgres store: select one with --url postgres://HOST/DATABASE or DTQ_URL")
+/// Runs a command with the schema and the address of the store, which must be Postgres.
+fn on_postgres(store: &StoreSettings, command: impl FnOnce(&dyn ServerSchema, &str) -> CliResult) -> CliResult {
+    if let Some(client) = store.postgres_client()?
+        && let Some(schema) = client.store().schema()
+    {
+        return command(schema, &client.store().location().address);
+    }
+    Err(CliError::usage(
+        "this command is for a Postgres store: select one with --url postgres://HOST/DATABASE or DTQ_URL",
+    ))
 }
 
-fn migrate(client: &Client, users: &[String], out: &mut Output) -> CliResult {
-    let schema = client.store().schema().ok_or_else(needs_postgres)?;
+fn migrate(schema: &dyn ServerSchema, address: &str, users: &[String], out: &mut Output) -> CliResult {
     let state = match schema.migrate(users)? {
         MigrationOutcome::Created => "were created",
         MigrationOutcome::Upgraded => "were upgraded",
         MigrationOutcome::Repaired => "were repaired",
         MigrationOutcome::UpToDate => "are up to date",
     };
-    out.line(&format!("the tables at {} {state}", client.store().location().address))?;
+    out.line(&format!("the tables at {address} {state}"))?;
     users.iter().try_for_each(|user| out.line(&format!("the user {user} may use them")))
 }
 
-fn import(client: &Client, file: &Path, out: &mut Output) -> CliResult {
-    let schema = client.store().schema().ok_or_else(needs_postgres)?;
-    let store = &client.store().location().address;
+fn import(schema: &dyn ServerSchema, address: &str, file: &Path, out: &mut Output) -> CliResult {
     let name = file.display();
     match schema.import(&*connect::import_source(file)?, &mut progress_notes())? {
         ImportOutcome::AlreadyCopied => {
-            out.line(&format!("{name} was already imported into {store}; nothing has changed"))
+            out.line(&format!("{name} was already imported into {address}; nothing has changed"))
         }
         ImportOutcome::Copied(rows) => {
             let rows_in = |table: &str| rows.get(table).copied().unwrap_or(0);
             let tasks = count(rows_in("tasks"), "task");
             let keys = count(rows_in("keys"), "key");
             let schedules = count(rows_in("schedules"), "schedule");
-            out.line(&format!("imported {tasks}, {keys} and {schedules} into {store}"))?;
+            out.line(&format!("imported {tasks}, {keys} and {schedules} into {address}"))?;
             out.line(&format!("{name} is retired: start your programs with the new URL"))
         }
     }

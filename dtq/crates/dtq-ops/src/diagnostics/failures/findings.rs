@@ -4,7 +4,7 @@ use dtq_core::types::{ErrorKind, Timestamp};
 
 use super::{ErrorState, Failures, OngoingError};
 use crate::common::overview::QueueState;
-use crate::diagnostics::incident::Cause;
+use crate::diagnostics::incident::{Cause, MIN_FAILURES};
 use crate::diagnostics::recovery::last_failure;
 use crate::diagnostics::{Finding, Kind};
 use crate::text::phrases::{count_are, minute};
@@ -38,12 +38,16 @@ pub(in crate::diagnostics) fn retries(
     let Some(by_counts) = by_counts else { return found };
     if !errors.iter().any(|error| repeats(&by_counts, error)) {
         found.push(by_counts);
-    } else if by_counts.kind == Kind::Failing
-        && let Some(largest) = found.iter_mut().find(|finding| finding.kind == Kind::FailingTask)
+        return found;
+    }
+    let is_same = |finding: &&mut Finding| finding.error.as_ref().is_some_and(|error| repeats(&by_counts, error));
+    if let Some(same) = found.iter_mut().find(is_same)
+        && same.kind == Kind::FailingTask
+        && by_counts.kind == Kind::Failing
     {
         // A large share of the queue is failing, which is more urgent, and the counts know since when.
-        largest.kind = Kind::Failing;
-        largest.incident = by_counts.incident;
+        same.kind = Kind::Failing;
+        same.incident = by_counts.incident;
     }
     found
 }
@@ -92,7 +96,8 @@ fn cause_of(error: &OngoingError) -> Cause {
 pub(in crate::diagnostics) fn explain_pauses(found: &mut [Finding], queue: &QueueState, failures: &Failures) {
     for finding in found {
         let is_paused_by_it = |error: &&OngoingError| match finding.kind {
-            Kind::Paused => true,
+            // A queue that was paused for another reason usually has a few retries too.
+            Kind::Paused => error.count >= MIN_FAILURES,
             Kind::PausedGroup => error.group == finding.group,
             Kind::Stopped => finding.task.as_ref().is_some_and(|task| error.names.contains(task)),
             _ => false,

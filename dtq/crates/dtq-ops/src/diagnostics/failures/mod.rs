@@ -1,14 +1,15 @@
 //! What is failing now: the unfinished tasks whose last attempt failed, grouped by their error.
 //!
 //! Tasks are retried for hours, so an incident usually ends before it has made a dead letter. `sample.rs` reads the failing
-//! tasks, and this file finds out what those with the same error have in common. The Failures page, the `failures` command,
+//! tasks, `grouping.rs` sorts them, and this file finds out what they have in common. The Failures page, the `failures` command,
 //! the findings in `findings.rs` and the `dtq_failing_tasks` metric all show that result.
 
 pub(super) mod findings;
+mod grouping;
 mod sample;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
@@ -16,16 +17,17 @@ use dtq_core::types::{ErrorKind, Limit, QueueName, Status, TaskId, TaskSummary, 
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::admin::{ErrorGroup, TaskFilter};
 use dtq_runtime::client::Client;
-use sample::Sample;
+use grouping::Alike;
+use sample::{RecentSuccesses, Sample, failed_at};
 
 use super::change::VersionEvidence;
 use super::incident::{EXAMPLES, MIN_FAILURES, by_frequency, shared_group};
-use super::recovery::has_recovered;
+use super::recovery::MIN_QUIET;
 use crate::common::overview::{CheckDepth, Overview, QueueState, read_each};
 use crate::text::phrases::{count, list, number};
 use crate::text::shell;
 
-/// Finding the versions of an error takes several reads, so it is only done for this many errors of a queue.
+/// Finding the cause of an error takes several reads, so it is only done for this many errors of a queue.
 const MAX_INVESTIGATED: usize = 5;
 
 /// A busy service always has tasks that fail once and succeed seconds later. A first failure only counts towards a problem if
@@ -58,6 +60,9 @@ pub(crate) struct OngoingError {
     pub(crate) count: u64,
     /// How many of them are waiting for the end of their backoff.
     pub(crate) retrying: u64,
+    /// The number of retrying tasks that [`Self::filter`] selects. It can exceed `retrying`, because a filter cannot exclude
+    /// other patterns or groups.
+    pub(crate) retryable: u64,
     /// True if the queue has tasks that were not read, so that all counts are lower bounds.
     pub(crate) is_partial: bool,
     /// When the last of the retries is due.
@@ -68,8 +73,10 @@ pub(crate) struct OngoingError {
     pub(crate) group: Option<String>,
     /// The versions on which some examples had this error.
     pub(crate) versions: Vec<String>,
-    /// The version that has probably brought the error.
+    /// The version that probably introduced the error.
     pub(crate) suspected_version: Option<String>,
+    /// The version that started before the suspected one.
+    previous_version: Option<String>,
     /// How many of the tasks are steps, whose workflows are waiting for them.
     pub(crate) steps: u64,
     /// The number of tasks that must run after these, because they have the same ordered group or unique key.
@@ -131,7 +138,13 @@ impl Failures {
         )
     }
 
-    fn in_queue<'a>(&'a self, queue: &'a QueueName) -> impl Iterator<Item = &'a OngoingError> {
+    /// Returns true if a queue has failing tasks, and an operator has paused all of them.
+    pub(super) fn are_all_paused(&self, queue: &QueueName) -> bool {
+        let mut errors = self.in_queue(queue).peekable();
+        errors.peek().is_some() && errors.all(|error| error.state == ErrorState::Paused)
+    }
+
+    pub(super) fn in_queue<'a>(&'a self, queue: &'a QueueName) -> impl Iterator<Item = &'a OngoingError> {
         self.errors.iter().filter(move |error| error.queue == *queue)
     }
 }
@@ -144,85 +157,42 @@ async fn errors_of(
 ) -> Result<Vec<OngoingError>, StoreError> {
     let sample = Sample::read(client, queue, sample_size, overview.now()).await?;
     let mut errors = Vec::new();
-    for (rank, alike) in group_by_error(&sample.failing).into_iter().enumerate() {
-        let Some(mut error) = OngoingError::new(&alike, &sample) else { continue };
-        if rank < MAX_INVESTIGATED {
-            let evidence = VersionEvidence::read(client, overview, &alike.examples(), alike.pattern.as_deref()).await?;
-            // An error of one tenant may well begin during a deployment.
-            if error.group.is_none() && error.count >= MIN_FAILURES {
-                let suspect = evidence.suspect(client, overview).await?;
-                error.suspected_version = suspect.map(|version| version.name.clone());
-            }
-            error.versions = evidence.versions();
+    let mut successes = RecentSuccesses::default();
+    for (rank, same_error) in grouping::by_error(&sample.failing).into_iter().enumerate() {
+        let is_investigated = rank < MAX_INVESTIGATED;
+        if is_investigated {
+            successes.read_for(client, queue, &same_error.tasks).await?;
         }
-        error.state = if error.is_paused(queue) {
-            ErrorState::Paused
-        } else if !error.is_significant(&alike.tasks) {
-            ErrorState::Minor
-        } else if error.is_cause_gone(client, overview, queue).await? {
-            ErrorState::Recovering
-        } else {
-            ErrorState::Failing
-        };
-        errors.push(error);
+        for alike in same_error.split_by_group(queue, &sample, &successes.tasks) {
+            let Some(mut error) = OngoingError::new(&alike, &sample) else { continue };
+            // The tasks that had this error, and succeeded on a retry.
+            let mut recovered = Vec::from_iter(&successes.tasks);
+            recovered.retain(|task| alike.matches(task) && error.covers(task));
+            if is_investigated {
+                error.find_versions(client, overview, &alike, &recovered).await?;
+            }
+
+            let filter = error.filter(&[Status::Retrying]);
+            error.retryable = sample.failing.iter().filter(|task| filter.matches(task, overview.now())).count() as u64;
+            error.state = if error.is_paused(queue) {
+                ErrorState::Paused
+            } else if !error.is_significant(&alike.tasks) {
+                ErrorState::Minor
+            } else if error.is_cause_gone(overview, &recovered) {
+                ErrorState::Recovering
+            } else {
+                ErrorState::Failing
+            };
+            errors.push(error);
+        }
     }
     Ok(errors)
 }
 
-/// Tasks whose errors are alike.
-struct Alike<'a> {
-    kind: ErrorKind,
-    pattern: Option<String>,
-    tasks: Vec<&'a TaskSummary>,
-}
-
-impl Alike<'_> {
-    /// Returns some tasks that are spread over the incident, beginning with the one that has failed most often.
-    fn examples(&self) -> Vec<TaskId> {
-        let mut tasks = self.tasks.clone();
-        tasks.sort_by_key(|task| (Reverse(task.attempt), task.enqueued_at));
-        tasks.iter().step_by(tasks.len().div_ceil(EXAMPLES).max(1)).map(|task| task.id.clone()).collect()
-    }
-}
-
-/// Groups tasks by the kind and the pattern of their error. Returns the largest group first.
-fn group_by_error(tasks: &[TaskSummary]) -> Vec<Alike<'_>> {
-    let mut by_pattern = BTreeMap::new();
-    for task in tasks {
-        let Some(failure) = &task.last_failure else { continue };
-        let pattern = ErrorGroup::pattern_of(&failure.message);
-        let entry = by_pattern.entry((failure.kind.as_str(), pattern.clone()));
-        entry.or_insert(Alike { kind: failure.kind, pattern: Some(pattern), tasks: Vec::new() }).tasks.push(task);
-    }
-
-    // A message that quotes its argument, such as an email address, gives each task its own pattern. So if a task name has
-    // many rare patterns, they count as one error.
-    let mut groups = Vec::new();
-    let mut rare_by_name = BTreeMap::<_, Vec<_>>::new();
-    for alike in by_pattern.into_values() {
-        let name = &alike.tasks[0].task;
-        let is_rare = (alike.tasks.len() as u64) < MIN_FAILURES;
-        if is_rare && alike.tasks.iter().all(|task| task.task == *name) {
-            rare_by_name.entry((name, alike.kind.as_str())).or_default().push(alike);
-        } else {
-            groups.push(alike);
-        }
-    }
-    for rare in rare_by_name.into_values() {
-        if (rare.len() as u64) < MIN_FAILURES {
-            groups.extend(rare);
-        } else {
-            let kind = rare[0].kind;
-            groups.push(Alike { kind, pattern: None, tasks: rare.into_iter().flat_map(|alike| alike.tasks).collect() });
-        }
-    }
-    groups.sort_by_key(|alike| Reverse(alike.tasks.len()));
-    groups
-}
-
-/// Returns when a task failed. That is only known until its retry is due.
-fn failed_at(task: &TaskSummary) -> Option<Timestamp> {
-    if matches!(task.status, Status::Retrying | Status::Delayed) { task.status_since } else { None }
+/// Returns some tasks that are spread over the incident, beginning with the one that has failed most often.
+fn examples(mut tasks: Vec<&TaskSummary>) -> Vec<TaskId> {
+    tasks.sort_by_key(|task| (Reverse(task.attempt), task.enqueued_at));
+    tasks.iter().step_by(tasks.len().div_ceil(EXAMPLES).max(1)).map(|task| task.id.clone()).collect()
 }
 
 /// Returns true unless the task has failed only once and is retried soon.
@@ -251,27 +221,69 @@ impl OngoingError {
             names: names.into_iter().map(|(name, _)| name.clone()).collect(),
             count: tasks.len() as u64,
             retrying: retrying.clone().count() as u64,
+            retryable: 0,
             is_partial: sample.is_partial,
             last_due_at: retrying.filter_map(|task| task.due_at).max(),
             last_failure_at: failed_at(latest),
             group: shared_group(tasks.iter().copied()),
             versions: Vec::new(),
             suspected_version: None,
+            previous_version: None,
             steps: tasks.iter().filter(|task| task.is_step).count() as u64,
             tasks_behind: sample.count_behind(tasks),
             state: ErrorState::Minor,
         })
     }
 
+    /// Returns true if a task has one of the names, and the group if there is one.
+    fn covers(&self, task: &TaskSummary) -> bool {
+        self.names.contains(&task.task) && (self.group.is_none() || self.group == task.group)
+    }
+
+    /// Finds out on which versions the error has occurred, and whether one of them is to blame.
+    async fn find_versions(
+        &mut self,
+        client: &Client,
+        overview: &Overview,
+        alike: &Alike<'_>,
+        recovered: &[&TaskSummary],
+    ) -> Result<(), StoreError> {
+        // Beside a good version, most tasks that failed on a bad one have already recovered.
+        let affected = [&alike.tasks[..], recovered].concat();
+        let is_frequent = affected.len() as u64 >= MIN_FAILURES;
+        let evidence = VersionEvidence::read(client, overview, &examples(affected), self.pattern.as_deref()).await?;
+
+        // An error of a single tenant may well begin during a deployment. If other tenants have it too, the largest one merely
+        // has most of the tasks.
+        let is_one_group = self.group.is_some() && alike.tasks.iter().all(|task| task.group == self.group);
+        if is_frequent
+            && !is_one_group
+            && let Some(version) = evidence.suspect(client, overview).await?
+        {
+            let older = overview.versions.iter().take_while(|other| other.name != version.name);
+            self.previous_version = older.last().map(|previous| previous.name.clone());
+            self.suspected_version = Some(version.name.clone());
+            self.group = None;
+        }
+        self.versions = evidence.versions();
+        Ok(())
+    }
+
     fn is_significant(&self, tasks: &[&TaskSummary]) -> bool {
         if self.kind == ErrorKind::RateLimited {
             return false;
         }
-        // Beside a good version, the retries of a bad one soon succeed. Postponements do not count as attempts.
-        if self.suspected_version.is_some() || self.kind.postpones() {
+        if self.suspected_version.is_some() {
+            return true;
+        }
+        // Postponements do not count as attempts.
+        if self.kind.postpones() {
             return self.count >= MIN_FAILURES;
         }
-        let stuck = tasks.iter().filter(|task| is_stuck(task)).count() as u64;
+        // A retry that is running will probably succeed, unless the task hangs or crashes its worker.
+        let fails_slowly = matches!(self.kind, ErrorKind::Timeout | ErrorKind::WorkerLost);
+        let counted = tasks.iter().filter(|task| fails_slowly || task.status != Status::Running);
+        let stuck = counted.filter(|task| is_stuck(task)).count() as u64;
         stuck > 0 && stuck + self.tasks_behind >= MIN_FAILURES
     }
 
@@ -284,26 +296,16 @@ impl OngoingError {
     }
 
     /// Returns true if the suspected version has been replaced, or if retries of these tasks succeed again.
-    async fn is_cause_gone(
-        &self,
-        client: &Client,
-        overview: &Overview,
-        queue: &QueueState,
-    ) -> Result<bool, StoreError> {
+    fn is_cause_gone(&self, overview: &Overview, recovered: &[&TaskSummary]) -> bool {
         if let Some(version) = &self.suspected_version {
-            let mut workers = overview.workers_of(&queue.name).peekable();
+            let mut workers = overview.workers_of(&self.queue).peekable();
             if workers.peek().is_some() && workers.all(|worker| worker.version != *version) {
-                return Ok(true);
+                return true;
             }
         }
-        // Attempts are counted by task name, and the successes of other groups say nothing about this one.
-        if self.group.is_some() {
-            return Ok(false);
-        }
-        let (_, by_name) = queue.task_counts(client).await?;
-        let succeeds_again =
-            |name| by_name.get(name).is_some_and(|counts| has_recovered(counts, queue, overview.now()));
-        Ok(self.names.iter().all(succeeds_again))
+        let Some(last_failure) = self.last_failure_at else { return false };
+        overview.now().since(last_failure) >= MIN_QUIET
+            && recovered.iter().any(|task| task.finished_at > Some(last_failure))
     }
 
     /// Returns the task name, if all tasks have the same.
@@ -330,17 +332,16 @@ impl OngoingError {
         filter.queue.push(self.queue.clone());
         filter.status.extend(statuses);
         filter.error_kind = Some(self.kind);
-        match &self.pattern {
-            Some(pattern) => filter.error_pattern = Some(pattern.clone()),
-            None => filter.task = self.only_name().map(str::to_owned),
-        }
+        filter.error_pattern.clone_from(&self.pattern);
+        filter.task = self.only_name().map(str::to_owned);
+        filter.group.clone_from(&self.group);
         filter
     }
 
     /// Returns what a person must do before a retry can succeed.
     pub(crate) fn repair(&self) -> String {
-        if let Some(version) = &self.suspected_version {
-            format!("roll back version {version} or deploy a fix")
+        if let Some(version) = &self.previous_version {
+            format!("roll back to version {version} or deploy a fix")
         } else if self.group.is_some() {
             "fix the data, credentials or endpoint of this group".to_owned()
         } else {
@@ -351,6 +352,14 @@ impl OngoingError {
     /// Returns the command that ends the backoff of these tasks, without the name of the program.
     pub(crate) fn retry_command(&self) -> String {
         format!("run-now {}", shell::filter_flags(&self.filter(&[Status::Retrying])))
+    }
+
+    /// Returns a warning if a retry by the filter would also reach tasks with another cause.
+    pub(crate) fn describe_excess(&self) -> Option<String> {
+        match self.retryable.saturating_sub(self.retrying) {
+            0 => None,
+            others => Some(format!("This includes {} with another error or group.", count(others, "task"))),
+        }
     }
 
     /// Returns the command that pauses these tasks, without the name of the program.

@@ -1,44 +1,53 @@
 //! Reads the failing tasks of a queue, and the tasks that wait behind them, at a bounded cost.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, Record, Status, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, Limit, Record, Status, TaskLimit, TaskSummary, Timestamp};
 use dtq_runtime::client::Client;
-use dtq_runtime::secret::MISSING_KEY_DELAY;
 use dtq_runtime::worker::MAX_UNDECODABLE_DELAY;
 
 use crate::common::overview::QueueState;
+use crate::diagnostics::incident::by_frequency;
+
+/// The longest delay with which a worker postpones a task, doubled to leave a margin.
+const LONGEST_POSTPONEMENT: Duration = MAX_UNDECODABLE_DELAY.saturating_mul(2);
 
 #[derive(Default)]
 pub(super) struct Sample {
     pub(super) failing: Vec<TaskSummary>,
-    /// The number of waiting tasks in each line.
-    line_lengths: HashMap<Line, u64>,
+    /// The tasks that cannot start before a failing one has finished.
+    behind: Vec<TaskSummary>,
     /// True if there are probably more failing tasks, or more tasks behind them.
     pub(super) is_partial: bool,
 }
 
-/// Tasks that run one after the other.
-#[derive(PartialEq, Eq, Hash, PartialOrd, Ord)]
-enum Line {
-    OrderedGroup { task: String, group: String },
-    UniqueKey { task: String, key: String },
+/// The tasks of one name that run one after the other.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Line<'a> {
+    OrderedGroup { name: &'a str, group: &'a str },
+    UniqueKey { name: &'a str, key: &'a str },
 }
 
-impl Line {
-    fn of_group(task: &TaskSummary) -> Option<Self> {
-        Some(Self::OrderedGroup { task: task.task.clone(), group: task.group.clone()? })
+/// Returns the lines that these tasks may be in. A renamed task is in those of each of its names.
+fn lines_of<'a>(tasks: impl IntoIterator<Item = &'a TaskSummary>) -> BTreeSet<Line<'a>> {
+    let mut lines = BTreeSet::new();
+    for task in tasks {
+        for name in task.aliases.iter().chain([&task.task]) {
+            lines.extend(task.group.as_deref().map(|group| Line::OrderedGroup { name, group }));
+            lines.extend(task.unique_key.as_deref().map(|key| Line::UniqueKey { name, key }));
+        }
     }
+    lines
+}
 
-    fn of_key(task: &TaskSummary) -> Option<Self> {
-        Some(Self::UniqueKey { task: task.task.clone(), key: task.unique_key.clone()? })
-    }
-
-    /// Returns the lines that may have formed behind these tasks.
-    fn behind<'a>(tasks: impl IntoIterator<Item = &'a TaskSummary>) -> BTreeSet<Self> {
-        tasks.into_iter().flat_map(|task| [Self::of_group(task), Self::of_key(task)]).flatten().collect()
-    }
+/// Returns true if a task is waiting in one of these lines.
+fn waits_in(task: &TaskSummary, lines: &BTreeSet<Line<'_>>) -> bool {
+    lines_of([task]).iter().filter(|line| lines.contains(line)).any(|line| match line {
+        Line::OrderedGroup { .. } => task.waits_for.as_deref() == Some(Record::WAITS_FOR_GROUP),
+        Line::UniqueKey { .. } => task.waits_for.as_deref() == Some(Record::WAITS_FOR_KEY),
+    })
 }
 
 impl Sample {
@@ -54,56 +63,85 @@ impl Sample {
         let mut seen = BTreeSet::new();
         for status in [Status::Retrying, Status::Queued, Status::Running, Status::Delayed] {
             let Listing { mut tasks, is_partial } = list(client, queue, status, size).await?;
-            tasks.retain(|task| is_failing(task, now) && seen.insert(task.id.clone()));
+            tasks.retain(|task| is_failing(task, queue, now) && seen.insert(task.id.clone()));
             sample.is_partial |= is_partial && !tasks.is_empty();
             sample.failing.extend(tasks);
         }
 
-        let lines = Line::behind(&sample.failing);
-        if lines.is_empty() {
-            return Ok(sample);
-        }
-        let waiting = list(client, queue, Status::Waiting, size).await?;
-        for task in &waiting.tasks {
-            let line = match task.waits_for.as_deref() {
-                Some(Record::WAITS_FOR_GROUP) => Line::of_group(task),
-                Some(Record::WAITS_FOR_KEY) => Line::of_key(task),
-                _ => None,
-            };
-            if let Some(line) = line
-                && lines.contains(&line)
-            {
-                *sample.line_lengths.entry(line).or_default() += 1;
-                sample.is_partial |= waiting.is_partial;
-            }
+        let lines = lines_of(&sample.failing);
+        if !lines.is_empty() {
+            let Listing { mut tasks, is_partial } = list(client, queue, Status::Waiting, size).await?;
+            tasks.retain(|task| waits_in(task, &lines));
+            sample.is_partial |= is_partial && !tasks.is_empty();
+            sample.behind = tasks;
         }
         Ok(sample)
     }
 
     /// Returns the number of tasks that wait behind these.
     pub(super) fn count_behind(&self, tasks: &[&TaskSummary]) -> u64 {
-        Line::behind(tasks.iter().copied()).iter().filter_map(|line| self.line_lengths.get(line)).sum()
+        let lines = lines_of(tasks.iter().copied());
+        self.behind.iter().filter(|task| waits_in(task, &lines)).count() as u64
     }
 }
 
-/// Returns true if the last attempt of a task failed. A task also keeps its last error after a requeue or a snooze, and a
-/// workflow keeps it after it has continued.
-fn is_failing(task: &TaskSummary, now: Timestamp) -> bool {
+/// The latest successes of the task names that are failing. They show which groups work, and whether retries succeed.
+#[derive(Default)]
+pub(super) struct RecentSuccesses {
+    names: BTreeSet<String>,
+    pub(super) tasks: Vec<TaskSummary>,
+}
+
+impl RecentSuccesses {
+    const NAMES_PER_ERROR: usize = 2;
+    const PER_NAME: usize = 50;
+
+    /// Adds the successes of the most frequent names among these tasks.
+    pub(super) async fn read_for(
+        &mut self,
+        client: &Client,
+        queue: &QueueState,
+        failing: &[&TaskSummary],
+    ) -> Result<(), StoreError> {
+        for (name, _) in by_frequency(failing.iter().map(|task| &task.task)).into_iter().take(Self::NAMES_PER_ERROR) {
+            if self.names.insert(name.clone()) {
+                let successes = client.queue(&queue.name).tasks().status(Status::Succeeded).task(name).newest_first();
+                // Without `max_scan`, the search for a name that never succeeds would examine 25,000 tasks.
+                self.tasks.extend(successes.max_scan(Self::PER_NAME).page(None, Self::PER_NAME).await?.tasks);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns when a task failed. That is only known until its retry is due.
+pub(super) fn failed_at(task: &TaskSummary) -> Option<Timestamp> {
+    if matches!(task.status, Status::Retrying | Status::Delayed) { task.status_since } else { None }
+}
+
+/// Returns true if the last attempt of a task failed. `last_failure` alone does not tell, because a task keeps it after a requeue
+/// or a snooze, and a workflow keeps it after it has continued.
+fn is_failing(task: &TaskSummary, queue: &QueueState, now: Timestamp) -> bool {
     let Some(failure) = &task.last_failure else { return false };
     match task.status {
         Status::Retrying => true,
-        Status::Delayed => {
-            let longest_postponement = match failure.kind {
-                ErrorKind::MissingKey => 6 * MISSING_KEY_DELAY,
-                ErrorKind::Undecodable => 2 * MAX_UNDECODABLE_DELAY,
-                _ => return false,
-            };
-            // A task that is due much later has found its worker, and has snoozed since.
-            task.due_at.is_some_and(|due| due <= now.plus(longest_postponement))
-        }
+        Status::Delayed => failure.kind.postpones() && !has_snoozed(task, queue, now),
         // The retry is due, or has begun.
         _ => !task.is_workflow && (task.attempt > 1 || failure.kind == ErrorKind::RateLimited),
     }
+}
+
+/// Returns true if a task that was postponed is due so late that it must have found its worker, and snoozed since.
+fn has_snoozed(task: &TaskSummary, queue: &QueueState, now: Timestamp) -> bool {
+    // Under a rate limit, a postponement can be of any length.
+    let has_rate = |limit: &TaskLimit| {
+        limit.rate() != Limit::Unlimited || limit.groups.is_some_and(|groups| groups.rate.is_some())
+    };
+    if queue.limits.rate.is_some() || queue.limits.tasks.iter().any(|limit| limit.task == task.task && has_rate(limit))
+    {
+        return false;
+    }
+    task.due_at.is_some_and(|due| due.since(task.status_since.unwrap_or(now)) > LONGEST_POSTPONEMENT)
 }
 
 struct Listing {

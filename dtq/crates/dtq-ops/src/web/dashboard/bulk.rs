@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use dtq_core::types::Timestamp;
-use dtq_runtime::admin::bulk::{Action, BulkAction};
+use dtq_runtime::admin::bulk::{Action, BulkAction, skipped_by_reason};
 use dtq_runtime::admin::{ActionOutcome, BulkReport};
 use maud::html;
 
@@ -94,13 +94,9 @@ impl Progress {
         self.done += report.done;
         self.requested += report.requested;
         self.discarded += report.discarded;
-        for (reason, tasks) in &report.skip_reasons {
-            self.skip(*tasks, reason);
+        for (tasks, reason) in skipped_by_reason(report) {
+            self.skip(tasks, reason);
         }
-        self.skip(report.need_force, "only a forced cancellation stops cleanups, started pivots and their workflows");
-        self.skip(report.superseded.saturating_sub(report.discarded), "superseded by a later call");
-        self.skip(report.skipped_steps, "step of a workflow; requeue the workflow instead");
-        self.skip(report.key_conflicts.len() as u64, "another task owns the key");
         for task in &report.refused {
             match &task.outcome {
                 ActionOutcome::Unconfirmed(_) => self.skip(1, "effects need your confirmation"),
@@ -116,9 +112,7 @@ impl Progress {
     }
 
     fn skip(&mut self, tasks: u64, reason: &str) {
-        if tasks > 0 {
-            *self.skipped.entry(reason.to_owned()).or_default() += tasks;
-        }
+        *self.skipped.entry(reason.to_owned()).or_default() += tasks;
     }
 
     /// Returns the page with the result. `path` is where the request was sent.
@@ -132,7 +126,7 @@ impl Progress {
         }
         sentences.extend(self.refusal.clone());
         if self.discarded > 0 {
-            sentences.push(format!("{} discarded, because later calls have superseded them.", number(self.discarded)));
+            sentences.push(format!("{} discarded (superseded by a later call).", number(self.discarded)));
         }
         let detail = sentences.join(" ");
         let buttons = html! {

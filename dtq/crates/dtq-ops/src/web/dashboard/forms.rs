@@ -132,7 +132,7 @@ pub(super) fn pause_and_retry(visit: &Visit, error: &OngoingError) -> Markup {
             ErrorState::Paused => (resume_tasks_with(visit, queue, error)),
             ErrorState::Recovering | ErrorState::Minor => {},
         }
-        @if error.retrying > 0 { (retry_now(visit, queue, error)) }
+        @if error.retrying > 0 && error.retryable > 0 { (retry_now(visit, queue, error)) }
     }
 }
 
@@ -176,14 +176,14 @@ fn retry_now(visit: &Visit, queue: &QueueState, error: &OngoingError) -> Markup 
     let (label, most) = if error.is_partial {
         ("Retry all now".to_owned(), queue.stats.retrying)
     } else {
-        (format!("Retry {} now", number(error.retrying)), error.retrying)
+        (format!("Retry {} now", number(error.retryable)), error.retryable)
     };
-    let tasks = if error.pattern.is_some() { "with this error" } else { "with this name" };
+    let excess = error.describe_excess().unwrap_or_default();
     let consequence = match error.state {
         ErrorState::Paused => "They will start when you resume them.",
         _ => "If the cause remains, each of them uses up an attempt.",
     };
-    let effect = format!("Ends the backoff of all tasks {tasks} in {}. {consequence}", queue.name);
+    let effect = format!("Ends the backoff of these tasks. {excess} {consequence}");
     let filter = error.filter(&[Status::Retrying]).to_string();
     Form::bulk(visit, &filter, most, queue.name.as_str()).ask(&label, &effect, &[("run-now", &label)])
 }

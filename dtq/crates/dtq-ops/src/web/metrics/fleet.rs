@@ -72,7 +72,8 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
         }
     }
     match failures {
-        Ok(failures) => failing_tasks(&mut metrics, &*failures?, labels),
+        Ok(Ok(failures)) => failing_tasks(&mut metrics, &failures, labels),
+        Ok(Err(error)) => tracing::warn!(%error, "the failing tasks could not be read"),
         Err(_) => tracing::warn!("the failing tasks could not be read in time"),
     }
     schedules(&mut metrics, overview, labels);

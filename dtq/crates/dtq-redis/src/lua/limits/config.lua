@@ -3,10 +3,12 @@
 --   limits   string, exists while any of these JSON fields does:
 --              paused                    `since`, `actor` and `reason`
 --              depth, concurrency, rate  of the queue. A rate is `[starts, seconds, burst]`.
---              queue_declared, queue_set by each of these three: the limit in the code of workers, and true if an operator
---                                        has overridden it
---              declared, declared_rate   by task name: the concurrency limit and the rate in the code of workers
---              set, set_rate             the same, set by hand. They take precedence, and -1 means no limit.
+--              queue_declared            these three limits as the code of workers declares them
+--              queue_overridden          the set of those that an operator has overridden
+--              declared_concurrency,     by task name: the limits in the code of workers
+--              declared_rate
+--              concurrency_override,     by task name: an operator's limits. They take precedence, and -1 means no limit.
+--              rate_override
 --              groups                    by task name, the limits of each of its groups: `[concurrency, starts, seconds,
 --                                        burst]`, with 0 for no limit
 --              batch_size, counted_as    by task name, see `DeclaredLimits`
@@ -22,8 +24,12 @@
 --
 -- State of a call: `q.config`, the decoded JSON, and `q.rules`, the effective limits by task name.
 
--- BY_NAME: the fields that make claims check a task name.
-local config = { BY_NAME = { 'declared', 'set', 'declared_rate', 'set_rate', 'cooldown_until', 'groups', 'priorities' } }
+local config = {}
+
+-- The fields that make claims check a task name.
+config.BY_NAME = {
+  'declared_concurrency', 'concurrency_override', 'declared_rate', 'rate_override', 'cooldown_until', 'groups', 'priorities',
+}
 
 -- Decodes the value of `limits`, for a call that has read it together with other keys. Returns the configuration.
 function config.load(q, text)
@@ -59,8 +65,8 @@ end
 -- Returns whether claims must check task names.
 function config.is_by_name(q)
   local all = config.read(q)
-  return all.declared or all.set or all.declared_rate or all.set_rate or all.cooldown_until or all.groups or all.priorities
-    or all.has_parked
+  return all.declared_concurrency or all.concurrency_override or all.declared_rate or all.rate_override
+    or all.cooldown_until or all.groups or all.priorities or all.has_parked
 end
 
 -- Sets `has_parked` to true or nil.
@@ -71,8 +77,8 @@ function config.set_has_parked(q, has_parked)
 end
 
 -- Returns the limit that applies to a task name, or nil. An operator's limit takes precedence, and -1 means no limit.
-local function effective(set, declared, name)
-  local limit = set and set[name]
+local function effective(overrides, declared, name)
+  local limit = overrides and overrides[name]
   if not limit and declared then limit = declared[name] end
   if limit == -1 then return nil end
   return limit
@@ -81,11 +87,11 @@ end
 -- Returns the concurrency limit of a task name; nil if there is none.
 function config.concurrency_of(q, name)
   local all = config.read(q)
-  return effective(all.set, all.declared, name)
+  return effective(all.concurrency_override, all.declared_concurrency, name)
 end
 
--- Returns a task name, followed by the other names of that task. Cooldowns, starts and overrides are written under all of them, and
--- count under any, so that they outlast the addition and the removal of an alias.
+-- Returns a task name, followed by the other names of that task. Cooldowns, starts and overrides are written under all of
+-- them and read from all of them, so they survive when an alias is added or removed.
 function config.names_of(q, name)
   local names = { name }
   local counted_as = config.read(q).counted_as
@@ -107,7 +113,7 @@ function config.rules(q, name)
   local concurrency, starts, seconds, burst = unpack(of_groups or { 0, 0 })
   rules = {
     concurrency = config.concurrency_of(q, name),
-    rate = effective(all.set_rate, all.declared_rate, name),
+    rate = effective(all.rate_override, all.declared_rate, name),
     names = config.names_of(q, name),
     counted_as = all.counted_as and all.counted_as[name],
     priorities = all.priorities and all.priorities[name] or '',

@@ -1,10 +1,11 @@
--- limits/cooldowns.lua: cooldowns. When a task reports that a service has rate-limited it, no task of its lane starts for a while.
+-- limits/cooldowns.lua: after a task has returned `rate_limited`, no task of its lane starts for a while.
 -- Of several cooldowns, the latest end applies.
 --
 --   cooldowns:<name>   sorted set: the groups of a task name, by the end of their cooldown
---   cooldown:<lane>    string: the length of a cooldown in ms, to restart it if the clock is set back. It expires with the cooldown.
+--   cooldown:<lane>    string: the length of a cooldown in ms, for ../clock_changes.lua. It expires with the cooldown.
 --
--- The end of a task name's cooldown is in the `cooldown_until` field of the configuration, and in `due` as `~<name>`. A call keeps no state.
+-- The end of a task name's cooldown is in the `cooldown_until` field of the configuration, and in `due` as `~<name>`. A call
+-- keeps no state.
 
 local config = require('limits/config')
 local due = require('due')
@@ -97,7 +98,8 @@ function cooldowns.start_for_group(q, name, group, delay)
   return true
 end
 
--- Removes the cooldown of a task name if it has ended. Otherwise sets its due time again, and returns false.
+-- Removes the cooldown of a task name if it has ended, and otherwise sets its due time again. Returns whether the name is now
+-- without a cooldown.
 function cooldowns.expire_name(q, name)
   local all = config.read(q)
   local time = all.cooldown_until and all.cooldown_until[name]

@@ -44,7 +44,8 @@ function eligible.allowance(q, name)
   return math.min(count, math.max(1, rate.available(q, rules.names, rules.rate)))
 end
 
--- Returns how many parked tasks without a group wait for a limit instead of a worker. An unused rate delays none.
+-- Returns how many parked tasks without a group wait for a limit instead of a worker. A rate limit counts only if recent
+-- starts have used some of it.
 function eligible.throttled(q, name)
   local is_slowed = cooldowns.name_until(q, name) > q.now
     or rate.is_in_use(q, config.lanes(q, name), config.rules(q, name).rate)

@@ -29,7 +29,7 @@ function overrides.get(q, group)
 end
 
 -- Returns the first limit that exists: the override for one of a task's names, the override for every task, the declared limit.
--- Returns false if that means no limit.
+-- Returns nil or false if there is none, or if the override is -1, which removes the declared limit.
 local function effective(by_task, names, declared)
   if not by_task then return declared end
   local limit

@@ -31,7 +31,7 @@ function parked.member_of(entry) return ready.sortable(entry, RANKS) end
 
 -- Returns a text that sorts after the members with a priority, and before those with a lower one.
 function parked.end_of(priority)
-  return RANKS[priority] .. '9'
+  return RANKS[priority] .. '9' -- In a member, the digit after the rank is at most 3. See `ready.sortable`.
 end
 
 -- Returns the stored number of parked tasks.

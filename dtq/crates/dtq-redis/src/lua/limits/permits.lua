@@ -5,9 +5,9 @@
 -- The record of a running task has a `permit` if its end may let another task start. It is the lane, or an empty text if only
 -- the queue has a limit. The queue needs no set, because its running tasks are the pending entries of its streams.
 --
--- Tasks that are already running when a limit is added get their permits in batches. Meanwhile the `backfill` field of the
--- configuration is the stream and the entry at which the next batch begins. If `backfill_blocks` is set, no limited task starts
--- until then. The new limit of a single group does not set it, so that many such changes cannot stop the other groups.
+-- Tasks that are already running when a limit is added get their permits in batches. During this *backfill*, the `backfill`
+-- field of the configuration says where the next batch begins, and `backfill_blocks` keeps limited tasks from starting. A
+-- limit for a single group does not set `backfill_blocks`, because many such changes would stop all other groups.
 --
 -- A call keeps no state. All lanes here are those of `config.counted_lane`.
 
@@ -70,10 +70,10 @@ function permits.clear(q, name)
 end
 
 -- Starts a backfill at the first stream. The caller writes the configuration.
-function permits.begin_backfill(q, blocks)
+function permits.begin_backfill(q, options)
   local all = config.read(q)
   all.backfill = FIRST_STREAM .. ' -'
-  all.backfill_blocks = blocks or all.backfill_blocks
+  all.backfill_blocks = options.blocks or all.backfill_blocks
 end
 
 -- Gives permits to BATCH running tasks from a position. Returns the next position, or nil after the last task.
@@ -83,7 +83,7 @@ local function backfill_from(q, first_stream, from)
     local priority = ready.STREAMS[position]
     while true do
       local page = redis.pcall('XPENDING', q.root .. 'p' .. priority, ready.GROUP, from, '+', budget)
-      if page.err or not page[1] then break end
+      if page.err or #page == 0 then break end
       for _, pending in ipairs(page) do
         local entry = priority .. '-' .. pending[1]
         local fields = ready.read(q, entry)

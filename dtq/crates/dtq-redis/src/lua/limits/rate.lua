@@ -4,7 +4,7 @@
 -- next task would start if all starts were evenly spaced. Each start moves it by one interval. A task may start earlier than
 -- the TAT by the burst tolerance, which is `burst - 1` intervals.
 --
---   rate:<lane>   string: the TAT in ms. It expires when that time has passed. `rate:` is that of the whole queue.
+--   rate:<lane>   string: the TAT in ms. It expires when that time has passed. The whole queue uses `rate:`.
 --
 -- A call keeps no state. `lanes` is a result of `config.lanes`, and `limit` is their rate, or nil if they have none.
 
@@ -15,8 +15,9 @@ local rate = { QUEUE = { '' } }
 
 local function key(q, lane) return q.root .. 'rate:' .. lane end
 
+-- Returns the time between two evenly spaced starts, in ms.
 local function interval(limit)
-  return limit[2] * 1000 / limit[1]
+  return limit[2] * 1000 / limit[1] -- seconds / starts
 end
 
 local function tolerance(limit)

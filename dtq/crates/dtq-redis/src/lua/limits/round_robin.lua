@@ -8,9 +8,9 @@
 --   fraction                         the time and the fraction of the latest score, for another call in the same ms
 --
 -- Within a priority, the group with the lowest score is served next, whatever its task name is. A group that joins or has
--- started a task moves to the back: its score becomes the current time, or a later one if its rate or a cooldown requires that. The
--- fraction of a score orders the groups within one ms. A group without a free permit leaves the rotation, and returns when one
--- of its tasks ends.
+-- started a task moves to the back: its score becomes the earliest time from now at which its rate and cooldown permit a
+-- start. The fraction of a score orders the groups within one ms. A group without a free permit leaves the rotation, and
+-- returns when one of its tasks ends.
 --
 -- A score can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. If scores
 -- may be too late, claims compute them again in batches. Meanwhile the `rescoring` field of the configuration has a cursor for
@@ -44,7 +44,8 @@ local function open_turn_key(q, rotation, worker) return q.root .. 'open_turn:' 
 -- Returns the bound of the scores that permit a start now.
 local function until_now(q) return '(' .. queue.digits(q.now + 1) end
 
--- Returns from when the rate and the cooldown of a group permit a start; nil if it is paused. `cooldown_until`: the end of its cooldown.
+-- Returns from when the rate and the cooldown of a group permit a start; nil if it is paused. `cooldown_until` is 0 without a
+-- cooldown.
 function round_robin.start_time(q, name, group, cooldown_until)
   local concurrency, limit = overrides.limits_of(q, name, group)
   if concurrency == 0 then return nil end
@@ -59,7 +60,8 @@ function round_robin.free_permits(q, name, group)
   return permits.available(q, config.counted_lane(q, name, group), concurrency)
 end
 
--- Reserves `count` fractions behind those of all groups, and returns the one before them.
+-- Reserves `count` fractions that sort after all others of this ms. Returns a base: fraction `i` is
+-- `base + i * FRACTION_GAP`.
 local function reserve_fractions(q, count)
   if not q.fraction then
     local time, fraction = string.match(redis.call('GET', q.root .. 'fraction') or '', '^(%d+) (%d+)$')
@@ -74,7 +76,7 @@ end
 -- Moves a list of groups to the back, or out of the rotation if they are paused. `condition`: `NX` if they join the rotation,
 -- `XX` if they must be in it, or `CH` for both. `fractions`: one for each group, if the caller has reserved them.
 local function move_to_back(q, name, rotation, groups, condition, fractions)
-  if not groups[1] then return end
+  if #groups == 0 then return end
   local before = not fractions and reserve_fractions(q, #groups)
   local has_cooldowns = cooldowns.has_groups(q, name)
   local may_wait = has_cooldowns or config.rules(q, name).group_rate or config.read(q).has_overrides
@@ -96,7 +98,7 @@ local function move_to_back(q, name, rotation, groups, condition, fractions)
       redis.call('ZREM', rotation_key(q, rotation), group)
     end
   end
-  if scores[1] then redis.call('ZADD', rotation_key(q, rotation), condition, unpack(scores)) end
+  if #scores > 0 then redis.call('ZADD', rotation_key(q, rotation), condition, unpack(scores)) end
 end
 
 -- Returns the items of a list that have a group, in one list for each rotation.
@@ -137,13 +139,13 @@ local function resize(q, lanes)
     end
   end
 
-  if sizes[1] then redis.call('ZADD', sizes_key(q, rotation), unpack(sizes)) end
-  if emptied[1] then
+  if #sizes > 0 then redis.call('ZADD', sizes_key(q, rotation), unpack(sizes)) end
+  if #emptied > 0 then
     redis.call('ZREM', sizes_key(q, rotation), unpack(emptied))
     redis.call('ZREM', rotation_key(q, rotation), unpack(emptied))
   end
   move_to_back(q, lanes[1].name, rotation, joined, 'NX')
-  return joined[1] ~= nil
+  return #joined > 0
 end
 
 -- Writes the tasks that the call has parked. Adds the names that have new groups to a set.
@@ -192,7 +194,7 @@ local function new_turn(name, rotation, group, size)
     growth = 0, -- the change in the size of the lane: minus the number of tasks taken
     permits = math.huge, -- the group's free permits
     moves = false, -- whether the group moves to the back
-    is_limited = false, -- whether the group has a limit
+    has_group_limit = false,
     is_empty = false, -- whether the lane is empty after the turn
     score = 0, -- the group's score before the turn, to order the turns of several task names
     fraction = 0, -- the fraction of the group's next score
@@ -239,7 +241,7 @@ local function take(q, turn, count)
     local by_rate = limit and rate.available(q, config.lanes(q, turn.name, turn.group), limit) or math.huge
     turn.permits = permits.available(q, lane, concurrency)
     turn.moves = by_rate == 0
-    turn.is_limited = true
+    turn.has_group_limit = true
     count = math.min(count, turn.permits, by_rate)
   end
   -- The group may have joined the rotation before the store knew that its task has another name.
@@ -249,7 +251,7 @@ local function take(q, turn, count)
   end
 
   turn.members = count > 0 and parked.pop(q, turn.lane, count) or {}
-  if count > 0 and not turn.members[1] then
+  if count > 0 and #turn.members == 0 then
     -- Another program has deleted the lane, so the stored size is wrong.
     turn.growth = -math.huge
     resize(q, { turn })
@@ -303,7 +305,7 @@ end
 -- Moves the groups that have started a task to the back. The others, whose tasks had expired, keep their turn unless
 -- `moves_all` is true.
 function round_robin.end_round(q, round, worker, moves_all)
-  if not round[1] then return end
+  if #round == 0 then return end
   local before = reserve_fractions(q, #round)
   for i, turn in ipairs(round) do turn.fraction = before + i * FRACTION_GAP end
 
@@ -326,7 +328,7 @@ function round_robin.end_round(q, round, worker, moves_all)
       end
     end
     move_to_back(q, turns[1].name, rotation, served, 'XX', fractions)
-    if blocked[1] then redis.call('ZREM', rotation_key(q, rotation), unpack(blocked)) end
+    if #blocked > 0 then redis.call('ZREM', rotation_key(q, rotation), unpack(blocked)) end
   end
 end
 

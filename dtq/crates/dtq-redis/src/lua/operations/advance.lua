@@ -1,7 +1,9 @@
 -- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in workflows.rs.
--- Request  lease, cursor (position, fingerprint), writes, handled_signals, has_unreadable_signals, unless_cancelled, milestone,
---          entry (attached); then either steps: each with its queue and task; or replacement: payload (attached), payload_hash,
---          and kept: each with its time and entry (attached)
+-- Request  lease, writes, handled_signals, has_unreadable_signals, unless_cancelled, milestone, entry (attached)
+--          cursor        `{ position, fingerprint }`
+--          steps         a list of `{ queue, task }`
+--          replacement   instead of steps: `{ payload (attached), payload_hash, kept }`
+--                        `kept` is a list of `{ time, entry (attached) }`.
 -- Reply    is_applied
 
 local flags = require('flags')
@@ -30,7 +32,7 @@ local function enqueue(q, queue_name, task, payload)
   local is_pivot = options.step_kind == 'pivot' or nil
   if entry then
     if is_pivot then workflows.end_pivot(q, step, entry) end
-    workflows.append(q, step[2], entry, true)
+    workflows.append_and_wake(q, step[2], entry)
   elseif step then
     link.pivot = is_pivot
     workflows.set_link(q, step, link)
@@ -79,15 +81,16 @@ return protocol.operation(function(q, request, attachments)
   if not leases.is_owned(q, lease) then return { is_applied = false } end
 
   local counters, history = workflows.keys(q, lease.id)
-  local stored, generation, last_write, had_unreadable, is_cancelled =
+  local stored_writes, generation, last_write, had_unreadable, is_cancelled =
     unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write', 'unreadable', 'cancelled'))
   local writes = request.writes
   local cursor = request.cursor
   local digest = redis.sha1hex(writes .. entry)
   -- This is a repeated call, unless a failover has given the attempt to two workers and the other one has written.
-  if tonumber(stored or 0) > writes then return { is_applied = last_write == digest } end
+  if tonumber(stored_writes or 0) > writes then return { is_applied = last_write == digest } end
   local last_read = cursor.position > 0 and redis.call('LINDEX', history, cursor.position - 1)
-  local has_lost_entries = tonumber(stored or 0) < writes or workflows.fingerprint(generation, last_read) ~= cursor.fingerprint
+  local has_lost_entries = tonumber(stored_writes or 0) < writes
+    or workflows.fingerprint(generation, last_read) ~= cursor.fingerprint
   local task = { entry = lease.entry, id = lease.id, record = {} }
   if has_lost_entries or (is_cancelled and request.unless_cancelled) then return { is_applied = false } end
   if not update_record(q, task, request) then return { is_applied = false } end
@@ -104,7 +107,7 @@ return protocol.operation(function(q, request, attachments)
   if request.replacement then
     replace(q, task, request, attachments)
   else
-    workflows.append(q, task.id, entry, false)
+    workflows.append(q, task.id, entry)
     for _, step in ipairs(request.steps) do enqueue(q, step.queue, step.task, attachments[step.task.payload]) end
   end
   queue.close(q)

@@ -46,7 +46,7 @@ local function change_task(q, task, changes, time)
     tasks.write(q, task.id, task.record, task.payload)
   elseif has_new_options then
     backlog.withdraw(q, task)
-    backlog.make_ready(q, task, tasks.priority(task), tasks.ready_since(task))
+    backlog.make_ready(q, task, tasks.ready_stream(task), tasks.ready_since(task))
   end
   return 'done'
 end

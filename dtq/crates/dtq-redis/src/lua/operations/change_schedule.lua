@@ -29,7 +29,7 @@ function actions.change_schedule(q, name, schedule, in_code, skips_overlaps, def
   if in_code then return 'in_code' end
   if is_same(schedule, skips_overlaps, definition) then return 'unchanged' end
   schedule.origin = 'client'
-  schedule.left = nil
+  schedule.undeclared = nil
   schedule.skips_overlaps = skips_overlaps
   schedule.definition = definition
   schedules.restart(q, name, schedule)
@@ -40,14 +40,14 @@ function actions.pause_schedule(q, name, schedule)
   if schedule.paused then return 'unchanged' end
   schedule.paused = true
   schedule.revision = schedule.revision + 1
-  if not schedule.left then schedules.set_next_check(q, name, nil) end
+  if not schedule.undeclared then schedules.set_next_check(q, name, nil) end
   schedules.write(q, name, schedule)
 end
 
 function actions.resume_schedule(q, name, schedule)
   if not schedule.paused then return 'unchanged' end
   schedule.paused = false
-  if not schedule.left then schedules.restart(q, name, schedule) end
+  if not schedule.undeclared then schedules.restart(q, name, schedule) end
   schedules.write(q, name, schedule)
 end
 

@@ -27,10 +27,10 @@
 --
 -- A worker with free slots claims again if more tasks are ready. Otherwise it waits for a notification.
 --
---   backlog   exists if the last claim left ready tasks, or if no worker has taken the notification of an enqueue. Else
---             an enqueue notifies a worker.
---   others    like `wake`, for the tasks that the worker of the last claim does not know. Such a worker ignores it for a
---             while.
+--   backlog   exists if the last claim left ready tasks, or if no worker has taken the notification of an enqueue. While it
+--             exists, enqueue.lua sends no notification.
+--   others    a notification like `wake` (see ../queue.lua), sent if a claim leaves only tasks that its worker does not know.
+--             That worker ignores it for a while, so that another one takes it. See wait.rs.
 --   watch     the next due time, and the idle worker that claims again then. The others claim WATCH_GRACE later, so
 --             that a due time does not wake all of them. Expires when the worker is late.
 
@@ -65,7 +65,7 @@ local NONE = {}
 
 -- Returns a claim: the request, what is left of its budget, and the reply so far. The phases add these fields when they apply:
 --
---   is_limited               the limits of the queue permit fewer starts than the worker has slots
+--   is_capped_by_queue       the limits of the queue permit fewer starts than the worker has slots
 --   is_at_limit              the claim has used all of these starts
 --   rechecks                 a task has started out of turn, so the limits of the parked ones must be checked again
 --   has_more                 the worker should claim again at once
@@ -84,7 +84,7 @@ local function new_claim(ARGV)
 
     -- The budget.
     slots = tonumber(ARGV[4]),
-    skips = queue.BATCH, -- how many more tasks the claim may park or remove
+    skips_left = queue.BATCH, -- how many more tasks the claim may park or remove
     bytes = ready.BYTES,
     largest = false, -- the size of the largest payload, if it is large
 
@@ -109,7 +109,9 @@ local function reply(q, claim)
   }
 end
 
--- Reads the state of the queue with one command.
+-- Reads the state of the queue with one command. Other files describe its keys: limits/config.lua (`limits`), due.lua (`next`),
+-- ready.lua (`priorities`, `large`), clock_changes.lua (`clock`, `restarting`), selection.lua (`turn`) and reclaim.lua (`sweep`,
+-- `expiry`, `cleanup`).
 local function read_state(q, claim)
   local root = q.root
   local values = redis.call('MGET',
@@ -124,7 +126,7 @@ local function read_state(q, claim)
   claim.streams = priorities or ''
   claim.ungrouped_turns = turn or ''
   return {
-    has_limits = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
+    has_config = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
     sweep = tonumber(sweep or 0), has_backlog = has_backlog, cleanup = cleanup, large = large, watch = watch,
     restarting = restarting, expiry = expiry and tonumber(expiry),
   }
@@ -139,7 +141,7 @@ end
 local function promote_and_reclaim(q, claim, state)
   local is_sweep = q.now <= claim.reclaims_until and (claim.forces_sweep or q.now >= state.sweep)
   if clock_changes.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
-  if state.has_limits then limits.catch_up(q) end
+  if state.has_config then limits.catch_up(q) end
   if is_sweep then consumer_groups.check(q, state.priorities) end
   if config.read(q).rebuilding then consumer_groups.rebuild(q, delivery.page_size(claim)) end
 
@@ -174,7 +176,7 @@ local function apply_queue_limits(q, claim, state)
   if all.concurrency then
     permitted = math.min(permitted, math.max(0, all.concurrency - count_running(q, state.priorities)))
   end
-  claim.is_limited = permitted < claim.slots
+  claim.is_capped_by_queue = permitted < claim.slots
   claim.slots = math.min(claim.slots, permitted)
 end
 
@@ -184,7 +186,7 @@ local function start_tasks(q, claim, state)
   if has_suspect_stream then
     local has_started_suspect
     claim.has_suspects, has_started_suspect = delivery.start_suspect(q, claim, state.expiry)
-    claim.has_suspect_for_others = claim.has_suspects and (has_started_suspect or (claim.lost or NONE)[1] ~= nil)
+    claim.has_suspect_for_others = claim.has_suspects and (has_started_suspect or #(claim.lost or NONE) > 0)
   end
 
   local is_drained = selection.start_ready(q, claim, priorities)
@@ -198,7 +200,7 @@ local function start_within_queue_limits(q, claim, state)
   start_tasks(q, claim, state)
   rate.count_starts(q, rate.QUEUE, config.read(q).rate, slots - claim.slots)
 
-  claim.is_at_limit = claim.is_limited and claim.slots == 0
+  claim.is_at_limit = claim.is_capped_by_queue and claim.slots == 0
   if claim.is_at_limit and (claim.has_more or claim.has_suspects or eligible.any(q)) then
     -- The next start follows the end of a running task, which notifies a worker, or a due time.
     limits.await_queue_rate(q)
@@ -210,7 +212,7 @@ end
 
 -- Returns whether the worker waits for work after this claim.
 local function is_idle(claim)
-  return claim.slots > 0 or claim.is_limited
+  return claim.slots > 0 or claim.is_capped_by_queue
 end
 
 -- Tells the worker when to claim again for the next due time. One idle worker claims at that time, and the others WATCH_GRACE
@@ -251,7 +253,7 @@ local function announce_backlog(q, claim, state)
     local is_empty = state.large and not claim.is_at_limit and (not is_by_name or ready.count(q, claim.streams) == 0)
     if is_empty then redis.call('DEL', q.root .. 'large', q.root .. 'large_ids', q.root .. 'sizes') end
     -- The ready tasks wait for a limit, so the last notification is not needed.
-    if claim.is_limited or is_by_name then redis.call('DEL', q.root .. 'wake') end
+    if claim.is_capped_by_queue or is_by_name then redis.call('DEL', q.root .. 'wake') end
     if is_by_name and not claim.is_at_limit and eligible.any(q) then
       claim.status = 'others'
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
@@ -271,7 +273,7 @@ end
 local function refuse(q, claim, status)
   claim.status = status
   if status == 'paused' then redis.call('DEL', q.root .. 'wake', q.root .. 'watch') end
-  if claim.deliveries[1] then queue.record_time(q) end
+  if #claim.deliveries > 0 then queue.record_time(q) end -- Leases have begun, see ../clock_changes.lua.
   return reply(q, claim)
 end
 
@@ -280,7 +282,7 @@ local function claim_resumptions(q, claim)
   local _, streams = ready.split(claim.streams)
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, streams) end
   resumptions.claim(q, claim, function() read_state(q, claim) end)
-  if claim.deliveries[1] then queue.record_time(q) end
+  if #claim.deliveries > 0 then queue.record_time(q) end -- Leases have begun, see ../clock_changes.lua.
   queue.close(q)
   return reply(q, claim)
 end
@@ -297,7 +299,7 @@ return function(KEYS, ARGV)
 
   state = promote_and_reclaim(q, claim, state)
   q.has_new_tasks = false
-  if state.has_limits then
+  if state.has_config then
     start_within_queue_limits(q, claim, state)
   else
     start_tasks(q, claim, state)

@@ -1,7 +1,14 @@
 -- declare.lua: stores or withdraws a part of a worker's manifest. See ../manifest.lua.
--- Request  manifest (its hash), stamp, withdraws; then either definitions: each with its task and json; or for a queue limits
---          (see ../declared_limits.lua) and schedules: each with its name, skips_overlaps and definition (attached)
--- Reply    stamp, and outcomes: for each schedule `current`, `new`, `outdated`, `taken` or `full`
+-- Request  manifest      its hash
+--          stamp         the time of this worker's first declaration; missing in the first one
+--          withdraws     true to end the declaration
+--        for the whole store:
+--          definitions   a list of `{ task, json }`
+--        or for one queue:
+--          limits        see ../declared_limits.lua
+--          schedules     a list of `{ name, skips_overlaps, definition (attached) }`
+-- Reply    stamp         for the worker's later requests
+--          outcomes      for each schedule: `created`, `stored` (it existed), or a rejection of `DeclareOutcome`
 --
 --   definitions   hash, by task name
 
@@ -28,13 +35,13 @@ local function declare_schedule(q, name, skips_overlaps, definition)
   if not schedule and schedules.is_full(q) then return 'full' end
   if schedule and schedule.origin ~= 'code' then return 'taken' end
   local differs = schedule and not schedules.is_defined_as(schedule, skips_overlaps, definition)
-  local answer = schedule and 'current' or 'new'
+  local answer = schedule and 'stored' or 'created'
   if not schedule then
     schedule = schedules.new(q, 'code', skips_overlaps, definition)
     schedules.restart(q, name, schedule)
   elseif differs then
     schedules.restart(q, name, schedule)
-  elseif schedule.left then
+  elseif schedule.undeclared then
     -- A worker declares the schedule again. Its stored next run stays, so that the runs since then count as missed.
     local next_check
     if not schedule.paused then next_check = schedule.next or q.now end
@@ -42,7 +49,7 @@ local function declare_schedule(q, name, skips_overlaps, definition)
   end
   schedule.skips_overlaps = skips_overlaps
   schedule.definition = definition -- This also repairs a damaged payload.
-  schedule.left = nil
+  schedule.undeclared = nil
   schedule.declared_until = math.max(schedule.declared_until or 0, q.now + manifest.TTL)
   schedules.write(q, name, schedule)
   return answer
@@ -73,7 +80,8 @@ return protocol.operation(function(q, request, attachments)
       reply.outcomes[i] = 'outdated'
     end
   end
-  if reply.outcomes[1] then queue.record_time(q) end
+  -- Schedules store future times, which ../clock_changes.lua corrects only if it notices that the clock was set back.
+  if request.schedules and #request.schedules > 0 then queue.record_time(q) end
   queue.close(q)
   return reply
 end)

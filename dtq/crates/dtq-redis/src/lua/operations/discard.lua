@@ -11,7 +11,7 @@ return protocol.operation(function(q, request)
   local action = {}
 
   function action.refusal(task)
-    return dead.refusal(task, { dead_lettered = true }, false)
+    return dead.refusal(task, { dead_lettered = true })
   end
 
   function action.apply(task)

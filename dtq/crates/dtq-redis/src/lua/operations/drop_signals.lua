@@ -15,7 +15,7 @@ return protocol.operation(function(q, request)
   end
 
   function action.apply(task)
-    workflows.append(q, task.id, '"drop_signals"', true)
+    workflows.append_and_wake(q, task.id, '"drop_signals"')
     return 'done'
   end
 

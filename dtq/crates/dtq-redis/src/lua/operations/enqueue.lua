@@ -1,9 +1,13 @@
 -- enqueue.lua: stores tasks.
 -- KEYS   1 root, `dtq:{queue}:`
--- ARGV   1 bound of the event stream, 2 sender, 3 number of the call, then for each run of tasks that differ only in their
---        payloads: priority, name, options (JSON, see tasks.lua; or empty), how they are enqueued, their number, their payloads.
---        How is `simple` for tasks without a delay, a key, an order or a time to live, followed by a space and their group if
---        they have one. Otherwise it is JSON or empty:
+-- ARGV   1 bound of the event stream
+--        2 sender
+--        3 number of the call
+--        then for each *run* of tasks that differ only in their payloads:
+--          priority, name, options (JSON or empty, see tasks.lua), how, number of tasks, each payload
+--
+--        `how` is `simple` or `simple <group>` for tasks without a delay, a key, an order or a time to live. Otherwise it is
+--        empty, or JSON with these fields (`EnqueueOptions` in task_format.rs):
 --          delay or at   ms, or the time at which it becomes ready
 --          age           ms of its time to live that it has spent in an outbox
 --          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
@@ -40,11 +44,11 @@ end
 -- Stores the tasks of a run one by one, and adds their lines to the reply.
 local function store_each(q, call, run, ARGV)
   for i = run.first, run.last do
-    local full = call.left <= 0 and 'full ' .. call.depth .. ' ' .. config.read(q).depth
+    local full = call.free_depth <= 0 and 'full ' .. call.depth .. ' ' .. config.read(q).depth
     local options = tasks.decode(run.text)
     local line, is_new, time = create.enqueue(q, run.priority, run.name, ARGV[i], options, run.text, run.how, full)
     if is_new then
-      call.left = call.left - 1
+      call.free_depth = call.free_depth - 1
       call.depth = call.depth + 1
       if not time then call.is_ready = true end
     end
@@ -52,8 +56,8 @@ local function store_each(q, call, run, ARGV)
   end
 end
 
--- Returns false, and deletes a new entry, if the clock was set back. The options must then record the time: see
--- `backlog.add_entry`.
+-- Returns whether the time in a new entry's name is correct. If the clock was set back, it is not, and the entry is deleted
+-- so that `backlog.add_entry` can add it with the true time.
 local function check_time(q, run, entry)
   if not ready.is_ahead(q, run.priority, entry) then return true end
   redis.call('XDEL', ready.locate(q, entry))
@@ -83,11 +87,11 @@ local function store_simple(q, call, run, ARGV)
   local count = run.last - run.first + 1
   local before = #call.lines
   local is_parked = run.group or limits.parks(q, run.name)
-  if run.how ~= 'simple' or count > call.left then return false end
+  if run.how ~= 'simple' or count > call.free_depth then return false end
   local add = is_parked and add_parked or add_unparked
   if not add(q, call, run, ARGV, tasks.head(run.name, run.text)) then return false end
 
-  call.left = call.left - count
+  call.free_depth = call.free_depth - count
   call.depth = call.depth + count
   call.is_ready = true
   if count == 1 then
@@ -100,10 +104,10 @@ end
 
 -- Stores the tasks of the call. Returns the lines of the reply as one text, and whether a task is ready.
 local function store_all(q, ARGV, priorities)
-  -- `left`: how many more tasks the depth limit permits.
-  local call = { left = math.huge, depth = 0, is_ready = false, lines = {} }
+  -- `free_depth`: how many more tasks the depth limit permits.
+  local call = { free_depth = math.huge, depth = 0, is_ready = false, lines = {} }
   local limit = config.read(q).depth
-  if limit then call.left, call.depth = free_depth(q, priorities or '', limit) end
+  if limit then call.free_depth, call.depth = free_depth(q, priorities or '', limit) end
 
   -- All runs reuse this table. `first` and `last` are the positions of a run's payloads in ARGV. The first run follows ARGV[3].
   local run = { priority = '', name = '', text = '', how = '', group = false, first = 0, last = 3 }
@@ -135,7 +139,7 @@ return function(KEYS, ARGV)
     unpack(redis.call('MGET', sent_key, q.root .. 'limits', q.root .. 'backlog', q.root .. 'priorities'))
   local first_line = priorities and '\n' or 'new\n'
   if sent and string.sub(sent, 1, #number_line) == number_line then
-    redis.call('PEXPIRE', sent_key, DEDUPLICATION_TTL) -- WAIT covers the first call only if this one writes, too.
+    redis.call('PEXPIRE', sent_key, DEDUPLICATION_TTL) -- A repeated call must write, see ../protocol.lua.
     return first_line .. string.sub(sent, #number_line + 1)
   end
 

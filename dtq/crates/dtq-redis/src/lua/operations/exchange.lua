@@ -3,8 +3,10 @@
 -- Reply    errors (of transfers that failed), and a batch for the peer. There is no batch if the peer's transfers are not the
 --          next ones: another process was faster, or there was a failover.
 --
--- A batch has `applied`, the last transfer of its receiver that the sender has applied; `transfers`, each with its id and
--- its text (attached); and `read_after`, the id after which these were read.
+-- A batch has:
+--   transfers    a list of `{ id, text (attached) }`
+--   read_after   the id that precedes the first of them
+--   applied      the id of the last transfer in the opposite direction that the batch's sender has applied
 
 local flags = require('flags')
 local protocol = require('protocol')
@@ -62,7 +64,7 @@ end
 
 -- The end of a detached task that was not enqueued. Its workflow may be gone by now.
 function apply.refused(q, _, _, entry, step)
-  if tasks.find(q, step[2]) then workflows.append(q, step[2], entry, false) end
+  if tasks.find(q, step[2]) then workflows.append(q, step[2], entry) end
 end
 
 -- Cancels a task and flushes the call, because the task must have finished before a later transfer looks up the owner of its key.
@@ -115,7 +117,7 @@ return protocol.operation(function(q, request, attachments)
   local peer = request.peer
   local received = request.batch or { transfers = {} }
   local applied = redis.call('HGET', q.root .. 'peers', peer) or '0-0'
-  if received.transfers[1] and received.read_after ~= applied then return end
+  if #received.transfers > 0 and received.read_after ~= applied then return end
 
   repeat_failed(q, peer)
   local errors = {}

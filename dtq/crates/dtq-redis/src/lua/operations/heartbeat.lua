@@ -12,7 +12,7 @@ local registry = require('registry')
 -- Returns the queue's peers to one worker in each second, and an empty list to the others.
 local function lock_peers(q)
   local peers = redis.call('HKEYS', q.root .. 'peers')
-  if not peers[1] or not redis.call('SET', q.root .. 'exchanged', 1, 'NX', 'PX', 1000) then return {} end
+  if #peers == 0 or not redis.call('SET', q.root .. 'exchanged', 1, 'NX', 'PX', 1000) then return {} end
   queue.record_time(q)
   return peers
 end

@@ -35,9 +35,9 @@ end
 local function of_task(q, name, groups)
   local function own(field) return (config.read(q)[field] or {})[name] end
   return {
-    task = name, declared_concurrency = own('declared'), concurrency_override = own('set'),
-    declared_rate = own('declared_rate'), rate_override = own('set_rate'), rate_limited_until = own('cooldown_until'),
-    groups = own('groups') or (own('priorities') and { 0, 0, 0, 0 }),
+    task = name, declared_concurrency = own('declared_concurrency'), concurrency_override = own('concurrency_override'),
+    declared_rate = own('declared_rate'), rate_override = own('rate_override'), rate_limited_until = own('cooldown_until'),
+    groups = own('groups') or (own('priorities') and { 0, 0, 0, 0 }), -- Zeros: the task has groups, but no limits for them.
     running = permits.count(q, config.counted_lane(q, name)), throttled = eligible.throttled(q, name),
     queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name, groups),
   }

@@ -5,7 +5,7 @@
 -- A call returns early if it has read many bytes, because a stream is read with its payloads.
 --
 -- BY_STATUS, at the end of this file, has a function for each place where tasks are stored. Each returns whether it has reached
--- the end. They share a `listing`, which has the `status`, the direction `is_newest`, the number of tasks `left` to examine, the
+-- the end. They share a `listing`, which has the `status`, the direction `is_newest`, the `budget` of tasks to examine, the
 -- position `reached`, and `add(id, summary)`.
 
 local due = require('due')
@@ -78,7 +78,7 @@ local function read_stream(q, listing, priority, from)
   local each = listing.status == 'running' and each_running or each_entry
   local entries = {}
   local is_complete = each(q.root .. 'p' .. priority, low, high, listing.is_newest, function(id, fields)
-    if #entries > listing.left then return nil end
+    if #entries > listing.budget then return nil end
     local time, number = string.match(id, '^(%d+)%-(%d+)$')
     entries[#entries + 1] = { name = priority .. '-' .. id, fields = fields, time = tonumber(time), number = tonumber(number) }
     return fields and #fields[2] or 0
@@ -119,8 +119,8 @@ local function list_priority(q, listing, priority, from, exists)
   while true do
     local entry = next_entry(listing, { unparked, parked })
     if not entry then return unparked.is_complete and parked.is_complete end
-    if listing.left == 0 then return false end
-    listing.left = listing.left - 1
+    if listing.budget == 0 then return false end
+    listing.budget = listing.budget - 1
     listing.reached = entry.name
     -- An entry without fields was deleted by hand.
     if entry.fields and (listing.status == 'running' or not ready.owner(q, entry.name)) then
@@ -161,14 +161,14 @@ local function sorts_before(member, other)
   return false
 end
 
--- Returns the number of members of a sorted set before a position. `after`: includes the member at the position.
-local function rank(key, time, member, after)
+-- Returns the number of members of a sorted set before a position. `bound`: `inclusive` or `exclusive`.
+local function rank(key, time, member, bound)
   local low = redis.call('ZCOUNT', key, '-inf', '(' .. time)
   local high = redis.call('ZCOUNT', key, '-inf', time)
   while low < high do
     local middle = math.floor((low + high) / 2)
     local found = redis.call('ZRANGE', key, middle, middle)[1]
-    if sorts_before(found, member) or (after and found == member) then
+    if sorts_before(found, member) or (bound == 'inclusive' and found == member) then
       low = middle + 1
     else
       high = middle
@@ -185,15 +185,15 @@ local function list_due(q, listing, cursor)
   local at = 0
   local bytes = 0
   if listing.is_newest then
-    local preceding = time and rank(key, time, member, false) or total
+    local preceding = time and rank(key, time, member, 'exclusive') or total
     at = preceding - 1
   elseif time then
-    at = rank(key, time, member, true)
+    at = rank(key, time, member, 'inclusive')
   end
   while at >= 0 and at < total do
-    if listing.left == 0 or bytes > ready.BYTES then return false end
+    if listing.budget == 0 or bytes > ready.BYTES then return false end
     local found = redis.call('ZRANGE', key, at, at, 'WITHSCORES')
-    listing.left = listing.left - 1
+    listing.budget = listing.budget - 1
     listing.reached = found[2] .. ' ' .. found[1]
     local task = tasks.find_unfinished(q, found[1])
     if task then bytes = bytes + #task.payload end
@@ -215,8 +215,8 @@ local function list_dead(q, listing, cursor)
   end
 
   return each_entry(q.root .. 'dead', low, high, listing.is_newest, function(entry, fields)
-    if listing.left == 0 then return nil end
-    listing.left = listing.left - 1
+    if listing.budget == 0 then return nil end
+    listing.budget = listing.budget - 1
     listing.reached = entry
     local summary = fields[4] or '' -- Another program may have added the entry.
     listing.add(fields[2], summary)
@@ -224,7 +224,7 @@ local function list_dead(q, listing, cursor)
   end)
 end
 
--- Returns a text by which ids sort in the order of their enqueues.
+-- Returns a text by which ids sort in the order of their enqueues. Each 64-bit number is padded to 20 digits.
 local function sort_key(id)
   local priority, time, number = string.match(id, '^(%d+)%-(%d+)%-(%d+)$')
   return priority and string.rep('0', 20 - #time) .. time .. string.rep('0', 20 - #number) .. number .. priority
@@ -254,8 +254,8 @@ local function list_finished(q, listing, cursor)
   local bytes = 0
   while expiry do
     for _, id in ipairs(sorted_after(listing, finished.expiring_at(q, listing.status, expiry), last)) do
-      if listing.left == 0 or bytes > ready.BYTES then return false end
-      listing.left = listing.left - 1
+      if listing.budget == 0 or bytes > ready.BYTES then return false end
+      listing.budget = listing.budget - 1
       listing.reached = expiry .. ' ' .. id
       local task = tasks.find_finished(q, id)
       if task and (task.defect or task.status == listing.status and finished.expiry(task) == expiry) then
@@ -277,7 +277,7 @@ local BY_STATUS = {
 
 return protocol.operation(function(q, request)
   local found = {}
-  local listing = { status = request.status, left = request.count, is_newest = request.newest_first, reached = request.after }
+  local listing = { status = request.status, budget = request.count, is_newest = request.newest_first, reached = request.after }
   function listing.add(id, summary)
     found[#found + 1] = { id = id, position = listing.reached, summary = protocol.attach(q, summary) }
   end

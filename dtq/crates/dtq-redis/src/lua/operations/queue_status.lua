@@ -10,7 +10,7 @@ local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
 
--- How many running tasks of a stream are examined. Behind more of them, the result is approximate.
+-- How many running tasks of a stream are examined. If it has more, `oldest_ready` is approximate.
 local MAX_RUNNING = 512
 
 local function first_between(stream, low, high)

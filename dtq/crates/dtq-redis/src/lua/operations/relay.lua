@@ -1,8 +1,13 @@
 -- relay.lua: applies the rows of an outbox that have no receipt.
--- Request  retention (of a receipt), refused (order keys), rows: each with its token, its order_key, and a task, a signal or
---          neither. A signal has its entry (attached), its age, and its workflow: an id, or names and a key.
---          `expires` is set if the task expires on arrival.
--- Reply    is_new_queue, rows: each with its receipt_age, or with the outcome of its task (see enqueue.lua) or its signal
+-- `OutboxStore::relay` states the rules, and `OutboxRow` defines tokens and order keys.
+-- Request  retention      of a receipt
+--          refused        the order keys of rows that earlier calls have refused
+--          rows           a list of `{ token, order_key }`. A row with neither a task nor a signal only asks for its receipt.
+--            task         see ../protocol.lua
+--            expires      true if the task expires on arrival
+--            signal       `{ entry (attached), age, workflow }`, where `workflow` is `{ id }` or `{ names, key }`
+-- Reply    is_new_queue
+--          rows           for each row `{ receipt_age }`, `{ task }` or `{ signal }` with its outcome, or `{}` if it was skipped
 --
 --   receipts          sorted set: the tokens of rows, by the time at which they were applied. It has no time to live, because a
 --                     server with a `volatile-*` policy would evict it.
@@ -57,14 +62,14 @@ end
 -- Returns the payload that an outdated row runs instead of its own, and changes its options to match. Returns nil if the row is
 -- skipped.
 local function with_newer_arguments(q, payload, options, newer)
-  local own -- The row's own payload, if it has the same arguments as the newer call.
-  if newer.hash == options.payload_hash then own = payload end
+  local own_payload -- Set if the row has the same arguments as the newer call.
+  if newer.hash == options.payload_hash then own_payload = payload end
   local task = tasks.find(q, newer.id)
   if not task or task.defect or task.status == 'cancelled' or task.record.cancel or tasks.is_pruned(task) then
-    return own
+    return own_payload
   end
   -- A workflow replaces its arguments when it continues as new.
-  if redis.call('HEXISTS', q.root .. 'flow:' .. task.id, 'continued') == 1 then return own end
+  if redis.call('HEXISTS', q.root .. 'flow:' .. task.id, 'continued') == 1 then return own_payload end
   options.payload_hash = task.options.payload_hash
   options.group = task.options.group
   for _, name in ipairs(tasks.REPLACED) do options[name] = task.options[name] end
@@ -136,11 +141,11 @@ end
 local function delete_expired_receipts(call, retention)
   local key = call.root .. 'receipts'
   local expired = redis.call('ZRANGEBYSCORE', key, '-inf', call.now - retention, 'LIMIT', 0, queue.BATCH)
-  if expired[1] then redis.call('ZREM', key, unpack(expired)) end
+  if #expired > 0 then redis.call('ZREM', key, unpack(expired)) end
 end
 
 return protocol.operation(function(q, request, attachments)
-  -- A repeated call writes, too, so that WAIT covers the first one.
+  -- Nothing reads this key. It exists because a repeated call must write, see ../protocol.lua.
   redis.call('SET', q.root .. 'relayed', q.now_text, 'PX', 60000)
   delete_expired_receipts(q, request.retention)
 

@@ -1,5 +1,5 @@
 -- requeue.lua: runs finished tasks again. They keep their ids, and their attempts begin at 1.
--- Request  see ../actions.lua; statuses, may_be_discarded, mode (see `RequeueMode`), payload (attached)
+-- Request  see ../actions.lua; statuses, includes_discarded, mode (see `RequeueMode`), payload (attached)
 --          and payload_hash of new arguments, cancel (a reason to cancel the tasks at once)
 -- Reply    the outcomes `done`, `discarded`, `superseded`, `obsolete` (a superseded dead letter),
 --          and those of `dead.obstacle`
@@ -19,7 +19,7 @@ return protocol.operation(function(q, request, attachments)
   local action = {}
 
   function action.refusal(task)
-    local refusal = dead.refusal(task, statuses, request.may_be_discarded)
+    local refusal = dead.refusal(task, statuses, request.includes_discarded)
     if refusal then return refusal end
     local later = task.options.merges and goes_forward and latest_calls.later_call(q, task)
     if later then
@@ -31,7 +31,7 @@ return protocol.operation(function(q, request, attachments)
 
   function action.apply(task)
     dead.requeue(q, task, changes)
-    if request.cancel then cancellation.apply(q, tasks.find_unfinished(q, task.id), request.cancel, false) end
+    if request.cancel then cancellation.apply(q, tasks.find_unfinished(q, task.id), request.cancel) end
     return 'done'
   end
 

@@ -19,7 +19,7 @@ local function replace(q, retrying, call, payload)
   local task = create.reserve(q, tostring(call.priority), call.name, payload, tasks.decode(call.options))
   task.attempt = retrying.attempt + 1
   tasks.allow_attempts(task, retrying.attempt, 1)
-  backlog.make_ready(q, task, tasks.priority(task))
+  backlog.make_ready(q, task, tasks.ready_stream(task))
   queue.event(q, 'queued', task.id, 1)
 
   backlog.withdraw(q, retrying)
@@ -50,7 +50,7 @@ return protocol.operation(function(q, request, attachments)
   if not schedule or schedule.revision ~= request.revision or schedule.next ~= request.from then
     return { outcome = 'outdated' }
   end
-  if not is_manual and (config.read(q).paused or schedule.paused or schedule.left) then
+  if not is_manual and (config.read(q).paused or schedule.paused or schedule.undeclared) then
     return { outcome = 'outdated' }
   end
 

@@ -1,19 +1,22 @@
 -- settle.lua: settles attempts.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 number of attempts for the general path
---        then for each of them, in the order of their entries:
---        entry, task id, attempt number, when it began, worker, outcome (see attempt.lua), delay in ms or
---        empty, kind of failure, `result` or empty, text: the failure, the reason, the result, or empty; `workflow` if one
---        has failed, or empty
---        then for each run of successes (see successes.lua): worker, stream, attempt number or empty for first entries,
---        retention, `keys` or empty, number of tasks, their ids in the stream, their records, and unless these are first
---        entries, their task ids
--- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
---        the status of its task, or `stale` if nothing changed. Then 0 and the name of each peer that has new
---        transfers (see transfers.lua). Nil instead of an empty list, which is slower to send.
+-- ARGV   1 bound of the event stream
+--        2 number of attempts for the general path
+--        then for each of these attempts, in the order of their entries:
+--          entry, task id, attempt number, start time, worker
+--          outcome, delay, kind, text   see `attempt.close`. The kind of a success is `result` if the text is its result.
+--          `workflow` or empty          see `Settlement::is_workflow_failure`
+--        then for each run of successes (see successes.lua):
+--          worker, stream, attempt number (empty for first entries), retention, `keys` or empty, number of tasks
+--          the id of each entry in the stream
+--          the record of each task
+--          the id of each task, except for first entries
+-- Reply  a list of pairs, or nil instead of an empty list, which is slower to send:
+--          position (from 1), status    an attempt that may not have ended as requested; `stale` if nothing changed
+--          0, peer                      a queue for which there are new transfers, see transfers.lua
 --
--- Each attempt has an entry of its own, so a lease is current as long as its worker owns the entry. No two attempts are of one
--- task.
+-- Each attempt has an entry of its own, so a lease is current as long as its worker owns the entry. settle.rs ensures that no
+-- task occurs twice in a call.
 
 local attempt = require('attempt')
 local leases = require('leases')
@@ -24,7 +27,7 @@ local tasks = require('tasks')
 
 local ARGS_PER_ATTEMPT = 10
 
--- The statuses that an outcome can lead to, each with the number of attempts that are added by then.
+-- The statuses that a task can have after each outcome, and by how much its attempt number has then grown.
 local LEADS_TO = {
   succeeded = { succeeded = 0 },
   retry = { retrying = 0, queued = 1, running = 1 },
@@ -174,11 +177,11 @@ return function(KEYS, ARGV)
 
   local reply = {}
   check_owners(q, settlements, tonumber(ARGV[2]))
-  if settlements[1] then settle_all(q, settlements, reply) end
+  if #settlements > 0 then settle_all(q, settlements, reply) end
   for peer in pairs(q.peers or {}) do
     reply[#reply + 1] = 0
     reply[#reply + 1] = peer
   end
   queue.close(q)
-  return reply[1] and reply or false
+  return #reply > 0 and reply or false
 end

@@ -11,7 +11,7 @@ local DEDUPLICATION_TTL = 600000
 
 return protocol.operation(function(q, request, attachments)
   local sent = q.root .. 'sent:' .. request.token
-  -- A repeated call writes, too, so that WAIT covers the first one.
+  -- PEXPIRE instead of EXISTS, because a repeated call must write. See ../protocol.lua.
   if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return { outcome = 'stored' } end
 
   local outcome = signals.send(q, tasks.find(q, request.id), attachments[request.entry])

@@ -25,6 +25,13 @@ pub(super) const FIRST: &str = "0-0";
 /// How often to check for entries of consumers that are gone.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The entries that `lua/claim.lua` delivers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Entries {
+    Idle,
+    IdleAndNew,
+}
+
 impl StreamConsumer {
     pub(super) async fn fetch(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
         let found = self.read_available(max, block).await;
@@ -81,7 +88,7 @@ impl StreamConsumer {
                 }
             }
         }
-        let found = self.by_script(max, idle, "new").await?;
+        let found = self.by_script(max, idle, Entries::IdleAndNew).await?;
         // A script cannot block, so a separate read waits for new entries.
         if found.is_empty() { self.new_entries(max, block).await } else { Ok(found) }
     }
@@ -91,7 +98,7 @@ impl StreamConsumer {
         if !self.is_check_due() {
             return Ok(Vec::new());
         }
-        let found = self.by_script(max, idle, "").await?;
+        let found = self.by_script(max, idle, Entries::Idle).await?;
         if let Some(first) = found.first() {
             let stream = self.shared.def.source;
             let group = self.shared.def.group;
@@ -117,14 +124,14 @@ impl StreamConsumer {
         due
     }
 
-    /// Claims idle entries with `lua/claim.lua`. If `also` is `"new"`, the script fills the rest of `max` with new
-    /// entries.
-    async fn by_script(&self, max: usize, idle: Duration, also: &str) -> Result<Vec<Incoming>> {
+    /// Claims up to `max` entries with `lua/claim.lua`.
+    async fn by_script(&self, max: usize, idle: Duration, wanted: Entries) -> Result<Vec<Incoming>> {
         let StreamState { def, consumer, cursor, .. } = &*self.shared;
         let from = lock(cursor).clone();
         let script = &SCRIPTS.claim;
         let mut call = script.call_on(&[def.source]);
-        call.arg(def.group).arg(consumer).arg(millis(idle)).arg(max).arg(from).arg(also);
+        call.arg(def.group).arg(consumer).arg(millis(idle)).arg(max).arg(from);
+        call.arg(if wanted == Entries::IdleAndNew { "new" } else { "" });
         let mut answer =
             reply::list(self.connections.eval(OPERATION, script, &call).await?).unwrap_or_default().into_iter();
         let next = answer.next().and_then(reply::text).unwrap_or_else(|| FIRST.to_owned());
@@ -234,7 +241,8 @@ impl StreamConsumer {
     }
 }
 
-/// Returns the message that stands for a pending entry which was deleted from its stream.
+/// Returns the message that stands for a pending entry which was deleted from its stream. `accept` recognizes it by its
+/// zero deliveries.
 fn deleted(id: String) -> Incoming {
     Incoming { id: Some(id), deliveries: 0, ..Incoming::default() }
 }

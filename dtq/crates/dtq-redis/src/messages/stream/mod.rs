@@ -117,7 +117,7 @@ impl StreamConsumer {
                 return vec![self.uncount(message, id, ["IDLE", "0"])];
             }
             Disposition::Retry | Disposition::Later { .. } if claiming => return Vec::new(),
-            // A time in 1970 makes the entry available at once, and tells a late renewal to leave it alone.
+            // A time in 1970 makes the entry available at once, and tells a late `lua/renew.lua` to leave it alone.
             Disposition::Release if claiming => return vec![self.uncount(message, id, ["TIME", "1"])],
             Disposition::Ack | Disposition::Drop => None,
             Disposition::Retry => Some(Command::append(def.source, self.copy(message, again(message, true)))),
@@ -245,6 +245,7 @@ impl Consumer for StreamConsumer {
     }
 
     async fn deregister(&self) -> Result<()> {
+        // Selects this consumer by using its whole name as the prefix, with no exception and no minimum idle time.
         self.remove_consumers("", &self.shared.consumer, Duration::ZERO, self.shared.def.trim).await.map(drop)
     }
 

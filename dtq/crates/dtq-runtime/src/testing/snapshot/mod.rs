@@ -73,7 +73,7 @@ fn check(path: &Path, is_included: &dyn Fn(&TaskDef) -> bool) -> Result<(), Stri
     let signatures = signatures(is_included).map_err(|error| error.to_string())?;
     // A type may panic on the values that the trace tries.
     panics::install_hook();
-    let program = panics::silent_if(true, || Program::of(&signatures));
+    let program = panics::silently(|| Program::of(&signatures));
     if !program.unchecked.is_empty() {
         print(path, &format!("not checked: {}", Vec::from_iter(program.unchecked.clone()).join(", ")));
     }

@@ -24,7 +24,8 @@ pub(super) enum Difference<'a> {
     MissingField(&'a Field),
     /// Only the writer has the field.
     ExtraField { is_denied: bool },
-    /// Only the writer has the field, and only the reader has a similar one. `is_silent`: that one has a default.
+    /// Only the writer has the field, and only the reader has a similar one. `is_silent` is true if the reader's field
+    /// has a default, so that decoding succeeds.
     ReplacedField { written: &'a str, read: &'a str, is_silent: bool },
     /// The reader takes the field for an alias of this one, which is written too.
     MergedField(&'a str),
@@ -103,7 +104,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Returns false if they are of different kinds.
+    /// Compares two structs or two enums. Returns false, and compares nothing, for any other pair.
     fn containers(&mut self, path: &str, written: &str, read: &str) -> bool {
         match (self.writer.types.get(written), self.reader.types.get(read)) {
             (

@@ -56,6 +56,7 @@ impl BatchPermits {
 /// Tries to take each permit in order. Returns `Busy` if none is free.
 async fn try_each(worker: &WorkerState, task: &str, limit: u32, lease: &Lease) -> Result<OnceState> {
     for permit in 0..limit {
+        // `run` matters only to `end_once`, which is never called for a permit.
         let request = BeginOnceRequest { lease: lease.clone(), key: format!("dtq-batch:{task}:{permit}"), run: 0 };
         if let state @ (OnceState::Begun | OnceState::Lost) = worker.store().begin_once(request).await? {
             return Ok(state);

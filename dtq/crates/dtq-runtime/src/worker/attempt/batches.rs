@@ -188,9 +188,9 @@ impl Batches {
     fn take_cancelled(&self, batch: &Arc<OpenBatch>) -> Vec<Member> {
         let mut open = lock(&self.open);
         let mut members = lock(&batch.members);
-        let (taken, left): (Vec<_>, _) =
+        let (taken, remaining): (Vec<_>, _) =
             std::mem::take(&mut *members).into_iter().partition(|member| member.token.is_cancelled());
-        *members = left;
+        *members = remaining;
         if open.contains(batch) {
             open.tasks -= taken.len();
         }

@@ -139,10 +139,10 @@ impl Executor {
         // Boxed, because a spawned future is moved several times.
         self.worker.tracker.spawn(in_process(boxed(async move {
             let attempt = panics::catch(this.attempt(&delivery, token, running, functions)).await;
-            // After a panic outside of the handler, such as in a backoff function or in a destructor, the task's own
-            // backoff is not used. Without a transition the worker would renew the lease forever.
+            // Code outside of the handler can panic too, and the lease must still be settled. That uses the default
+            // backoff, because the task's own backoff function may be what has panicked.
             let mut transition = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
-            if may_be_workflow && transition.status(true).is_terminal() {
+            if may_be_workflow && transition.status(delivery.policy.dead_letter).is_terminal() {
                 transition = Box::pin(this.end_workflow(&delivery, transition)).await;
             }
             this.finish(delivery, transition, Some(unsettled));
@@ -205,7 +205,7 @@ impl Executor {
         match self.worker.stopping.run_until_cancelled(check).await {
             Some(Ok(replies)) => replies,
             Some(Err(error)) => {
-                // Released tasks would be claimed and rejected again without end.
+                // The tasks start anyway. If they were released, they would be claimed and fail this check without end.
                 tracing::error!(%error, tasks = deliveries.len(), "tasks could not be checked before starting; starting them anyway");
                 vec![true; deliveries.len()]
             }
@@ -310,11 +310,11 @@ impl Executor {
     }
 
     /// Returns how the attempt ended. Returns `None` if it was cancelled or the worker stopped, so that the handler did
-    /// not start or was dropped. `others`: the other tasks in the batch.
+    /// not start or was dropped. `rest_of_batch` is empty for a single task.
     async fn run(
         &self,
         delivery: &Delivery,
-        others: &[Member],
+        rest_of_batch: &[Member],
         registration: &Registration,
         token: CancellationToken,
         slot: Slot<'_>,
@@ -337,7 +337,7 @@ impl Executor {
         // Fires when a plain function has returned, which can be long after its attempt has ended.
         let returned = if registration.def.blocking { Some(CancellationToken::new()) } else { None };
         let thread = worker.slots.threads.thread(returned.as_ref());
-        let payloads = others.iter().map(|member| member.delivery.payload.clone()).collect();
+        let payloads = rest_of_batch.iter().map(|member| member.delivery.payload.clone()).collect();
         let call = ExecutionCall { ctx: ctx.clone(), payload: delivery.payload.clone(), others: payloads, thread };
 
         let lease = &delivery.lease;
@@ -345,7 +345,7 @@ impl Executor {
         #[cfg(feature = "task-log")]
         let logs = {
             let context_of = |member: &Member| self.context(&member.delivery, registration, token.clone(), None);
-            AttemptLogs::attach(&span, std::iter::once(ctx.clone()).chain(others.iter().map(context_of)))
+            AttemptLogs::attach(&span, std::iter::once(ctx.clone()).chain(rest_of_batch.iter().map(context_of)))
         };
 
         let handler = || current::scope(ctx.clone(), worker.registry.run(registration, call).instrument(span.clone()));
@@ -363,7 +363,7 @@ impl Executor {
             if registration.def.batch.is_none() {
                 token.cancelled().await;
             }
-            Box::pin(self.has_lost_exclusive_lease(lease, others, &registration.def)).await
+            Box::pin(self.has_lost_exclusive_lease(lease, rest_of_batch, &registration.def)).await
         };
         // A cancelled step that has a compensation keeps running for as long as its workflow does.
         let may_be_dropped = async {
@@ -398,7 +398,7 @@ impl Executor {
                 delivery.metadata.clone(),
             );
             let mut ids = vec![&lease.task_id];
-            ids.extend(others.iter().map(|member| &member.delivery.lease.task_id));
+            ids.extend(rest_of_batch.iter().map(|member| &member.delivery.lease.task_id));
             Box::pin(self.wait_if_exclusive(&ids, &registration.def, &returned)).await;
             Box::pin(self.wait_if_cleanup_may_follow(lease, &returned)).await;
         } else {
@@ -495,9 +495,9 @@ impl Executor {
 
     /// Waits until a lease is lost, and returns true if its task must run alone. Such a task gets no grace period, because the next
     /// one may be running already.
-    async fn has_lost_exclusive_lease(&self, first: &Lease, others: &[Member], def: &TaskDef) -> bool {
+    async fn has_lost_exclusive_lease(&self, first: &Lease, rest_of_batch: &[Member], def: &TaskDef) -> bool {
         let mut leases = vec![first];
-        leases.extend(others.iter().map(|member| &member.delivery.lease));
+        leases.extend(rest_of_batch.iter().map(|member| &member.delivery.lease));
         self.worker.leases.wait_until_one_is_lost(&leases).await;
         let ids: Vec<_> = leases.iter().map(|lease| &lease.task_id).collect();
         self.is_exclusive(&ids, def).await
@@ -620,7 +620,8 @@ fn longest_timeout(members: &[Member]) -> Option<Duration> {
 /// Creates the span of an attempt, and logs its start.
 fn begin_span(task: &'static str, delivery: &Delivery) -> tracing::Span {
     let lease = &delivery.lease;
-    // The span has the level `ERROR`, so that log filters keep it.
+    // The span has the level `ERROR`, so that log filters keep it. `context/task_log.rs` and the CLI's log filter
+    // select it by its target.
     let span = tracing::error_span!(target: "dtq::attempt", "attempt", task,
         id = %lease.task_id, attempt = lease.attempt, queue = %lease.task_id.queue(),
         meta = delivery.metadata.log_field(), otel.name = Empty, otel.kind = Empty);

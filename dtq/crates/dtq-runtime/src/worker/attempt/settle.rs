@@ -17,8 +17,8 @@ use crate::worker::health::supervise::catch_panic;
 use crate::worker::state::WorkerState;
 use crate::worker::state::capacity::{self, UnsettledPermit};
 
-/// A finished attempt and its share of the worker's capacity, which is free once the store has settled the
-/// attempt. Tasks of a batch have none, so the limit on unsettled tasks does not apply to them.
+/// A finished attempt and its share of the worker's capacity, which is free once the store has settled the attempt.
+/// Tasks with the `batch` option have none, so the limit on unsettled tasks does not apply to them.
 pub(crate) struct Finished {
     pub(crate) settlement: Settlement,
     pub(crate) unsettled: Option<UnsettledPermit>,
@@ -43,27 +43,27 @@ pub(crate) async fn run(worker: &WorkerState, finished: &mut mpsc::UnboundedRece
 
 async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<Finished>) {
     let is_cluster = worker.store().location().is_cluster;
-    let mut backlog = Backlog::default();
+    let mut attempts = FinishedAttempts::default();
     let mut calls = FuturesUnordered::new();
     let mut received = Vec::new();
 
-    while !backlog.is_done() {
-        let may_stall = is_cluster && backlog.uses_capacity();
+    while !attempts.is_done() {
+        let may_stall = is_cluster && attempts.uses_capacity();
         tokio::select! {
             biased;
-            Some(count) = calls.next() => backlog.mark_settled(count),
-            count = finished.recv_many(&mut received, BATCH), if !backlog.is_closed => backlog.is_closed = count == 0,
-            () = async { tokio::time::sleep(STALL_TIMEOUT).await }, if may_stall => backlog.free_capacity(),
+            Some(count) = calls.next() => attempts.mark_settled(count),
+            count = finished.recv_many(&mut received, BATCH), if !attempts.is_closed => attempts.is_closed = count == 0,
+            () = async { tokio::time::sleep(STALL_TIMEOUT).await }, if may_stall => attempts.free_capacity(),
         }
-        backlog.extend(received.drain(..));
+        attempts.extend(received.drain(..));
 
-        if calls.is_empty() && backlog.has_partial_batch() {
+        if calls.is_empty() && attempts.has_partial_batch() {
             // Tasks that were claimed together often end together. Yield once, so that they share a batch.
             tokio::task::yield_now().await;
-            backlog.extend(std::iter::from_fn(|| finished.try_recv().ok()));
+            attempts.extend(std::iter::from_fn(|| finished.try_recv().ok()));
         }
 
-        while let Some(batch) = backlog.next_batch(calls.len()) {
+        while let Some(batch) = attempts.next_batch(calls.len()) {
             calls.push(settle(worker, batch));
         }
     }
@@ -71,7 +71,7 @@ async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<F
 
 /// The finished attempts of one queue that the store has not settled yet.
 #[derive(Default)]
-struct Backlog {
+struct FinishedAttempts {
     /// The settlements that were not sent yet.
     unsent: Vec<Settlement>,
     /// The number of settlements that are unsent or in flight.
@@ -82,7 +82,7 @@ struct Backlog {
     is_closed: bool,
 }
 
-impl Backlog {
+impl FinishedAttempts {
     fn extend(&mut self, attempts: impl Iterator<Item = Finished>) {
         for attempt in attempts {
             self.unsent.push(attempt.settlement);
@@ -108,7 +108,8 @@ impl Backlog {
     /// Records that a call has settled `count` attempts, and frees their capacity.
     fn mark_settled(&mut self, count: usize) {
         self.unsettled -= count;
-        // There can be fewer permits than attempts: the tasks of a batch have none, and a stall frees them early.
+        // There can be fewer permits than attempts: tasks with the `batch` option have none, and a stall frees them
+        // early.
         let still_needed = self.permits.len().min(self.unsettled);
         capacity::free(self.permits.drain(still_needed..));
     }

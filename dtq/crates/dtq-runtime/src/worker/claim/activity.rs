@@ -20,8 +20,8 @@ const MAX_IDLE_QUEUES: usize = 32;
 /// others, so its calls do not grow with the number of queues.
 const CLAIMS_PER_POLL: usize = 2;
 
-/// The maximum number of due times that a worker hands over at once. Each costs several calls, and the tasks of the others start
-/// at most a poll interval late.
+/// The maximum number of due times that a worker hands over at once: see [`Activity::take_watched`]. Each costs several
+/// calls, and the tasks of the remaining queues start at most a poll interval late.
 const MAX_HANDOVERS: usize = 4;
 
 /// What the loop knows about the work in a queue.
@@ -44,17 +44,17 @@ enum Work {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct QueueActivity {
     work: Work,
-    /// See [`ClaimReply::over_quota`].
+    /// True if the last claim skipped plain functions for lack of threads.
     needs_threads: bool,
-    /// See [`ClaimReply::next_due`].
+    /// When the next task or scheduled run is due.
     due: Option<Instant>,
-    /// See [`ClaimReply::next_upkeep`].
+    /// When the store needs a claim for its own upkeep. See [`ClaimReply::next_upkeep`].
     upkeep: Option<Instant>,
 }
 
 impl QueueActivity {
-    /// Returns the state after a claim. `has_more`: the loop has its own reason to claim again at once. `awaits_isolation`: the
-    /// worker could start a suspect if it owned no reclaimed task.
+    /// Returns the state after a claim. `has_more` is true if the loop has its own reason to claim again at once.
+    /// `awaits_isolation` is true if the worker could start a suspect if it owned no reclaimed task.
     pub(super) fn after_claim(claimed: &ClaimReply, has_more: bool, awaits_isolation: bool) -> Self {
         let work = if claimed.more || has_more {
             Work::Ready
@@ -109,8 +109,9 @@ pub(super) struct Activity {
     is_strict: bool,
     poll_interval: Duration,
     next_poll: Instant,
-    /// Where the next poll and the next busy round begin, see [`MAX_IDLE_QUEUES`].
+    /// The first idle queue that the next poll claims from. See [`CLAIMS_PER_POLL`].
     poll_from: usize,
+    /// The first idle queue that the next busy round looks up. See [`MAX_IDLE_QUEUES`].
     lookup_from: usize,
 }
 
@@ -121,7 +122,8 @@ impl Activity {
         Self { queues, is_strict, poll_interval, next_poll: Instant::now(), poll_from: 0, lookup_from: 0 }
     }
 
-    /// Returns the queues of the next round. `follows_wait`: the loop has waited for notifications until now.
+    /// Returns the queues of the next round. `follows_wait` is true if the loop has waited for notifications until now,
+    /// so that it has missed none.
     pub(super) fn plan_round(&mut self, follows_wait: bool) -> Vec<Visit> {
         let now = Instant::now();
         for queue in self.queues.iter_mut().filter(|queue| queue.next_claim().is_some_and(|time| time <= now)) {

@@ -24,7 +24,7 @@ pub(super) struct Functions {
     threads: Arc<Semaphore>,
     /// Their names and aliases.
     pub(super) names: Arc<[String]>,
-    /// The same, except for the tasks with `batch`.
+    /// The names and aliases of those without the `batch` option.
     without_batches: Arc<[String]>,
 }
 

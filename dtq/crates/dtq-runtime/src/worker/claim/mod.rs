@@ -52,8 +52,8 @@ const MAX_ROUNDS: usize = 4;
 /// How long a stopping worker tries to notify another one.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An idle worker that has just blocked a workflow gives the others a head start. One of them may have the right version for its
-/// quick retry.
+/// For this long after a workflow was blocked here, an idle worker delays its claims of resumptions by [`HEAD_START`].
+/// Another worker, which may have the right version, then gets the workflow's retry.
 const RECENTLY_BLOCKED: Duration = Duration::from_millis(500);
 const HEAD_START: Duration = Duration::from_millis(50);
 
@@ -95,7 +95,8 @@ impl ClaimLoop {
         &self.executor.worker
     }
 
-    /// Returns false for the loop that claims resumptions. It leaves schedules, limits, threads and lost tasks to the others.
+    /// Returns true if this loop claims tasks. The loop for resumptions ignores schedules, limits, threads and lost
+    /// tasks.
     fn claims_tasks(&self) -> bool {
         self.kind == ClaimKind::Tasks
     }
@@ -260,7 +261,8 @@ struct LoopState {
     outage: Outage,
     /// How many rounds may be pending.
     max_rounds: usize,
-    /// False if concurrent claims could wait for locks in the server.
+    /// True if rounds may run concurrently. They do not on a store where their claims would wait for each other's
+    /// locks.
     may_overlap: bool,
     /// True if the queues are long and rounds may not overlap. Each round should then be as large as possible.
     lingers: bool,

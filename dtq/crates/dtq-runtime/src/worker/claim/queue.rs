@@ -44,8 +44,8 @@ struct State {
 #[derive(Debug)]
 struct Redelivery {
     next: Instant,
-    /// The end of the requests, one lease after the lost reply. A delayed claim may still reach the store. Later,
-    /// expired leases are reclaimed.
+    /// When the requests stop, one lease after the lost reply. They repeat until then, because a delayed claim may
+    /// still reach the store. Afterwards, its tasks are reclaimed as usual.
     until: Instant,
 }
 

@@ -48,8 +48,8 @@ pub(super) struct ClaimOptions {
 impl ClaimLoop {
     /// Claims from the queues in `visits` until `permits` are used up, which are at most a batch.
     ///
-    /// `redeliver`: also requests tasks whose delivery was lost. No other round may be pending then, because
-    /// the store compares the leases that the worker owns.
+    /// If `redeliver` is true, it also requests tasks whose delivery was lost. No other round may be pending then,
+    /// because the store compares the leases that the worker owns.
     pub(super) async fn round(&self, mut permits: Permits, mut visits: Vec<Visit>, redeliver: bool) -> Round {
         self.sort(&mut visits);
         let mut round = Round::default();
@@ -126,7 +126,7 @@ impl ClaimLoop {
 
         // If the claim accepted a suspect and got no reclaimed task, the suspects wait for a limit or for a
         // long-running suspect. Claiming again as soon as this worker accepts a suspect would be a busy loop.
-        let is_limited = accepts_suspect && !claimed.deliveries.iter().any(|delivery| delivery.reclaimed);
+        let are_suspects_blocked = accepts_suspect && !claimed.deliveries.iter().any(|delivery| delivery.reclaimed);
         round.needs_threads |= claimed.over_quota;
         let is_large = claimed.deliveries.len() >= *self.capacity.overlapping_claims().start();
         round.has_backlog |= claimed.more && is_large;
@@ -137,7 +137,7 @@ impl ClaimLoop {
         // a ready task, which this worker may claim next.
         round.is_exhausted = permits.count() == 0;
         let has_more = round.is_exhausted || !claimed.due_schedules.is_empty();
-        let awaits_isolation = claimed.has_suspects && !is_limited;
+        let awaits_isolation = claimed.has_suspects && !are_suspects_blocked;
         QueueActivity::after_claim(&claimed, has_more, awaits_isolation)
     }
 
@@ -176,7 +176,7 @@ impl ClaimLoop {
             failpoint::reach("claim", "before");
         }
 
-        // A worker reclaims only what it could run, because the owner may still come back.
+        // A worker reclaims tasks only if it could start them now, because their owner may still come back.
         let may_reclaim = max > 0 && self.claims_tasks() && !worker.isolation.owns_last_chance();
         let reclaim_until = if may_reclaim { worker.contact.reclaims_until(&queue.name) } else { None };
         let claim = Claim {
@@ -190,7 +190,8 @@ impl ClaimLoop {
             manifest: part.and_then(Part::hash_if_limited),
             ..Claim::new(queue.name.clone(), worker.id.clone(), max, worker.config.lease)
         };
-        // Checked before the claim, because a declaration that completes meanwhile may not have applied to it.
+        // `state/manifest.rs` explains strays. This is read before the claim, because a declaration that completes
+        // meanwhile may not have applied to it.
         let strays = worker.manifest.strays.get(&queue.name);
         let undeclared_strays = strays.filter(|part| !part.is_declared());
         let claimed = worker

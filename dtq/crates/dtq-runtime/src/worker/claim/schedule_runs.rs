@@ -70,7 +70,8 @@ async fn retry_steps_now(store: &dyn Store, workflow: TaskId) -> Result<(), Stor
             let mut retrying: BTreeMap<QueueName, Vec<TaskId>> = BTreeMap::new();
             for step in join_boxed(steps.iter().map(|id| store.get(id)).collect::<Vec<_>>()).await {
                 let Some(step) = step? else { continue };
-                // A cleanup does not stand in for a run, so it keeps its attempts.
+                // A compensation or a final step does not stand in for a run, so an early retry would only waste an
+                // attempt.
                 if step.step_kind == Some(StepKind::Cleanup) {
                     continue;
                 }

@@ -12,7 +12,8 @@ use dtq_core::internal::lock;
 use dtq_core::store::Store;
 use dtq_core::types::{QueueName, Timestamp};
 
-/// The minimum contact time if heartbeat timeouts are shorter. Every live worker reconnects within this time.
+/// The least contact that permits reclaiming, even if the heartbeat timeout is shorter. Every live worker reconnects
+/// within this time.
 const RECONNECT_TIME: Duration = Duration::from_secs(2);
 
 /// The period of successful heartbeats without a gap, in the store's time. Each queue has its own, because the nodes of a

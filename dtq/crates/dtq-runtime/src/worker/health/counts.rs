@@ -28,7 +28,7 @@ struct State {
 impl AttemptMetrics {
     fn change(&self, queue: &QueueName, task: &str, change: impl FnOnce(&mut AttemptCounts)) {
         let unsent = &mut lock(&self.0).unsent;
-        // Allocates only for the first attempt of a name.
+        // `entry` needs owned keys, so it is used only for a name's first attempt in each `INTERVAL`.
         match unsent.get_mut(queue).and_then(|tasks| tasks.get_mut(task)) {
             Some(counts) => change(counts),
             None => change(unsent.entry(queue.clone()).or_default().entry(task.to_owned()).or_default()),

@@ -27,7 +27,7 @@ impl CallObserver {
         self.observe_blocking(operation, Duration::ZERO, call).await
     }
 
-    /// The same for a call that blocks for up to `block`.
+    /// Awaits a store call that is meant to block for up to `block`. Only the time after that counts as a delay.
     pub(crate) async fn observe_blocking<T>(
         &self,
         operation: &'static str,

@@ -143,7 +143,7 @@ impl State {
 /// The outage state of one loop.
 #[derive(Debug)]
 pub(crate) struct Outage {
-    what: &'static str,
+    operation: &'static str,
     subscriber: Option<&'static str>,
     shared_outage: Arc<SharedOutage>,
     /// The number of calls that have failed in a row.
@@ -151,8 +151,8 @@ pub(crate) struct Outage {
 }
 
 impl Outage {
-    pub(crate) fn new(what: &'static str, shared_outage: &Arc<SharedOutage>) -> Self {
-        Self { what, subscriber: None, shared_outage: shared_outage.clone(), tries: 0 }
+    pub(crate) fn new(operation: &'static str, shared_outage: &Arc<SharedOutage>) -> Self {
+        Self { operation, subscriber: None, shared_outage: shared_outage.clone(), tries: 0 }
     }
 
     #[cfg(any(test, feature = "subscribers"))]
@@ -208,7 +208,7 @@ impl Outage {
         let line = self.line_for(error);
         let unlogged = lock(&self.shared_outage.0).unlogged;
         let unlogged_outages = if unlogged > 0 { Some(unlogged) } else { None };
-        let operation = self.what;
+        let operation = self.operation;
         let subscriber = self.subscriber;
         match line {
             Some(LogLine::Outage) => {

@@ -25,7 +25,8 @@ pub struct Readiness {
     last: bool,
 }
 
-/// The status of the loops that call the store: one for tasks, and one for each subscriber.
+/// The status of everything that must work for the worker to be ready: each claim loop, each subscriber's reader, and
+/// `Slots::watch`.
 #[derive(Debug, Clone, Default)]
 struct WorkerStatus {
     loops: Vec<LoopStatus>,
@@ -136,6 +137,7 @@ impl LoopMonitor {
     pub(crate) fn call_started(&self, due: Instant) {
         self.status.send_if_modified(|status| {
             status.loops[self.index].trying_since.get_or_insert(due);
+            // Wakes no handle. `Readiness::changed` has a timer for this case.
             false
         });
     }

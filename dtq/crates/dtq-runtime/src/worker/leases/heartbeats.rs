@@ -1,5 +1,6 @@
-//! Sends heartbeats. They keep the worker in the registry, measure its contact with the store, and tell it when to declare its
-//! manifest.
+//! Sends heartbeats. They keep the worker in the *registry*, which here is the store's list of live workers. They also
+//! measure the worker's contact with the store (`health/contact.rs`), and tell it when to declare its manifest
+//! (`state/manifest.rs`).
 
 use std::slice;
 
@@ -23,7 +24,7 @@ pub(super) async fn run(worker: &WorkerState, store: &dyn Store) {
         run(Scope::Store(&queues)).await;
     }
 
-    // Optional: without it, the heartbeat and the declarations expire.
+    // If this fails, the heartbeat and the manifest expire by themselves.
     let leave = async {
         store.deregister(worker.id.as_str()).await?;
         worker.manifest.withdraw_if_last(store).await
@@ -40,7 +41,7 @@ enum Scope<'a> {
     Store(&'a [QueueName]),
     /// One queue of a cluster.
     Queue(&'a QueueName),
-    /// The registry of a cluster.
+    /// The node of a cluster that has the registry and the definitions.
     Registry,
 }
 

@@ -74,10 +74,11 @@ async fn own_connection(worker: &WorkerState) -> Option<Arc<dyn Store>> {
     }
 }
 
-/// Renews leases after a quarter of their duration. They are checked three times as often, so two thirds of each lease are always
-/// left for a pause or an outage.
+/// Renews each lease once a quarter of it has passed, and checks for that every twelfth of a lease. So at most a third
+/// has passed, and two thirds are left for a pause or an outage.
 async fn renew(worker: &WorkerState, store: &dyn Store) {
-    let age = worker.config.lease / 4;
+    let renewal_age = worker.config.lease / 4;
+    let check_interval = renewal_age / 3;
     // Each queue has its own renewal, so that the outage of one cannot let the leases of others expire.
     let mut renewals = FuturesUnordered::new();
     // The queues with a pending renewal.
@@ -87,9 +88,9 @@ async fn renew(worker: &WorkerState, store: &dyn Store) {
             biased;
             () = worker.leaving.cancelled() => return,
             Some(queue) = renewals.next() => drop(busy.remove(&queue)),
-            _ = tokio::time::timeout(age / 3, worker.leases.urgent()) => {}
+            _ = tokio::time::timeout(check_interval, worker.leases.urgent()) => {}
         }
-        let mut due = worker.leases.take_due(age, Instant::now(), &busy);
+        let mut due = worker.leases.take_due(renewal_age, Instant::now(), &busy);
         while let Some(queue) = due.first().map(|lease| lease.task_id.queue().clone()) {
             let leases = due.extract_if(.., |lease| *lease.task_id.queue() == queue).collect();
             busy.insert(queue.clone());
@@ -131,6 +132,7 @@ async fn watch_cancellations(worker: &WorkerState, store: &dyn Store) {
                 wait = CANCELLATION_WAIT;
                 leases.cancel_requested(cancellations.tasks);
                 if cancellations.incomplete {
+                    // Any running task may have a request, and the reply to its renewal says so.
                     leases.renew_at_once(|_| true);
                 }
             }

@@ -90,7 +90,9 @@ async fn send(
     sent: &[Sent],
     outage: &mut Outage,
 ) -> Result<()> {
-    let call = || leases.unless_superseded(reports, |report| &report.lease, false, |current| store.report(current));
+    let not_stored = false;
+    let call =
+        || leases.unless_superseded(reports, |report| &report.lease, not_stored, |current| store.report(current));
     let answers = outage.until_answered(call).await?;
     for (sent, is_stored) in sent.iter().zip(answers) {
         sent.answer(if is_stored { SendResult::Stored } else { SendResult::Lost });

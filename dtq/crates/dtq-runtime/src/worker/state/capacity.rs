@@ -69,11 +69,13 @@ impl Capacity {
         Self { size: self.size.min(functions.available_permits()), functions: Some(functions), ..self.clone() }
     }
 
-    /// Returns the sizes of claims while the queues are long: from a quarter to half of the slots. Several such claims are
-    /// pending at once, so that tasks run during each round trip. Smaller ones would cost the store more for each task.
+    /// Returns the sizes of claims while the queues are long: from a quarter to half of the slots, and at most
+    /// [`BATCH`]. Several such claims are pending at once, so that tasks run during each round trip. Smaller ones would
+    /// cost the store more for each task.
     pub(crate) fn overlapping_claims(&self) -> RangeInclusive<usize> {
         const MIN_SIZE: usize = 8;
-        // Pending claims must leave slots for the subscribers, so they overlap only if there are many.
+        // Pending claims must leave slots for the subscribers, so a second claim starts only if it can reserve a whole
+        // batch.
         let min = if self.is_shared { BATCH } else { (self.size / 4).clamp(MIN_SIZE, BATCH) };
         min..=BATCH.min(2 * min)
     }

@@ -87,7 +87,8 @@ pub(crate) enum Admission {
 }
 
 impl Isolation {
-    /// Admits a reclaimed task. `was_expected`: its claim has a guard, so no reclaimed task has started meanwhile.
+    /// Admits a reclaimed task. `was_expected` is true if its claim has a guard, so no reclaimed task has started
+    /// meanwhile.
     pub(crate) fn admit(&self, delivery: &Delivery, was_expected: bool) -> Admission {
         let share = Guards {
             claims: 0,

@@ -135,8 +135,8 @@ impl OwnedLeases {
         self.urgent.notified().await;
     }
 
-    /// Returns the leases that were not renewed for `age`, or must be renewed at once, except in some queues. The caller
-    /// renews them now.
+    /// Returns the leases that were not renewed for `age`, or must be renewed at once, outside of the queues in
+    /// `except`. The caller renews them now.
     pub(crate) fn take_due(&self, age: Duration, now: Instant, except: &HashSet<QueueName>) -> Vec<Lease> {
         let mut state = lock(&self.state);
         let mut due = Vec::new();

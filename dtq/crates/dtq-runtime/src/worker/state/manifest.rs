@@ -59,7 +59,7 @@ impl Manifest {
         }
     }
 
-    /// Withdraws the manifest, unless a registered worker has it. The caller has left the registry.
+    /// Withdraws the manifest, unless another live worker has it. This worker must already be deregistered.
     ///
     /// If a worker with this manifest starts meanwhile, its next claim finds out that it must declare its limits again.
     pub(crate) async fn withdraw_if_last(&self, store: &dyn Store) -> Result<()> {
@@ -84,7 +84,8 @@ pub(crate) struct Part {
     is_empty: bool,
     /// True if the queue has delivered tasks since the last declaration.
     is_in_use: AtomicBool,
-    /// From the reply to the first declaration. It orders this worker's declarations among those of other workers.
+    /// The time that the store gave this part's first declaration. Later ones repeat it, so that the store can tell
+    /// which of two workers is the newer one.
     stamp: OnceLock<Timestamp>,
     is_declared: AtomicBool,
     /// The schedules whose rejection was logged.
@@ -121,7 +122,7 @@ impl Part {
         self.is_in_use.store(true, Ordering::Relaxed);
     }
 
-    /// Returns false for an empty part whose queue is idle, because a worker may serve thousands of those.
+    /// Returns true if the part has content, or its queue is in use. A worker may serve thousands of idle queues.
     pub(crate) fn is_worth_declaring(&self) -> bool {
         !self.is_empty || self.is_in_use.load(Ordering::Relaxed)
     }
@@ -130,7 +131,8 @@ impl Part {
         self.is_declared.store(false, Ordering::Release);
     }
 
-    /// Returns the value of [`Claim::manifest`](dtq_core::store::Claim::manifest).
+    /// Returns the manifest's hash if this part has limits. A claim sends it as
+    /// [`Claim::manifest`](dtq_core::store::Claim::manifest), so that the store can check that it still has them.
     pub(crate) fn hash_if_limited(&self) -> Option<String> {
         if self.has_limits { Some(self.hash.clone()) } else { None }
     }
@@ -156,9 +158,9 @@ impl Part {
     /// then releases them, so that their next claim applies the limits.
     pub(crate) async fn release_unlimited(&self, store: &dyn Store, claimed: &mut ClaimReply) -> Result<()> {
         let ManifestPart::Queue(queue) = &self.content else { return Ok(()) };
-        let is_limited = |delivery: &mut Delivery| queue.limits.iter().any(|(name, _)| *name == delivery.task);
+        let is_stray = |delivery: &mut Delivery| queue.limits.iter().any(|(name, _)| *name == delivery.task);
         let release = |delivery| Settlement { delivery, transition: Transition::Release };
-        let released: Vec<_> = claimed.deliveries.extract_if(.., is_limited).map(release).collect();
+        let released: Vec<_> = claimed.deliveries.extract_if(.., is_stray).map(release).collect();
         if !released.is_empty() {
             self.declare(store).await?;
             store.settle(released).await?;
@@ -211,7 +213,8 @@ fn limits_of(def: &TaskDef) -> DeclaredLimits {
         rate: def.group_rate.map(with_burst),
         _non_exhaustive: NonExhaustive,
     };
-    // Workers limit the batches themselves. The store only keeps them from claiming more than the next batch in advance.
+    // Workers limit the running batches themselves (`attempt/batch_permits.rs`). The store limits the claimed tasks to
+    // those batches and one more, which is being collected.
     let in_batches = def.batch.and_then(|batch| Some(batch.concurrency?.saturating_add(1).saturating_mul(batch.size)));
     DeclaredLimits {
         concurrency: def.concurrency.or(in_batches),

@@ -145,8 +145,8 @@ impl WorkerState {
         }
     }
 
-    /// Returns the outage state of one loop. `what` names its store call in log lines.
-    pub(crate) fn outage(&self, what: &'static str) -> Outage {
-        Outage::new(what, &self.shared_outage)
+    /// Returns the outage state of one loop. `operation` names its store call in log lines.
+    pub(crate) fn outage(&self, operation: &'static str) -> Outage {
+        Outage::new(operation, &self.shared_outage)
     }
 }

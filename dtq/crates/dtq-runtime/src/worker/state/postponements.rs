@@ -1,4 +1,5 @@
-//! Tasks whose arguments this worker cannot decode or decrypt. Another worker may be able to, so they are offered again later.
+//! Tasks whose arguments this worker cannot decode or decrypt. Another worker may be able to, so they are *offered*
+//! again: they become ready after a delay, without using an attempt.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -14,7 +15,11 @@ use super::unknown_tasks::CHECKS_PER_TIMEOUT;
 use crate::secret::MISSING_KEY_DELAY;
 use crate::task::outcome::AttemptOutcome;
 
-/// An undecodable task is offered again after a tenth of the time that it has waited, but not sooner than this.
+/// An undecodable task is offered again after the time that it has waited so far, divided by this.
+const DELAY_DIVISOR: u32 = 10;
+/// The offers of all workers together use at most one in this many starts of a rate limit.
+const STARTS_PER_OFFER: usize = 2;
+/// The shortest time between two offers of an undecodable task.
 const MIN_DELAY: Duration = Duration::from_secs(1);
 /// The longest time between two offers of an undecodable task, unless it has a rate limit.
 pub const MAX_UNDECODABLE_DELAY: Duration = Duration::from_secs(300);
@@ -39,6 +44,7 @@ impl WorkerState {
                 match Box::pin(self.next_offer(delivery, failure.kind)).await {
                     Ok(Some(delay)) => AttemptOutcome::Retry { after: Some(delay), failure },
                     Ok(None) => AttemptOutcome::Failed(failure),
+                    // `attempt/policy.rs` then uses a default delay.
                     Err(_) => AttemptOutcome::Retry { after: None, failure },
                 }
             }
@@ -53,19 +59,21 @@ impl WorkerState {
         if kind == ErrorKind::Undecodable {
             let waited =
                 time_waited(&task.attempts, task.requeued.as_ref().map(|requeue| requeue.at), delivery.claimed_at);
-            // The task may have spent that time in a pause or an outage, so other workers first get their chance.
+            // The task may have spent that time in a pause or an outage. So this worker also waits for a part of the
+            // timeout after it first failed on this name, in which other workers get their chance.
             let first_seen =
                 *lock(&self.postponements.first_seen).entry(task.task.clone()).or_insert_with(Instant::now);
             let timeout = self.config.unknown_task_timeout;
             if waited >= timeout && first_seen.elapsed() >= timeout / CHECKS_PER_TIMEOUT {
                 return Ok(None);
             }
-            delay = (waited / 10).clamp(MIN_DELAY, MAX_UNDECODABLE_DELAY);
+            delay = (waited / DELAY_DIVISOR).clamp(MIN_DELAY, MAX_UNDECODABLE_DELAY);
         }
         Ok(Some(delay.max(self.delay_for_rates(&task).await?)))
     }
 
-    /// Each offer counts as a start. So the workers space their offers to use at most half of a rate, and other tasks still run.
+    /// Returns the delay that the task's rate limits demand, which has no upper bound. Each offer counts as a start. So
+    /// the workers space their offers to use at most half of a rate, and other tasks still run.
     ///
     /// The store cannot give the start back instead. A function may find that a key is missing after it has called the limited
     /// service, and a start that is returned after the next one has begun would permit two at once.
@@ -76,7 +84,7 @@ impl WorkerState {
         }
         let fleet = self.store().fleet().await?;
         let workers = fleet.workers.iter().filter(|worker| worker.queues.contains(task.id.queue())).count();
-        let starts_per_offer = u32::try_from(2 * workers.max(1)).unwrap_or(u32::MAX);
+        let starts_per_own_offer = u32::try_from(STARTS_PER_OFFER * workers.max(1)).unwrap_or(u32::MAX);
 
         let now = Instant::now();
         let mut offers = lock(&self.postponements.latest_offers);
@@ -85,7 +93,7 @@ impl WorkerState {
         for (lane, rate) in rates {
             let offer = offers.entry(lane).or_insert(now);
             let [starts, seconds, _] = rate.parts();
-            let interval = Duration::from_secs(seconds.into()).saturating_mul(starts_per_offer) / starts;
+            let interval = Duration::from_secs(seconds.into()).saturating_mul(starts_per_own_offer) / starts;
             *offer = offer.checked_add(interval).unwrap_or(*offer);
             delay = delay.max(*offer - now);
         }

@@ -130,8 +130,8 @@ impl UnknownTasks {
         self.unimplemented.iter().any(|other| other == name)
     }
 
-    /// Returns false for a while after the first claim of the name: after a deployment, workers that have the
-    /// function may start later.
+    /// Returns true once `pause` has passed since the first claim of the name. After a deployment, the workers that
+    /// have the function may start later than this one.
     fn may_give_up(&self, name: &str) -> bool {
         self.timeout.is_zero() || lock(&self.names).get(name).is_some_and(|seen| seen.first.elapsed() >= self.pause)
     }
@@ -203,7 +203,8 @@ impl<'a> OtherVersions<'a> {
     }
 }
 
-/// Returns the aliases that a worker has declared for a name. Only if none has run yet does it search the queue for them.
+/// Returns the aliases that a worker has declared for a name. Without a stored definition, it takes them from the
+/// name's ready tasks.
 async fn aliases_of_name(client: &Client, queue: &QueueName, name: &str) -> Result<Vec<String>> {
     if let Some(stored) = Definition::stored_if_readable(client.store().as_ref(), name).await? {
         return Ok(stored.aliases);

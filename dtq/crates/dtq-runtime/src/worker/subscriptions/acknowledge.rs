@@ -1,4 +1,5 @@
-//! Settles messages, and keeps copies for delayed retries in this process.
+//! Settles messages. A delayed retry sends a *copy* of the message to its source. Unless the server keeps that copy
+//! until it is due, it waits in this process. A retry is *counted* if it uses an attempt.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -80,8 +81,8 @@ async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>
     let mut may_be_applied = false;
     loop {
         let reply = match sent {
-            Sent::Settlement(disposition) => subscription.inbox.settle(message, disposition).await,
-            Sent::Copy { counted } => subscription.inbox.requeue(message, counted).await.map(|()| AckOutcome::Done),
+            Sent::Settlement(disposition) => subscription.consumer.settle(message, disposition).await,
+            Sent::Copy { counted } => subscription.consumer.requeue(message, counted).await.map(|()| AckOutcome::Done),
         };
         let pause = match reply {
             Ok(reply) => {
@@ -168,7 +169,7 @@ impl Settle for Subscription {
             },
             disposition => disposition,
         };
-        let settling = self.inbox.settle(message, &disposition).await?;
+        let settling = self.consumer.settle(message, &disposition).await?;
         match settling {
             AckOutcome::Done => record_settled(self, message, &disposition),
             AckOutcome::Lost => record_lost(self, message),

@@ -61,7 +61,7 @@ impl Subscription {
             Position::InvalidKey(reason) => Disposition::Dead { kind: ErrorKind::Undecodable, reason: reason.clone() },
         };
 
-        // From here on, the message is expected to disappear from the pending list.
+        // The settlement removes the message from the server's pending list, which a renewal must not report as a loss.
         self.in_progress.end(message.id());
         if !message.is_settled().await {
             acknowledge::settle(self, message.incoming(), disposition).await;
@@ -74,7 +74,7 @@ impl Subscription {
     async fn attempts(
         self: &Arc<Self>,
         message: &mut Message,
-        lease: &CancellationToken,
+        lease_lost: &CancellationToken,
         ticket: Option<&Ticket>,
     ) -> Disposition {
         loop {
@@ -89,7 +89,7 @@ impl Subscription {
             if ticket.is_none() || message.is_settled().await {
                 return disposition;
             }
-            let wait = lease.run_until_cancelled(tokio::time::sleep(delay));
+            let wait = lease_lost.run_until_cancelled(tokio::time::sleep(delay));
             let is_interrupted = self.worker.stopping.run_until_cancelled(wait).await.flatten().is_none();
             if is_interrupted {
                 return disposition;
@@ -100,13 +100,13 @@ impl Subscription {
             if counted {
                 next.deliveries = next.deliveries.saturating_add(1);
             }
-            *message = self.message(next, lease);
+            *message = self.message(next, lease_lost);
         }
     }
 
     /// Returns the message of one attempt. It has its own token, which a timeout cancels.
-    fn message(self: &Arc<Self>, incoming: Incoming, lease: &CancellationToken) -> Message {
-        Message::new(incoming, *self.def(), self.worker.states.clone(), lease.child_token(), Some(self.clone()))
+    fn message(self: &Arc<Self>, incoming: Incoming, lease_lost: &CancellationToken) -> Message {
+        Message::new(incoming, *self.def(), self.worker.states.clone(), lease_lost.child_token(), Some(self.clone()))
     }
 
     async fn attempt(&self, message: &Message, ticket: Option<&Ticket>) -> Disposition {
@@ -140,6 +140,7 @@ impl Subscription {
             id: &message.id().unwrap_or_default(),
             metadata: &Metadata::new(),
         };
+        // A message has no middleware that needs time after the timeout, and no workflow that keeps it running.
         let ended =
             run_handler(&self.worker, identity, token, self.def().timeout, Duration::ZERO, async {}, handler).await;
 

@@ -21,6 +21,7 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, def: &SubscriberDef, r
         // Only a task can be a workflow or have batches.
         AttemptOutcome::Suspend(_) | AttemptOutcome::Batch(_) => snooze(Duration::ZERO),
         AttemptOutcome::Retry { after: Some(delay), .. } => retry_after(delay),
+        // The handler has returned `Outcome::Retry` (`subscriber/returns.rs`), which has no backoff.
         AttemptOutcome::Retry { after: None, failure } if failure.kind == ErrorKind::Retry => Disposition::Retry,
         AttemptOutcome::Retry { after: None, .. } => retry_after(backoff::delay(&def.backoff, attempt, roll)),
     }

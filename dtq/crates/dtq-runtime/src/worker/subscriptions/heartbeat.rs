@@ -37,7 +37,7 @@ pub(crate) fn start(
 }
 
 async fn run(leaving: &CancellationToken, subscription: &Subscription) {
-    let inbox = subscription.inbox.dedicated();
+    let consumer = subscription.consumer.dedicated();
     // A third of `min_idle`, so two renewals may fail before another consumer reclaims a message.
     let pause = subscription.def().min_idle.map_or(MAX_INTERVAL, |idle| (idle / 3).min(MAX_INTERVAL));
     let mut outage = subscription.outage("renew messages");
@@ -45,7 +45,7 @@ async fn run(leaving: &CancellationToken, subscription: &Subscription) {
 
     loop {
         let cleans_up = cleaned_at.is_none_or(|at| at.elapsed() >= CLEANUP_INTERVAL);
-        let pause = match round(subscription, &*inbox, cleans_up).await {
+        let pause = match round(subscription, &*consumer, cleans_up).await {
             Ok(()) => {
                 outage.record_success();
                 if cleans_up {
@@ -60,19 +60,19 @@ async fn run(leaving: &CancellationToken, subscription: &Subscription) {
         }
     }
 
-    // Optional: without it, other workers notice the missing heartbeats.
-    if let Ok(Err(error)) = tokio::time::timeout(LEAVE_TIMEOUT, inbox.deregister()).await {
+    // If this fails, other workers notice the missing heartbeats.
+    if let Ok(Err(error)) = tokio::time::timeout(LEAVE_TIMEOUT, consumer.deregister()).await {
         tracing::debug!(%error, "consumer could not be removed from the server; other workers will clean up");
     }
 }
 
-async fn round(subscription: &Subscription, inbox: &dyn Consumer, cleans_up: bool) -> Result<()> {
+async fn round(subscription: &Subscription, consumer: &dyn Consumer, cleans_up: bool) -> Result<()> {
     let subscriber = subscription.def().name;
-    for id in subscription.in_progress.lost(inbox.renew().await?) {
+    for id in subscription.in_progress.lost(consumer.renew().await?) {
         tracing::warn!(subscriber, id, "lease lost: another consumer reclaimed the message; its handler is cancelled");
     }
     if cleans_up {
-        let cleanup = inbox.clean_up().await?;
+        let cleanup = consumer.clean_up().await?;
         if cleanup != Default::default() {
             let recovered = cleanup.recovered;
             let forgotten = cleanup.removed_consumers;

@@ -83,14 +83,15 @@ impl Subscriptions {
         for (n, registration) in self.subscribers.iter().enumerate() {
             // Subscribers of the same group need different consumer names, so that they do not share pending
             // messages.
-            let inbox = broker.open(&registration.def, &WorkerId::named(format!("{}.{n}", worker.id)));
-            let subscription = Arc::new(Subscription::new(*registration, inbox, worker.clone(), shared_outage.clone()));
+            let consumer = broker.open(&registration.def, &WorkerId::named(format!("{}.{n}", worker.id)));
+            let subscription =
+                Arc::new(Subscription::new(*registration, consumer, worker.clone(), shared_outage.clone()));
             log_start(&subscription, broker.address());
             let reader = Reader::new(subscription.clone(), monitor);
-            let over = subscription.reader_stopped.clone();
+            let reader_stopped = subscription.reader_stopped.clone();
             worker.tracker.spawn(in_process(boxed(async move {
                 supervise("read messages", || reader.run()).await;
-                over.cancel();
+                reader_stopped.cancel();
             })));
             subscriptions.push(subscription);
         }
@@ -121,7 +122,7 @@ pub(crate) struct Running {
 
 impl Running {
     /// Waits until the heartbeat thread has removed all consumers.
-    pub(crate) async fn left(&mut self) {
+    pub(crate) async fn deregistered(&mut self) {
         if let Some(ended) = &mut self.heartbeat_ended {
             // An error also means that the thread has ended.
             let _ = ended.await;

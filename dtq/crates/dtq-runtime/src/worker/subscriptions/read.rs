@@ -66,13 +66,13 @@ impl Reader {
     }
 
     async fn prepare(&self) -> Result<()> {
-        self.observer.observe("read messages", self.subscription.inbox.prepare()).await
+        self.observer.observe("read messages", self.subscription.consumer.prepare()).await
     }
 
     /// Reads messages and starts them. Returns true if any was a suspect.
     async fn read(&self, permits: OwnedSemaphorePermit) -> Result<bool> {
         let block = self.subscription.worker.config.poll.min(MAX_BLOCK);
-        let read = self.subscription.inbox.read(permits.num_permits(), block);
+        let read = self.subscription.consumer.read(permits.num_permits(), block);
         let messages = self.observer.observe_blocking("read messages", block, read).await?;
         Ok(self.subscription.start_isolated(messages, permits).await)
     }

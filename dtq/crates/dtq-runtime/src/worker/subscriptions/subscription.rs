@@ -16,7 +16,7 @@ use crate::worker::state::WorkerState;
 /// A running subscriber.
 pub(super) struct Subscription {
     pub(super) registration: SubscriberRegistration,
-    pub(super) inbox: Arc<dyn Consumer>,
+    pub(super) consumer: Arc<dyn Consumer>,
     pub(super) worker: Arc<WorkerState>,
     shared_outage: Arc<SharedOutage>,
     pub(super) order: Option<OrderKey>,
@@ -37,7 +37,7 @@ impl std::fmt::Debug for Subscription {
 impl Subscription {
     pub(super) fn new(
         registration: SubscriberRegistration,
-        inbox: Arc<dyn Consumer>,
+        consumer: Arc<dyn Consumer>,
         worker: Arc<WorkerState>,
         shared_outage: Arc<SharedOutage>,
     ) -> Self {
@@ -45,7 +45,7 @@ impl Subscription {
         let order = registration.def.ordered_by.and_then(|template| OrderKey::parse(template).ok());
         Self {
             registration,
-            inbox,
+            consumer,
             worker,
             shared_outage,
             order,
@@ -63,16 +63,16 @@ impl Subscription {
         &self.registration.def
     }
 
-    /// Returns the outage state of one loop. `what` names its call in log lines.
-    pub(super) fn outage(&self, what: &'static str) -> Outage {
-        Outage::new(what, &self.shared_outage).of_subscriber(self.def().name)
+    /// Returns the outage state of one loop. `operation` names its call in log lines.
+    pub(super) fn outage(&self, operation: &'static str) -> Outage {
+        Outage::new(operation, &self.shared_outage).of_subscriber(self.def().name)
     }
 
     /// Returns the maximum number of messages that this worker may own for the subscriber.
     pub(super) fn max_messages(&self) -> usize {
         let own = self.def().concurrency.and_then(|messages| usize::try_from(messages).ok());
         let config = &self.worker.config;
-        // Messages that wait for a thread get it before any task does, so only one may wait for each thread.
+        // Each thread gets one running and one waiting message. More would starve the tasks, which queue behind them.
         let for_threads = if self.def().blocking { config.threads.saturating_mul(2) } else { usize::MAX };
         own.unwrap_or(config.concurrency.min(for_threads))
     }

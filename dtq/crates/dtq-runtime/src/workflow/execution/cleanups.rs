@@ -12,7 +12,7 @@ use crate::task::outcome::AttemptOutcome;
 use crate::workflow::commands::{Command, Invocation};
 use crate::workflow::errors::{StepError, Stop};
 use crate::workflow::futures::{Issued, check_cleanup};
-use crate::workflow::journal::{Number, Recorded, Tasks};
+use crate::workflow::journal::{CommandTasks, Number, Recorded};
 use crate::workflow::saga::{Cleanup, Ending};
 use crate::workflow::step::CleanupCalls;
 
@@ -24,7 +24,12 @@ impl Execution {
         }
         while let Some(cleanup) = self.journal.current_cleanup().cloned() {
             match self.start(&cleanup) {
-                Ok(()) => return Ok(Next::Wait(None, format!("the {} {}", cleanup.kind(), cleanup.task))),
+                Ok(()) => {
+                    return Ok(Next::Wait {
+                        until: None,
+                        waits_for: format!("the {} {}", cleanup.kind(), cleanup.task),
+                    });
+                }
                 Err(Stop::Failed(reason)) => self.reject_cleanup(cleanup.declared_by.number, reason),
                 Err(blocked) => return Err(blocked),
             }
@@ -47,7 +52,7 @@ impl Execution {
         self.journal.saga.set_defect(declared_by, reason);
     }
 
-    /// Adds the error that made the workflow end to that of a step, unless it is the same.
+    /// Returns the error of a step, followed by the workflow's own error if the two differ.
     fn with_own_error(&self, of_step: &StepError, ending: &Ending) -> String {
         let own = match ending {
             Ending::Aborted(reason) => Some(reason),
@@ -63,10 +68,11 @@ impl Execution {
         }
     }
 
-    /// Records the step of a cleanup, and prepares its tasks, as far as that has not happened yet.
+    /// Records the step of a cleanup and prepares its tasks. Skips whatever an earlier call or attempt has done.
     fn start(&mut self, cleanup: &Cleanup) -> Result<(), Stop> {
         let number = cleanup.run.as_ref().map_or(self.journal.next_number, |run| run.step.number);
-        if self.journal.tasks.get(&number).is_some_and(Tasks::are_enqueued) || self.pending.contains_key(&number) {
+        if self.journal.tasks.get(&number).is_some_and(CommandTasks::are_enqueued) || self.pending.contains_key(&number)
+        {
             return Ok(());
         }
 

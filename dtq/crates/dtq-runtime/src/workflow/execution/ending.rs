@@ -35,8 +35,8 @@ impl Execution {
         self.journal.saga.ending = Some(ending);
     }
 
-    /// Fails the workflow because of an invalid call. The new activations are kept only if they declare a cleanup, which then runs.
-    /// An invalid cleanup fails alone.
+    /// Fails the workflow because of an invalid call. The new activations are kept only if they declare a cleanup,
+    /// which then runs. If the invalid call is itself a cleanup, only that cleanup fails.
     pub(in crate::workflow) fn abort(&mut self, reason: String) -> Result<(), Stop> {
         if self.starts_only_cleanup()
             && let Some(cleanup) = self.journal.current_cleanup()
@@ -79,7 +79,7 @@ impl Execution {
                     .to_owned(),
             ));
         }
-        Ok(Next::Wait(self.mailbox.first_timer(&self.journal), self.waits_for()))
+        Ok(Next::Wait { until: self.mailbox.first_timer(&self.journal), waits_for: self.waits_for() })
     }
 
     /// Returns the ending to record, or `None` if the workflow only waits or can end at once.
@@ -88,13 +88,13 @@ impl Execution {
     /// steps, because its parent compensates as soon as it has ended. A round waits for its pivots, because a late
     /// success would count for the next round.
     fn ending_for(&self, next: &Next) -> Result<Option<Ending>, Stop> {
-        if matches!(next, Next::Wait(..)) || !self.journal.needs_ending() {
+        if matches!(next, Next::Wait { .. }) || !self.journal.needs_ending() {
             return Ok(None);
         }
         let has_final_step = self.journal.saga.cleanups.values().any(Cleanup::is_final);
         let json = |bytes: &Bytes| codec::decode(bytes).map_err(Stop::Failed);
         Ok(match next {
-            Next::Wait(..) => None,
+            Next::Wait { .. } => None,
             Next::End(AttemptOutcome::Succeeded(_)) if !has_final_step => None,
             Next::Continue(_) if !has_final_step && self.journal.running_pivots().is_empty() => None,
             Next::End(AttemptOutcome::Succeeded(result)) => {
@@ -108,7 +108,7 @@ impl Execution {
         })
     }
 
-    /// Returns `None` if all steps have ended.
+    /// Returns a wait for the unfinished steps, or `None` if all have ended.
     pub(super) fn wait_for_running_steps(&self) -> Option<Next> {
         if self.journal.running_steps().is_empty() {
             return None;
@@ -120,7 +120,7 @@ impl Execution {
         } else {
             "its cancelled steps to end".to_owned()
         };
-        Some(Next::Wait(None, waits_for))
+        Some(Next::Wait { until: None, waits_for })
     }
 
     /// Names the first of the awaited steps and signals.

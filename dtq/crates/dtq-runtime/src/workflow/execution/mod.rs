@@ -37,13 +37,16 @@ use crate::task::outcome::AttemptOutcome;
 const MAX_ACTIVATIONS: usize = 50_000;
 /// The maximum number of commands in an activation, which is written in one transition.
 const MAX_COMMANDS: usize = 10_000;
-/// The length of a history up to which a test or a command verifies every replay that has branches.
+/// The length of a history up to which a test or the CLI verifies every replay that has branches.
 const MAX_CHECKED_ACTIVATIONS: usize = 128;
 
 /// What the workflow does after its new activations.
 pub(super) enum Next {
-    /// It waits for the first timer, and for the steps and signals that the text names.
-    Wait(Option<Timestamp>, String),
+    /// It is suspended until a message arrives, or at most `until` its first timer. `waits_for` is shown to operators.
+    Wait {
+        until: Option<Timestamp>,
+        waits_for: String,
+    },
     End(AttemptOutcome),
     /// It continues as new with these arguments.
     Continue(Bytes),
@@ -80,7 +83,7 @@ pub(super) struct Execution {
 
     /// The store's numbers of the steps that this execution has cancelled.
     cancelled: BTreeSet<Number>,
-    /// By the number of the command that has declared them.
+    /// The calls of each cleanup, by the number of the command that has declared it.
     cleanup_calls: BTreeMap<Number, CleanupCalls>,
 }
 
@@ -125,8 +128,8 @@ impl Execution {
         self.function.returned.as_ref().is_some_and(|outcome| !matches!(outcome, AttemptOutcome::Succeeded(_)))
     }
 
-    /// Returns true if nothing may be written before the function is [verified](Self::verify). `is_check`: see
-    /// [`Host::Check`](super::runtime::Host::Check).
+    /// Returns true if nothing may be written before the function is [verified](Self::verify). `is_check` is true for
+    /// the stricter [`Host::Check`](super::runtime::Host::Check).
     pub(super) fn needs_verification(&mut self, is_check: bool) -> bool {
         if self.function.flow.shared().trace.take_inexact() {
             return true;

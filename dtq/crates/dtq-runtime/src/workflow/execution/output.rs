@@ -8,9 +8,9 @@ use dtq_core::types::{NewTask, Status, StepKind, Timestamp, WorkflowStep};
 
 use super::Execution;
 use crate::workflow::futures::Issued;
-use crate::workflow::journal::{Number, Progress, Tasks};
+use crate::workflow::journal::{CommandTasks, Number, Progress};
 
-/// The size of the arguments that one transition enqueues, in bytes.
+/// A batch of tasks to enqueue ends once their arguments have this many bytes.
 const BATCH_BYTES: usize = 512 << 10;
 
 /// Tasks that the function has called, and that may not all be enqueued.
@@ -55,8 +55,8 @@ impl Execution {
         take(&mut self.function.flow.shared().lines)
     }
 
-    /// Returns the fraction and the message that the function has reported last, unless they were taken before. After an
-    /// interruption, they describe work that never starts.
+    /// Returns the fraction and the message that the function has reported last, unless they were taken before. Returns
+    /// `None` for a cancelled or aborted workflow, whose report would describe work that never starts.
     pub(in crate::workflow) fn take_report(&mut self) -> Option<(f64, String)> {
         let report = self.function.flow.shared().report.take();
         if self.journal.is_interrupted() { None } else { report }
@@ -70,7 +70,7 @@ impl Execution {
             if let Some(tasks) = self.journal.tasks.get(&number)
                 && tasks.is_running()
             {
-                steps.insert(tasks.number);
+                steps.insert(tasks.store_number);
             } else {
                 self.journal.forget_step(number);
             }
@@ -113,7 +113,7 @@ impl Execution {
     /// Forgets the pending tasks that the store has accepted.
     pub(super) fn remove_done(&mut self) {
         self.pending.retain(|number, pending| {
-            let is_done = self.journal.tasks.get(number).is_none_or(Tasks::are_enqueued);
+            let is_done = self.journal.tasks.get(number).is_none_or(CommandTasks::are_enqueued);
             if is_done && !pending.is_step() {
                 self.journal.tasks.remove(number);
             }
@@ -162,7 +162,7 @@ impl Execution {
                     first_after_requeue,
                     declared_at: pending.declared_at,
                     inherits_protection,
-                    ..WorkflowStep::new(workflow.clone(), stored.number)
+                    ..WorkflowStep::new(workflow.clone(), stored.store_number)
                 });
                 bytes += task.payload.len();
                 batch.push(NewTask { step, ..task.clone() });

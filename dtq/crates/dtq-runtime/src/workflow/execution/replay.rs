@@ -23,7 +23,7 @@ const PATCH_REMEDY: &str = "deploy the previous version, or guard the change wit
 #[derive(Default)]
 pub(in crate::workflow) struct Differences {
     /// True if the function did not await the recorded result.
-    pub(in crate::workflow) is_refused: bool,
+    pub(in crate::workflow) has_ignored_result: bool,
     pub(in crate::workflow) missing: Vec<Recorded>,
     pub(in crate::workflow) extra: Vec<Issued>,
     /// The steps that were reproduced with other arguments.
@@ -61,7 +61,7 @@ impl Execution {
             // A function that ignores a patch marker may be the version before the patch. Its extra commands may then be
             // those that the patch has removed.
             let may_extend = is_last && differences.unused_markers.is_empty();
-            let is_reproduced = !differences.is_refused && differences.missing.is_empty();
+            let is_reproduced = !differences.has_ignored_result && differences.missing.is_empty();
             let has_forbidden_commands = !may_extend && !differences.extra.is_empty();
             if !is_reproduced || has_forbidden_commands {
                 return Err(Stop::Blocked(self.describe(&activation, &differences)));
@@ -107,7 +107,7 @@ impl Execution {
             // The workflow is already ending, perhaps because of this very call.
             OfferOutcome::InvalidCall(_) if is_last && self.journal.saga.ending.is_some() => {}
             OfferOutcome::InvalidCall(reason) => return Err(Stop::Blocked(reason)),
-            OfferOutcome::Ignored => return Ok(Differences { is_refused: true, ..Differences::default() }),
+            OfferOutcome::Ignored => return Ok(Differences { has_ignored_result: true, ..Differences::default() }),
             OfferOutcome::Unreadable(error) => return Err(self.unreadable(activation.received, &error)),
         }
         let issued = self.function.flow.shared().take_issued();

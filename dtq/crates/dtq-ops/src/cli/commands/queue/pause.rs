@@ -47,16 +47,24 @@ impl Pause {
 
     async fn on_queue(&self, session: &mut Session, name: &QueueName, action: PauseAction) -> CliResult {
         let queue = session.client_with_actor().queue(name);
-        let paused = action == PauseAction::Pause;
-        let changed = if paused { queue.pause(&*self.reason).await? } else { queue.resume(&*self.reason).await? };
+        let changed = match action {
+            PauseAction::Pause => queue.pause(&*self.reason).await?,
+            PauseAction::Resume => queue.resume(&*self.reason).await?,
+        };
         if self.json {
-            session.out.json(&PauseOutcomeView { queue: name.clone(), paused, changed })?;
+            session.out.json(&PauseOutcomeView {
+                queue: name.clone(),
+                paused: action == PauseAction::Pause,
+                changed,
+            })?;
         } else {
             session.out.line(&format!("{name}: {}", outcome(action, changed)))?;
         }
 
-        if !paused && let Some(groups) = super::paused_groups(session, name, &queue.limits().await?) {
-            note(&format!("{name}: this ends the wait of groups after a 429 response, but not their pause: {groups}"));
+        if action == PauseAction::Resume
+            && let Some(groups) = super::paused_groups(session, name, &queue.limits().await?)
+        {
+            note(&format!("{name}: this ends the cooldowns of groups, but not their pause: {groups}"));
         }
         Ok(())
     }
@@ -64,19 +72,27 @@ impl Pause {
     async fn on_group(&self, session: &mut Session, name: &QueueName, group: &str, action: PauseAction) -> CliResult {
         let queue = session.client_with_actor().queue(name);
         let handle = queue.group(group);
-        let paused = action == PauseAction::Pause;
-        let changed = if paused { handle.pause(&*self.reason).await? } else { handle.resume(&*self.reason).await? };
+        let changed = match action {
+            PauseAction::Pause => handle.pause(&*self.reason).await?,
+            PauseAction::Resume => handle.resume(&*self.reason).await?,
+        };
         let limits = queue.limits().await?;
         let queued = queued_in(&limits, group);
         if self.json {
-            let view = GroupPauseOutcomeView { queue: name.clone(), group: group.to_owned(), paused, changed, queued };
+            let view = GroupPauseOutcomeView {
+                queue: name.clone(),
+                group: group.to_owned(),
+                paused: action == PauseAction::Pause,
+                changed,
+                queued,
+            };
             session.out.json(&view)?;
         } else {
             let tasks = queued.map(|queued| format!(" ({})", count(queued, "queued task"))).unwrap_or_default();
             session.out.line(&format!("{name}, group {group:?}{tasks}: {}", outcome(action, changed)))?;
         }
 
-        if paused {
+        if action == PauseAction::Pause {
             warn_about_group(name, group, queued);
         } else if limits.paused.is_some() {
             note(&format!("the whole queue is still paused; run `{} queue resume {name}`", session.program));

@@ -50,17 +50,19 @@ impl Selection {
 
     /// Pauses or resumes the schedules.
     pub(super) async fn set_paused(&self, session: &mut Session, action: PauseAction) -> CliResult {
-        let pause = action == PauseAction::Pause;
         for id in &self.ids {
             let schedules = self.schedules(session);
-            let result = if pause { schedules.pause(id).await } else { schedules.resume(id).await };
+            let (result, outcome) = match action {
+                PauseAction::Pause => (schedules.pause(id).await, "paused"),
+                PauseAction::Resume => (schedules.resume(id).await, "resumed"),
+            };
             if let Err(error) = result {
                 return Err(to_cli_error(session, error).await);
             }
             if self.json {
                 print_json(session, id).await?;
             } else {
-                session.out.line(&format!("{id}: {}", if pause { "paused" } else { "resumed" }))?;
+                session.out.line(&format!("{id}: {outcome}"))?;
             }
         }
         Ok(())

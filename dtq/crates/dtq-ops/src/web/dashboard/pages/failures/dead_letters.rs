@@ -41,6 +41,8 @@ struct SameError<'a> {
     last_hour: u64,
     /// The number of older dead letters in the queue that were not read.
     unread: u64,
+    /// True if some of those may be from the last hour.
+    may_have_more_recent: bool,
 }
 
 pub(super) async fn section(visit: &Visit) -> Result<Markup, HttpError> {
@@ -91,6 +93,8 @@ async fn errors_of<'a>(visit: &Visit, queue: &'a QueueState, most: usize) -> Res
     // The buttons act on the dead letters until the time of the page.
     letters.retain(|letter| letter.finished_at <= Some(visit.now()));
     let unread = if is_all { 0 } else { queue.stats.dead_letters.saturating_sub(letters.len() as u64) };
+    let oldest_read = letters.last().and_then(|letter| letter.finished_at);
+    let may_have_more_recent = unread > 0 && oldest_read.is_none_or(|at| visit.now().since(at) <= HOUR);
     let mut errors = BTreeMap::new();
     for letter in values::summaries(letters, visit.access.role()) {
         let (Some(at), Some(failure)) = (letter.finished_at, &letter.last_failure) else { continue };
@@ -105,6 +109,7 @@ async fn errors_of<'a>(visit: &Visit, queue: &'a QueueState, most: usize) -> Res
             times: Vec::new(),
             last_hour: 0,
             unread,
+            may_have_more_recent,
         });
         error.times.push(at);
         if visit.now().since(at) <= HOUR {
@@ -132,7 +137,7 @@ fn head(visit: &Visit, errors: &[SameError<'_>], total: u64) -> Markup {
 
     let alike = errors.iter().filter(|error| error.pattern == first.pattern && error.queue.name == first.queue.name);
     let share = percent(alike.map(|error| error.last_hour).sum(), recent);
-    let at_least = if errors.iter().any(SameError::may_have_more_recent) { "At least " } else { "" };
+    let at_least = if errors.iter().any(|error| error.may_have_more_recent) { "At least " } else { "" };
     let headline = format!("{at_least}{} in the last hour.", count(recent, "dead letter"));
     let detail = format!("{share}% are in {} and have the same error.", first.queue.name);
     sentence(Severity::Bad, &headline, &detail, html! {})
@@ -156,10 +161,6 @@ fn table(visit: &Visit, span: SeriesSpan, errors: &[SameError<'_>]) -> Markup {
 }
 
 impl SameError<'_> {
-    fn may_have_more_recent(&self) -> bool {
-        self.unread > 0 && self.last_hour == self.times.len() as u64
-    }
-
     fn row(&self, visit: &Visit, chart: Markup) -> Markup {
         let at_least = |letters, has_more| format!("{}{}", number(letters), if has_more { "+" } else { "" });
         let link = task_link(&self.latest.id);
@@ -167,7 +168,7 @@ impl SameError<'_> {
         let first_at = if self.unread == 0 { self.times.last().copied() } else { None };
         let cells = html! {
             (Cell::text(&letters).on_phones(""))
-            (Cell::text(at_least(self.last_hour, self.may_have_more_recent())))
+            (Cell::text(at_least(self.last_hour, self.may_have_more_recent)))
             (Cell::time(first_at, visit.now()))
             (Cell::time(self.latest.finished_at, visit.now()))
             td.n.key colspan="2" { (self.form(visit, &letters)) }
