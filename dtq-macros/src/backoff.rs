@@ -36,12 +36,12 @@ pub(crate) fn backoff(
         ("exponential", arguments) => {
             let Fields { first: base, factor, cap, jitter } =
                 fields(arguments.unwrap_or_default(), EXPONENTIAL, default_cap, private, errors)?;
-            quote!(Exponential { base: #base, factor: #factor, cap: #cap, jitter: #jitter })
+            quote!(exponential(#base, #factor, #cap, #jitter))
         }
         ("linear", arguments) => {
             let Fields { first: step, cap, .. } =
                 fields(arguments.unwrap_or_default(), LINEAR, default_cap, private, errors)?;
-            quote!(Linear { step: #step, cap: #cap })
+            quote!(linear(#step, #cap))
         }
         ("fixed", Some(delay)) if !delay.is_empty() => {
             let Ok(delay) = syn::parse2(delay) else {

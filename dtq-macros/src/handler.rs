@@ -68,7 +68,7 @@ impl Handler<'_> {
         let workflow = params::is_workflow(self.params);
         // The location of this call is that of the implementation in messages.
         let implemented = function::respan_as_user_code(quote!(.implemented(#blocking, #workflow)), sig.ident.span());
-        Some(quote!(const DEFINITION: #private::TaskDef = #def #implemented;))
+        Some(quote!(const DEFINITION: #private::TaskDef = #private::Declared(#def) #implemented;))
     }
 
     /// Generates `handler`, which runs one task, and for a batch function also `batch`, which `handler` then calls.

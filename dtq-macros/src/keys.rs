@@ -144,7 +144,7 @@ impl Keys<'_> {
             &wait,
             "a `max_wait` that is at least the `wait`",
         );
-        Some(quote!(Debounce { wait: #wait, max_wait: #max_wait }))
+        Some(quote!(debounce_at_most(#wait, #max_wait)))
     }
 
     fn duration(&self, field: &Entry, min: u64, errors: &mut Errors) -> Option<TokenStream> {

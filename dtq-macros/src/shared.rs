@@ -49,7 +49,7 @@ pub(crate) fn policy(args: TokenStream) -> TokenStream {
             name => errors.at(&entry.key, format!("a policy cannot have `{name}`: move this option to each task")),
         }
     }
-    constant(errors, &quote!(#private::TaskDef::new("")), &statements, &quote!(#private::TaskPolicy(def)))
+    constant(errors, &quote!(#private::TaskDef::new("")), &statements, &quote!(#private::task_policy(def)))
 }
 
 pub(crate) fn queue(args: TokenStream) -> TokenStream {
@@ -65,7 +65,7 @@ pub(crate) fn queue(args: TokenStream) -> TokenStream {
     let name = name.unwrap_or(quote!(""));
     let statements = limits.iter().filter_map(|entry| options::assign(entry, &private, &mut errors)).collect();
     conflicts::check_limits(&limits, &mut errors);
-    let queue = constant(errors, &quote!(#private::QueueDef::new(#name)), &statements, &quote!(def));
+    let queue = constant(errors, &quote!(#private::queue_def(#name)), &statements, &quote!(def));
     // Workers must find the limits even if only calls name the queue.
     quote!({
         const __DTQ_QUEUE: #private::QueueDef = #queue;
@@ -99,7 +99,7 @@ pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) 
     let name = entry.name();
     // The arms that do not return give the value of a field of `def.policy`, which is stored with each task.
     let stored = match &*name {
-        "policy" => return Some(quote!(#private::TaskPolicy::apply(#given, &mut def);)),
+        "policy" => return Some(quote!(#private::apply_policy(#given, &mut def);)),
         "queue" => {
             if let Expr::Field(ExprField { member: Member::Named(field), .. }) = values::peel(given)
                 && field == "name"
@@ -114,7 +114,7 @@ pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) 
         "backoff" => return Some(set(&entry.key, &backoff(given, TASK_CAP, private, errors)?)),
         "max_attempts" => {
             let attempts = options::value(&name, given, private, errors)?;
-            quote!(#private::Policy::attempt_limit(#attempts))
+            quote!(#private::attempt_limit(#attempts))
         }
         "max_crashes" => options::value(&name, given, private, errors)?,
         "dead_letter" => values::boolean(given, errors)?,

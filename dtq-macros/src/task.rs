@@ -409,7 +409,7 @@ impl Task {
         quote! {
             #[doc = #docs]
             #vis fn by_arguments(#(#names: #types),*) -> #private::KeyLookup<Self> {
-                #private::KeyLookup::of_call(&Self { #(#names),* })
+                #private::lookup_of_call(&Self { #(#names),* })
             }
         }
     }
@@ -445,8 +445,11 @@ impl Task {
         let aliases = self.arguments().flat_map(|argument| &argument.aliases);
         let secrets = self.arguments().filter(|argument| types::mentions(&argument.ty, "Secret"));
         let secrets: Vec<_> = secrets.map(Argument::names).collect();
-        let secrets =
-            if secrets.is_empty() { TokenStream::new() } else { quote!(def.secret_arguments = &[#(#secrets),*];) };
+        let secrets = if secrets.is_empty() {
+            TokenStream::new()
+        } else {
+            quote!(#private::secret_arguments(&mut def, &[#(#secrets),*]);)
+        };
         let types = self.arguments().map(|argument| {
             let names = argument.names();
             let written = types::plain(&argument.ty);
@@ -457,7 +460,7 @@ impl Task {
         let blocking = sig.asyncness.is_none();
         let kind = match self.function.body {
             Some(_) => quote!(def.blocking = #blocking;),
-            None => quote!(def.is_declaration = true;),
+            None => quote!(#private::mark_declaration(&mut def);),
         };
         let workflow =
             if params::is_workflow(&self.params) { quote!(def.workflow = true;) } else { TokenStream::new() };
@@ -469,7 +472,7 @@ impl Task {
             #def
             def.arguments = &[#(#names),*];
             def.argument_aliases = &[#(#aliases),*];
-            def.argument_types = &[#(#types),*];
+            #private::argument_types(&mut def, &[#(#types),*]);
             #secrets
             #stored_types
             #kind
@@ -491,7 +494,7 @@ impl Task {
         let output = function::item_of_output(&sig, quote!(#private::TaskReturn), "Output");
         Some(quote! {
             use #private::Opaque as _;
-            def.stored_types = &[#(<#private::TypeOf<#types>>::STORED,)* <#private::TypeOf<#output>>::STORED];
+            #private::stored_types(&mut def, &[#(<#private::TypeOf<#types>>::STORED,)* <#private::TypeOf<#output>>::STORED]);
         })
     }
 

@@ -24,6 +24,7 @@ pub mod __private {
 
 // The project's own tests use the following hidden items. They are not public API either.
 #[doc(hidden)]
+#[cfg(feature = "simulation")]
 pub mod store {
     pub use dtq_core::internal::ids::worker_id;
     pub use dtq_core::store::*;
@@ -36,6 +37,7 @@ pub mod store {
     pub use dtq_sqlite as sqlite;
 }
 #[doc(hidden)]
+#[cfg(feature = "simulation")]
 pub use dtq_core::internal::clock;
 #[doc(hidden)]
 #[cfg(feature = "simulation")]
@@ -44,6 +46,7 @@ pub use dtq_core::internal::simulation;
 #[cfg(all(feature = "simulation", feature = "cli"))]
 pub use dtq_ops::cli::run_command;
 #[doc(hidden)]
+#[cfg(feature = "simulation")]
 pub use dtq_runtime::registry;
 
 /// Turns a function into a task.

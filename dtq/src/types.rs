@@ -20,18 +20,75 @@
 //! }
 //! ```
 
-#[cfg(feature = "subscribers")]
-pub use dtq_core::types::subscriber;
 pub use dtq_core::types::{
     Actor, Attempt, AuditAction, AuditEntry, Backoff, Delay, Effect, EffectKind, ErrorKind, Failure, FailureHandler,
     Fraction, Idempotency, LogLine, MAX_KEY_LEN, Metadata, NameError, NewTask, OnDeadLetter, ParseTaskIdError, Policy,
     Priority, PriorityError, Progress, QueueName, QueueStats, Record, RequeueInfo, Status, StepKind, TaskId,
-    TaskSummary, Timestamp, Unique, UniqueMode, event, limits, metrics, outbox, schedule, worker,
+    TaskSummary, Timestamp, Unique, UniqueMode,
 };
 
-// Parts of the store contract.
+/// Events: what happened to tasks and workers. The store writes an event in the same transition as the change. See
+/// [`Client::events`].
+///
+/// [`Client::events`]: crate::Client::events
+pub mod event {
+    pub use dtq_core::types::{Event, EventCursor, EventKind, EventPage};
+}
+
+/// The limits of queues and tasks, and whether a queue is paused. See [`Queue::limits`] and
+/// [`Queue::set_limits`].
+///
+/// [`Queue::limits`]: crate::Queue::limits
+/// [`Queue::set_limits`]: crate::Queue::set_limits
+pub mod limits {
+    pub use dtq_core::types::{
+        DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, PauseInfo, PausedGroup,
+        QueueLimits, QueuedGroup, Rate, TaskLimit,
+    };
+}
+
+/// The time series of a queue: attempts, their durations, and the size of the queue. See
+/// [`Queue::series`].
+///
+/// [`Queue::series`]: crate::Queue::series
+pub mod metrics {
+    pub use dtq_core::types::{AttemptCounts, Histogram, QueueSample, SeriesPoint, SeriesSpan};
+}
+
+/// What the relays of [outboxes] report, and the errors of the application's database.
+///
+/// [outboxes]: crate::outbox
+pub mod outbox {
+    pub use dtq_core::types::{Backlog, DatabaseError, DatabaseProblem, RelayInfo};
+}
+
+/// Schedules: recurring tasks. See [`Client::schedules`].
+///
+/// [`Client::schedules`]: crate::Client::schedules
+pub mod schedule {
+    pub use dtq_core::types::{
+        MissedRunPolicy, OverlapPolicy, Schedule, ScheduleId, ScheduleOrigin, ScheduleSpec, Timing,
+    };
+}
+
+/// The options of subscribers. `#[dtq::subscriber]` sets them at compile time. For a name that is known only at run
+/// time, use `String::leak`.
+#[cfg(feature = "subscribers")]
+pub mod subscriber {
+    pub use dtq_core::types::{DelayedRetry, StartPosition, SubscriberDef, SubscriptionForm};
+}
+
+/// What workers report about themselves. See [`Client::workers`].
+///
+/// [`Client::workers`]: crate::Client::workers
+pub mod worker {
+    pub use dtq_core::types::{ProgramVersion, RunningTask, WorkerId, WorkerInfo};
+}
+
+// Parts of the store contract, for the project's own tests.
 #[doc(hidden)]
+#[cfg(feature = "simulation")]
 pub use dtq_core::types::{CallOrigin, CallStamp, Delivery, Lease, RowPosition, WorkflowStep};
 #[doc(hidden)]
-#[cfg(feature = "subscribers")]
+#[cfg(all(feature = "simulation", feature = "subscribers"))]
 pub use dtq_core::types::{Incoming, header};

@@ -6,13 +6,16 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use dtq::clock::{Clock, ManualClock};
-use dtq::store::{Claim, Heartbeat, Measurement, Member, Settlement, Transition, sampling};
 use dtq::types::limits::LimitChanges;
 use dtq::types::metrics::AttemptCounts;
 use dtq::types::worker::{WorkerId, WorkerInfo};
-use dtq::types::{Delivery, ErrorKind, Failure};
 use dtq::{Client, SqliteOptions, Synchronous};
+use dtq_core::internal::clock::{Clock, ManualClock};
+use dtq_core::store::{Claim, Heartbeat, Measurement, Member, Settlement, Transition, sampling};
+use dtq_core::types::{Delivery, ErrorKind, Failure};
+use dtq_core::types::{HistogramInternals, WorkerInfoInternals};
+use dtq_runtime::client::ClientInternals;
+use dtq_sqlite::SqliteOptionsInternals;
 
 use crate::shop::{self, BROKEN, CONNECT_TIMEOUT, LOAD, STABLE};
 
@@ -78,7 +81,8 @@ async fn add_load(client: &Client) -> anyhow::Result<()> {
             continue;
         }
         let retried = u64::from(queue == "webhooks" && fastrand::u8(..10) == 0);
-        let mut counts = AttemptCounts { succeeded: tasks as u64, retried, ..AttemptCounts::default() };
+        let mut counts =
+            dtq_core::build!(AttemptCounts { succeeded: tasks as u64, retried, ..AttemptCounts::default() });
         for _ in 0..tasks {
             counts.waits.record(Duration::from_millis(fastrand::u64(..20)));
             counts.durations.record(Duration::from_millis(fastrand::u64(100..1500)));

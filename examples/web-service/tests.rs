@@ -5,6 +5,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Method, Request, StatusCode};
 use dtq::prelude::*;
 use dtq::types::Timestamp;
+use dtq_core::types::TaskIdInternals;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tower::ServiceExt;

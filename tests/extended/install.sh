@@ -25,6 +25,10 @@ from_conda() {
     "$conda" create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "$2"
 }
 
+from_crates_io() {
+    cargo install --quiet --debug --locked --root "$1" "$2"
+}
+
 from_pypi() {
     python3 -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --no-compile --target "$1" \
         --requirement /dev/stdin <<<"$2"
@@ -51,6 +55,7 @@ install valkey-9.1 from_conda valkey-server=9.1
 install postgres-14 from_conda postgresql=14
 install postgres-18 from_conda postgresql=18
 install cargo-deny from_conda cargo-deny=0.19
+install cargo-public-api from_crates_io cargo-public-api@0.52.0
 install mdbook from_conda mdbook=0.5
 install lychee from_conda lychee=0.23
 install actionlint from_conda actionlint=1.7

@@ -5,7 +5,7 @@ cd "$(dirname "$0")/../.."
 source tests/common.sh
 export DTQ_TEST_SIZE=full
 
-PARTS=(lints docs features packaging tools costs full-sizes models fuzz simulator swarm topologies postgres postgres-outbox
+PARTS=(lints docs api features packaging tools costs full-sizes models fuzz simulator swarm topologies postgres postgres-outbox
     postgres-servers pgbouncer servers oldest-rust oldest-dependencies windows)
 # The programs of the basic tier that run on each store.
 BASIC=conformance,runtime,workflows
@@ -35,6 +35,21 @@ docs() {
     # The 404 page has absolute links, which depend on where the book is hosted.
     "$installed/lychee/bin/lychee" --offline --no-progress --include-fragments --exclude-path 404.html target/book
 }
+
+# The format of rustdoc's JSON changes between releases. Update this version together with cargo-public-api in install.sh.
+API_RUST=1.95.0
+
+api() (
+    local json="${CARGO_TARGET_DIR:-target}/doc" listing
+    step "the public API"
+    [[ $(rustc --version) == "rustc $API_RUST "* ]] || export RUSTUP_TOOLCHAIN=$API_RUST
+    RUSTDOC="$PWD/tests/extended/api/rustdoc" RUSTDOCFLAGS="-Z unstable-options --output-format json --document-hidden-items" \
+        cargo doc --locked --quiet --workspace --all-features --lib --example hello --no-deps
+    listing=$(python3 tests/extended/api/listing.py "$installed/cargo-public-api/bin/cargo-public-api" "$json")
+    [ -z "${UPDATE_EXPECT:-}" ] || echo "$listing" >dtq/public-api.txt
+    diff -u dtq/public-api.txt - <<<"$listing" ||
+        fail "the public API has changed. If that is intended, run: UPDATE_EXPECT=1 ./test.sh extended api"
+)
 
 # Each feature is in two sets that have no other feature in common, so code that needs another feature without enabling it
 # fails in one of them. For `subscribers`, the second set is the default features, which `cargo test` builds.

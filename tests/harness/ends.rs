@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dtq::store::{Report, Transition};
-use dtq::types::{Delivery, Fraction, Policy, Status};
+use dtq_core::store::{Report, Transition};
+use dtq_core::types::{Delivery, Fraction, Policy, Status};
 
 use crate::{LEASE, World, claim_request, task};
 
@@ -33,7 +33,7 @@ impl World {
             }
         }
         self.advance(Policy::DEAD_LETTER_RETENTION + Duration::from_secs(3600));
-        self.claim_with(dtq::store::Claim { sweep: true, ..claim_request(1) }).await;
+        self.claim_with(dtq_core::store::Claim { sweep: true, ..claim_request(1) }).await;
     }
 
     async fn end_as(&self, held: &Delivery, status: Status) {

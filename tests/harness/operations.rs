@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{
+use dtq::types::event::{Event, EventCursor, EventKind};
+use dtq::types::worker::WorkerInfo;
+use dtq_core::store::{
     ActionOutcome, ActionRequest, Claim, ClaimReply, EnqueueOutcome, EventQuery, Heartbeat, Member, RenewOutcome,
     Renewal, RequeueFrom, SettleOutcome, Settlement, Target, TaskAction, TaskQuery, Transition,
 };
-use dtq::types::event::{Event, EventCursor, EventKind};
-use dtq::types::worker::WorkerInfo;
-use dtq::types::{
+use dtq_core::types::{
     Actor, Delivery, Lease, NewTask, QueueName, QueueStats, Record, Status, TaskId, TaskSummary, Timestamp,
 };
 

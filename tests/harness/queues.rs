@@ -1,10 +1,10 @@
 //! Helpers for limits, pauses and purges.
 
 use dtq::admin::{BulkReport, Tasks};
-use dtq::store::{Declaration, ManifestPart, QueueManifest};
-use dtq::store::{DeclaredLimits, QueueChange, QueueRequest};
 use dtq::types::limits::{LimitChanges, QueueLimits};
 use dtq::types::{Actor, TaskSummary};
+use dtq_core::store::{Declaration, ManifestPart, QueueManifest};
+use dtq_core::store::{DeclaredLimits, QueueChange, QueueRequest};
 
 use crate::{DEFAULT, World, queue};
 

@@ -1,7 +1,7 @@
 //! Helpers for the store's replies to enqueued tasks.
 
-use dtq::store::{EnqueueOutcome, Refusal};
 use dtq::types::TaskId;
+use dtq_core::store::{EnqueueOutcome, Refusal};
 
 /// Helpers for a reply.
 pub trait Reply {

@@ -1,13 +1,14 @@
 //! Helpers for schedules.
 
-use dtq::store::{Declaration, ManifestPart, QueueManifest};
+use dtq_core::store::{Declaration, ManifestPart, QueueManifest};
+use dtq_core::types::ScheduleSpecInternals;
 use std::time::Duration;
 
-use dtq::store::{
-    DeclareOutcome, DueSchedule, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun,
-};
 use dtq::types::schedule::{Schedule, ScheduleId, ScheduleSpec, Timing};
 use dtq::types::{Actor, NewTask, TaskId, Timestamp};
+use dtq_core::store::{
+    DeclareOutcome, DueSchedule, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun,
+};
 
 use crate::{World, claim_request, queue};
 
@@ -76,7 +77,7 @@ impl World {
 
     /// The schedules of a queue that are due.
     pub async fn due_schedules_of(&self, name: &str) -> Vec<DueSchedule> {
-        let claim = dtq::store::Claim { queue: queue(name), ..claim_request(0) };
+        let claim = dtq_core::store::Claim { queue: queue(name), ..claim_request(0) };
         self.claim_with(claim).await.due_schedules
     }
 

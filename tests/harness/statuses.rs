@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dtq::store::{SignalOutcome, SignalRequest, Suspension, Transition};
-use dtq::types::{Delivery, Status, TaskId};
+use dtq_core::store::{SignalOutcome, SignalRequest, Suspension, Transition};
+use dtq_core::types::{Delivery, Status, TaskId};
 
 use crate::{TaskBuilder, World, task};
 
@@ -45,7 +45,7 @@ impl World {
                 let created = self.enqueued(task.ttl(TTL)).await;
                 self.advance(TTL + Duration::from_secs(1));
                 let queue = created.id.queue().clone();
-                let claimed = self.claim_with(dtq::store::Claim { queue, ..crate::claim_request(1) }).await;
+                let claimed = self.claim_with(dtq_core::store::Claim { queue, ..crate::claim_request(1) }).await;
                 assert!(claimed.deliveries.is_empty(), "a task past its time to live was delivered");
                 created
             }

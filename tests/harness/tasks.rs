@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::Claim;
 use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::types::{
     Delay, ErrorKind, Failure, FailureHandler, Idempotency, NewTask, OnDeadLetter, Policy, Priority, QueueName, TaskId,
     Timestamp, Unique, UniqueMode,
 };
+use dtq_core::store::Claim;
+use dtq_core::types::{PolicyInternals, TaskIdInternals, WorkerInfoInternals};
 
 /// The default queue of checks.
 pub const DEFAULT: &str = QueueName::DEFAULT;

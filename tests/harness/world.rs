@@ -4,12 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dtq::clock::{Clock, ManualClock};
-use dtq::store::Store;
-use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::types::Timestamp;
 use dtq::{Client, ClientLimits};
+use dtq_core::internal::clock::{Clock, ManualClock};
+use dtq_core::store::Store;
+#[cfg(feature = "standard")]
+use dtq_postgres::PostgresOptionsInternals;
+use dtq_redis::{RedisOptions, RedisStore};
+use dtq_runtime::client::ClientInternals;
+use dtq_sqlite::SqliteOptionsInternals;
+use dtq_sqlite::{SqliteOptions, SqliteStore};
 use tempfile::TempDir;
 
 use crate::{DEFAULT, RedisServer, Tables, Topology, temp_dir};
@@ -287,7 +291,7 @@ impl Home {
 fn open_postgres(url: &str, options: dtq::PostgresOptions, clock: &ManualClock) -> Arc<dyn Store> {
     let options = options.connect_timeout(STORE_TIMEOUT).response_timeout(STORE_TIMEOUT);
     let options = options.clock(Clock::Manual(clock.clone()));
-    Arc::new(dtq::store::postgres::PostgresStore::new(url, options).expect("a valid URL"))
+    Arc::new(dtq_postgres::PostgresStore::new(url, options).expect("a valid URL"))
 }
 
 /// Asserts that a SQLite file passes its integrity check.

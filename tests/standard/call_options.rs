@@ -34,7 +34,7 @@ fn cases() -> [(Value, Methods); 5] {
             call.unique("skipped").unique_mode(UniqueMode::Period(HOUR))
         }),
         (json!({"unique": "debounced", "debounce": "1h", "debounce_max_wait": "2h"}), |call| {
-            call.unique("debounced").unique_mode(UniqueMode::Debounce { wait: HOUR, max_wait: 2 * HOUR })
+            call.unique("debounced").unique_mode(UniqueMode::debounce_at_most(HOUR, 2 * HOUR))
         }),
     ]
 }

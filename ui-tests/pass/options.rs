@@ -49,15 +49,15 @@ fn works() {
     assert_eq!(def.policy.retention, Duration::from_secs(2 * 24 * 3600));
     assert_eq!(def.policy.ttl, Some(Duration::from_secs(3600)));
     assert!(!def.policy.dead_letter);
-    let Backoff::Exponential { base, factor, cap, jitter } = def.backoff else { panic!() };
+    let Backoff::Exponential { base, factor, cap, jitter, .. } = def.backoff else { panic!() };
     assert_eq!((base, factor, cap, jitter), (Duration::from_millis(250), 1.5, Duration::from_secs(60), 0.0));
-    let Backoff::Linear { step, cap } = linear::DEF.backoff else { panic!() };
+    let Backoff::Linear { step, cap, .. } = linear::DEF.backoff else { panic!() };
     assert_eq!((step, cap), (Duration::from_secs(10), Duration::from_secs(3600)));
     assert_eq!(linear::DEF.policy.retention, Duration::ZERO);
     assert!(matches!(fixed::DEF.backoff, Backoff::Fixed(delay) if delay == Duration::from_secs(5)));
     let Backoff::Custom(function) = custom::DEF.backoff else { panic!() };
     assert_eq!(function(3), Duration::from_secs(6));
-    let Backoff::Exponential { base, factor, cap, jitter } = defaults::DEF.backoff else { panic!() };
+    let Backoff::Exponential { base, factor, cap, jitter, .. } = defaults::DEF.backoff else { panic!() };
     assert_eq!((base, factor, cap, jitter), (Duration::from_secs(1), 2.0, Duration::from_secs(3600), 0.2));
     let Backoff::Exponential { cap, .. } = long_base::DEF.backoff else { panic!() };
     assert_eq!(cap, Duration::from_secs(7200));

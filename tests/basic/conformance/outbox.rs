@@ -8,7 +8,7 @@ use dtq::store::{
 };
 use dtq::types::limits::LimitChanges;
 use dtq::types::outbox::RelayInfo;
-use dtq::types::{OnDeadLetter, Status, TaskId, UniqueMode};
+use dtq::types::{NewTask, OnDeadLetter, Status, TaskId, UniqueMode};
 use dtq_tests::{DEFAULT, TaskBuilder, World, on_all_stores, queue, task, unknown_id, with};
 use serde_json::value::RawValue;
 
@@ -22,7 +22,7 @@ fn task_row(token: &str, task: TaskBuilder) -> OutboxRow {
 
 /// Returns a row of this age, whose task may live for a day.
 fn aged(token: &str, task: TaskBuilder, age: Duration) -> OutboxRow {
-    let task = with!(task.ttl(DAY).build(), age = age);
+    let task = dtq_core::build!(NewTask { age, ..task.ttl(DAY).build() });
     OutboxRow { token: token.into(), order_key: None, action: RowAction::Enqueue(Box::new(task)) }
 }
 
@@ -95,7 +95,7 @@ async fn a_repeated_row_has_no_effect_after_its_task_and_its_keys_are_gone(w: &W
 }
 
 async fn a_repeated_row_does_not_change_the_owner_of_its_key_again(w: &World) {
-    let debounce = UniqueMode::Debounce { wait: MINUTE, max_wait: DAY };
+    let debounce = UniqueMode::debounce_at_most(MINUTE, DAY);
     for (key, rule) in [("1", UniqueMode::Latest), ("2", debounce)] {
         let row = |n: u32| {
             let task = task("a").payload(format!(r#"{{"n":{n}}}"#)).delay(n * MINUTE).unique_as(key, rule);
@@ -204,7 +204,7 @@ async fn the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue(
 }
 
 async fn an_expired_row_needs_its_unique_key_only_when_it_is_requeued(w: &World) {
-    let debounce = UniqueMode::Debounce { wait: MINUTE, max_wait: MINUTE };
+    let debounce = UniqueMode::debounce_at_most(MINUTE, MINUTE);
     for mode in [UniqueMode::Latest, debounce, UniqueMode::UntilFinished, UniqueMode::Period(2 * MINUTE)] {
         let key = format!("{mode:?}");
         let call = || task("a").group("g").unique_as(&key, mode);

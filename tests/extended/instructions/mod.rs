@@ -10,6 +10,7 @@ use dtq::store::{
 };
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::{CallStamp, Delivery, NewTask, OnDeadLetter};
+use dtq_core::types::NewTaskInternals;
 use dtq_tests::{DEFAULT, RedisServer, ServerConfig, TaskBuilder, claim_request, eventually, failure, queue, task};
 
 const TASKS: usize = 2048;
@@ -55,7 +56,8 @@ impl Workload {
     /// Returns a task with the stamp that a client gives each call that merges.
     fn stamped_task(&self, number: usize) -> NewTask {
         let mut task = (self.new_task)(number).build();
-        task.origin.stamp = task.merge_key().map(|_| CallStamp { sender: 1 << 52, number: number.try_into().unwrap() });
+        task.origin_mut().stamp =
+            task.merge_key().map(|_| CallStamp { sender: 1 << 52, number: number.try_into().unwrap() });
         task
     }
 

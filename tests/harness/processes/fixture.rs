@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dtq::store::EventQuery;
 use dtq::types::event::{EventCursor, EventKind};
 use dtq::types::{NewTask, TaskId};
 use dtq::{Client, Handle};
+use dtq_core::store::EventQuery;
 use tempfile::TempDir;
 
 use crate::{Program, TIMEOUT, World, eventually, task, temp_dir};

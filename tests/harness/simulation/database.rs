@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dtq::clock::Clock;
 use dtq::database::{DatabaseFuture, Transaction};
 use dtq::outbox::{Database, Dialect};
+use dtq_core::internal::clock::Clock;
 use rusqlite::Connection;
 use rusqlite::functions::{Context, FunctionFlags};
 

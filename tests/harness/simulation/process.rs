@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq::simulation::{Fate, Process};
-use dtq::store::Store;
 use dtq::{App, Client, RunningWorker, Worker, WorkerConfig};
+use dtq_core::store::Store;
+use dtq_runtime::client::ClientInternals;
 use tokio::time::Instant;
 
 use crate::World;

@@ -17,6 +17,7 @@ use dtq::types::limits::Rate;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
 use dtq::types::{Backoff, OnDeadLetter, TaskId, UniqueMode};
 use dtq::{App, Task, TaskDef};
+use dtq_runtime::worker::app::AppInternals;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use calls::{Input, Prepared, identify};
@@ -225,7 +226,7 @@ fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32
             TaskOption::Priority(level) => def.priority = level,
             TaskOption::MaxAttempts(attempts) => def.policy.max_attempts = Some(attempts),
             TaskOption::FixedBackoff(delay) => def.backoff = Backoff::Fixed(seconds(delay)),
-            TaskOption::LinearBackoff(step) => def.backoff = Backoff::Linear { step: seconds(step), cap: seconds(600) },
+            TaskOption::LinearBackoff(step) => def.backoff = Backoff::linear(seconds(step), seconds(600)),
             TaskOption::Timeout(timeout) => def.policy.timeout = Some(seconds(timeout) / speed),
             TaskOption::Ttl(ttl) => def.policy.ttl = Some(seconds(ttl)),
             TaskOption::Retention(retention) => def.policy.retention = seconds(retention),

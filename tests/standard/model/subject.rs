@@ -1,5 +1,7 @@
 //! The counterpart of the model: a store.
 
+use dtq_core::types::NewTaskInternals;
+use dtq_runtime::client::ClientInternals;
 use futures_util::TryFutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -272,12 +274,12 @@ impl<'r> Store<'r> {
         let step = |(part, (number, new)): (u32, &(usize, New))| {
             let mut task = self.new_task(*number, new);
             task.policy.timeout = timeout(*number);
-            task.step = Some(WorkflowStep {
+            task.set_step(Some(WorkflowStep {
                 part: (call.steps.len() > 1).then_some(part),
                 previous: call.previous.filter(|_| part == 0).map(|previous| self.ids[previous].clone()),
                 first_after_requeue: call.first_after_requeue,
                 ..WorkflowStep::new(workflow.clone(), call.number)
-            });
+            }));
             task
         };
         let tasks = (0..).zip(&call.steps).map(step).collect();
@@ -336,7 +338,7 @@ impl<'r> Store<'r> {
         outcome.unique = new.unique.map(|operations::UniqueKey { key, mode }| {
             let mode = match mode {
                 KeyMode::Latest => UniqueMode::Latest,
-                KeyMode::Debounce(max_wait) => UniqueMode::Debounce { wait: Duration::ZERO, max_wait: time(max_wait) },
+                KeyMode::Debounce(max_wait) => UniqueMode::debounce_at_most(Duration::ZERO, time(max_wait)),
                 KeyMode::Finished => UniqueMode::UntilFinished,
                 KeyMode::Period(period) => UniqueMode::Period(time(period)),
             };

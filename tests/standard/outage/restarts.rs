@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::{App, Client, NewSchedule, Recurrence, ResultError, Worker};
+use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     Probe, Program, ProgramFixture, RedisServer, TIMEOUT, WorkerFixture, World, eventually, lasting, promptly, task,
 };

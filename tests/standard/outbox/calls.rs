@@ -91,9 +91,8 @@ async fn a_task_has_the_same_options_as_after_a_plain_enqueue(w: &World) {
 
 async fn keys_apply_when_the_row_is_relayed(w: &World) {
     let f = Fixture::new(w).await;
-    let debounced = |number| {
-        numbered::enqueue(1, number).unique("d").unique_mode(UniqueMode::Debounce { wait: HOUR, max_wait: 2 * HOUR })
-    };
+    let debounced =
+        |number| numbered::enqueue(1, number).unique("d").unique_mode(UniqueMode::debounce_at_most(HOUR, 2 * HOUR));
     let replaced = |number| numbered::enqueue(2, number).unique("r");
     let idempotent = |number| numbered::enqueue(3, number).idempotency_key(Idempotency::new("i").keep(HOUR));
     let skipped = |number| numbered::enqueue(4, number).unique("s").unique_mode(UniqueMode::UntilFinished);

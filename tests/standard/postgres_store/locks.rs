@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use dtq::store::{Claim, ClaimKind, HistoryCursor, RenewOutcome, Settlement, SignalRequest, Suspension, Transition};
 use dtq::types::limits::LimitChanges;
-use dtq::types::{Delivery, OnDeadLetter, Status, WorkflowStep};
+use dtq::types::{Delivery, NewTask, OnDeadLetter, Status, WorkflowStep};
+use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     Fault, Program, ProgramFixture, Proxy, Reply, TIMEOUT, TaskBuilder, World, claim_request, drains, eventually, info,
-    lasting, promptly, task, with,
+    lasting, promptly, task,
 };
 use futures_util::future::join_all;
 use serde_json::json;
@@ -140,7 +141,8 @@ async fn plain_tasks_and_renewals_do_not_wait_for_the_lock_of_their_queue() {
 }
 
 async fn call_step(w: &World, workflow: &Delivery, step: TaskBuilder) {
-    let step = with!(step.build(), step = Some(WorkflowStep::new(workflow.lease.task_id.clone(), 0)));
+    let step =
+        dtq_core::build!(NewTask { step: Some(WorkflowStep::new(workflow.lease.task_id.clone(), 0)), ..step.build() });
     assert!(w.store().advance(first_advance(&workflow.lease, vec![step])).await.unwrap());
 }
 

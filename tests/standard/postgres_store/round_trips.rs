@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering;
 use dtq::PostgresOptions;
 use dtq::store::postgres::CallCounts;
 use dtq::store::{BATCH, Settlement, Transition};
-use dtq::types::WorkflowStep;
-use dtq_tests::{World, claim_request, failure, task, with};
+use dtq::types::{NewTask, WorkflowStep};
+use dtq_postgres::PostgresOptionsInternals;
+use dtq_tests::{World, claim_request, failure, task};
 
 use super::KINDS;
 use crate::workflow_requests::first_advance;
@@ -39,7 +40,9 @@ async fn a_batch_of_any_kind_takes_one_statement_for_each_transition() {
     }
 
     let id = w.enqueue(task("flow").workflow().queue("other")).await;
-    let steps = (0..).map(|number| with!(task("a").build(), step = Some(WorkflowStep::new(id.clone(), number))));
+    let steps = (0..).map(|number| {
+        dtq_core::build!(NewTask { step: Some(WorkflowStep::new(id.clone(), number)), ..task("a").build() })
+    });
     w.store().advance(first_advance(&w.claim_one_of("other").await.lease, steps.take(BATCH).collect())).await.unwrap();
     run_batch(&w, Transition::Succeeded { result: None }).await;
     assert_eq!(statements(), 5, "steps");

@@ -10,7 +10,8 @@ use dtq::store::{
 };
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
-use dtq::types::{Delivery, Fraction, Status, TaskId, TaskSummary, Timestamp, WorkflowStep};
+use dtq::types::{Delivery, Fraction, NewTask, Status, TaskId, TaskSummary, Timestamp, WorkflowStep};
+use dtq_runtime::client::ClientInternals;
 use dtq_tests::{DEFAULT, NIGHTLY, TaskBuilder, World, claim_request, due_run, every, info, queue, task, with, worker};
 use futures_util::future::LocalBoxFuture;
 
@@ -128,7 +129,7 @@ async fn start_workflow(w: &World) -> String {
     for (held, has_more) in all.iter().zip([false, true]) {
         let step = |task: TaskBuilder, number| {
             let step = Some(WorkflowStep::new(held.lease.task_id.clone(), number));
-            with!(task.queue(FLOWS).build(), step = step)
+            dtq_core::build!(NewTask { step, ..task.queue(FLOWS).build() })
         };
         let mut steps = vec![step(task("step").key("step"), 0)];
         steps.extend(has_more.then(|| step(task("late_step").delay(HOUR), 1)));

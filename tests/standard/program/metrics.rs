@@ -10,6 +10,8 @@ use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::metrics::AttemptCounts;
 use dtq::types::outbox::{Backlog, RelayInfo};
 use dtq::{Client, NewSchedule, Recurrence};
+use dtq_core::types::HistogramInternals;
+use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     DEFAULT, Program, ProgramFixture, RedisServer, TIMEOUT, World, eventually, http, on_all_stores, queue, task, with,
 };

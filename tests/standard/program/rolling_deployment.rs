@@ -7,6 +7,7 @@ use dtq::store::TaskAction;
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, NewTask, Status};
 use dtq::{RunningWorker, Worker, WorkerConfig};
+use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, eventually, on_all_stores, queue, run, task,
 };

@@ -2,6 +2,7 @@
 
 use dtq::store::{BATCH, MAX_SCAN, Settlement, TaskQuery, Transition};
 use dtq::types::{OnDeadLetter, Status};
+use dtq_runtime::client::ClientInternals;
 use dtq_tests::{World, claim_request, failure, queue, task};
 
 use super::actions::touched;

@@ -73,7 +73,7 @@ impl Probe {
         let what = words.next().unwrap_or_default();
         let until: u32 = words.next().and_then(|word| word.parse().ok()).unwrap_or(u32::MAX);
         let after = words.next().and_then(|word| word.parse().ok()).map(Duration::from_millis);
-        let again = |kind| AttemptOutcome::Retry { after, failure: Failure::new(kind, "as requested") };
+        let again = |kind| AttemptOutcome::retry(after, Failure::new(kind, "as requested"));
         match what {
             _ if message.attempt() > until => AttemptOutcome::Succeeded(None),
             "retry" => again(ErrorKind::Retry),

@@ -1,5 +1,6 @@
 //! Routes that change one task, queue or schedule.
 
+use dtq_core::types::ScheduleSpecInternals;
 use dtq_tests::unknown_id;
 
 use super::*;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dtq_core::internal::clock::Clock;
 use dtq_core::internal::failpoint;
 use dtq_core::store::call_counts::counted;
-use dtq_core::store::{BATCH, BATCH_BYTES, Result, StoreError};
+use dtq_core::store::{BATCH, BATCH_BYTES, Result, StoreError, StoreErrorInternals};
 use dtq_core::types::QueueName;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -65,7 +65,7 @@ impl PostgresStore {
     }
 
     pub(crate) fn corrupt(&self, operation: &'static str, detail: impl ToString) -> StoreError {
-        StoreError::Corrupt { operation, store: self.location.address.clone(), detail: detail.to_string() }
+        StoreError::corrupt(operation, self.location.address.clone(), detail.to_string())
     }
 }
 
@@ -149,12 +149,7 @@ impl Call {
             }
             Some(Err(error)) if errors::is_in_doubt(&error) => {
                 pool.discard(connection);
-                Err(StoreError::Unreachable {
-                    operation,
-                    store: store.clone(),
-                    detail: errors::detail(&error),
-                    sent: true,
-                })
+                Err(StoreError::unreachable(operation, store.clone(), errors::detail(&error), true))
             }
             Some(Err(error)) => {
                 if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
@@ -165,7 +160,7 @@ impl Call {
             }
             None => {
                 pool.discard(connection).abandon(target);
-                Err(StoreError::Timeout { operation, store: store.clone(), after: self.longest_silence() })
+                Err(StoreError::timeout(operation, store.clone(), self.longest_silence()))
             }
         }
     }

@@ -14,10 +14,10 @@ mod schema;
 use std::sync::Arc;
 
 use connection::io_thread::IoThread;
-pub use connection::options::{CallCounts, PostgresOptions};
+pub use connection::options::{CallCounts, PostgresOptions, PostgresOptionsInternals};
 use connection::pool::Pool;
 use connection::url::Target;
-use dtq_core::store::{Result, StoreError, StoreKind, StoreLocation};
+use dtq_core::store::{Result, StoreError, StoreErrorInternals, StoreKind, StoreLocation};
 use notifications::Notifications;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -41,7 +41,7 @@ impl PostgresStore {
     /// # Errors
     /// Returns `Unusable` if the URL or an option is invalid, or a certificate cannot be read.
     pub fn new(url: &str, options: PostgresOptions) -> Result<Self> {
-        let unusable = |detail| StoreError::Unusable { store: "that URL".into(), detail };
+        let unusable = |detail| StoreError::unusable("that URL".into(), detail);
         let target = Arc::new(Target::new(url, options).map_err(unusable)?);
         let pool = Arc::new(Pool::new(&target).map_err(|error| unusable(error.to_string()))?);
         let io = Arc::new(IoThread::start().map_err(|error| unusable(format!("its thread cannot start: {error}")))?);
@@ -66,7 +66,7 @@ impl PostgresStore {
     }
 
     fn unusable(&self, detail: String) -> StoreError {
-        StoreError::Unusable { store: self.location.address.clone(), detail }
+        StoreError::unusable(self.location.address.clone(), detail)
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dtq_core::store::{
     ImportOutcome, ImportProgress, ImportSource, MigrationOutcome, Result, SchemaState, ServerSchema, StoreError,
+    StoreErrorInternals,
 };
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
@@ -133,7 +134,7 @@ impl PostgresStore {
     ) -> Result<T> {
         let store = &self.location.address;
         let reply = tokio::time::timeout(limit, reply).await;
-        let reply = reply.map_err(|_| StoreError::Timeout { operation, store: store.clone(), after: limit })?;
+        let reply = reply.map_err(|_| StoreError::timeout(operation, store.clone(), limit))?;
         reply.map_err(|error| errors::convert(&error, operation, store))
     }
 }

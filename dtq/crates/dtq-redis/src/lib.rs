@@ -38,7 +38,7 @@ mod task_format;
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
-use dtq_core::store::{StoreError, StoreKind, StoreLocation};
+use dtq_core::store::{StoreError, StoreErrorInternals, StoreKind, StoreLocation};
 use dtq_core::types::QueueName;
 use tokio::runtime::Handle;
 
@@ -88,7 +88,7 @@ impl RedisStore {
     pub fn connect(url: &str, mut options: RedisOptions) -> Result<Self, StoreError> {
         let mut url = Url::read(url)?;
         merge_options(&mut options, &mut url)
-            .map_err(|detail| StoreError::Unusable { store: url.address.to_string(), detail })?;
+            .map_err(|detail| StoreError::unusable(url.address.to_string(), detail))?;
         Ok(Self::on(url, options, None))
     }
 

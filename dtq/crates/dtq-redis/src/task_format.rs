@@ -11,12 +11,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::internal::canonical;
 pub(crate) use dtq_core::internal::codec::json;
 use dtq_core::types::{
-    Attempt, Delay, Delivery, ErrorKind, Failure, FailureHandler, Idempotency, Metadata, NewTask, NonExhaustive,
-    OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp,
-    Unique, UniqueMode, WorkerId, WorkflowStep,
+    Attempt, Buildable, DelayInternals, Delivery, ErrorKind, Failure, FailureHandler, Fields, Idempotency, Metadata,
+    NewTask, NewTaskInternals, OnDeadLetter, Policy, PolicyInternals, Priority, QueueName, Record, RecordInternals,
+    RequeueInfo, Status, StatusInternals, StepKind, TaskId, TaskIdInternals, TaskSummary, TaskSummaryInternals,
+    Timestamp, TimestampInternals, Unique, UniqueMode, UniqueModeInternals, WorkerId, WorkflowStep,
 };
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -183,7 +185,7 @@ impl Handler {
     fn read(self) -> FailureHandler {
         let priority = Priority::new(self.priority).unwrap_or_default();
         let policy = self.options.unwrap_or_default().policy();
-        FailureHandler { task: self.name, argument: self.argument, priority, policy, _non_exhaustive: NonExhaustive }
+        build!(FailureHandler { task: self.name, argument: self.argument, priority, policy })
     }
 }
 
@@ -214,8 +216,8 @@ impl Step {
 
 impl Options {
     fn of_policy(policy: &Policy) -> Self {
-        let &Policy { max_attempts, max_crashes, timeout, retention, ttl, dead_letter, workflow, _non_exhaustive } =
-            policy;
+        let Fields::<Policy> { max_attempts, max_crashes, timeout, retention, ttl, dead_letter, workflow } =
+            policy.into_fields();
         Self {
             max_attempts: unless_default(max_attempts.unwrap_or(UNLIMITED), DEFAULT_MAX_ATTEMPTS),
             max_crashes: unless_default(max_crashes, DEFAULT_MAX_CRASHES),
@@ -229,7 +231,7 @@ impl Options {
     }
 
     fn with_keys(mut self, idempotency: Option<&Idempotency>, unique: Option<&Unique>) -> Self {
-        if let Some(Idempotency { key, keep, _non_exhaustive: _ }) = idempotency {
+        if let Some(Idempotency { key, keep, .. }) = idempotency {
             self.idempotency_key = Some(key.clone());
             self.key_retention = Some(millis(*keep).max(1));
         }
@@ -303,7 +305,7 @@ impl Options {
             payload_hash: if task.has_keys() { Some(payload_hash(&task.payload)) } else { None },
             aliases: task.aliases.clone(),
             group: task.group.clone(),
-            schedule: task.schedule.clone(),
+            schedule: task.schedule().map(str::to_owned),
             step: task.awaited_step().map(Step::of),
             step_kind: task.awaited_step().and_then(|step| unless_default(step.kind, StepKind::Run)),
             inherits_protection: task.awaited_step().is_some_and(|step| step.inherits_protection),
@@ -344,7 +346,7 @@ impl Options {
 
     pub(crate) fn policy(&self) -> Policy {
         let max_attempts = self.max_attempts.unwrap_or(DEFAULT_MAX_ATTEMPTS);
-        Policy {
+        build!(Policy {
             max_attempts: if max_attempts == UNLIMITED { None } else { Some(max_attempts) },
             max_crashes: self.max_crashes.unwrap_or(DEFAULT_MAX_CRASHES),
             workflow: self.workflow,
@@ -352,8 +354,7 @@ impl Options {
             retention: Duration::from_millis(self.retention.unwrap_or(DEFAULT_RETENTION)),
             dead_letter: self.dead_letter.unwrap_or(true),
             ttl: self.ttl.map(Duration::from_millis),
-            _non_exhaustive: NonExhaustive,
-        }
+        })
     }
 
     /// Returns when the time to live ends. A requeue or a merged call starts it again.
@@ -365,7 +366,7 @@ impl Options {
 
     fn requeued(&self) -> Option<RequeueInfo> {
         let (times, attempts, at) = self.requeued?;
-        Some(RequeueInfo { times, attempts, at: Timestamp::from_millis(at), _non_exhaustive: NonExhaustive })
+        Some(build!(RequeueInfo { times, attempts, at: Timestamp::from_millis(at) }))
     }
 }
 
@@ -531,21 +532,19 @@ pub(crate) fn enqueue_options_on_cluster(task: &NewTask, caller: &QueueName) -> 
 }
 
 fn options_of(task: &NewTask) -> EnqueueOptions {
-    let (delay, at) = match task.delay() {
-        Delay::None => (None, None),
-        Delay::After(delay) => (Some(millis(delay)), None),
-        Delay::At(at) => (None, Some(instant(at))),
-    };
+    let (delay, at) = task.delay().parts();
+    let delay = delay.map(millis);
+    let at = at.map(instant);
     let max_wait = task.unique.as_ref().and_then(|unique| match unique.mode {
         UniqueMode::Debounce { max_wait, .. } => Some(millis(max_wait)),
         _ => None,
     });
-    let step = task.step.as_ref();
+    let step = task.step();
     let previous = step.and_then(|step| step.previous.as_ref()).map(|id| (id.queue().to_string(), local_id(id)));
     let first_after_requeue = step.and_then(|step| unless_default(step.first_after_requeue, 0));
     let detached = step.filter(|step| step.kind == StepKind::Detached && task.idempotency.is_some()).map(Step::of);
-    let age = if task.policy.ttl.is_some() && !task.age.is_zero() { Some(millis(task.age)) } else { None };
-    let origin = if task.merge_key().is_some() { task.origin } else { Default::default() };
+    let age = if task.policy.ttl.is_some() && !task.age().is_zero() { Some(millis(task.age())) } else { None };
+    let origin = if task.merge_key().is_some() { task.origin() } else { Default::default() };
     let stamp = origin.stamp.map(|stamp| format!("{:x}:{}", stamp.sender, stamp.number));
     let row_seq = origin.row.map(|row| row.seq.to_string());
     let inserted_at = origin.row.map(|row| row.inserted_at.as_millis());
@@ -568,14 +567,15 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
 
 /// Parses a failure, see `tasks.add_failure` in `lua/tasks.lua`. If it is damaged, all of it is the message.
 fn failed_attempt(text: &str) -> Attempt {
-    parse_failed_attempt(text).unwrap_or_else(|| Attempt {
-        number: 0,
-        started_at: Timestamp::from_millis(0),
-        ended_at: Timestamp::from_millis(0),
-        worker: None,
-        failure: Failure::new(ErrorKind::Undecodable, text),
-        superseded_by: None,
-        _non_exhaustive: NonExhaustive,
+    parse_failed_attempt(text).unwrap_or_else(|| {
+        build!(Attempt {
+            number: 0,
+            started_at: Timestamp::from_millis(0),
+            ended_at: Timestamp::from_millis(0),
+            worker: None,
+            failure: Failure::new(ErrorKind::Undecodable, text),
+            superseded_by: None,
+        })
     })
 }
 
@@ -590,15 +590,14 @@ fn parse_failed_attempt(text: &str) -> Option<Attempt> {
     let superseded_by = kind_and_successor.next().and_then(|id| id.parse().ok());
     let worker_len = words.next()?.parse().ok()?;
     let (worker, message) = words.next()?.split_at_checked(worker_len)?;
-    Some(Attempt {
+    Some(build!(Attempt {
         number,
         started_at,
         ended_at,
         worker: if worker.is_empty() { None } else { Some(WorkerId::named(worker)) },
         failure: Failure::new(kind, message),
         superseded_by,
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }
 
 /// A task as `tasks.describe` in `lua/tasks.lua` returns it.
@@ -646,7 +645,7 @@ impl Description {
         let waits_for = self.suspended.or_else(|| earlier_tasks.map(str::to_owned));
         let due = instant(self.due);
         let waits_without_deadline = waits_for.is_some() && due.is_some_and(|due| due >= Timestamp::NEVER);
-        Some(Record {
+        Some(build!(Record {
             id: id.clone(),
             task: self.name,
             status,
@@ -678,8 +677,7 @@ impl Description {
             log: Vec::new(),
             checkpoint: None,
             discarded_at: instant(self.discarded),
-            _non_exhaustive: NonExhaustive,
-        })
+        }))
     }
 }
 
@@ -700,7 +698,12 @@ pub(crate) fn summary(id: &TaskId, text: &[u8]) -> Option<TaskSummary> {
     let status_since = description.since.map(Timestamp::from_millis);
     let payload_preview = TaskSummary::start_of(lines.next()?);
     let record = description.record(id)?;
-    Some(TaskSummary { status_since, is_step: record.parent.is_some(), payload_preview, ..TaskSummary::from(&record) })
+    Some(build!(TaskSummary {
+        status_since,
+        is_step: record.parent.is_some(),
+        payload_preview,
+        ..TaskSummary::from(&record)
+    }))
 }
 
 #[cfg(test)]
@@ -709,14 +712,14 @@ mod tests {
 
     #[test]
     fn options_survive_and_usual_ones_take_no_space() {
-        let policy = Policy {
+        let policy = build!(Policy {
             max_attempts: Some(7),
             timeout: Some(Duration::from_millis(1500)),
             retention: Duration::ZERO,
             dead_letter: false,
             ttl: Some(Duration::from_secs(9)),
             ..Policy::DEFAULT
-        };
+        });
         let text = Options::of_policy(&policy).write();
         assert_eq!(text, r#"{"max_attempts":7,"timeout":1500,"retention":0,"dead_letter":false,"ttl":9000}"#);
         assert_eq!(Options::read(text.as_bytes()).unwrap().policy(), policy);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 pub use dtq_core::types::limits::Rate;
 pub use dtq_core::types::schedule::{MissedRunPolicy, OverlapPolicy};
-pub use dtq_core::types::{Backoff, Idempotency, OnDeadLetter, Policy, UniqueMode};
+pub use dtq_core::types::{Backoff, Idempotency, OnDeadLetter, Policy, UniqueMode, attempt_limit};
 #[cfg(not(feature = "linkme"))]
 pub use inventory;
 #[cfg(feature = "linkme")]
@@ -13,7 +13,7 @@ pub use linkme;
 pub use tokio::select as tokio_select;
 
 pub use crate::admin::TaskList;
-pub use crate::client::{Call, CallMany, KeyLookup};
+pub use crate::client::{Call, CallMany, KeyLookup, lookup_of_call};
 pub use crate::context::Context;
 pub use crate::context::shared_state::StateType;
 pub use crate::database::drivers::{dialect_named, unblock};
@@ -28,10 +28,13 @@ pub use crate::subscriber::generated::*;
 pub use crate::task::arguments::{Argument, Fallback, Fields, Movable, Payload};
 pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
 pub use crate::task::failed_task::{FailedTask, HandlesFailure, on_failure_conflict};
+pub use crate::task::generated::*;
 pub use crate::task::implementation::{Declaration, Implementation, ResultOf, argument, implementation_conflict};
 pub use crate::task::keys::{ALL_ARGUMENTS, key, key_of_arguments};
 pub use crate::task::outcome::{AttemptOutcome, Storable, TaskReturn, permanent_if, settled};
-pub use crate::task::shared_options::{QueueDef, QueueOption, TaskPolicy, constant_conflict};
+pub use crate::task::shared_options::{
+    QueueDef, QueueOption, TaskPolicy, apply_policy, constant_conflict, queue_def, task_policy,
+};
 #[cfg(feature = "sqlite")]
 pub use crate::testing::{TestApp, harness::TestReturn, harness::block_on_test, harness::run as test};
 pub use crate::worker::app::App;

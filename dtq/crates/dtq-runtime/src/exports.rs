@@ -34,7 +34,7 @@ pub use crate::subscriber::{
 pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
 pub use crate::task::failed_task::FailedTask;
 pub use crate::task::implementation::Implementation;
-pub use crate::task::outcome::{AttemptOutcome, NoError, Storable, TaskOutput, TaskReturn};
+pub use crate::task::outcome::{AttemptOutcome, NoError, Storable, Suspended, TaskOutput, TaskReturn};
 pub use crate::task::shared_options::{QueueDef, TaskPolicy};
 #[cfg(feature = "sqlite")]
 pub use crate::testing::TestApp;

@@ -1,6 +1,6 @@
 //! The errors of jobs, and their conversion to errors of the store.
 
-use dtq_core::store::StoreError;
+use dtq_core::store::{StoreError, StoreErrorInternals};
 use rusqlite::{Error, ErrorCode};
 
 /// The error of a job.
@@ -70,7 +70,7 @@ fn from_sqlite(error: &Error, operation: &'static str, store: &str) -> StoreErro
         Some(ErrorCode::ReadOnly) => refused("; make the file and its directory writable by this user"),
         Some(ErrorCode::OutOfMemory) => refused("; free some memory"),
         Some(ErrorCode::SystemIoFailure | ErrorCode::CannotOpen) => {
-            StoreError::Unreachable { operation, store: store.to_owned(), detail: error.to_string(), sent: true }
+            StoreError::unreachable(operation, store.to_owned(), error.to_string(), true)
         }
         Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => corrupt(operation, store, error.to_string()),
         Some(_) => unusable(store, format!("{operation}: {error}")),
@@ -80,13 +80,13 @@ fn from_sqlite(error: &Error, operation: &'static str, store: &str) -> StoreErro
 }
 
 fn refused(operation: &'static str, store: &str, detail: String, remedy: &'static str) -> StoreError {
-    StoreError::Refused { operation, store: store.to_owned(), detail, remedy }
+    StoreError::refused(operation, store.to_owned(), detail, remedy)
 }
 
 pub(crate) fn corrupt(operation: &'static str, store: &str, detail: String) -> StoreError {
-    StoreError::Corrupt { operation, store: store.to_owned(), detail }
+    StoreError::corrupt(operation, store.to_owned(), detail)
 }
 
 pub(crate) fn unusable(store: &str, detail: String) -> StoreError {
-    StoreError::Unusable { store: store.to_owned(), detail }
+    StoreError::unusable(store.to_owned(), detail)
 }

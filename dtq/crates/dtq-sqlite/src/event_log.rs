@@ -10,7 +10,8 @@
 
 use std::ops::Range;
 
-use dtq_core::types::{Event, EventKind, NonExhaustive, Priority, QueueName, Timestamp, WorkerId};
+use dtq_core::build;
+use dtq_core::types::{Event, EventKind, EventKindInternals, Priority, QueueName, Timestamp, WorkerId};
 use rusqlite::params;
 
 use crate::database::connection::Connection;
@@ -90,14 +91,7 @@ pub(crate) fn decode(batch: &[u8], at: Timestamp, queue: &QueueName, events: &mu
         let id = LocalId { seq: number(&entry[12..]), priority, enqueued_at };
         let attempt = u32::try_from(number(&entry[2..6])).unwrap_or(u32::MAX);
         let kind = kind_of(entry[0])?;
-        events.push(Event {
-            kind,
-            at,
-            task: Some(id.in_queue(queue)),
-            attempt,
-            worker: None,
-            _non_exhaustive: NonExhaustive,
-        });
+        events.push(build!(Event { kind, at, task: Some(id.in_queue(queue)), attempt, worker: None }));
     }
     Ok(())
 }
@@ -113,7 +107,7 @@ pub(crate) fn decode_worker(batch: &[u8], at: Timestamp) -> JobResult<Event> {
         return Err(JobError::Data("an empty event".into()));
     };
     let worker = WorkerId::named(String::from_utf8_lossy(worker));
-    Ok(Event { kind: kind_of(code)?, at, task: None, attempt: 0, worker: Some(worker), _non_exhaustive: NonExhaustive })
+    Ok(build!(Event { kind: kind_of(code)?, at, task: None, attempt: 0, worker: Some(worker) }))
 }
 
 fn kind_of(code: u8) -> JobResult<EventKind> {

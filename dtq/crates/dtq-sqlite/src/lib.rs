@@ -29,7 +29,7 @@ use database::{Database, Location};
 use dtq_core::store::{BATCH, Result, StoreError, StoreKind, StoreLocation};
 use errors::{JobResult, unusable};
 pub use export::Export;
-pub use options::{SqliteOptions, Synchronous};
+pub use options::{SqliteOptions, SqliteOptionsInternals, Synchronous};
 use transaction::{Shared, Txn, View};
 
 /// A store that keeps tasks in a SQLite database. Clones share the same store; its threads end with the last clone.
@@ -74,7 +74,6 @@ impl SqliteStore {
 
     /// Returns the names of the tables that have rows.
     #[cfg(feature = "simulation")]
-    #[doc(hidden)]
     pub async fn tables_in_use(&self) -> Result<Vec<String>> {
         let read = |view: &View<'_>| {
             let sql = "SELECT name FROM sqlite_schema WHERE type = 'table'";

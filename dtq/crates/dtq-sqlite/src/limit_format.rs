@@ -3,8 +3,9 @@
 use crate::database::row::{Column, Row};
 use crate::errors::JobResult;
 
+use dtq_core::build;
 use dtq_core::store::{DeclaredLimits, QueueManifest};
-use dtq_core::types::{DeclaredQueueLimits, GroupLimits, Limit, NonExhaustive, QueueName, Rate};
+use dtq_core::types::{DeclaredQueueLimits, GroupLimits, GroupLimitsInternals, Limit, QueueName, Rate, RateInternals};
 
 /// The stored override that lifts a declared limit.
 pub(crate) const UNLIMITED: i64 = -1;
@@ -64,11 +65,8 @@ pub(crate) fn write_declared(manifest: &QueueManifest) -> String {
 /// Decodes the JSON of [`write_declared`].
 pub(crate) fn read_declared(name: &QueueName, json: &str) -> Option<QueueManifest> {
     let (queue, tasks): (Option<StoredQueue>, Vec<StoredTask>) = serde_json::from_str(json).ok()?;
-    let queue_limits = queue.map(|(max_depth, concurrency, rate)| DeclaredQueueLimits {
-        max_depth,
-        concurrency,
-        rate: rate.map(Rate::of_parts),
-        _non_exhaustive: NonExhaustive,
+    let queue_limits = queue.map(|(max_depth, concurrency, rate)| {
+        build!(DeclaredQueueLimits { max_depth, concurrency, rate: rate.map(Rate::of_parts) })
     });
     let limits = tasks.into_iter().map(|(name, concurrency, rate, groups, batch_size, counted_as)| {
         let rate = rate.map(Rate::of_parts);

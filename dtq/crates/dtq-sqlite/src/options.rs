@@ -66,11 +66,18 @@ impl SqliteOptions {
     pub fn event_log_size(self, event_log_size: u64) -> Self {
         Self { event_log_size, ..self }
     }
+}
 
+/// The members of [`SqliteOptions`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait SqliteOptionsInternals {
     /// Sets the store's clock, for the project's own tests.
-    #[doc(hidden)]
     #[must_use]
-    pub fn clock(self, clock: Clock) -> Self {
+    fn clock(self, clock: Clock) -> Self;
+}
+
+impl SqliteOptionsInternals for SqliteOptions {
+    fn clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
 }

@@ -31,11 +31,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::internal::codec::json;
 use dtq_core::store::{ActionOutcome, Report, Transition};
 use dtq_core::types::{
-    Delivery, ErrorKind, Lease, Metadata, NewTask, NonExhaustive, OnDeadLetter, Policy, Priority, QueueName, Status,
-    StepKind, TaskId, Timestamp, WorkerId, WorkflowStep,
+    Delivery, ErrorKind, Lease, Metadata, NewTask, NewTaskInternals, OnDeadLetterInternals, Policy, PolicyInternals,
+    Priority, QueueName, Status, StatusInternals, StepKind, TaskId, TaskIdInternals, Timestamp, TimestampInternals,
+    WorkerId, WorkflowStep,
 };
 
 use super::errors::{JobError, JobResult};
@@ -182,25 +184,27 @@ impl TaskFlags {
     /// Returns the bits of a new task.
     pub(crate) fn of(task: &NewTask) -> Self {
         let mut flags = match task.ordered {
-            Some(OnDeadLetter::Hold) => Self::ORDERED | Self::HOLDS_GROUP,
-            Some(OnDeadLetter::Release) => Self::ORDERED,
+            Some(ordered) if ordered.holds_group() => Self::ORDERED | Self::HOLDS_GROUP,
+            Some(_) => Self::ORDERED,
             None if task.merge_key().is_some() => Self::ORDERED | Self::MERGES,
             None => Self::empty(),
         };
         flags.set(Self::KNOWN_AS_WORKFLOW, task.policy.workflow);
         flags.set(Self::GROUPED, task.group.is_some());
-        flags.set(Self::SCHEDULED, task.schedule.is_some());
+        flags.set(Self::SCHEDULED, task.schedule().is_some());
         flags.set(Self::ON_FAILURE, task.on_failure.is_some());
         flags
     }
 
     /// Returns the bits of a task that a step creates.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn of_step(step: &WorkflowStep) -> Self {
         let kind = match step.kind {
             StepKind::Undoable => Self::UNDOABLE,
             StepKind::Pivot => Self::PIVOT,
             StepKind::Cleanup => Self::CLEANUP,
             StepKind::Run | StepKind::Detached => Self::empty(),
+            _ => unreachable!("clippy checks that every variant is named"),
         };
         let mut flags = Self::STEP | Self::ONLY_FOR_STEPS | kind;
         flags.set(Self::INHERITS_PROTECTION, step.inherits_protection);
@@ -538,7 +542,7 @@ impl NewRow<'_> {
     pub(crate) fn insert(self, conn: &Connection) -> JobResult<i64> {
         let Self { task, queue, status, key, sequence, now, wait } = self;
         let policy = &task.policy;
-        let ttl_began_earlier = policy.ttl.is_some() && !task.age.is_zero();
+        let ttl_began_earlier = policy.ttl.is_some() && !task.age().is_zero();
         insert_row!(conn, "INSERT INTO tasks", {
             queue: queue,
             status: status_code(status),
@@ -563,9 +567,9 @@ impl NewRow<'_> {
             wait_ms: wait.map(millis),
             flags: TaskFlags::of(task).bits(),
             on_failure: task.on_failure.as_deref().map(json),
-            ttl_from: if ttl_began_earlier { Some(now.minus(task.age).as_millis()) } else { None },
+            ttl_from: if ttl_began_earlier { Some(now.minus(task.age()).as_millis()) } else { None },
             max_crashes: policy.max_crashes,
-            schedule: task.schedule,
+            schedule: task.schedule(),
             names: stored_names(task),
         })?;
         Ok(conn.raw.last_insert_rowid())
@@ -595,7 +599,7 @@ pub(crate) fn stored_metadata(task: &NewTask) -> Option<String> {
 
 fn read_policy(row: &Row<'_>, flags: TaskFlags) -> JobResult<Policy> {
     let has_attempt_limit = row.get::<Option<i64>>(col!("max_attempts"))?.is_some();
-    let policy = Policy {
+    let policy = build!(Policy {
         max_attempts: if has_attempt_limit { Some(count_at(row, col!("max_attempts"))?) } else { None },
         max_crashes: count_at(row, col!("max_crashes"))?,
         workflow: flags.contains(TaskFlags::KNOWN_AS_WORKFLOW),
@@ -603,8 +607,7 @@ fn read_policy(row: &Row<'_>, flags: TaskFlags) -> JobResult<Policy> {
         retention: duration(row.get(col!("retention_ms"))?),
         dead_letter: row.get(col!("dead_letter"))?,
         ttl: row.get::<Option<i64>>(col!("ttl_ms"))?.map(duration),
-        _non_exhaustive: NonExhaustive,
-    };
+    });
     Ok(if policy.workflow || flags.is_started_workflow() { policy.for_workflow() } else { policy })
 }
 

@@ -4,14 +4,15 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::internal::clock::{Clock, ManualClock};
 use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, BATCH, Claim, EnqueueOutcome, EventQuery, SettleOutcome, Settlement,
     StoreError, TaskQuery, TaskStore, TelemetryStore, Transition, WaitRequest,
 };
 use dtq_core::types::{
-    Actor, Delivery, ErrorKind, EventCursor, EventKind, Failure, NewTask, NonExhaustive, Policy, Priority, QueueName,
-    Status, TaskId, Timestamp, Unique, UniqueMode, WorkerId,
+    Actor, Delivery, ErrorKind, EventCursor, EventKind, Failure, NewTask, Policy, Priority, QueueName, Status, TaskId,
+    TaskIdInternals, Timestamp, Unique, UniqueMode, WorkerId,
 };
 use futures_util::FutureExt;
 use uuid::Uuid;
@@ -233,10 +234,7 @@ async fn the_log_is_bounded_and_read_in_pages() {
     let mut after = EventCursor::start();
     loop {
         let queues = vec![queue()];
-        let page = store
-            .events(EventQuery { queues, after, limit: 100, wait: Duration::ZERO, _non_exhaustive: NonExhaustive })
-            .await
-            .unwrap();
+        let page = store.events(build!(EventQuery { queues, after, limit: 100, wait: Duration::ZERO })).await.unwrap();
         if page.events.is_empty() {
             break;
         }
@@ -264,10 +262,10 @@ async fn forgotten_tasks_are_unknown_and_deleted_in_time() {
 #[tokio::test]
 async fn the_id_of_a_deleted_task_is_not_given_out_again() {
     let (store, _) = by_hand();
-    let policy = Policy { retention: Duration::ZERO, ..Policy::DEFAULT };
+    let policy = build!(Policy { retention: Duration::ZERO, ..Policy::DEFAULT });
     let mut ids = Vec::new();
     for _ in 0..3 {
-        ids.push(add(&store, NewTask { policy, ..task() }).await);
+        ids.push(add(&store, build!(NewTask { policy, ..task() })).await);
         settle(&store, &one(&store).await, Transition::Succeeded { result: None }).await;
     }
     assert_eq!(ids[0].time(), ids[2].time(), "the clock stands still");
@@ -299,8 +297,8 @@ async fn an_id_that_differs_in_one_part_is_of_no_task() {
 #[tokio::test]
 async fn a_lost_worker_s_task_is_taken_over_until_its_attempts_are_used_up() {
     let (store, clock) = by_hand();
-    let policy = Policy { max_attempts: Some(2), ..Policy::DEFAULT };
-    add(&store, NewTask { policy, ..task() }).await;
+    let policy = build!(Policy { max_attempts: Some(2), ..Policy::DEFAULT });
+    add(&store, build!(NewTask { policy, ..task() })).await;
     let first = one(&store).await;
     clock.advance(Duration::from_secs(30));
     let second = one(&store).await;
@@ -329,7 +327,8 @@ async fn reassign_keys(store: &SqliteStore, id: &TaskId) {
 #[tokio::test]
 async fn a_requeued_task_owns_its_keys_again() {
     let (store, clock) = by_hand();
-    let keyed = || NewTask { unique: Some(Unique::new("u", UniqueMode::UntilFinished)), ..task().idempotent("k") };
+    let keyed =
+        || build!(NewTask { unique: Some(Unique::new("u", UniqueMode::UntilFinished)), ..task().idempotent("k") });
     let first = add(&store, keyed()).await;
     settle(&store, &one(&store).await, Transition::Failed { failure: Failure::new(ErrorKind::Error, "x") }).await;
     reassign_keys(&store, &first).await;

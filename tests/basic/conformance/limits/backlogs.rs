@@ -1,8 +1,9 @@
 //! A task neither waits nor pays for a backlog of other tasks.
 
 use dtq::store::BATCH;
+use dtq::types::NewTask;
 use dtq::types::limits::{LimitChanges, Rate};
-use dtq_tests::{World, on_all_stores, task, with};
+use dtq_tests::{World, on_all_stores, task};
 
 async fn assert_starts_at_once(w: &World, name: &str) {
     let id = w.enqueue(task(name)).await;
@@ -18,14 +19,14 @@ async fn the_first_claim_reaches_a_task_behind_limited_ones(w: &World) {
 }
 
 async fn it_does_so_if_they_were_enqueued_before_the_first_worker_started(w: &World) {
-    w.enqueue_new(vec![with!(task("a").build(), is_limited = true); 3 * BATCH]).await;
+    w.enqueue_new(vec![dtq_core::build!(NewTask { is_limited: true, ..task("a").build() }); 3 * BATCH]).await;
     assert_eq!(w.limits().await.throttled(), 0, "they wait for a worker");
     w.declare_limit("a", Some(1)).await;
     assert_starts_at_once(w, "b").await;
 }
 
 async fn tasks_start_although_their_expected_limit_is_never_declared(w: &World) {
-    w.enqueue_new(vec![with!(task("a").build(), is_limited = true); 3]).await;
+    w.enqueue_new(vec![dtq_core::build!(NewTask { is_limited: true, ..task("a").build() }); 3]).await;
     w.declare_limit("a", None).await;
     assert_eq!(w.claim(10).await.len(), 3);
 }

@@ -10,9 +10,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// A call that waits 10 min after each call, 60 min after the first at most.
 fn call(arguments: impl ToString) -> TaskBuilder {
-    task("a")
-        .unique_as("k", UniqueMode::Debounce { wait: 10 * MINUTE, max_wait: 60 * MINUTE })
-        .payload(arguments.to_string())
+    task("a").unique_as("k", UniqueMode::debounce_at_most(10 * MINUTE, 60 * MINUTE)).payload(arguments.to_string())
 }
 
 async fn the_last_arguments_run_once_after_a_quiet_time(w: &World) {

@@ -10,7 +10,7 @@ use dtq_tests::{Reply, TaskBuilder, World, existing, failure, in_progress, on_al
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn debounced() -> TaskBuilder {
-    task("a").unique_as("u", UniqueMode::Debounce { wait: 10 * MINUTE, max_wait: 60 * MINUTE })
+    task("a").unique_as("u", UniqueMode::debounce_at_most(10 * MINUTE, 60 * MINUTE))
 }
 
 pub(crate) fn replacing() -> TaskBuilder {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use dtq::store::{EnqueueOutcome, OutboxRow, RelayOutcome, RowAction};
 use dtq::types::{CallOrigin, CallStamp, NewTask, RowPosition, Status, TaskId};
-use dtq_tests::{DEFAULT, TaskBuilder, World, on_all_stores, queue, task, with};
+use dtq_core::types::NewTaskInternals;
+use dtq_tests::{DEFAULT, TaskBuilder, World, on_all_stores, queue, task};
 
 use super::successors::{call, runs, secret};
 
@@ -12,12 +13,16 @@ const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn stamped(call: TaskBuilder, sender: i64, number: i64) -> NewTask {
-    with!(call.build(), origin = CallOrigin { stamp: Some(CallStamp { sender, number }), row: None, uses_outbox: true })
+    dtq_core::build!(NewTask {
+        origin: CallOrigin { stamp: Some(CallStamp { sender, number }), row: None, uses_outbox: true },
+        ..call.build()
+    })
 }
 
 /// Relays a row, and returns the task that it has created or found.
 async fn relay(w: &World, mut task: NewTask, seq: i64, age: Duration) -> TaskId {
-    (task.age, task.origin.row) = (age, Some(RowPosition { seq, inserted_at: w.now().minus(age) }));
+    task.set_age(age);
+    task.origin_mut().row = Some(RowPosition { seq, inserted_at: w.now().minus(age) });
     let row = OutboxRow { token: seq.to_string(), order_key: None, action: RowAction::Enqueue(Box::new(task)) };
     match w.store().relay(&queue(DEFAULT), vec![row]).await.unwrap().remove(0) {
         RelayOutcome::Enqueue(EnqueueOutcome::New(id) | EnqueueOutcome::Existing { id, .. }) => id,

@@ -6,7 +6,7 @@ pub(crate) mod producer;
 mod transactions;
 pub(crate) mod workflows;
 
-use dtq::store::ActionOutcome;
+use dtq::ActionOutcome;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -13,9 +13,15 @@ pub fn unique_id() -> Uuid {
     if simulation::is_active() { Uuid::from_u128(fastrand::u128(..)) } else { Uuid::new_v4() }
 }
 
-impl WorkerId {
+/// The members of [`WorkerId`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait WorkerIdInternals {
     /// Creates the id of a new worker on this host.
-    pub fn random() -> Self {
+    fn random() -> Self;
+}
+
+impl WorkerIdInternals for WorkerId {
+    fn random() -> Self {
         worker_id("")
     }
 }

@@ -18,7 +18,6 @@ pub enum TimeBound {
 
 impl TimeBound {
     /// Returns the instant. `now` is the time of the store's clock.
-    #[doc(hidden)]
     pub fn resolve(self, now: Timestamp) -> Timestamp {
         match self {
             Self::At(at) => at,

@@ -70,6 +70,7 @@ struct OffsetChange {
 pub enum RecurrenceError {
     /// The cron expression is not valid, or never matches.
     #[error("the cron expression {expression:?} is not valid: {problem}")]
+    #[non_exhaustive]
     Cron {
         /// The first 60 characters of the expression.
         expression: String,

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::{ChangeRefusal, CheckedChanges, Result, Store};
-use crate::types::{Actor, AuditAction, Effect, QueueName, Status, TaskId, Timestamp};
+use crate::types::{Actor, AuditAction, Effect, QueueName, Status, StatusInternals, TaskId, Timestamp};
 
 /// A request to act on tasks of one queue.
 #[derive(Debug, Clone)]
@@ -181,7 +181,7 @@ pub enum RequeueFrom {
 
 impl RequeueFrom {
     /// Returns true if a task with this status may be requeued.
-    pub const fn allows(self, status: Status, discarded: bool) -> bool {
+    pub fn allows(self, status: Status, discarded: bool) -> bool {
         match self {
             Self::DeadLetters => matches!(status, Status::DeadLettered) && !discarded,
             Self::Unsuccessful => status.is_unsuccessful(),

@@ -9,7 +9,7 @@ use super::errors::Result;
 use super::listing::{ListedTasks, TaskQuery};
 #[cfg(doc)]
 use super::{MAX_SCAN, StoreError, TaskStore, Transition};
-use crate::types::{Actor, AuditEntry, GroupOverride, LimitChanges, NonExhaustive, QueueLimits, QueueName};
+use crate::types::{Actor, AuditEntry, GroupOverride, LimitChanges, QueueLimits, QueueName, buildable};
 
 /// The default size of the records of finished tasks in one queue, in bytes.
 pub const DEFAULT_RETENTION_SIZE: u64 = 512 << 20;
@@ -156,20 +156,21 @@ pub struct PruneRequest {
     pub actor: Option<Actor>,
 }
 
-/// The result of [`Queue::prune`].
-///
-/// [`Queue::prune`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.prune
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct PruneReport {
-    /// The number of pruned records.
-    pub tasks: u64,
-    /// The approximate space that this has freed, in bytes.
-    pub freed_bytes: u64,
-    /// The approximate size of the records that could still be pruned, in bytes.
-    pub kept_bytes: u64,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// The result of [`Queue::prune`].
+    ///
+    /// [`Queue::prune`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.prune
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+    #[non_exhaustive]
+    pub struct PruneReport {
+        /// The number of pruned records.
+        pub tasks: u64,
+        /// The approximate space that this has freed, in bytes.
+        pub freed_bytes: u64,
+        /// The approximate size of the records that could still be pruned, in bytes.
+        pub kept_bytes: u64,
+    }
+);
 
 /// The reply to a [`PruneRequest`].
 #[derive(Debug, Clone, Copy)]

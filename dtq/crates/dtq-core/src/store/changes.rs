@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::types::{Delay, Policy, Priority, Status, TaskSummary, Timestamp};
+use crate::types::{Delay, Priority, Status, TaskSummary, Timestamp, attempt_limit};
 
 /// The valid options of a [`TaskAction::Change`](super::TaskAction::Change).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -35,8 +35,7 @@ impl CheckedChanges {
             _ => matches!(task.status, Status::Queued | Status::Waiting),
         };
         let has_priority = self.priority.is_none_or(|priority| priority == task.priority);
-        let has_attempts =
-            self.max_attempts.is_none_or(|attempts| Policy::attempt_limit(attempts) == task.max_attempts);
+        let has_attempts = self.max_attempts.is_none_or(|attempts| attempt_limit(attempts) == task.max_attempts);
         has_due_time && has_priority && has_attempts
     }
 }
@@ -48,7 +47,7 @@ impl fmt::Display for CheckedChanges {
             self.priority.map(|priority| format!("priority {priority}")),
             self.due.duration().map(|delay| format!("delay {}", humantime::format_duration(delay))),
             self.due.instant().map(|instant| format!("at {instant}")),
-            self.max_attempts.map(|attempts| match Policy::attempt_limit(attempts) {
+            self.max_attempts.map(|attempts| match attempt_limit(attempts) {
                 Some(limit) => format!("max_attempts {limit}"),
                 None => "max_attempts unlimited".to_owned(),
             }),

@@ -19,6 +19,7 @@ pub enum StoreError {
     Name(#[from] NameError),
     /// The name of a group, or a change to its limits, is invalid. Nothing was sent.
     #[error("group {group:?}: {rule}")]
+    #[non_exhaustive]
     InvalidGroup {
         /// The group.
         group: String,
@@ -46,6 +47,7 @@ pub enum StoreError {
     ClockBehind(QueueName),
     /// The store cannot be reached, or the connection broke.
     #[error("{operation}: the store at {store} cannot be reached: {detail}")]
+    #[non_exhaustive]
     Unreachable {
         /// The name of the operation.
         operation: &'static str,
@@ -58,6 +60,7 @@ pub enum StoreError {
     },
     /// The store did not reply in time. The call may have been applied.
     #[error("{operation}: no reply from the store at {store} within {}", humantime::format_duration(*.after))]
+    #[non_exhaustive]
     Timeout {
         /// The name of the operation.
         operation: &'static str,
@@ -68,6 +71,7 @@ pub enum StoreError {
     },
     /// The store temporarily refuses calls (loading, out of memory, read-only, disk full, busy).
     #[error("{operation}: the store at {store} is temporarily unavailable: {detail}{remedy}")]
+    #[non_exhaustive]
     Refused {
         /// The name of the operation.
         operation: &'static str,
@@ -80,6 +84,7 @@ pub enum StoreError {
     },
     /// The store's configuration does not work with dtq.
     #[error("the store at {store} cannot be used: {detail}")]
+    #[non_exhaustive]
     Unusable {
         /// The store's address, without its password.
         store: String,
@@ -88,6 +93,7 @@ pub enum StoreError {
     },
     /// The store rejects this call permanently.
     #[error("{operation}: the store at {store} rejected the call: {detail}")]
+    #[non_exhaustive]
     Rejected {
         /// The name of the operation.
         operation: &'static str,
@@ -98,6 +104,7 @@ pub enum StoreError {
     },
     /// Stored data has a format that this version does not write.
     #[error("{operation}: unreadable data in the store at {store}: {detail}")]
+    #[non_exhaustive]
     Corrupt {
         /// The name of the operation.
         operation: &'static str,
@@ -120,9 +127,74 @@ impl StoreError {
         }
     }
 
+    /// Returns true if the store may have applied the call or a part of it.
+    pub const fn may_be_applied(&self) -> bool {
+        matches!(self, Self::Unreachable { sent: true, .. } | Self::Timeout { .. } | Self::PartiallyApplied(_))
+    }
+}
+
+/// The members of [`StoreError`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait StoreErrorInternals {
+    /// Creates [`StoreError::Corrupt`].
+    fn corrupt(operation: &'static str, store: String, detail: String) -> Self;
+
+    /// Creates [`StoreError::InvalidGroup`].
+    fn invalid_group(group: String, rule: &'static str) -> Self;
+
+    /// Creates [`StoreError::Refused`].
+    fn refused(operation: &'static str, store: String, detail: String, remedy: &'static str) -> Self;
+
+    /// Creates [`StoreError::Rejected`].
+    fn rejected(operation: &'static str, store: String, detail: String) -> Self;
+
+    /// Creates [`StoreError::Timeout`].
+    fn timeout(operation: &'static str, store: String, after: Duration) -> Self;
+
+    /// Creates [`StoreError::Unreachable`].
+    fn unreachable(operation: &'static str, store: String, detail: String, sent: bool) -> Self;
+
+    /// Creates [`StoreError::Unusable`].
+    fn unusable(store: String, detail: String) -> Self;
+
     /// Returns the cluster node that has an outage. The address of a node ends with `(node HOST:PORT)`.
-    #[doc(hidden)]
-    pub fn node(&self) -> Option<&str> {
+    fn node(&self) -> Option<&str>;
+
+    /// Returns true if the call or the stored data is at fault. Other calls may succeed, but repeating this one does
+    /// not help.
+    fn is_call_specific(&self) -> bool;
+}
+
+impl StoreErrorInternals for StoreError {
+    fn corrupt(operation: &'static str, store: String, detail: String) -> Self {
+        Self::Corrupt { operation, store, detail }
+    }
+
+    fn invalid_group(group: String, rule: &'static str) -> Self {
+        Self::InvalidGroup { group, rule }
+    }
+
+    fn refused(operation: &'static str, store: String, detail: String, remedy: &'static str) -> Self {
+        Self::Refused { operation, store, detail, remedy }
+    }
+
+    fn rejected(operation: &'static str, store: String, detail: String) -> Self {
+        Self::Rejected { operation, store, detail }
+    }
+
+    fn timeout(operation: &'static str, store: String, after: Duration) -> Self {
+        Self::Timeout { operation, store, after }
+    }
+
+    fn unreachable(operation: &'static str, store: String, detail: String, sent: bool) -> Self {
+        Self::Unreachable { operation, store, detail, sent }
+    }
+
+    fn unusable(store: String, detail: String) -> Self {
+        Self::Unusable { store, detail }
+    }
+
+    fn node(&self) -> Option<&str> {
         match self {
             Self::PartiallyApplied(error) => error.node(),
             Self::Unreachable { store, .. }
@@ -133,14 +205,7 @@ impl StoreError {
         }
     }
 
-    /// Returns true if the store may have applied the call or a part of it.
-    pub const fn may_be_applied(&self) -> bool {
-        matches!(self, Self::Unreachable { sent: true, .. } | Self::Timeout { .. } | Self::PartiallyApplied(_))
-    }
-
-    /// Returns true if the call or the stored data is at fault. Other calls may succeed, but repeating this one does
-    /// not help.
-    pub fn is_call_specific(&self) -> bool {
+    fn is_call_specific(&self) -> bool {
         match self {
             Self::PartiallyApplied(error) => error.is_call_specific(),
             _ => matches!(

@@ -148,6 +148,7 @@ pub struct CleanupReport {
 
 /// A message to publish.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct OutgoingMessage {
     /// The destination.
     pub to: Destination,
@@ -168,8 +169,10 @@ pub enum Body {
 
 /// The destination of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Destination {
     /// A stream; the message is appended as an entry.
+    #[non_exhaustive]
     Stream {
         /// The stream.
         key: String,
@@ -181,11 +184,13 @@ pub enum Destination {
         max_len: Option<u64>,
     },
     /// A list; the value is pushed to its left end.
+    #[non_exhaustive]
     List {
         /// The list.
         key: String,
     },
     /// A Pub/Sub channel.
+    #[non_exhaustive]
     Channel {
         /// The channel.
         name: String,
@@ -196,6 +201,7 @@ pub enum Destination {
 
 /// The server's reply to one message.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum PublishReceipt {
     /// The id of the stream entry.
     Entry(String),
@@ -245,6 +251,12 @@ impl Destination {
     /// Returns a stream destination, with the payload in the `payload` field and the header prefix `h:`.
     pub fn stream(key: impl Into<String>) -> Self {
         Self::Stream { key: key.into(), payload: "payload".into(), headers: "h:".into(), max_len: None }
+    }
+
+    /// Returns a stream destination with its own payload field and header prefix. `max_len` trims the stream to
+    /// about that many entries.
+    pub fn stream_with(key: impl Into<String>, payload: &str, headers: &str, max_len: Option<u64>) -> Self {
+        Self::Stream { key: key.into(), payload: payload.into(), headers: headers.into(), max_len }
     }
 
     /// Returns a list destination. Messages are pushed with `LPUSH`.

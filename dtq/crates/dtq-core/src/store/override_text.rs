@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Actor, GroupOverride, Limit, NonExhaustive, PauseInfo, Rate, Timestamp};
+use crate::types::{Actor, GroupOverride, Limit, PauseInfo, Rate, RateInternals, Timestamp};
 
 /// The name under which the limit of every task is stored.
 pub const EVERY_TASK: &str = "";
@@ -33,7 +33,7 @@ pub struct Pause {
 
 impl From<Pause> for PauseInfo {
     fn from(Pause { since, actor, reason }: Pause) -> Self {
-        Self { since: Timestamp::from_millis(since), actor: Actor::new(actor, reason), _non_exhaustive: NonExhaustive }
+        Self { since: Timestamp::from_millis(since), actor: Actor::new(actor, reason) }
     }
 }
 
@@ -74,7 +74,6 @@ pub fn read(group: String, text: &str) -> GroupOverride {
         rate: task_rates.remove(EVERY_TASK),
         task_concurrency,
         task_rates,
-        _non_exhaustive: NonExhaustive,
     }
 }
 

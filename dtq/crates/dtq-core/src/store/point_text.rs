@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use super::telemetry::Measurement;
-use crate::types::{AttemptCounts, Histogram, NonExhaustive, QueueSample, SeriesPoint, SeriesSpan, Timestamp};
+use crate::types::{AttemptCounts, Histogram, QueueSample, SeriesPoint, SeriesSpan, SeriesSpanInternals, Timestamp};
 
 /// The number of leading numbers that belong to the sample.
 const SAMPLE: usize = 5;
@@ -100,9 +100,7 @@ pub fn read(at: Timestamp, text: &str) -> Option<SeriesPoint> {
             other,
             waits: times(),
             durations: times(),
-            _non_exhaustive: NonExhaustive,
         },
         sample,
-        _non_exhaustive: NonExhaustive,
     })
 }

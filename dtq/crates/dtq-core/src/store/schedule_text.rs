@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::internal::canonical;
 use crate::types::{
-    FailureHandler, Metadata, MissedRunPolicy, NonExhaustive, OverlapPolicy, Policy, Priority, ScheduleId,
-    ScheduleSpec, Timing, check_task_name, millis,
+    FailureHandler, Metadata, MissedRunPolicy, MissedRunPolicyInternals, OverlapPolicy, OverlapPolicyInternals, Policy,
+    Priority, ScheduleId, ScheduleSpec, Timing, TimingInternals, check_task_name,
 };
 
 /// The stored fields. Missing fields have their default values; unknown fields are ignored, because a newer version may
@@ -42,10 +42,7 @@ struct Text {
 
 /// Returns the stored form. Equal definitions have equal texts.
 pub fn write(spec: &ScheduleSpec) -> String {
-    let (cron, zone, every_ms) = match &spec.timing {
-        Timing::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
-        Timing::Every(interval) => (None, None, Some(millis(*interval))),
-    };
+    let (cron, zone, every_ms) = spec.timing.parts();
     let text = Text {
         task: spec.task.clone(),
         payload_hash: format!("{:016x}", canonical::text_hash(&spec.payload)),
@@ -88,7 +85,6 @@ pub fn read(id: ScheduleId, text: &str, payload: Bytes) -> Option<ScheduleSpec> 
         on_failure: text.on_failure.map(Arc::new),
         metadata: text.meta,
         policy: text.policy,
-        _non_exhaustive: NonExhaustive,
     })
 }
 
@@ -109,7 +105,6 @@ mod tests {
             on_failure: Some(Arc::new(FailureHandler::new("alert", "failed"))),
             metadata: Metadata::from_iter([("team", "billing")]),
             policy: Policy { ttl: Some(Duration::from_millis(5)), ..Policy::DEFAULT },
-            _non_exhaustive: NonExhaustive,
         }
     }
 

@@ -28,7 +28,7 @@ pub trait ScheduleStore: Send + Sync {
     /// each run applies once, even if several workers compute it. With [`crate::types::OverlapPolicy::Skip`] no task is
     /// enqueued while the previous one is unfinished. The audit log records runs that were requested by hand.
     ///
-    /// The following rules apply if both the previous task and the new one [name the schedule](NewTask::schedule), and
+    /// The following rules apply if both the previous task and the new one name the schedule, and
     /// the previous one is neither requeued nor a started workflow:
     ///
     /// - If the previous task is `retrying`, the run *supersedes* it: it ends as `cancelled`. The new task continues its

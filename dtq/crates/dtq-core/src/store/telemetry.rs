@@ -7,8 +7,8 @@ use async_trait::async_trait;
 
 use super::errors::Result;
 use crate::types::{
-    AttemptCounts, EventCursor, EventPage, NonExhaustive, QueueName, QueueSample, QueueStats, SeriesPoint, SeriesSpan,
-    Timestamp,
+    AttemptCounts, EventCursor, EventPage, QueueName, QueueSample, QueueStats, SeriesPoint, SeriesSpan,
+    SeriesSpanInternals, Timestamp, buildable,
 };
 
 /// The operations that record and report what happens in the queues.
@@ -49,27 +49,28 @@ pub struct QueueStatus {
     pub next_due: Option<Duration>,
 }
 
-/// A query for a page of the event log. Pass it to [`Client::events`].
-///
-/// [`Client::events`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.events
-#[derive(Debug, Clone)]
-pub struct EventQuery {
-    /// The queues whose task events are returned. Worker events belong to no queue and are always returned.
-    pub queues: Vec<QueueName>,
-    /// The cursor to continue from.
-    pub after: EventCursor,
-    /// The approximate maximum number of events. A store may exceed it by the remaining events of one transition.
-    pub limit: usize,
-    /// The maximum time to wait for the first event.
-    pub wait: Duration,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// A query for a page of the event log. Pass it to [`Client::events`].
+    ///
+    /// [`Client::events`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.events
+    #[derive(Debug, Clone)]
+    #[non_exhaustive]
+    pub struct EventQuery {
+        /// The queues whose task events are returned. Worker events belong to no queue and are always returned.
+        pub queues: Vec<QueueName>,
+        /// The cursor to continue from.
+        pub after: EventCursor,
+        /// The approximate maximum number of events. A store may exceed it by the remaining events of one transition.
+        pub limit: usize,
+        /// The maximum time to wait for the first event.
+        pub wait: Duration,
+    }
+);
 
 impl EventQuery {
     /// Creates a query for up to 1,000 events after a cursor. It does not wait.
     pub fn new(queues: Vec<QueueName>, after: EventCursor) -> Self {
-        Self { queues, after, limit: 1_000, wait: Duration::ZERO, _non_exhaustive: NonExhaustive }
+        Self { queues, after, limit: 1_000, wait: Duration::ZERO }
     }
 
     /// Sets the approximate maximum number of events.

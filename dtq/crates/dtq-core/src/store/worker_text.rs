@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::internal::codec::json;
-use crate::types::{NonExhaustive, QueueName, RunningTask, Timestamp, WorkerId, WorkerInfo};
+use crate::types::{QueueName, RunningTask, Timestamp, WorkerId, WorkerInfo};
 
 #[derive(Serialize, Deserialize)]
 struct StoredWorker {
@@ -60,6 +60,5 @@ pub fn read(id: &str, text: &str, started_at: Timestamp, last_heartbeat_at: Time
         longest_running: stored.longest,
         started_at,
         last_heartbeat_at,
-        _non_exhaustive: NonExhaustive,
     })
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use super::name::QueueName;
 use super::record::cut;
 use super::timestamp::Timestamp;
-use super::{NonExhaustive, TaskId};
+use super::{TaskId, buildable};
 
 /// The user or program that requests an action, and the reason. Both are stored with the action.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,9 +119,17 @@ impl AuditAction {
             Self::Other => "other",
         }
     }
+}
 
+/// The members of [`AuditAction`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait AuditActionInternals {
     /// Returns the action with that name. Unknown names, which a newer version wrote, give [`AuditAction::Other`].
-    pub fn from_name(name: &str) -> Self {
+    fn from_name(name: &str) -> Self;
+}
+
+impl AuditActionInternals for AuditAction {
+    fn from_name(name: &str) -> Self {
         Self::ALL.into_iter().find(|action| action.as_str() == name).unwrap_or(Self::Other)
     }
 }
@@ -132,27 +140,28 @@ impl fmt::Display for AuditAction {
     }
 }
 
-/// One administrative action. The store writes the entry in the same transition as the action.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AuditEntry {
-    /// The position in the queue's audit log. Pass it as `before` to read the next page.
-    pub position: String,
-    /// When it was done, by the store's clock.
-    pub at: Timestamp,
-    /// The queue.
-    pub queue: QueueName,
-    /// What was done.
-    pub action: AuditAction,
-    /// What it was done to: a task id, a queue, a schedule, or a filter as text. A requeue adds its options and
-    /// confirmations in parentheses.
-    pub target: String,
-    /// The number of tasks that the action changed.
-    pub tasks: u64,
-    /// By whom, and why.
-    pub actor: Actor,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// One administrative action. The store writes the entry in the same transition as the action.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct AuditEntry {
+        /// The position in the queue's audit log. Pass it as `before` to read the next page.
+        pub position: String,
+        /// When it was done, by the store's clock.
+        pub at: Timestamp,
+        /// The queue.
+        pub queue: QueueName,
+        /// What was done.
+        pub action: AuditAction,
+        /// What it was done to: a task id, a queue, a schedule, or a filter as text. A requeue adds its options and
+        /// confirmations in parentheses.
+        pub target: String,
+        /// The number of tasks that the action changed.
+        pub tasks: u64,
+        /// By whom, and why.
+        pub actor: Actor,
+    }
+);
 
 impl AuditEntry {
     /// Returns the task if the action selected a single one by its id.

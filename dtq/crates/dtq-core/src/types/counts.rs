@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use super::{NonExhaustive, Timestamp};
+use super::{Timestamp, buildable};
 
 /// A histogram of durations, with fixed buckets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Histogram {
     /// The number of durations in each bucket. See [`Histogram::BOUNDS`].
     pub buckets: [u64; 16],
@@ -18,13 +19,6 @@ impl Histogram {
     /// because stored series depend on them.
     pub const BOUNDS: [f64; 15] =
         [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0];
-
-    /// Records one duration.
-    pub fn record(&mut self, time: Duration) {
-        let seconds = time.as_secs_f64();
-        self.buckets[Self::BOUNDS.partition_point(|limit| *limit < seconds)] += 1;
-        self.sum = self.sum.saturating_add(time);
-    }
 
     /// Merges another histogram into this one.
     pub fn add(&mut self, other: &Self) {
@@ -69,30 +63,46 @@ impl Histogram {
     }
 }
 
-/// Attempts that ended. An attempt whose worker was lost counts as `retried` or `failed`, without times.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct AttemptCounts {
-    /// Attempts that succeeded.
-    pub succeeded: u64,
-    /// Attempts that failed, and whose task runs again.
-    pub retried: u64,
-    /// Attempts whose task failed permanently.
-    pub failed: u64,
-    /// Attempts whose task was cancelled, suspended, snoozed or rate-limited by an external service.
-    pub other: u64,
-    /// How long ready tasks waited for a worker. A batch counts once.
-    pub waits: Histogram,
-    /// How long task functions ran. A batch counts once.
-    pub durations: Histogram,
-    /// When the latest failed attempt ended, or was found to have lost its worker.
-    pub last_failure: Option<Timestamp>,
-    /// When the latest successful attempt began.
-    pub last_success: Option<Timestamp>,
-    /// When the latest successful attempt began that was not the first of its task.
-    pub last_successful_retry: Option<Timestamp>,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
+/// The members of [`Histogram`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait HistogramInternals {
+    /// Records one duration.
+    fn record(&mut self, time: Duration);
 }
+
+impl HistogramInternals for Histogram {
+    fn record(&mut self, time: Duration) {
+        let seconds = time.as_secs_f64();
+        self.buckets[Self::BOUNDS.partition_point(|limit| *limit < seconds)] += 1;
+        self.sum = self.sum.saturating_add(time);
+    }
+}
+
+buildable!(
+    /// Attempts that ended. An attempt whose worker was lost counts as `retried` or `failed`, without times.
+    #[derive(Debug, Clone, Default, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct AttemptCounts {
+        /// Attempts that succeeded.
+        pub succeeded: u64,
+        /// Attempts that failed, and whose task runs again.
+        pub retried: u64,
+        /// Attempts whose task failed permanently.
+        pub failed: u64,
+        /// Attempts whose task was cancelled, suspended, snoozed or rate-limited by an external service.
+        pub other: u64,
+        /// How long ready tasks waited for a worker. A batch counts once.
+        pub waits: Histogram,
+        /// How long task functions ran. A batch counts once.
+        pub durations: Histogram,
+        /// When the latest failed attempt ended, or was found to have lost its worker.
+        pub last_failure: Option<Timestamp>,
+        /// When the latest successful attempt began.
+        pub last_success: Option<Timestamp>,
+        /// When the latest successful attempt began that was not the first of its task.
+        pub last_successful_retry: Option<Timestamp>,
+    }
+);
 
 impl AttemptCounts {
     /// Adds other counts.

@@ -38,15 +38,6 @@ pub enum EffectKind {
 }
 
 impl Effect {
-    /// A placeholder for the name of a parent whose record is gone.
-    #[doc(hidden)]
-    pub const PARENT: &str = "parent";
-
-    #[doc(hidden)]
-    pub fn new(kind: EffectKind, task: impl Into<String>) -> Self {
-        Self { kind, task: task.into() }
-    }
-
     /// Returns the text that confirms this effect: `ran:TASK`, `skip:TASK`, `shared:TASK`, `abandon:TASK` or `unknown:TASK`.
     pub fn confirmation(&self) -> String {
         let prefix = match self.kind {
@@ -57,6 +48,24 @@ impl Effect {
             EffectKind::Abandoned => "abandon",
         };
         format!("{prefix}:{}", self.task)
+    }
+}
+
+/// The members of [`Effect`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait EffectInternals {
+    /// A placeholder for the name of a parent whose record is gone.
+    const PARENT: &str;
+
+    /// Creates an effect.
+    fn new(kind: EffectKind, task: impl Into<String>) -> Self;
+}
+
+impl EffectInternals for Effect {
+    const PARENT: &str = "parent";
+
+    fn new(kind: EffectKind, task: impl Into<String>) -> Self {
+        Self { kind, task: task.into() }
     }
 }
 

@@ -1,11 +1,8 @@
-//! Events: what happened to tasks and workers. The store writes an event in the same transition as the change. See
-//! [`Client::events`].
-//!
-//! [`Client::events`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.events
+//! The types of `dtq::types::event`.
 
 use std::fmt;
 
-use super::NonExhaustive;
+use super::buildable;
 use super::id::TaskId;
 use super::timestamp::Timestamp;
 use super::worker::WorkerId;
@@ -91,8 +88,24 @@ impl EventKind {
         }
     }
 
+    /// Returns true when the event ends a task.
+    pub const fn is_terminal(self) -> bool {
+        matches!(self, Self::Succeeded | Self::DeadLettered | Self::Failed | Self::Cancelled | Self::Expired)
+    }
+}
+
+/// The members of [`EventKind`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait EventKindInternals: Sized {
     /// Returns the letter that stores use for this kind.
-    pub const fn code(self) -> char {
+    fn code(self) -> char;
+
+    /// Returns the kind for a stored letter.
+    fn from_code(code: char) -> Option<Self>;
+}
+
+impl EventKindInternals for EventKind {
+    fn code(self) -> char {
         match self {
             Self::Queued => 'Q',
             Self::Started => 'B',
@@ -113,14 +126,8 @@ impl EventKind {
         }
     }
 
-    /// Returns the kind for a stored letter.
-    pub fn from_code(code: char) -> Option<Self> {
+    fn from_code(code: char) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.code() == code)
-    }
-
-    /// Returns true when the event ends a task.
-    pub const fn is_terminal(self) -> bool {
-        matches!(self, Self::Succeeded | Self::DeadLettered | Self::Failed | Self::Cancelled | Self::Expired)
     }
 }
 
@@ -130,26 +137,27 @@ impl fmt::Display for EventKind {
     }
 }
 
-/// One event. `task` and `attempt` are set for task events, `worker` for worker events.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Event {
-    /// The kind.
-    pub kind: EventKind,
-    /// When it happened, by the store's clock.
-    pub at: Timestamp,
-    /// The task.
-    pub task: Option<TaskId>,
-    /// The attempt.
-    pub attempt: u32,
-    /// The worker.
-    pub worker: Option<WorkerId>,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// One event. `task` and `attempt` are set for task events, `worker` for worker events.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct Event {
+        /// The kind.
+        pub kind: EventKind,
+        /// When it happened, by the store's clock.
+        pub at: Timestamp,
+        /// The task.
+        pub task: Option<TaskId>,
+        /// The attempt.
+        pub attempt: u32,
+        /// The worker.
+        pub worker: Option<WorkerId>,
+    }
+);
 
 /// A position in a store's event log. The text is opaque and valid only for the store that returned it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct EventCursor(#[doc(hidden)] pub String);
+pub struct EventCursor(String);
 
 impl EventCursor {
     /// Returns the position before the oldest event that is still kept.
@@ -160,17 +168,6 @@ impl EventCursor {
     /// Returns the position after the latest event. The store resolves it at the first read.
     pub fn end() -> Self {
         Self(Self::END.into())
-    }
-
-    /// The text of [`EventCursor::end`].
-    #[doc(hidden)]
-    pub const END: &'static str = "$";
-
-    /// Returns the same position, from which a queue that is added to the query is read from its start. On Redis, the
-    /// cursors that follow [`EventCursor::end`] would read it from its end.
-    #[doc(hidden)]
-    pub fn with_new_queues(&self) -> Self {
-        Self::from_text(self.0.strip_prefix("$;").unwrap_or(&self.0))
     }
 
     /// Creates a cursor from its text.
@@ -184,16 +181,36 @@ impl EventCursor {
     }
 }
 
-/// Events in order, and the position of the next page.
-#[derive(Debug, Clone, Default)]
-pub struct EventPage {
-    /// The events after the given cursor.
-    pub events: Vec<Event>,
-    /// The position after the last event.
-    pub next: EventCursor,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
+/// The members of [`EventCursor`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait EventCursorInternals {
+    /// The text of [`EventCursor::end`].
+    const END: &'static str;
+
+    /// Returns the same position, from which a queue that is added to the query is read from its start. On Redis, the
+    /// cursors that follow [`EventCursor::end`] would read it from its end.
+    fn with_new_queues(&self) -> Self;
 }
+
+impl EventCursorInternals for EventCursor {
+    const END: &'static str = "$";
+
+    fn with_new_queues(&self) -> Self {
+        Self::from_text(self.0.strip_prefix("$;").unwrap_or(&self.0))
+    }
+}
+
+buildable!(
+    /// Events in order, and the position of the next page.
+    #[derive(Debug, Clone, Default)]
+    #[non_exhaustive]
+    pub struct EventPage {
+        /// The events after the given cursor.
+        pub events: Vec<Event>,
+        /// The position after the last event.
+        pub next: EventCursor,
+    }
+);
 
 #[cfg(test)]
 mod tests {

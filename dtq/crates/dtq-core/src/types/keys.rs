@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::NonExhaustive;
 use super::timestamp::as_millis;
 
 /// The maximum length of a key in bytes. A key is any text.
@@ -24,15 +23,13 @@ pub const MAX_KEY_LEN: usize = 512;
 /// [`EnqueueError::InProgress`]: https://docs.rs/dtq/latest/dtq/enum.EnqueueError.html#variant.InProgress
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Idempotency {
     /// The key: any text of 1 to [`MAX_KEY_LEN`] bytes.
     pub key: String,
     /// How long the key is remembered after the end of its task.
     #[serde(rename = "keep_ms", with = "as_millis")]
     pub keep: Duration,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub _non_exhaustive: NonExhaustive,
 }
 
 impl Idempotency {
@@ -41,7 +38,7 @@ impl Idempotency {
 
     /// Creates a key that is remembered for [`Idempotency::DEFAULT_KEEP`].
     pub fn new(key: impl Into<String>) -> Self {
-        Self { key: key.into(), keep: Self::DEFAULT_KEEP, _non_exhaustive: NonExhaustive }
+        Self { key: key.into(), keep: Self::DEFAULT_KEEP }
     }
 
     /// Sets how long the key is remembered after its task finishes. It must not be zero; the default is 24 hours.
@@ -55,20 +52,18 @@ impl Idempotency {
 /// task `charge` and `order-17` of the task `ship` are different keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Unique {
     /// The key: any text of 1 to [`MAX_KEY_LEN`] bytes.
     pub key: String,
     /// How calls with the key are combined.
     pub mode: UniqueMode,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub _non_exhaustive: NonExhaustive,
 }
 
 impl Unique {
     /// Creates a key.
     pub fn new(key: impl Into<String>, mode: UniqueMode) -> Self {
-        Self { key: key.into(), mode, _non_exhaustive: NonExhaustive }
+        Self { key: key.into(), mode }
     }
 }
 
@@ -78,6 +73,7 @@ impl Unique {
 /// tasks in a skipping mode, and the other way round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum UniqueMode {
     /// At most one task runs and at most one waits, and the latest call always runs last.
     ///
@@ -87,6 +83,7 @@ pub enum UniqueMode {
     #[default]
     Latest,
     /// Like [`Latest`](Self::Latest), but each call postpones the pending task.
+    #[non_exhaustive]
     Debounce {
         /// How long the task waits after each call, unless the call has a delay of its own.
         #[serde(rename = "wait_ms", with = "as_millis")]
@@ -108,8 +105,21 @@ impl UniqueMode {
         Self::Debounce { wait, max_wait: wait.saturating_mul(10) }
     }
 
+    /// Creates [`UniqueMode::Debounce`].
+    pub const fn debounce_at_most(wait: Duration, max_wait: Duration) -> Self {
+        Self::Debounce { wait, max_wait }
+    }
+}
+
+/// The members of [`UniqueMode`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait UniqueModeInternals {
     /// Returns true if a call changes the task that waits.
-    pub const fn merges_calls(self) -> bool {
+    fn merges_calls(self) -> bool;
+}
+
+impl UniqueModeInternals for UniqueMode {
+    fn merges_calls(self) -> bool {
         matches!(self, Self::Latest | Self::Debounce { .. })
     }
 }

@@ -1,28 +1,25 @@
-//! The limits of queues and tasks, and whether a queue is paused. See [`Queue::limits`] and
-//! [`Queue::set_limits`].
-//!
-//! [`Queue::limits`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.limits
-//! [`Queue::set_limits`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.set_limits
+//! The types of `dtq::types::limits`.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::NonExhaustive;
 use super::audit::Actor;
 use super::id::TaskId;
 pub use super::rate::Rate;
 use super::timestamp::Timestamp;
+use super::{RateInternals, buildable};
 
-/// When, by whom and why a queue or a group was paused.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PauseInfo {
-    /// When it was paused, by the store's clock.
-    pub since: Timestamp,
-    /// By whom, and why.
-    pub actor: Actor,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// When, by whom and why a queue or a group was paused.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct PauseInfo {
+        /// When it was paused, by the store's clock.
+        pub since: Timestamp,
+        /// By whom, and why.
+        pub actor: Actor,
+    }
+);
 
 /// An upper bound, or no limit. The bound is a number of tasks or a [`Rate`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -64,19 +61,20 @@ type Override<T = u32> = Option<Limit<T>>;
 /// assert_eq!(changes.to_string(), "depth=10000 concurrency=none charge=5");
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct LimitChanges {
-    // In the first three fields, `None` leaves the limit unchanged.
-    #[doc(hidden)]
+pub struct LimitChanges(LimitOverrides);
+
+/// The contents of [`LimitChanges`]. In the first three fields, `None` leaves the limit unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct LimitOverrides {
+    /// The queue's depth limit.
     pub depth: Option<Override>,
-    #[doc(hidden)]
+    /// The queue's concurrency limit.
     pub concurrency: Option<Override>,
-    #[doc(hidden)]
+    /// The queue's rate limit.
     pub rate: Option<Override<Rate>>,
     /// The concurrency limits by task name.
-    #[doc(hidden)]
     pub tasks: BTreeMap<String, Override>,
     /// The rates by task name.
-    #[doc(hidden)]
     pub rates: BTreeMap<String, Override<Rate>>,
 }
 
@@ -95,63 +93,63 @@ impl LimitChanges {
     /// [`EnqueueError::QueueFull`]: https://docs.rs/dtq/latest/dtq/enum.EnqueueError.html#variant.QueueFull
     #[must_use]
     pub fn depth(mut self, max: u32) -> Self {
-        self.depth = Some(Some(Limit::AtMost(max)));
+        self.0.depth = Some(Some(Limit::AtMost(max)));
         self
     }
 
     /// Removes the depth limit.
     #[must_use]
     pub fn no_depth(mut self) -> Self {
-        self.depth = Some(Some(Limit::Unlimited));
+        self.0.depth = Some(Some(Limit::Unlimited));
         self
     }
 
     /// Restores the queue's depth limit to the one that the workers declare.
     #[must_use]
     pub fn depth_as_declared(mut self) -> Self {
-        self.depth = Some(None);
+        self.0.depth = Some(None);
         self
     }
 
     /// Sets the concurrency limit of the queue across all workers. With zero no task starts.
     #[must_use]
     pub fn concurrency(mut self, max: u32) -> Self {
-        self.concurrency = Some(Some(Limit::AtMost(max)));
+        self.0.concurrency = Some(Some(Limit::AtMost(max)));
         self
     }
 
     /// Removes the concurrency limit of the queue.
     #[must_use]
     pub fn no_concurrency(mut self) -> Self {
-        self.concurrency = Some(Some(Limit::Unlimited));
+        self.0.concurrency = Some(Some(Limit::Unlimited));
         self
     }
 
     /// Restores the queue's concurrency limit to the one that the workers declare.
     #[must_use]
     pub fn concurrency_as_declared(mut self) -> Self {
-        self.concurrency = Some(None);
+        self.0.concurrency = Some(None);
         self
     }
 
     /// Sets the rate limit of the queue across all workers.
     #[must_use]
     pub fn rate(mut self, rate: Rate) -> Self {
-        self.rate = Some(Some(Limit::AtMost(rate)));
+        self.0.rate = Some(Some(Limit::AtMost(rate)));
         self
     }
 
     /// Removes the rate limit of the queue.
     #[must_use]
     pub fn no_rate(mut self) -> Self {
-        self.rate = Some(Some(Limit::Unlimited));
+        self.0.rate = Some(Some(Limit::Unlimited));
         self
     }
 
     /// Restores the queue's rate limit to the one that the workers declare.
     #[must_use]
     pub fn rate_as_declared(mut self) -> Self {
-        self.rate = Some(None);
+        self.0.rate = Some(None);
         self
     }
 
@@ -177,26 +175,26 @@ impl LimitChanges {
     /// Sets the rate limit of a task across all workers. It overrides the limit that its workers declare.
     #[must_use]
     pub fn task_rate(mut self, name: impl Into<String>, rate: Rate) -> Self {
-        self.rates.insert(name.into(), Some(Limit::AtMost(rate)));
+        self.0.rates.insert(name.into(), Some(Limit::AtMost(rate)));
         self
     }
 
     /// Removes the rate limit of a task, including the one that its workers declare.
     #[must_use]
     pub fn no_task_rate(mut self, name: impl Into<String>) -> Self {
-        self.rates.insert(name.into(), Some(Limit::Unlimited));
+        self.0.rates.insert(name.into(), Some(Limit::Unlimited));
         self
     }
 
     /// Restores the rate that the workers declare for a task (`#[dtq::task(rate = ..)]`).
     #[must_use]
     pub fn task_rate_as_declared(mut self, name: impl Into<String>) -> Self {
-        self.rates.insert(name.into(), None);
+        self.0.rates.insert(name.into(), None);
         self
     }
 
     fn of_task(mut self, name: String, limit: Override) -> Self {
-        self.tasks.insert(name, limit);
+        self.0.tasks.insert(name, limit);
         self
     }
 
@@ -204,10 +202,39 @@ impl LimitChanges {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+}
+
+/// The members of [`LimitChanges`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait LimitChangesInternals {
+    /// Creates changes from their contents.
+    fn from_overrides(overrides: LimitOverrides) -> Self;
+
+    /// Returns the changed limits.
+    fn overrides(&self) -> &LimitOverrides;
+
+    /// Returns the changed limits, to edit them.
+    fn overrides_mut(&mut self) -> &mut LimitOverrides;
 
     /// Returns the names of the tasks whose limits change.
-    pub fn task_names(&self) -> impl Iterator<Item = &str> {
-        self.tasks.keys().chain(self.rates.keys()).map(String::as_str)
+    fn task_names(&self) -> impl Iterator<Item = &str>;
+}
+
+impl LimitChangesInternals for LimitChanges {
+    fn from_overrides(overrides: LimitOverrides) -> Self {
+        Self(overrides)
+    }
+
+    fn overrides(&self) -> &LimitOverrides {
+        &self.0
+    }
+
+    fn overrides_mut(&mut self) -> &mut LimitOverrides {
+        &mut self.0
+    }
+
+    fn task_names(&self) -> impl Iterator<Item = &str> {
+        self.0.tasks.keys().chain(self.0.rates.keys()).map(String::as_str)
     }
 }
 
@@ -218,86 +245,100 @@ impl fmt::Display for LimitChanges {
             limit.map_or_else(|| format!("{name}=declared"), |limit| format!("{name}={limit}"))
         }
 
-        let mut pairs = Vec::from_iter(self.depth.map(|limit| pair("depth", limit)));
-        pairs.extend(self.concurrency.map(|limit| pair("concurrency", limit)));
-        pairs.extend(self.rate.map(|rate| pair("rate", rate)));
-        pairs.extend(self.tasks.iter().map(|(task, limit)| pair(task, *limit)));
-        pairs.extend(self.rates.iter().map(|(task, rate)| pair(task, *rate)));
+        let mut pairs = Vec::from_iter(self.0.depth.map(|limit| pair("depth", limit)));
+        pairs.extend(self.0.concurrency.map(|limit| pair("concurrency", limit)));
+        pairs.extend(self.0.rate.map(|rate| pair("rate", rate)));
+        pairs.extend(self.0.tasks.iter().map(|(task, limit)| pair(task, *limit)));
+        pairs.extend(self.0.rates.iter().map(|(task, rate)| pair(task, *rate)));
         f.write_str(&pairs.join(" "))
     }
 }
 
-/// The limits of each group of a task; `None` means no limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct GroupLimits {
-    /// How many tasks of one group may run at once.
-    pub concurrency: Option<u32>,
-    /// How often tasks of one group may start.
-    pub rate: Option<Rate>,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// The limits of each group of a task; `None` means no limit.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+    #[non_exhaustive]
+    pub struct GroupLimits {
+        /// How many tasks of one group may run at once.
+        pub concurrency: Option<u32>,
+        /// How often tasks of one group may start.
+        pub rate: Option<Rate>,
+    }
+);
 
 impl GroupLimits {
     /// Creates the limits of each group.
     pub const fn new(concurrency: Option<u32>, rate: Option<Rate>) -> Self {
-        Self { concurrency, rate, _non_exhaustive: NonExhaustive }
+        Self { concurrency, rate }
     }
+}
 
+/// The members of [`GroupLimits`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait GroupLimitsInternals {
     /// Formats the limits for a store.
-    #[doc(hidden)]
-    pub fn write(self) -> String {
+    fn write(self) -> String;
+
+    /// Returns the stored numbers: the concurrency limit and the parts of the rate, with zeros for no limit.
+    fn parts(self) -> [u32; 4];
+
+    /// Returns the limits from their stored numbers.
+    fn read(parts: [u32; 4]) -> Self;
+}
+
+impl GroupLimitsInternals for GroupLimits {
+    fn write(self) -> String {
         self.parts().map(|part| part.to_string()).join(" ")
     }
 
-    /// Returns the stored numbers: the concurrency limit and the parts of the rate, with zeros for no limit.
-    #[doc(hidden)]
-    pub fn parts(self) -> [u32; 4] {
+    fn parts(self) -> [u32; 4] {
         let [starts, seconds, burst] = self.rate.map_or([0; 3], Rate::parts);
         [self.concurrency.unwrap_or(0), starts, seconds, burst]
     }
 
-    /// Returns the limits from their stored numbers.
-    #[doc(hidden)]
-    pub fn read([concurrency, starts, seconds, burst]: [u32; 4]) -> Self {
+    fn read([concurrency, starts, seconds, burst]: [u32; 4]) -> Self {
         let rate = if starts == 0 { None } else { Some(Rate::of_parts([starts, seconds, burst])) };
         let concurrency = if concurrency == 0 { None } else { Some(concurrency) };
         Self::new(concurrency, rate)
     }
 }
 
-/// What an operator has set for one group of a queue. It applies until it is removed, whatever the workers declare.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct GroupOverride {
-    /// The group, such as `7` for `group = "{tenant}"`.
-    pub group: String,
-    /// Set while the group is paused.
-    pub paused: Option<PauseInfo>,
-    /// Replaces the `group_concurrency` of every task. Each task name is counted separately.
-    pub concurrency: Option<Limit>,
-    /// Replaces the `group_rate` of every task. Each task name is counted separately.
-    pub rate: Option<Limit<Rate>>,
-    /// The concurrency limits of single tasks, by name. They take precedence.
-    pub task_concurrency: BTreeMap<String, Limit>,
-    /// The rates of single tasks, by name. They take precedence.
-    pub task_rates: BTreeMap<String, Limit<Rate>>,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// What an operator has set for one group of a queue. It applies until it is removed, whatever the workers declare.
+    #[derive(Debug, Clone, PartialEq, Eq, Default)]
+    #[non_exhaustive]
+    pub struct GroupOverride {
+        /// The group, such as `7` for `group = "{tenant}"`.
+        pub group: String,
+        /// Set while the group is paused.
+        pub paused: Option<PauseInfo>,
+        /// Replaces the `group_concurrency` of every task. Each task name is counted separately.
+        pub concurrency: Option<Limit>,
+        /// Replaces the `group_rate` of every task. Each task name is counted separately.
+        pub rate: Option<Limit<Rate>>,
+        /// The concurrency limits of single tasks, by name. They take precedence.
+        pub task_concurrency: BTreeMap<String, Limit>,
+        /// The rates of single tasks, by name. They take precedence.
+        pub task_rates: BTreeMap<String, Limit<Rate>>,
+    }
+);
 
 impl GroupOverride {
     /// Returns the limits that apply to a task in this group, given its declared ones. A pause is a concurrency limit of zero.
     pub fn limits_of(&self, task: &str, declared: GroupLimits) -> GroupLimits {
         self.limits_of_any(&std::iter::once(task), declared)
     }
+}
 
+/// The members of [`GroupOverride`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait GroupOverrideInternals {
     /// The same for a task with several names. The first name that has a limit decides.
-    #[doc(hidden)]
-    pub fn limits_of_any<'a>(
-        &self,
-        names: &(impl Iterator<Item = &'a str> + Clone),
-        declared: GroupLimits,
-    ) -> GroupLimits {
+    fn limits_of_any<'a>(&self, names: &(impl Iterator<Item = &'a str> + Clone), declared: GroupLimits) -> GroupLimits;
+}
+
+impl GroupOverrideInternals for GroupOverride {
+    fn limits_of_any<'a>(&self, names: &(impl Iterator<Item = &'a str> + Clone), declared: GroupLimits) -> GroupLimits {
         let concurrency = match self.paused {
             Some(_) => Some(Limit::AtMost(0)),
             None => names.clone().find_map(|name| self.task_concurrency.get(name)).copied().or(self.concurrency),
@@ -310,86 +351,95 @@ impl GroupOverride {
     }
 }
 
-/// A group that an operator has paused.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PausedGroup {
-    /// The group, such as `7` for `group = "{tenant}"`.
-    pub group: String,
-    /// When, by whom and why it was paused.
-    pub pause: PauseInfo,
-    /// The number of its ready tasks.
-    pub queued: u64,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// A group that an operator has paused.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct PausedGroup {
+        /// The group, such as `7` for `group = "{tenant}"`.
+        pub group: String,
+        /// When, by whom and why it was paused.
+        pub pause: PauseInfo,
+        /// The number of its ready tasks.
+        pub queued: u64,
+    }
+);
 
-/// A group of a task with queued tasks.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct QueuedGroup {
-    /// The group, such as `7` for `group = "{tenant}"`.
-    pub group: String,
-    /// The number of ready tasks in the group that have not started.
-    pub queued: u64,
-    /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has imposed on this group.
-    pub rate_limited_until: Option<Timestamp>,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// A group of a task with queued tasks.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct QueuedGroup {
+        /// The group, such as `7` for `group = "{tenant}"`.
+        pub group: String,
+        /// The number of ready tasks in the group that have not started.
+        pub queued: u64,
+        /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has imposed on this group.
+        pub rate_limited_until: Option<Timestamp>,
+    }
+);
 
-impl QueuedGroup {
+/// The members of [`QueuedGroup`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait QueuedGroupInternals {
     /// How many groups each list in [`QueueLimits`] contains at most.
-    #[doc(hidden)]
-    pub const LISTED: u32 = 20;
+    const LISTED: u32;
 }
 
-/// An ordered group that a dead letter holds, see [`OnDeadLetter::Hold`](super::OnDeadLetter::Hold).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HeldGroup {
-    /// The name of the task.
-    pub task: String,
-    /// The group, such as `7` for `group = "{tenant}"`.
-    pub group: String,
-    /// The dead letter to requeue or discard.
-    pub dead_letter: TaskId,
-    /// When that task failed.
-    pub since: Timestamp,
-    /// The number of tasks that wait behind it.
-    pub waiting: u64,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
+impl QueuedGroupInternals for QueuedGroup {
+    const LISTED: u32 = 20;
 }
 
-/// The limits of one task in a queue.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TaskLimit {
-    /// The name of the task.
-    pub task: String,
-    /// The concurrency limit that its workers declare.
-    pub declared_concurrency: Option<u32>,
-    /// The concurrency limit that was set at run time. It takes precedence.
-    pub concurrency_override: Option<Limit>,
-    /// The rate that its workers declare.
-    pub declared_rate: Option<Rate>,
-    /// The rate limit that was set at run time. It takes precedence.
-    pub rate_override: Option<Limit<Rate>>,
-    /// The limits of each of its groups, if it has any.
-    pub groups: Option<GroupLimits>,
-    /// The number of its groups with queued tasks. A group counts once for each priority of these tasks. The SQL stores
-    /// stop counting at 100,000.
-    pub queued_groups: u64,
-    /// The groups with the most queued tasks, 20 at most.
-    pub busiest_groups: Vec<QueuedGroup>,
-    /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has imposed on tasks with
-    /// this name.
-    pub rate_limited_until: Option<Timestamp>,
-    /// The number of running tasks.
-    pub running: u64,
-    /// The number of ready tasks that wait because of a limit, without those that have a group. The `queued` count of
-    /// the queue includes them.
-    pub throttled: u64,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// An ordered group that a dead letter holds, see [`OnDeadLetter::Hold`](super::OnDeadLetter::Hold).
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct HeldGroup {
+        /// The name of the task.
+        pub task: String,
+        /// The group, such as `7` for `group = "{tenant}"`.
+        pub group: String,
+        /// The dead letter to requeue or discard.
+        pub dead_letter: TaskId,
+        /// When that task failed.
+        pub since: Timestamp,
+        /// The number of tasks that wait behind it.
+        pub waiting: u64,
+    }
+);
+
+buildable!(
+    /// The limits of one task in a queue.
+    #[derive(Debug, Clone, PartialEq, Eq, Default)]
+    #[non_exhaustive]
+    pub struct TaskLimit {
+        /// The name of the task.
+        pub task: String,
+        /// The concurrency limit that its workers declare.
+        pub declared_concurrency: Option<u32>,
+        /// The concurrency limit that was set at run time. It takes precedence.
+        pub concurrency_override: Option<Limit>,
+        /// The rate that its workers declare.
+        pub declared_rate: Option<Rate>,
+        /// The rate limit that was set at run time. It takes precedence.
+        pub rate_override: Option<Limit<Rate>>,
+        /// The limits of each of its groups, if it has any.
+        pub groups: Option<GroupLimits>,
+        /// The number of its groups with queued tasks. A group counts once for each priority of these tasks. The SQL stores
+        /// stop counting at 100,000.
+        pub queued_groups: u64,
+        /// The groups with the most queued tasks, 20 at most.
+        pub busiest_groups: Vec<QueuedGroup>,
+        /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has imposed on tasks with
+        /// this name.
+        pub rate_limited_until: Option<Timestamp>,
+        /// The number of running tasks.
+        pub running: u64,
+        /// The number of ready tasks that wait because of a limit, without those that have a group. The `queued` count of
+        /// the queue includes them.
+        pub throttled: u64,
+    }
+);
 
 impl TaskLimit {
     /// Returns the effective rate limit.
@@ -405,39 +455,40 @@ impl TaskLimit {
     }
 }
 
-/// The limits of a queue and their current use.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct QueueLimits {
-    /// Set while the queue is paused.
-    pub paused: Option<PauseInfo>,
-    /// The depth limit.
-    pub max_depth: Option<u32>,
-    /// The number of delayed, queued, retrying and waiting tasks.
-    pub depth: u64,
-    /// The concurrency limit of the queue.
-    pub concurrency: Option<u32>,
-    /// How often tasks of the queue may start.
-    pub rate: Option<Rate>,
-    /// The limits that workers declare for the queue. Those above differ if an operator has overridden them.
-    pub declared: DeclaredQueueLimits,
-    /// The number of running tasks.
-    pub running: u64,
-    /// The limits by task, ordered by name. A task without a limit is listed while tasks still wait because of its
-    /// former limit.
-    pub tasks: Vec<TaskLimit>,
-    /// The number of ordered groups that dead letters hold.
-    pub held_group_count: u64,
-    /// The 20 of these groups that have been held longest, oldest first.
-    pub held_groups: Vec<HeldGroup>,
-    /// The number of groups with an [override](GroupOverride), including the paused ones.
-    pub overridden_group_count: u64,
-    /// The number of paused groups.
-    pub paused_group_count: u64,
-    /// The 20 of these groups that have been paused longest, oldest first.
-    pub paused_groups: Vec<PausedGroup>,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// The limits of a queue and their current use.
+    #[derive(Debug, Clone, PartialEq, Eq, Default)]
+    #[non_exhaustive]
+    pub struct QueueLimits {
+        /// Set while the queue is paused.
+        pub paused: Option<PauseInfo>,
+        /// The depth limit.
+        pub max_depth: Option<u32>,
+        /// The number of delayed, queued, retrying and waiting tasks.
+        pub depth: u64,
+        /// The concurrency limit of the queue.
+        pub concurrency: Option<u32>,
+        /// How often tasks of the queue may start.
+        pub rate: Option<Rate>,
+        /// The limits that workers declare for the queue. Those above differ if an operator has overridden them.
+        pub declared: DeclaredQueueLimits,
+        /// The number of running tasks.
+        pub running: u64,
+        /// The limits by task, ordered by name. A task without a limit is listed while tasks still wait because of its
+        /// former limit.
+        pub tasks: Vec<TaskLimit>,
+        /// The number of ordered groups that dead letters hold.
+        pub held_group_count: u64,
+        /// The 20 of these groups that have been held longest, oldest first.
+        pub held_groups: Vec<HeldGroup>,
+        /// The number of groups with an [override](GroupOverride), including the paused ones.
+        pub overridden_group_count: u64,
+        /// The number of paused groups.
+        pub paused_group_count: u64,
+        /// The 20 of these groups that have been paused longest, oldest first.
+        pub paused_groups: Vec<PausedGroup>,
+    }
+);
 
 impl QueueLimits {
     /// Returns how many ready tasks are known to wait for something other than a worker: the sum of [`TaskLimit::throttled`],
@@ -448,17 +499,27 @@ impl QueueLimits {
     }
 }
 
-/// The limits of a whole queue in the code of its workers; `None` means no limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct DeclaredQueueLimits {
-    /// The maximum number of tasks in the backlog.
-    pub max_depth: Option<u32>,
-    /// How many tasks may run at once.
-    pub concurrency: Option<u32>,
-    /// How often tasks may start.
-    pub rate: Option<Rate>,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
+buildable!(
+    /// The limits of a whole queue in the code of its workers; `None` means no limit.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+    #[non_exhaustive]
+    pub struct DeclaredQueueLimits {
+        /// The maximum number of tasks in the backlog.
+        pub max_depth: Option<u32>,
+        /// How many tasks may run at once.
+        pub concurrency: Option<u32>,
+        /// How often tasks may start.
+        pub rate: Option<Rate>,
+    }
+);
+
+/// Creates the limits in a constant, where `build!` does not work.
+pub const fn declared_queue_limits(
+    max_depth: Option<u32>,
+    concurrency: Option<u32>,
+    rate: Option<Rate>,
+) -> DeclaredQueueLimits {
+    DeclaredQueueLimits { max_depth, concurrency, rate }
 }
 
 #[cfg(test)]

@@ -1,12 +1,9 @@
-//! The time series of a queue: attempts, their durations, and the size of the queue. See
-//! [`Queue::series`].
-//!
-//! [`Queue::series`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.series
+//! The types of `dtq::types::metrics`.
 
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::NonExhaustive;
+use super::buildable;
 pub use super::counts::{AttemptCounts, Histogram};
 use super::timestamp::Timestamp;
 
@@ -24,19 +21,20 @@ pub struct QueueSample {
     pub expired: u64,
 }
 
-/// One interval of a time series.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SeriesPoint {
-    /// The start of the interval.
-    pub at: Timestamp,
-    /// The attempts that workers reported in the interval. They report every 10 s.
-    pub counts: AttemptCounts,
-    /// The maximum of each number in the samples of the interval. Workers and `dtq serve` sample a queue once a minute
-    /// while it has unfinished tasks.
-    pub sample: Option<QueueSample>,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// One interval of a time series.
+    #[derive(Debug, Clone, Default, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct SeriesPoint {
+        /// The start of the interval.
+        pub at: Timestamp,
+        /// The attempts that workers reported in the interval. They report every 10 s.
+        pub counts: AttemptCounts,
+        /// The maximum of each number in the samples of the interval. Workers and `dtq serve` sample a queue once a minute
+        /// while it has unfinished tasks.
+        pub sample: Option<QueueSample>,
+    }
+);
 
 /// The time that a series covers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -92,20 +90,28 @@ impl SeriesSpan {
     pub const fn length(self) -> Duration {
         self.interval().saturating_mul(self.points() as u32)
     }
+}
 
+/// The members of [`SeriesSpan`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait SeriesSpanInternals {
     /// Returns the stored span that covers this one for a single task name. Stores keep fewer series for a name than
     /// for a queue.
-    #[doc(hidden)]
-    pub const fn of_tasks(self) -> Self {
+    fn of_tasks(self) -> Self;
+
+    /// Returns the start of the interval that is `back` intervals before the current one.
+    fn interval_start(self, now: Timestamp, back: usize) -> Timestamp;
+}
+
+impl SeriesSpanInternals for SeriesSpan {
+    fn of_tasks(self) -> Self {
         match self {
             Self::Hour | Self::EightHours => Self::EightHours,
             Self::Day | Self::Week => Self::Week,
         }
     }
 
-    /// Returns the start of the interval that is `back` intervals before the current one.
-    #[doc(hidden)]
-    pub fn interval_start(self, now: Timestamp, back: usize) -> Timestamp {
+    fn interval_start(self, now: Timestamp, back: usize) -> Timestamp {
         let interval = self.interval().as_millis() as i64;
         Timestamp::from_millis((now.as_millis().div_euclid(interval) - back as i64) * interval)
     }

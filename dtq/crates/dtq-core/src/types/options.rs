@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::NonExhaustive;
 use super::call_origin::CallOrigin;
 use super::keys::{Idempotency, Unique, UniqueMode};
 use super::metadata::Metadata;
@@ -15,9 +14,11 @@ use super::on_failure::FailureHandler;
 use super::policy::Policy;
 use super::timestamp::Timestamp;
 use super::workflow::WorkflowStep;
+use super::{UniqueModeInternals, buildable};
 
 /// When a task becomes ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum Delay {
     /// At once.
     #[default]
@@ -40,10 +41,28 @@ impl Delay {
     }
 }
 
+/// The members of [`Delay`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait DelayInternals {
+    /// Returns the duration or the instant, as they are stored.
+    fn parts(self) -> (Option<Duration>, Option<Timestamp>);
+}
+
+impl DelayInternals for Delay {
+    fn parts(self) -> (Option<Duration>, Option<Timestamp>) {
+        match self {
+            Self::None => (None, None),
+            Self::After(delay) => (Some(delay), None),
+            Self::At(at) => (None, Some(at)),
+        }
+    }
+}
+
 /// What a dead letter does to its ordered group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[non_exhaustive]
 pub enum OnDeadLetter {
     /// The next task of the group starts.
     #[default]
@@ -53,63 +72,69 @@ pub enum OnDeadLetter {
     Hold,
 }
 
-/// A task to enqueue. The store creates its id. Start with [`NewTask::new`], because new releases add fields.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NewTask {
-    /// The queue.
-    pub queue: QueueName,
-    /// The name of the task.
-    pub task: String,
-    /// Other names of the task, such as its former names. Its keys and its order apply to tasks with these names, too.
-    /// After a rollback, a worker runs it under the one that it knows.
-    pub aliases: Vec<String>,
-    /// The encoded arguments: a JSON object by argument name.
-    pub payload: Bytes,
-    /// The priority.
-    pub priority: Priority,
-    /// When it becomes ready.
-    pub delay: Delay,
-    /// The options that are stored with the task.
-    pub policy: Policy,
-    /// The idempotency key.
-    pub idempotency: Option<Idempotency>,
-    /// The unique key.
-    pub unique: Option<Unique>,
-    /// The group, if the task has one. Groups are served round-robin.
-    pub group: Option<String>,
-    /// Set if the task starts only after all earlier ordered tasks with its name and group have finished. Until then,
-    /// its status is [`Waiting`](super::Status::Waiting).
-    pub ordered: Option<OnDeadLetter>,
-    /// True if its name has a concurrency limit or a rate, which no worker may have declared yet.
-    #[doc(hidden)]
-    pub is_limited: bool,
-    /// The task to enqueue if this one fails permanently.
-    pub on_failure: Option<Arc<FailureHandler>>,
-    /// The step of a workflow that the task performs.
-    #[doc(hidden)]
-    pub step: Option<WorkflowStep>,
-    /// The name of the schedule whose later runs supersede this task's retries.
-    #[doc(hidden)]
-    pub schedule: Option<String>,
-    /// How long the call has waited in an outbox. That counts towards its time to live, but not after a requeue.
-    #[doc(hidden)]
-    pub age: Duration,
-    /// Where the call comes from.
-    #[doc(hidden)]
-    pub origin: CallOrigin,
-    /// The metadata. The client adds inherited pairs and those of its hook.
-    pub metadata: Metadata,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
+/// The members of [`OnDeadLetter`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait OnDeadLetterInternals {
+    /// Returns true if a dead letter stops its group. This is all that the stores record.
+    fn holds_group(self) -> bool;
 }
 
-impl NewTask {
-    /// Returns its step, unless the task is detached.
-    #[doc(hidden)]
-    pub fn awaited_step(&self) -> Option<&WorkflowStep> {
-        self.step.as_ref().filter(|step| step.kind != super::StepKind::Detached)
+impl OnDeadLetterInternals for OnDeadLetter {
+    fn holds_group(self) -> bool {
+        match self {
+            Self::Release => false,
+            Self::Hold => true,
+        }
     }
+}
 
+buildable!(
+    /// A task to enqueue. The store creates its id. Start with [`NewTask::new`], because new releases add fields.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct NewTask {
+        /// The queue.
+        pub queue: QueueName,
+        /// The name of the task.
+        pub task: String,
+        /// Other names of the task, such as its former names. Its keys and its order apply to tasks with these names, too.
+        /// After a rollback, a worker runs it under the one that it knows.
+        pub aliases: Vec<String>,
+        /// The encoded arguments: a JSON object by argument name.
+        pub payload: Bytes,
+        /// The priority.
+        pub priority: Priority,
+        /// When it becomes ready.
+        pub delay: Delay,
+        /// The options that are stored with the task.
+        pub policy: Policy,
+        /// The idempotency key.
+        pub idempotency: Option<Idempotency>,
+        /// The unique key.
+        pub unique: Option<Unique>,
+        /// The group, if the task has one. Groups are served round-robin.
+        pub group: Option<String>,
+        /// Set if the task starts only after all earlier ordered tasks with its name and group have finished. Until then,
+        /// its status is [`Waiting`](super::Status::Waiting).
+        pub ordered: Option<OnDeadLetter>,
+        /// True if its name has a concurrency limit or a rate, which no worker may have declared yet.
+        pub(crate) is_limited: bool,
+        /// The task to enqueue if this one fails permanently.
+        pub on_failure: Option<Arc<FailureHandler>>,
+        /// The step of a workflow that the task performs.
+        pub(crate) step: Option<WorkflowStep>,
+        /// The name of the schedule whose later runs supersede this task's retries.
+        pub(crate) schedule: Option<String>,
+        /// How long the call has waited in an outbox. That counts towards its time to live, but not after a requeue.
+        pub(crate) age: Duration,
+        /// Where the call comes from.
+        pub(crate) origin: CallOrigin,
+        /// The metadata. The client adds inherited pairs and those of its hook.
+        pub metadata: Metadata,
+    }
+);
+
+impl NewTask {
     /// Creates a task with the default priority and policy that is ready at once. Set the other fields as needed.
     pub fn new(queue: QueueName, task: impl Into<String>, payload: impl Into<Bytes>) -> Self {
         Self {
@@ -131,43 +156,6 @@ impl NewTask {
             age: Duration::ZERO,
             origin: CallOrigin::default(),
             metadata: Metadata::new(),
-            _non_exhaustive: NonExhaustive,
-        }
-    }
-
-    /// Returns true if the task has an idempotency key or a unique key.
-    #[doc(hidden)]
-    pub fn has_keys(&self) -> bool {
-        self.idempotency.is_some() || self.unique.is_some()
-    }
-
-    /// Returns the unique key, if calls with it are [merged](UniqueMode::merges_calls).
-    #[doc(hidden)]
-    pub fn merge_key(&self) -> Option<&str> {
-        let unique = self.unique.as_ref()?;
-        if unique.mode.merges_calls() { Some(unique.key.as_str()) } else { None }
-    }
-
-    /// Returns true if the task has a unique key, and its time to live has ended in an outbox. See
-    /// [`OutboxStore::relay`](crate::store::OutboxStore::relay).
-    #[doc(hidden)]
-    pub fn expires_on_arrival(&self) -> bool {
-        self.unique.is_some() && !self.age.is_zero() && self.policy.ttl.is_some_and(|ttl| ttl <= self.age)
-    }
-
-    /// Returns true if the task waits for an instant beyond its time to live, when it is enqueued at `now`.
-    #[doc(hidden)]
-    pub fn expires_before_start(&self, now: Timestamp) -> bool {
-        let Delay::At(at) = self.delay else { return false };
-        self.policy.ttl.is_some_and(|ttl| at >= now.plus(ttl))
-    }
-
-    /// Returns when the task becomes ready. A debounced task waits although its call has no delay.
-    #[doc(hidden)]
-    pub fn delay(&self) -> Delay {
-        match (self.delay, self.unique.as_ref().map(|unique| unique.mode)) {
-            (Delay::None, Some(UniqueMode::Debounce { wait, .. })) => Delay::After(wait),
-            (delay, _) => delay,
         }
     }
 
@@ -181,15 +169,134 @@ impl NewTask {
     }
 }
 
+/// The members of [`NewTask`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait NewTaskInternals {
+    /// Returns true if its name has a concurrency limit or a rate.
+    fn is_limited(&self) -> bool;
+
+    /// Returns the workflow step that the task performs.
+    fn step(&self) -> Option<&WorkflowStep>;
+
+    /// Sets the workflow step.
+    fn set_step(&mut self, step: Option<WorkflowStep>);
+
+    /// Returns the schedule whose later runs supersede this task's retries.
+    fn schedule(&self) -> Option<&str>;
+
+    /// Sets the schedule.
+    fn set_schedule(&mut self, schedule: Option<String>);
+
+    /// Returns how long the call has waited in an outbox.
+    fn age(&self) -> Duration;
+
+    /// Sets the age.
+    fn set_age(&mut self, age: Duration);
+
+    /// Returns where the call comes from.
+    fn origin(&self) -> CallOrigin;
+
+    /// Returns the origin, to change it.
+    fn origin_mut(&mut self) -> &mut CallOrigin;
+
+    /// Returns its step, unless the task is detached.
+    fn awaited_step(&self) -> Option<&WorkflowStep>;
+
+    /// Returns true if the task has an idempotency key or a unique key.
+    fn has_keys(&self) -> bool;
+
+    /// Returns the unique key, if calls with it are [merged](UniqueMode::merges_calls).
+    fn merge_key(&self) -> Option<&str>;
+
+    /// Returns true if the task has a unique key, and its time to live has ended in an outbox. See
+    /// [`OutboxStore::relay`](crate::store::OutboxStore::relay).
+    fn expires_on_arrival(&self) -> bool;
+
+    /// Returns true if the task waits for an instant beyond its time to live, when it is enqueued at `now`.
+    fn expires_before_start(&self, now: Timestamp) -> bool;
+
+    /// Returns when the task becomes ready. A debounced task waits although its call has no delay.
+    fn delay(&self) -> Delay;
+}
+
+impl NewTaskInternals for NewTask {
+    fn is_limited(&self) -> bool {
+        self.is_limited
+    }
+
+    fn step(&self) -> Option<&WorkflowStep> {
+        self.step.as_ref()
+    }
+
+    fn set_step(&mut self, step: Option<WorkflowStep>) {
+        self.step = step;
+    }
+
+    fn schedule(&self) -> Option<&str> {
+        self.schedule.as_deref()
+    }
+
+    fn set_schedule(&mut self, schedule: Option<String>) {
+        self.schedule = schedule;
+    }
+
+    fn age(&self) -> Duration {
+        self.age
+    }
+
+    fn set_age(&mut self, age: Duration) {
+        self.age = age;
+    }
+
+    fn origin(&self) -> CallOrigin {
+        self.origin
+    }
+
+    fn origin_mut(&mut self) -> &mut CallOrigin {
+        &mut self.origin
+    }
+
+    fn awaited_step(&self) -> Option<&WorkflowStep> {
+        self.step.as_ref().filter(|step| step.kind != super::StepKind::Detached)
+    }
+
+    fn has_keys(&self) -> bool {
+        self.idempotency.is_some() || self.unique.is_some()
+    }
+
+    fn merge_key(&self) -> Option<&str> {
+        let unique = self.unique.as_ref()?;
+        if unique.mode.merges_calls() { Some(unique.key.as_str()) } else { None }
+    }
+
+    fn expires_on_arrival(&self) -> bool {
+        self.unique.is_some() && !self.age.is_zero() && self.policy.ttl.is_some_and(|ttl| ttl <= self.age)
+    }
+
+    fn expires_before_start(&self, now: Timestamp) -> bool {
+        let Delay::At(at) = self.delay else { return false };
+        self.policy.ttl.is_some_and(|ttl| at >= now.plus(ttl))
+    }
+
+    fn delay(&self) -> Delay {
+        match (self.delay, self.unique.as_ref().map(|unique| unique.mode)) {
+            (Delay::None, Some(UniqueMode::Debounce { wait, .. })) => Delay::After(wait),
+            (delay, _) => delay,
+        }
+    }
+}
+
 /// The strategy for the delay between attempts, set with a task's `backoff` option.
 ///
 /// The default is capped exponential backoff with jitter: about 1 s, 2 s, 4 s and so on, up to 1 h. Jitter keeps
 /// tasks that failed together from retrying together. See Marc Brooker, "Exponential Backoff And Jitter" (AWS
 /// Architecture Blog, 2015).
 #[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
 pub enum Backoff {
     /// `base * factor^(attempt - 1)`, multiplied by a uniformly random number between `1 - jitter` and `1 + jitter`.
     /// The cap applies both before and after the jitter.
+    #[non_exhaustive]
     Exponential {
         /// The delay after the first attempt.
         base: Duration,
@@ -201,6 +308,7 @@ pub enum Backoff {
         jitter: f64,
     },
     /// `step * attempt`, up to `cap`.
+    #[non_exhaustive]
     Linear {
         /// The time by which the delay grows with each attempt.
         step: Duration,
@@ -217,6 +325,16 @@ impl Backoff {
     /// Base 1 s, factor 2, cap 1 h, jitter 20 %.
     pub const DEFAULT: Self =
         Self::Exponential { base: Duration::from_secs(1), factor: 2.0, cap: Duration::from_secs(3600), jitter: 0.2 };
+
+    /// Creates [`Backoff::Linear`].
+    pub const fn linear(step: Duration, cap: Duration) -> Self {
+        Self::Linear { step, cap }
+    }
+
+    /// Creates [`Backoff::Exponential`].
+    pub const fn exponential(base: Duration, factor: f64, cap: Duration, jitter: f64) -> Self {
+        Self::Exponential { base, factor, cap, jitter }
+    }
 }
 
 impl Default for Backoff {

@@ -1,6 +1,4 @@
-//! What the relays of [outboxes] report, and the errors of the application's database.
-//!
-//! [outboxes]: https://docs.rs/dtq/latest/dtq/outbox/
+//! The types of `dtq::types::outbox`.
 
 use std::error::Error;
 use std::fmt;
@@ -9,81 +7,88 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::NonExhaustive;
+use super::buildable;
 use super::task_error::{BoxError, with_causes};
 
-/// The latest report of a [relay]. See [`Client::relays`].
-///
-/// [relay]: https://docs.rs/dtq/latest/dtq/outbox/struct.Relay.html
-/// [`Client::relays`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.relays
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct RelayInfo {
-    /// The id of the relay, which has the form of a [`WorkerId`](super::worker::WorkerId).
-    pub id: String,
-    /// The rows in its outbox; `None` if it could not count them.
-    pub backlog: Option<Backlog>,
-    /// Why its statements fail, if they do.
-    pub database_problem: Option<DatabaseProblem>,
-    /// Why it could not send the rows of a queue to the store, if that happened in the last minute.
-    pub delivery_error: Option<String>,
-    /// How long a batch of rows takes to read, if several consecutive reads were slow.
-    pub slow_read: Option<Duration>,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// The latest report of a [relay]. See [`Client::relays`].
+    ///
+    /// [relay]: https://docs.rs/dtq/latest/dtq/outbox/struct.Relay.html
+    /// [`Client::relays`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.relays
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct RelayInfo {
+        /// The id of the relay, which has the form of a [`WorkerId`](super::worker::WorkerId).
+        pub id: String,
+        /// The rows in its outbox; `None` if it could not count them.
+        pub backlog: Option<Backlog>,
+        /// Why its statements fail, if they do.
+        pub database_problem: Option<DatabaseProblem>,
+        /// Why it could not send the rows of a queue to the store, if that happened in the last minute.
+        pub delivery_error: Option<String>,
+        /// How long a batch of rows takes to read, if several consecutive reads were slow.
+        pub slow_read: Option<Duration>,
+    }
+);
 
 impl RelayInfo {
     /// How long a relay counts as live after its latest report.
     pub const TTL: Duration = Duration::from_secs(30);
 }
 
-/// The rows of an outbox that the store has not accepted yet.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Backlog {
-    /// The number of rows that wait for a relay or for the store.
-    pub pending: u64,
-    /// The age of the oldest of these rows.
-    pub oldest: Duration,
-    /// The number of rows that could not be applied.
-    pub failing: u64,
-    /// The error of the newest of those rows.
-    pub last_error: Option<String>,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub _non_exhaustive: NonExhaustive,
+buildable!(
+    /// The rows of an outbox that the store has not accepted yet.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Backlog {
+        /// The number of rows that wait for a relay or for the store.
+        pub pending: u64,
+        /// The age of the oldest of these rows.
+        pub oldest: Duration,
+        /// The number of rows that could not be applied.
+        pub failing: u64,
+        /// The error of the newest of those rows.
+        pub last_error: Option<String>,
+    }
+);
+
+buildable!(
+    /// Why a relay cannot use the application's database.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub struct DatabaseProblem {
+        /// The message of the driver.
+        pub message: String,
+        /// What to do about it.
+        pub remedy: String,
+    }
+);
+
+/// The members of [`DatabaseProblem`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait DatabaseProblemInternals {
+    /// Creates a problem with this message.
+    fn new(message: String) -> Self;
+
+    /// Returns the problem of a database that stays locked.
+    fn locked() -> Self;
 }
 
-/// Why a relay cannot use the application's database.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DatabaseProblem {
-    /// The message of the driver.
-    pub message: String,
-    /// What to do about it.
-    pub remedy: String,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub _non_exhaustive: NonExhaustive,
-}
-
-impl DatabaseProblem {
-    #[doc(hidden)]
-    pub fn new(message: String) -> Self {
+impl DatabaseProblemInternals for DatabaseProblem {
+    fn new(message: String) -> Self {
         let remedy = table_remedy(&message).unwrap_or(
             "check that the database is reachable; give `app.outbox` its own small pool instead of the \
              application's, and compare the tables with the output of the `store outbox-schema` command",
         );
-        Self { message, remedy: remedy.to_owned(), _non_exhaustive: NonExhaustive }
+        Self { message, remedy: remedy.to_owned() }
     }
 
-    #[doc(hidden)]
-    pub fn locked() -> Self {
+    fn locked() -> Self {
         Self {
             message: "its statements are waiting for a lock on `dtq_outbox` or `dtq_inbox`".into(),
             remedy: "end the transaction that holds the lock, or wait for it; `pg_blocking_pids` finds it".into(),
-            _non_exhaustive: NonExhaustive,
         }
     }
 }
@@ -119,19 +124,29 @@ pub struct DatabaseError {
     remedy: Option<&'static str>,
 }
 
-impl DatabaseError {
-    #[doc(hidden)]
-    pub fn new(source: BoxError) -> Self {
+/// The members of [`DatabaseError`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait DatabaseErrorInternals {
+    /// Wraps an error of the application's database.
+    fn new(source: BoxError) -> Self;
+
+    /// Wraps an error of the store.
+    fn of_store(source: BoxError) -> Self;
+
+    /// Returns the error as a relay reports it.
+    fn problem(&self) -> DatabaseProblem;
+}
+
+impl DatabaseErrorInternals for DatabaseError {
+    fn new(source: BoxError) -> Self {
         Self { remedy: table_remedy(&with_causes(&*source)), source: source.into() }
     }
 
-    #[doc(hidden)]
-    pub fn of_store(source: BoxError) -> Self {
+    fn of_store(source: BoxError) -> Self {
         Self { remedy: store_remedy(&with_causes(&*source)), source: source.into() }
     }
 
-    #[doc(hidden)]
-    pub fn problem(&self) -> DatabaseProblem {
+    fn problem(&self) -> DatabaseProblem {
         DatabaseProblem::new(with_causes(&*self.source))
     }
 }

@@ -4,51 +4,51 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::NonExhaustive;
+use super::buildable;
 use super::timestamp::{as_millis, as_optional_millis};
 
 /// The value of `max_attempts` that means no limit, for constants and calls.
 pub const UNLIMITED_ATTEMPTS: u32 = u32::MAX;
 
-/// The options that are stored with each task. The store and the worker enforce them.
-///
-/// Start with [`Policy::DEFAULT`] and set its fields. In JSON, durations are milliseconds.
-// Definitions, schedules, outbox rows and `on_failure` options all store this JSON, so a new field must be optional.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(
-    feature = "web",
-    derive(utoipa::ToSchema),
-    schema(description = "The options that are stored with each task.")
-)]
-pub struct Policy {
-    /// The maximum number of attempts, if there is a limit; at least 1.
-    #[serde(deserialize_with = "Option::deserialize")]
-    pub max_attempts: Option<u32>,
-    /// The task fails permanently when this many attempts have ended with the loss of their worker; at least 1. This does not apply
-    /// to a workflow.
-    #[serde(default = "default_max_crashes")]
-    pub max_crashes: u32,
-    /// The time limit of one attempt, if there is one.
-    #[serde(rename = "timeout_ms", with = "as_optional_millis", default)]
-    #[cfg_attr(feature = "web", schema(value_type = Option<u64>))]
-    pub timeout: Option<Duration>,
-    /// How long the record and the result of a finished task are kept. With zero nothing is kept.
-    #[serde(rename = "retention_ms", with = "as_millis")]
-    #[cfg_attr(feature = "web", schema(value_type = u64))]
-    pub retention: Duration,
-    /// The time to live: the task expires when it has not started this long after it was enqueued.
-    #[serde(rename = "ttl_ms", with = "as_optional_millis", default)]
-    #[cfg_attr(feature = "web", schema(value_type = Option<u64>))]
-    pub ttl: Option<Duration>,
-    /// Whether a task that failed permanently is kept as a dead letter.
-    pub dead_letter: bool,
-    /// True for a workflow. If its caller did not know that, this is false until the workflow starts.
-    #[serde(default)]
-    pub workflow: bool,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// The options that are stored with each task. The store and the worker enforce them.
+    ///
+    /// Start with [`Policy::DEFAULT`] and set its fields. In JSON, durations are milliseconds.
+    // Definitions, schedules, outbox rows and `on_failure` options all store this JSON, so a new field must be optional.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(
+        feature = "web",
+        derive(utoipa::ToSchema),
+        schema(description = "The options that are stored with each task.")
+    )]
+    #[non_exhaustive]
+    pub struct Policy {
+        /// The maximum number of attempts, if there is a limit; at least 1.
+        #[serde(deserialize_with = "Option::deserialize")]
+        pub max_attempts: Option<u32>,
+        /// The task fails permanently when this many attempts have ended with the loss of their worker; at least 1. This does not apply
+        /// to a workflow.
+        #[serde(default = "default_max_crashes")]
+        pub max_crashes: u32,
+        /// The time limit of one attempt, if there is one.
+        #[serde(rename = "timeout_ms", with = "as_optional_millis", default)]
+        #[cfg_attr(feature = "web", schema(value_type = Option<u64>))]
+        pub timeout: Option<Duration>,
+        /// How long the record and the result of a finished task are kept. With zero nothing is kept.
+        #[serde(rename = "retention_ms", with = "as_millis")]
+        #[cfg_attr(feature = "web", schema(value_type = u64))]
+        pub retention: Duration,
+        /// The time to live: the task expires when it has not started this long after it was enqueued.
+        #[serde(rename = "ttl_ms", with = "as_optional_millis", default)]
+        #[cfg_attr(feature = "web", schema(value_type = Option<u64>))]
+        pub ttl: Option<Duration>,
+        /// Whether a task that failed permanently is kept as a dead letter.
+        pub dead_letter: bool,
+        /// True for a workflow. If its caller did not know that, this is false until the workflow starts.
+        #[serde(default)]
+        pub workflow: bool,
+    }
+);
 
 const fn default_max_crashes() -> u32 {
     Policy::DEFAULT.max_crashes
@@ -64,33 +64,34 @@ impl Policy {
         ttl: None,
         dead_letter: true,
         workflow: false,
-        _non_exhaustive: NonExhaustive,
     };
 
     /// How long dead letters are kept: 30 days.
     pub const DEAD_LETTER_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 
-    /// Returns this policy for a workflow. Only its function ends a workflow, so it has no limit of attempts or time.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn for_workflow(self) -> Self {
-        Self { max_attempts: None, timeout: None, workflow: true, ..self }
-    }
-
-    /// Converts the value of a `max_attempts` option to that of the field.
-    #[doc(hidden)]
-    pub const fn attempt_limit(attempts: u32) -> Option<u32> {
-        if attempts == UNLIMITED_ATTEMPTS { None } else { Some(attempts) }
-    }
-
     /// Returns true if no retry may follow this attempt. The first attempt is 1.
     pub fn is_last_attempt(&self, attempt: u32) -> bool {
         self.max_attempts.is_some_and(|limit| attempt >= limit)
     }
+}
+
+/// The members of [`Policy`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait PolicyInternals {
+    /// Returns this policy for a workflow. Only its function ends a workflow, so it has no limit of attempts or time.
+    #[must_use]
+    fn for_workflow(self) -> Self;
 
     /// Returns true if the loss of this attempt may end a task that has lost `crashes` attempts before.
-    #[doc(hidden)]
-    pub fn is_last_chance(&self, attempt: u32, crashes: u32) -> bool {
+    fn is_last_chance(&self, attempt: u32, crashes: u32) -> bool;
+}
+
+impl PolicyInternals for Policy {
+    fn for_workflow(self) -> Self {
+        Self { max_attempts: None, timeout: None, workflow: true, ..self }
+    }
+
+    fn is_last_chance(&self, attempt: u32, crashes: u32) -> bool {
         self.is_last_attempt(attempt) || crashes.saturating_add(1) >= self.max_crashes
     }
 }
@@ -99,4 +100,9 @@ impl Default for Policy {
     fn default() -> Self {
         Self::DEFAULT
     }
+}
+
+/// Converts the value of a `max_attempts` option to that of [`Policy::max_attempts`].
+pub const fn attempt_limit(attempts: u32) -> Option<u32> {
+    if attempts == UNLIMITED_ATTEMPTS { None } else { Some(attempts) }
 }

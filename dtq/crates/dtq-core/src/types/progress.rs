@@ -4,25 +4,25 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-use super::NonExhaustive;
+use super::buildable;
 use super::timestamp::Timestamp;
 
-/// The progress of a task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
-pub struct Progress {
-    /// The fraction of the work that is done.
-    pub done: Fraction,
-    /// A message of the task, truncated to [`Progress::MAX_MESSAGE`] bytes.
-    pub message: String,
-    /// The attempt that reported it.
-    pub attempt: u32,
-    /// When the store received it.
-    pub at: Timestamp,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// The progress of a task.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+    #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+    #[non_exhaustive]
+    pub struct Progress {
+        /// The fraction of the work that is done.
+        pub done: Fraction,
+        /// A message of the task, truncated to [`Progress::MAX_MESSAGE`] bytes.
+        pub message: String,
+        /// The attempt that reported it.
+        pub attempt: u32,
+        /// When the store received it.
+        pub at: Timestamp,
+    }
+);
 
 impl Progress {
     /// The maximum length of a message in bytes.
@@ -43,20 +43,29 @@ impl Fraction {
         Self((fraction.clamp(0.0, 1.0) * f64::from(Self::WHOLE)).round() as u32)
     }
 
-    /// Creates a fraction from millionths; values above one million are clamped.
-    #[doc(hidden)]
-    pub fn from_millionths(millionths: u32) -> Self {
-        Self(millionths.min(Self::WHOLE))
-    }
-
-    #[doc(hidden)]
-    pub fn millionths(self) -> u32 {
-        self.0
-    }
-
     /// Returns the fraction as a number from 0.0 to 1.0.
     pub fn as_f64(self) -> f64 {
         f64::from(self.0) / f64::from(Self::WHOLE)
+    }
+}
+
+/// The members of [`Fraction`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait FractionInternals {
+    /// Creates a fraction from millionths; values above one million are clamped.
+    fn from_millionths(millionths: u32) -> Self;
+
+    /// Returns the stored form.
+    fn millionths(self) -> u32;
+}
+
+impl FractionInternals for Fraction {
+    fn from_millionths(millionths: u32) -> Self {
+        Self(millionths.min(Self::WHOLE))
+    }
+
+    fn millionths(self) -> u32 {
+        self.0
     }
 }
 
@@ -74,20 +83,20 @@ impl Serialize for Fraction {
     }
 }
 
-/// One line of a task's log. Stores keep the latest [`LogLine::MAX_KEPT`] lines of a task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
-pub struct LogLine {
-    /// When the store received it. Lines that were sent together have the same time.
-    pub at: Timestamp,
-    /// The attempt that wrote it.
-    pub attempt: u32,
-    /// The text, truncated to [`LogLine::MAX_TEXT`] bytes.
-    pub text: String,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// One line of a task's log. Stores keep the latest [`LogLine::MAX_KEPT`] lines of a task.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+    #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+    #[non_exhaustive]
+    pub struct LogLine {
+        /// When the store received it. Lines that were sent together have the same time.
+        pub at: Timestamp,
+        /// The attempt that wrote it.
+        pub attempt: u32,
+        /// The text, truncated to [`LogLine::MAX_TEXT`] bytes.
+        pub text: String,
+    }
+);
 
 impl LogLine {
     /// The maximum length of a line in bytes.

@@ -70,25 +70,6 @@ impl Rate {
         self
     }
 
-    /// Returns the number of starts, the seconds of the period, and the burst.
-    #[doc(hidden)]
-    pub const fn parts(self) -> [u32; 3] {
-        [self.starts, self.seconds, self.burst]
-    }
-
-    /// Formats the rate for a store.
-    #[doc(hidden)]
-    pub fn write(self) -> String {
-        self.parts().map(|part| part.to_string()).join(" ")
-    }
-
-    /// Returns when the next task may start. The time is rounded up to a millisecond.
-    #[doc(hidden)]
-    pub fn next_start(self, used_until: i64, now: Timestamp) -> Timestamp {
-        let used_until = self.unless_stale(used_until, now);
-        Timestamp::from_millis(used_until.saturating_sub(self.burst_tolerance()).saturating_add(999).div_euclid(1000))
-    }
-
     /// Returns `used_until`, or zero if it is further ahead than this rate could have moved it. That happens if the
     /// rate was slower before, or the clock was set back, and must not block the tasks.
     fn unless_stale(self, used_until: i64, now: Timestamp) -> i64 {
@@ -96,41 +77,74 @@ impl Rate {
         if used_until > latest { 0 } else { used_until }
     }
 
-    /// Returns the value of `used_until` for which the next task may start at a time, and the following ones at the
-    /// even rate.
-    #[doc(hidden)]
-    pub fn used_until_for(self, time: Timestamp) -> i64 {
-        time.as_millis().saturating_mul(1000).saturating_add(self.burst_tolerance())
-    }
-
-    /// Returns how many tasks may start now.
-    #[doc(hidden)]
-    pub fn permitted(self, used_until: i64, now: Timestamp) -> u64 {
-        let used_until = self.unless_stale(used_until, now);
-        let now = now.as_millis().saturating_mul(1000);
-        let left = now.saturating_add(self.burst_tolerance()).saturating_sub(used_until.max(now));
-        u64::try_from(left.div_euclid(self.interval()).saturating_add(1)).unwrap_or(0)
-    }
-
     /// Returns how many microseconds earlier than at the even rate the last task of a burst starts.
     fn burst_tolerance(self) -> i64 {
         i64::from(self.burst - 1).saturating_mul(self.interval())
-    }
-
-    /// Counts starts: returns the new value of `used_until`.
-    #[doc(hidden)]
-    pub fn start(self, used_until: i64, now: Timestamp, count: u64) -> i64 {
-        let time = i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(self.interval());
-        self.unless_stale(used_until, now).max(now.as_millis().saturating_mul(1000)).saturating_add(time)
     }
 
     /// Returns the time between two starts in microseconds.
     fn interval(self) -> i64 {
         (i64::from(self.seconds) * 1_000_000 / i64::from(self.starts)).max(1)
     }
+}
 
-    #[doc(hidden)]
-    pub const fn of_parts([starts, seconds, burst]: [u32; 3]) -> Self {
+/// The members of [`Rate`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait RateInternals {
+    /// Returns the number of starts, the seconds of the period, and the burst.
+    fn parts(self) -> [u32; 3];
+
+    /// Formats the rate for a store.
+    fn write(self) -> String;
+
+    /// Returns when the next task may start. The time is rounded up to a millisecond.
+    fn next_start(self, used_until: i64, now: Timestamp) -> Timestamp;
+
+    /// Returns the value of `used_until` for which the next task may start at a time, and the following ones at the
+    /// even rate.
+    fn used_until_for(self, time: Timestamp) -> i64;
+
+    /// Returns how many tasks may start now.
+    fn permitted(self, used_until: i64, now: Timestamp) -> u64;
+
+    /// Counts starts: returns the new value of `used_until`.
+    fn start(self, used_until: i64, now: Timestamp, count: u64) -> i64;
+
+    /// Creates a rate from the result of `parts`.
+    fn of_parts(parts: [u32; 3]) -> Self;
+}
+
+impl RateInternals for Rate {
+    fn parts(self) -> [u32; 3] {
+        [self.starts, self.seconds, self.burst]
+    }
+
+    fn write(self) -> String {
+        self.parts().map(|part| part.to_string()).join(" ")
+    }
+
+    fn next_start(self, used_until: i64, now: Timestamp) -> Timestamp {
+        let used_until = self.unless_stale(used_until, now);
+        Timestamp::from_millis(used_until.saturating_sub(self.burst_tolerance()).saturating_add(999).div_euclid(1000))
+    }
+
+    fn used_until_for(self, time: Timestamp) -> i64 {
+        time.as_millis().saturating_mul(1000).saturating_add(self.burst_tolerance())
+    }
+
+    fn permitted(self, used_until: i64, now: Timestamp) -> u64 {
+        let used_until = self.unless_stale(used_until, now);
+        let now = now.as_millis().saturating_mul(1000);
+        let left = now.saturating_add(self.burst_tolerance()).saturating_sub(used_until.max(now));
+        u64::try_from(left.div_euclid(self.interval()).saturating_add(1)).unwrap_or(0)
+    }
+
+    fn start(self, used_until: i64, now: Timestamp, count: u64) -> i64 {
+        let time = i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(self.interval());
+        self.unless_stale(used_until, now).max(now.as_millis().saturating_mul(1000)).saturating_add(time)
+    }
+
+    fn of_parts([starts, seconds, burst]: [u32; 3]) -> Self {
         Self::new(starts, seconds).burst(burst)
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
 
-use super::NonExhaustive;
+use super::buildable;
 use super::id::TaskId;
 use super::metadata::Metadata;
 use super::name::Priority;
@@ -86,11 +86,6 @@ impl ErrorKind {
         Self::Expired,
     ];
 
-    /// Returns true if another worker may be able to run the task, so that it waits without using an attempt.
-    pub const fn postpones(self) -> bool {
-        matches!(self, Self::MissingKey | Self::Undecodable)
-    }
-
     /// Returns the name used in stores, JSON and logs.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -121,6 +116,19 @@ impl ErrorKind {
     /// Returns the kind with that name. Unknown names, which a newer version wrote, give [`ErrorKind::Error`].
     pub fn from_name(name: &str) -> Self {
         Self::ALL.into_iter().find(|kind| kind.as_str() == name).unwrap_or(Self::Error)
+    }
+}
+
+/// The members of [`ErrorKind`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait ErrorKindInternals {
+    /// Returns true if another worker may be able to run the task, so that it waits without using an attempt.
+    fn postpones(self) -> bool;
+}
+
+impl ErrorKindInternals for ErrorKind {
+    fn postpones(self) -> bool {
+        matches!(self, Self::MissingKey | Self::Undecodable)
     }
 }
 
@@ -185,17 +193,25 @@ impl Failure {
         Self { kind, message: cut(message.into(), Self::MAX_MESSAGE), original: None }
     }
 
-    #[doc(hidden)]
-    pub fn of_error(kind: ErrorKind, error: TaskError) -> Self {
-        let failure = Self::new(kind, error.to_string());
-        Self { original: Some(Arc::new(error)), ..failure }
-    }
-
     /// Returns the error that the task function returned, with its type, its causes and its backtrace.
     ///
     /// Only middleware sees it. It is `None` in a stored record, and for a failure such as a panic or a timeout.
     pub fn error(&self) -> Option<&TaskError> {
         self.original.as_deref()
+    }
+}
+
+/// The members of [`Failure`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait FailureInternals {
+    /// Creates a failure that keeps the original error.
+    fn of_error(kind: ErrorKind, error: TaskError) -> Self;
+}
+
+impl FailureInternals for Failure {
+    fn of_error(kind: ErrorKind, error: TaskError) -> Self {
+        let failure = Self::new(kind, error.to_string());
+        Self { original: Some(Arc::new(error)), ..failure }
     }
 }
 
@@ -224,110 +240,111 @@ impl fmt::Display for Failure {
     }
 }
 
-/// One attempt that ended without success. Stores keep the latest [`Attempt::MAX_KEPT`] attempts of a task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
-pub struct Attempt {
-    /// The number of the attempt; the first is 1.
-    #[serde(rename = "attempt")]
-    pub number: u32,
-    /// When it was claimed.
-    pub started_at: Timestamp,
-    /// When it was settled or reclaimed.
-    pub ended_at: Timestamp,
-    /// The worker that ran it; `None` if the task was not running, such as when it was cancelled in its queue.
-    #[cfg_attr(feature = "web", schema(value_type = Option<String>))]
-    pub worker: Option<WorkerId>,
-    /// Why it did not succeed.
-    #[serde(flatten)]
-    pub failure: Failure,
-    /// The task that ran instead, if the kind is [`ErrorKind::Superseded`].
-    #[serde(skip)]
-    pub superseded_by: Option<TaskId>,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// One attempt that ended without success. Stores keep the latest [`Attempt::MAX_KEPT`] attempts of a task.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+    #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+    #[non_exhaustive]
+    pub struct Attempt {
+        /// The number of the attempt; the first is 1.
+        #[serde(rename = "attempt")]
+        pub number: u32,
+        /// When it was claimed.
+        pub started_at: Timestamp,
+        /// When it was settled or reclaimed.
+        pub ended_at: Timestamp,
+        /// The worker that ran it; `None` if the task was not running, such as when it was cancelled in its queue.
+        #[cfg_attr(feature = "web", schema(value_type = Option<String>))]
+        pub worker: Option<WorkerId>,
+        /// Why it did not succeed.
+        #[serde(flatten)]
+        pub failure: Failure,
+        /// The task that ran instead, if the kind is [`ErrorKind::Superseded`].
+        #[serde(skip)]
+        pub superseded_by: Option<TaskId>,
+    }
+);
 
 impl Attempt {
     /// The number of attempts that a record keeps: the latest ones.
     pub const MAX_KEPT: usize = 20;
 }
 
-/// Everything that the store knows about a task, as returned by [`Client::get`]. All times are by
-/// the store's clock.
-///
-/// [`Client::get`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.get
-#[derive(Clone, PartialEq, Eq)]
-pub struct Record {
-    /// The task's id, which contains its queue.
-    pub id: TaskId,
-    /// The task's name.
-    pub task: String,
-    /// The status.
-    pub status: Status,
-    /// The current or last attempt. It is 1 before the task starts.
-    pub attempt: u32,
-    /// How many attempts were lost with their worker, and count towards [`Policy::max_crashes`]. A requeue resets it.
-    pub crashes: u32,
-    /// The priority.
-    pub priority: Priority,
-    /// The policy that it was stored with.
-    pub policy: Policy,
-    /// The encoded arguments.
-    pub payload: Bytes,
-    /// The metadata.
-    pub metadata: Metadata,
-    /// The encoded result, if the task succeeded and has one.
-    pub result: Option<Bytes>,
-    /// When it was enqueued.
-    pub enqueued_at: Timestamp,
-    /// When a delayed, retrying or waiting task becomes ready, or when it expires, if that is earlier.
-    pub due_at: Option<Timestamp>,
-    /// What a waiting task waits for, as display text: the steps and signals of a [workflow], or the
-    /// earlier tasks of its ordered group or unique key. Empty if a workflow only waits for a time.
+buildable!(
+    /// Everything that the store knows about a task, as returned by [`Client::get`]. All times are by
+    /// the store's clock.
     ///
-    /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
-    pub waits_for: Option<String>,
-    /// The workflow that created this task as one of its steps.
-    pub parent: Option<TaskId>,
-    /// True if a step that did not create this task has waited for it or received its failure, because they have the same key.
-    pub is_shared: bool,
-    /// The part that it plays in a saga. `None` for an ordinary step or task.
-    pub step_kind: Option<StepKind>,
-    /// The task that the store enqueues if this one fails permanently.
-    pub on_failure: Option<FailureHandler>,
-    /// When the attempt that is running or that succeeded was claimed. [`Record::attempts`] has the other attempts.
-    pub started_at: Option<Timestamp>,
-    /// The worker of that attempt.
-    pub worker: Option<WorkerId>,
-    /// When it finished.
-    pub finished_at: Option<Timestamp>,
-    /// The attempts that ended without success, oldest first.
-    pub attempts: Vec<Attempt>,
-    /// True when the cancellation of a running task or of a workflow was requested.
-    pub cancel_requested: bool,
-    /// The idempotency key.
-    pub idempotency_key: Option<String>,
-    /// The unique key, whether the task still owns it or not.
-    pub unique_key: Option<String>,
-    /// The [other names](super::NewTask::aliases) that it was enqueued with.
-    pub aliases: Vec<String>,
-    /// The group, if the task has one.
-    pub group: Option<String>,
-    /// The latest progress that the task reported.
-    pub progress: Option<Progress>,
-    /// The latest lines of the task's log, oldest first.
-    pub log: Vec<LogLine>,
-    /// The latest checkpoint, encoded.
-    pub checkpoint: Option<Bytes>,
-    /// How often and when it was requeued by hand; `None` if it never was.
-    pub requeued: Option<RequeueInfo>,
-    /// When its dead letter was discarded.
-    pub discarded_at: Option<Timestamp>,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+    /// [`Client::get`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.get
+    #[derive(Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct Record {
+        /// The task's id, which contains its queue.
+        pub id: TaskId,
+        /// The task's name.
+        pub task: String,
+        /// The status.
+        pub status: Status,
+        /// The current or last attempt. It is 1 before the task starts.
+        pub attempt: u32,
+        /// How many attempts were lost with their worker, and count towards [`Policy::max_crashes`]. A requeue resets it.
+        pub crashes: u32,
+        /// The priority.
+        pub priority: Priority,
+        /// The policy that it was stored with.
+        pub policy: Policy,
+        /// The encoded arguments.
+        pub payload: Bytes,
+        /// The metadata.
+        pub metadata: Metadata,
+        /// The encoded result, if the task succeeded and has one.
+        pub result: Option<Bytes>,
+        /// When it was enqueued.
+        pub enqueued_at: Timestamp,
+        /// When a delayed, retrying or waiting task becomes ready, or when it expires, if that is earlier.
+        pub due_at: Option<Timestamp>,
+        /// What a waiting task waits for, as display text: the steps and signals of a [workflow], or the
+        /// earlier tasks of its ordered group or unique key. Empty if a workflow only waits for a time.
+        ///
+        /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
+        pub waits_for: Option<String>,
+        /// The workflow that created this task as one of its steps.
+        pub parent: Option<TaskId>,
+        /// True if a step that did not create this task has waited for it or received its failure, because they have the same key.
+        pub is_shared: bool,
+        /// The part that it plays in a saga. `None` for an ordinary step or task.
+        pub step_kind: Option<StepKind>,
+        /// The task that the store enqueues if this one fails permanently.
+        pub on_failure: Option<FailureHandler>,
+        /// When the attempt that is running or that succeeded was claimed. [`Record::attempts`] has the other attempts.
+        pub started_at: Option<Timestamp>,
+        /// The worker of that attempt.
+        pub worker: Option<WorkerId>,
+        /// When it finished.
+        pub finished_at: Option<Timestamp>,
+        /// The attempts that ended without success, oldest first.
+        pub attempts: Vec<Attempt>,
+        /// True when the cancellation of a running task or of a workflow was requested.
+        pub cancel_requested: bool,
+        /// The idempotency key.
+        pub idempotency_key: Option<String>,
+        /// The unique key, whether the task still owns it or not.
+        pub unique_key: Option<String>,
+        /// The [other names](super::NewTask::aliases) that it was enqueued with.
+        pub aliases: Vec<String>,
+        /// The group, if the task has one.
+        pub group: Option<String>,
+        /// The latest progress that the task reported.
+        pub progress: Option<Progress>,
+        /// The latest lines of the task's log, oldest first.
+        pub log: Vec<LogLine>,
+        /// The latest checkpoint, encoded.
+        pub checkpoint: Option<Bytes>,
+        /// How often and when it was requeued by hand; `None` if it never was.
+        pub requeued: Option<RequeueInfo>,
+        /// When its dead letter was discarded.
+        pub discarded_at: Option<Timestamp>,
+    }
+);
 
 impl fmt::Debug for Record {
     /// Redacts the [secrets] in the payload, the result and the checkpoint.
@@ -369,29 +386,22 @@ impl fmt::Debug for Record {
     }
 }
 
-/// What a record keeps about the time before a task was requeued.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RequeueInfo {
-    /// How often it was requeued.
-    pub times: u32,
-    /// The number of attempts before the last requeue. [`Record::attempt`] counts only those since. If the task was cancelled
-    /// or expired while it waited for an attempt, that attempt is included.
-    pub attempts: u32,
-    /// When it was last requeued. The time to live starts here.
-    pub at: Timestamp,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// What a record keeps about the time before a task was requeued.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct RequeueInfo {
+        /// How often it was requeued.
+        pub times: u32,
+        /// The number of attempts before the last requeue. [`Record::attempt`] counts only those since. If the task was cancelled
+        /// or expired while it waited for an attempt, that attempt is included.
+        pub attempts: u32,
+        /// When it was last requeued. The time to live starts here.
+        pub at: Timestamp,
+    }
+);
 
 impl Record {
-    /// The value of [`Record::waits_for`] for a task in an ordered group.
-    #[doc(hidden)]
-    pub const WAITS_FOR_GROUP: &'static str = "the earlier tasks of its group";
-
-    /// The value of [`Record::waits_for`] for a task whose call arrived during a run.
-    #[doc(hidden)]
-    pub const WAITS_FOR_KEY: &'static str = "the previous task with its unique key";
-
     /// Returns the task that runs instead of this one, because it has a later call with the same unique key.
     pub fn superseded_by(&self) -> Option<TaskId> {
         // A requeued task keeps its attempts.
@@ -401,8 +411,36 @@ impl Record {
         self.attempts.last()?.superseded_by.clone()
     }
 
+    /// Returns the number of attempts, including those before a requeue.
+    pub fn total_attempts(&self) -> u64 {
+        u64::from(self.attempt) + self.requeued.map_or(0, |requeued| u64::from(requeued.attempts))
+    }
+
+    /// Returns the most recent failure.
+    pub fn last_failure(&self) -> Option<&Failure> {
+        self.attempts.last().map(|attempt| &attempt.failure)
+    }
+}
+
+/// The members of [`Record`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait RecordInternals {
+    /// The value of [`Record::waits_for`] for a task in an ordered group.
+    const WAITS_FOR_GROUP: &'static str;
+
+    /// The value of [`Record::waits_for`] for a task whose call arrived during a run.
+    const WAITS_FOR_KEY: &'static str;
+
     /// Returns the record of a queued task with default options and no arguments, as a test fixture.
-    pub fn new(id: TaskId, task: impl Into<String>) -> Self {
+    fn new(id: TaskId, task: impl Into<String>) -> Self;
+}
+
+impl RecordInternals for Record {
+    const WAITS_FOR_GROUP: &'static str = "the earlier tasks of its group";
+
+    const WAITS_FOR_KEY: &'static str = "the previous task with its unique key";
+
+    fn new(id: TaskId, task: impl Into<String>) -> Self {
         Self {
             id,
             task: task.into(),
@@ -435,55 +473,45 @@ impl Record {
             checkpoint: None,
             requeued: None,
             discarded_at: None,
-            _non_exhaustive: NonExhaustive,
         }
     }
-
-    /// Returns the number of attempts, including those before a requeue.
-    pub fn total_attempts(&self) -> u64 {
-        u64::from(self.attempt) + self.requeued.map_or(0, |requeued| u64::from(requeued.attempts))
-    }
-
-    /// Returns the most recent failure.
-    pub fn last_failure(&self) -> Option<&Failure> {
-        self.attempts.last().map(|attempt| &attempt.failure)
-    }
 }
 
-/// The task counts of one queue, as returned by [`Queue::stats`].
-///
-/// The fields from `delayed` to `dead_letters` are current counts. The others are totals since the queue was created.
-///
-/// [`Queue::stats`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.stats
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct QueueStats {
-    /// Delayed tasks that are not due yet.
-    pub delayed: u64,
-    /// Ready tasks.
-    pub queued: u64,
-    /// Tasks that are leased to workers.
-    pub running: u64,
-    /// Tasks that wait for a retry.
-    pub retrying: u64,
-    /// Suspended workflows, and tasks that wait for the earlier ones of their ordered group.
-    pub waiting: u64,
-    /// Dead letters that are kept. One whose retention is over counts until a worker of the queue deletes it.
-    pub dead_letters: u64,
-    /// Tasks that succeeded.
-    pub succeeded: u64,
-    /// Tasks that failed permanently and were not kept as dead letters.
-    pub failed: u64,
-    /// Tasks that became dead letters.
-    pub dead_lettered: u64,
-    /// Tasks that were cancelled.
-    pub cancelled: u64,
-    /// Tasks that expired.
-    pub expired: u64,
-    /// Retries that were scheduled.
-    pub retries: u64,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// The task counts of one queue, as returned by [`Queue::stats`].
+    ///
+    /// The fields from `delayed` to `dead_letters` are current counts. The others are totals since the queue was created.
+    ///
+    /// [`Queue::stats`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.stats
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+    #[non_exhaustive]
+    pub struct QueueStats {
+        /// Delayed tasks that are not due yet.
+        pub delayed: u64,
+        /// Ready tasks.
+        pub queued: u64,
+        /// Tasks that are leased to workers.
+        pub running: u64,
+        /// Tasks that wait for a retry.
+        pub retrying: u64,
+        /// Suspended workflows, and tasks that wait for the earlier ones of their ordered group.
+        pub waiting: u64,
+        /// Dead letters that are kept. One whose retention is over counts until a worker of the queue deletes it.
+        pub dead_letters: u64,
+        /// Tasks that succeeded.
+        pub succeeded: u64,
+        /// Tasks that failed permanently and were not kept as dead letters.
+        pub failed: u64,
+        /// Tasks that became dead letters.
+        pub dead_lettered: u64,
+        /// Tasks that were cancelled.
+        pub cancelled: u64,
+        /// Tasks that expired.
+        pub expired: u64,
+        /// Retries that were scheduled.
+        pub retries: u64,
+    }
+);
 
 impl QueueStats {
     /// Returns the count of one status.
@@ -502,12 +530,6 @@ impl QueueStats {
         }
     }
 
-    /// Returns how many tasks with a status the store can have now. The number is exact for unfinished tasks.
-    #[doc(hidden)]
-    pub const fn at_most(&self, status: Status) -> u64 {
-        if matches!(status, Status::DeadLettered) { self.dead_letters } else { self.of(status) }
-    }
-
     /// Returns the number of tasks that are not finished.
     pub const fn unfinished(&self) -> u64 {
         self.backlog() + self.running
@@ -516,6 +538,19 @@ impl QueueStats {
     /// Returns the number of tasks that are neither finished nor running. A depth limit applies to this number.
     pub const fn backlog(&self) -> u64 {
         self.delayed + self.queued + self.retrying + self.waiting
+    }
+}
+
+/// The members of [`QueueStats`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait QueueStatsInternals {
+    /// Returns how many tasks with a status the store can have now. The number is exact for unfinished tasks.
+    fn at_most(&self, status: Status) -> u64;
+}
+
+impl QueueStatsInternals for QueueStats {
+    fn at_most(&self, status: Status) -> u64 {
+        if matches!(status, Status::DeadLettered) { self.dead_letters } else { self.of(status) }
     }
 }
 

@@ -1,6 +1,4 @@
-//! Schedules: recurring tasks. See [`Client::schedules`].
-//!
-//! [`Client::schedules`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.schedules
+//! The types of `dtq::types::schedule`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::NonExhaustive;
+use super::buildable;
 use super::id::TaskId;
 use super::metadata::Metadata;
 use super::name::{NameError, Priority, QueueName, check_schedule_name};
@@ -71,6 +69,7 @@ impl FromStr for ScheduleId {
 
 /// The unvalidated times of a schedule. [`Recurrence`](crate::schedule::Recurrence) parses and validates them.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Timing {
     /// A cron expression with five fields, in a time zone.
     Cron {
@@ -86,6 +85,22 @@ pub enum Timing {
 impl Timing {
     /// The default time zone.
     pub const UTC: &'static str = "UTC";
+}
+
+/// The members of [`Timing`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait TimingInternals {
+    /// Returns the cron expression and its time zone, or the interval in milliseconds.
+    fn parts(&self) -> (Option<String>, Option<String>, Option<u64>);
+}
+
+impl TimingInternals for Timing {
+    fn parts(&self) -> (Option<String>, Option<String>, Option<u64>) {
+        match self {
+            Self::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
+            Self::Every(interval) => (None, None, Some(super::millis(*interval))),
+        }
+    }
 }
 
 /// What happens to scheduled runs that were missed because no worker was running.
@@ -108,9 +123,6 @@ impl MissedRunPolicy {
     /// The maximum number of missed runs that are enqueued at a time.
     pub const MAX_RUNS: usize = 100;
 
-    #[doc(hidden)]
-    pub const ALL: [Self; 3] = [Self::Skip, Self::Once, Self::All];
-
     /// Returns the name used in options, stores and JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -119,6 +131,17 @@ impl MissedRunPolicy {
             Self::All => "all",
         }
     }
+}
+
+/// The members of [`MissedRunPolicy`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait MissedRunPolicyInternals: Sized {
+    /// All policies.
+    const ALL: [Self; 3];
+}
+
+impl MissedRunPolicyInternals for MissedRunPolicy {
+    const ALL: [Self; 3] = [Self::Skip, Self::Once, Self::All];
 }
 
 /// What happens when a run is due and the previous task of the schedule is not finished.
@@ -135,9 +158,6 @@ pub enum OverlapPolicy {
 }
 
 impl OverlapPolicy {
-    #[doc(hidden)]
-    pub const ALL: [Self; 2] = [Self::Allow, Self::Skip];
-
     /// Returns the name used in options, stores and JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -147,34 +167,46 @@ impl OverlapPolicy {
     }
 }
 
-/// The definition of a schedule.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ScheduleSpec {
-    /// The schedule's id.
-    pub id: ScheduleId,
-    /// When the schedule runs.
-    pub timing: Timing,
-    /// What happens to missed runs.
-    pub missed: MissedRunPolicy,
-    /// What happens when the previous task is not finished.
-    pub overlap: OverlapPolicy,
-    /// The name of the task to enqueue.
-    pub task: String,
-    /// The encoded arguments of the task.
-    pub payload: Bytes,
-    /// The priority of the task.
-    pub priority: Priority,
-    /// The group of the task.
-    pub group: Option<String>,
-    /// The options that are stored with each task.
-    pub policy: Policy,
-    /// The task to enqueue if a task of the schedule fails permanently.
-    pub on_failure: Option<Arc<FailureHandler>>,
-    /// The metadata of each task.
-    pub metadata: Metadata,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
+/// The members of [`OverlapPolicy`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait OverlapPolicyInternals: Sized {
+    /// All policies.
+    const ALL: [Self; 2];
 }
+
+impl OverlapPolicyInternals for OverlapPolicy {
+    const ALL: [Self; 2] = [Self::Allow, Self::Skip];
+}
+
+buildable!(
+    /// The definition of a schedule.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct ScheduleSpec {
+        /// The schedule's id.
+        pub id: ScheduleId,
+        /// When the schedule runs.
+        pub timing: Timing,
+        /// What happens to missed runs.
+        pub missed: MissedRunPolicy,
+        /// What happens when the previous task is not finished.
+        pub overlap: OverlapPolicy,
+        /// The name of the task to enqueue.
+        pub task: String,
+        /// The encoded arguments of the task.
+        pub payload: Bytes,
+        /// The priority of the task.
+        pub priority: Priority,
+        /// The group of the task.
+        pub group: Option<String>,
+        /// The options that are stored with each task.
+        pub policy: Policy,
+        /// The task to enqueue if a task of the schedule fails permanently.
+        pub on_failure: Option<Arc<FailureHandler>>,
+        /// The metadata of each task.
+        pub metadata: Metadata,
+    }
+);
 
 impl ScheduleSpec {
     /// Creates the schedule of a task, which has no delay and no keys. The schedule belongs to the queue of the task.
@@ -195,12 +227,23 @@ impl ScheduleSpec {
             policy: task.policy,
             on_failure: task.on_failure,
             metadata: task.metadata,
-            _non_exhaustive: NonExhaustive,
         })
     }
+}
 
+/// The members of [`ScheduleSpec`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait ScheduleSpecInternals {
     /// Returns the task to enqueue for one run.
-    pub fn new_task(&self) -> NewTask {
+    fn new_task(&self) -> NewTask;
+
+    /// Returns the task of a run, if the next run follows after this time. With the default retention, the task is kept
+    /// until then, at most 7 days, so that the last run has a result.
+    fn task_before(&self, next_run: Duration) -> NewTask;
+}
+
+impl ScheduleSpecInternals for ScheduleSpec {
+    fn new_task(&self) -> NewTask {
         let queue = self.id.queue.clone();
         let may_be_superseded = self.missed != MissedRunPolicy::All && !self.policy.workflow;
         NewTask {
@@ -214,10 +257,7 @@ impl ScheduleSpec {
         }
     }
 
-    /// Returns the task of a run, if the next run follows after this time. With the default retention, the task is kept
-    /// until then, at most 7 days, so that the last run has a result.
-    #[doc(hidden)]
-    pub fn task_before(&self, next_run: Duration) -> NewTask {
+    fn task_before(&self, next_run: Duration) -> NewTask {
         const MAX_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
         let mut task = self.new_task();
         if task.policy.retention == Policy::DEFAULT.retention {
@@ -229,6 +269,7 @@ impl ScheduleSpec {
 
 /// Where a schedule was declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ScheduleOrigin {
     /// In the code of a task. Its workers declare the schedule.
     Code,
@@ -236,36 +277,47 @@ pub enum ScheduleOrigin {
     Client,
 }
 
-/// A stored schedule.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Schedule {
-    /// The definition.
-    pub spec: ScheduleSpec,
-    /// Where the schedule was declared.
-    pub origin: ScheduleOrigin,
-    /// The revision, which increases with each change, and when the store's clock is set back.
-    pub revision: u64,
-    /// True while the schedule is paused. It enqueues no tasks until it is resumed.
-    pub paused: bool,
-    /// False for a schedule in code that no worker declares any more. It enqueues no tasks until a worker declares it
-    /// again.
-    pub declared: bool,
-    /// When the schedule was created, changed or resumed. The first run comes after this time.
-    pub since: Timestamp,
-    /// The next run; `None` until a worker has computed it.
-    pub next_run_at: Option<Timestamp>,
-    /// The time of the latest run that enqueued a task.
-    pub last_run_at: Option<Timestamp>,
-    /// The id of the latest task.
-    pub last_task_id: Option<TaskId>,
-    /// The number of tasks that were enqueued.
-    pub enqueued: u64,
-    /// The number of runs that were skipped, because no worker was running in time or the previous task was not
-    /// finished.
-    pub skipped: u64,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
+impl ScheduleOrigin {
+    /// Returns the name, as in the HTTP API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Code => "code",
+            Self::Client => "client",
+        }
+    }
 }
+
+buildable!(
+    /// A stored schedule.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct Schedule {
+        /// The definition.
+        pub spec: ScheduleSpec,
+        /// Where the schedule was declared.
+        pub origin: ScheduleOrigin,
+        /// The revision, which increases with each change, and when the store's clock is set back.
+        pub revision: u64,
+        /// True while the schedule is paused. It enqueues no tasks until it is resumed.
+        pub paused: bool,
+        /// False for a schedule in code that no worker declares any more. It enqueues no tasks until a worker declares it
+        /// again.
+        pub declared: bool,
+        /// When the schedule was created, changed or resumed. The first run comes after this time.
+        pub since: Timestamp,
+        /// The next run; `None` until a worker has computed it.
+        pub next_run_at: Option<Timestamp>,
+        /// The time of the latest run that enqueued a task.
+        pub last_run_at: Option<Timestamp>,
+        /// The id of the latest task.
+        pub last_task_id: Option<TaskId>,
+        /// The number of tasks that were enqueued.
+        pub enqueued: u64,
+        /// The number of runs that were skipped, because no worker was running in time or the previous task was not
+        /// finished.
+        pub skipped: u64,
+    }
+);
 
 #[cfg(test)]
 mod tests {

@@ -75,19 +75,26 @@ impl Status {
         matches!(self, Self::Succeeded | Self::Failed | Self::DeadLettered | Self::Cancelled | Self::Expired)
     }
 
+    /// The statuses of tasks that a claim promotes to `queued` when they are due.
+    pub(crate) const WITH_DUE_TIME: [Self; 3] = [Self::Delayed, Self::Retrying, Self::Waiting];
+}
+
+/// The members of [`Status`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait StatusInternals {
     /// Returns true if the task has ended in any way but success.
-    #[doc(hidden)]
-    pub const fn is_unsuccessful(self) -> bool {
+    fn is_unsuccessful(&self) -> bool;
+
+    /// Returns true if the status is `delayed`, `retrying` or `waiting`.
+    fn has_due_time(self) -> bool;
+}
+
+impl StatusInternals for Status {
+    fn is_unsuccessful(&self) -> bool {
         self.is_terminal() && !matches!(self, Self::Succeeded)
     }
 
-    /// The statuses of tasks that a claim promotes to `queued` when they are due.
-    #[doc(hidden)]
-    pub const WITH_DUE_TIME: [Self; 3] = [Self::Delayed, Self::Retrying, Self::Waiting];
-
-    /// Returns true if the status is one of [`Status::WITH_DUE_TIME`].
-    #[doc(hidden)]
-    pub fn has_due_time(self) -> bool {
+    fn has_due_time(self) -> bool {
         Self::WITH_DUE_TIME.contains(&self)
     }
 }

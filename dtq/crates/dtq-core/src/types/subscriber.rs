@@ -1,14 +1,14 @@
-//! The options of subscribers. `#[dtq::subscriber]` sets them at compile time. For a name that is known only at run
-//! time, use `String::leak`.
+//! The types of `dtq::types::subscriber`.
 
 use std::fmt;
 use std::panic::Location;
 use std::time::Duration;
 
-use super::{Backoff, NonExhaustive};
+use super::{Backoff, buildable};
 
 /// The kind of a message source. It determines how messages can be settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum SubscriptionForm {
     /// A stream read by a consumer group. A retry appends a copy.
     Stream,
@@ -61,6 +61,7 @@ impl fmt::Display for SubscriptionForm {
 
 /// Where a new consumer group starts. An existing group keeps its position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum StartPosition {
     /// At the oldest entry.
     Beginning,
@@ -82,56 +83,57 @@ pub enum DelayedRetry {
     DurableZset,
 }
 
-/// The message source and the options of a subscriber.
-#[derive(Debug, Clone, Copy)]
-pub struct SubscriberDef {
-    /// The name in log lines.
-    pub name: &'static str,
-    /// The kind of the message source.
-    pub form: SubscriptionForm,
-    /// The stream, list, channel or pattern. Producers push to the left end of a list (`LPUSH`), and dtq reads from its
-    /// right end.
-    pub source: &'static str,
-    /// The consumer group of a stream, which is created when it does not exist.
-    pub group: &'static str,
-    /// Where the group starts when it is created.
-    pub start: StartPosition,
-    /// The heartbeat timeout, after which another worker reclaims a message. It is at least 100 ms. The default for
-    /// [`SubscriptionForm::Stream`] is one minute.
-    pub min_idle: Option<Duration>,
-    /// The field with the payload, for stream entries with several fields.
-    pub payload: &'static str,
-    /// The prefix of the fields of a stream entry that contain headers.
-    pub headers: &'static str,
-    /// Whether to delete entries that every group of the stream has acknowledged.
-    pub trim: bool,
-    /// The channel that retries are published to. The default is the subscribed channel. A pattern must name one.
-    pub retry_to: Option<&'static str>,
-    /// The number of attempts after which a message becomes a dead letter. The default is no limit.
-    pub max_attempts: u32,
-    /// The timeout of one attempt.
-    pub timeout: Option<Duration>,
-    /// The delay after an error, a panic or a timeout. A claiming subscription waits at least for `min_idle`.
-    pub backoff: Backoff,
-    /// The stream, list or channel that receives dead letters. Without it, these messages are dropped.
-    pub dead_letter: Option<&'static str>,
-    /// Where a delayed retry waits. The default is the server, except for channels.
-    pub delayed_retry: Option<DelayedRetry>,
-    /// A key template. Messages with the same key are handled one after the other, in the order in which they
-    /// were read. A message keeps its place while it waits for a retry.
-    pub ordered_by: Option<&'static str>,
-    /// The maximum number of messages that one worker handles at once for this subscriber. The default is the worker's
-    /// concurrency, or twice its threads for a plain function.
-    pub concurrency: Option<u32>,
-    /// True if the handler's return type can request an action that needs an acknowledgement.
-    pub needs_ack: bool,
-    /// True for a plain function, which runs on a thread of its own.
-    pub blocking: bool,
-    /// The location of the definition.
-    pub location: &'static Location<'static>,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// The message source and the options of a subscriber.
+    #[derive(Debug, Clone, Copy)]
+    #[non_exhaustive]
+    pub struct SubscriberDef {
+        /// The name in log lines.
+        pub name: &'static str,
+        /// The kind of the message source.
+        pub form: SubscriptionForm,
+        /// The stream, list, channel or pattern. Producers push to the left end of a list (`LPUSH`), and dtq reads from its
+        /// right end.
+        pub source: &'static str,
+        /// The consumer group of a stream, which is created when it does not exist.
+        pub group: &'static str,
+        /// Where the group starts when it is created.
+        pub start: StartPosition,
+        /// The heartbeat timeout, after which another worker reclaims a message. It is at least 100 ms. The default for
+        /// [`SubscriptionForm::Stream`] is one minute.
+        pub min_idle: Option<Duration>,
+        /// The field with the payload, for stream entries with several fields.
+        pub payload: &'static str,
+        /// The prefix of the fields of a stream entry that contain headers.
+        pub headers: &'static str,
+        /// Whether to delete entries that every group of the stream has acknowledged.
+        pub trim: bool,
+        /// The channel that retries are published to. The default is the subscribed channel. A pattern must name one.
+        pub retry_to: Option<&'static str>,
+        /// The number of attempts after which a message becomes a dead letter. The default is no limit.
+        pub max_attempts: u32,
+        /// The timeout of one attempt.
+        pub timeout: Option<Duration>,
+        /// The delay after an error, a panic or a timeout. A claiming subscription waits at least for `min_idle`.
+        pub backoff: Backoff,
+        /// The stream, list or channel that receives dead letters. Without it, these messages are dropped.
+        pub dead_letter: Option<&'static str>,
+        /// Where a delayed retry waits. The default is the server, except for channels.
+        pub delayed_retry: Option<DelayedRetry>,
+        /// A key template. Messages with the same key are handled one after the other, in the order in which they
+        /// were read. A message keeps its place while it waits for a retry.
+        pub ordered_by: Option<&'static str>,
+        /// The maximum number of messages that one worker handles at once for this subscriber. The default is the worker's
+        /// concurrency, or twice its threads for a plain function.
+        pub concurrency: Option<u32>,
+        /// True if the handler's return type can request an action that needs an acknowledgement.
+        pub needs_ack: bool,
+        /// True for a plain function, which runs on a thread of its own.
+        pub blocking: bool,
+        /// The location of the definition.
+        pub location: &'static Location<'static>,
+    }
+);
 
 impl SubscriberDef {
     /// Creates a definition with default options.
@@ -163,7 +165,6 @@ impl SubscriberDef {
             needs_ack: false,
             blocking: false,
             location: Location::caller(),
-            _non_exhaustive: NonExhaustive,
         }
     }
 

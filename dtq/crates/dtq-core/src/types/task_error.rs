@@ -102,7 +102,6 @@ impl TaskError {
     }
 
     /// Returns the same error as a permanent one.
-    #[doc(hidden)]
     pub fn into_permanent(self) -> Self {
         self.with(Directive::Permanent)
     }
@@ -110,17 +109,6 @@ impl TaskError {
     /// Returns true if this error fails the task without a retry.
     pub fn is_permanent(&self) -> bool {
         self.0.directive == Directive::Permanent
-    }
-
-    /// Returns an error for a secret whose encryption key is missing.
-    #[doc(hidden)]
-    pub fn missing_key(message: String) -> Self {
-        Self::new(message).with(Directive::MissingKey)
-    }
-
-    #[doc(hidden)]
-    pub fn directive(&self) -> Directive {
-        self.0.directive
     }
 
     /// Returns the original error. Use its `downcast_ref` to get the concrete type, and its `source` for the causes.
@@ -164,6 +152,26 @@ impl TaskError {
             type_name,
             source,
         }))
+    }
+}
+
+/// The members of [`TaskError`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait TaskErrorInternals {
+    /// Returns an error for a secret whose encryption key is missing.
+    fn missing_key(message: String) -> Self;
+
+    /// Returns what the worker does with the task.
+    fn directive(&self) -> Directive;
+}
+
+impl TaskErrorInternals for TaskError {
+    fn missing_key(message: String) -> Self {
+        Self::new(message).with(Directive::MissingKey)
+    }
+
+    fn directive(&self) -> Directive {
+        self.0.directive
     }
 }
 

@@ -1,12 +1,10 @@
-//! What workers report about themselves. See [`Client::workers`].
-//!
-//! [`Client::workers`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.workers
+//! The types of `dtq::types::worker`.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::NonExhaustive;
+use super::buildable;
 use super::id::TaskId;
 use super::name::QueueName;
 use super::timestamp::Timestamp;
@@ -22,19 +20,26 @@ impl WorkerId {
         Self(name.into())
     }
 
+    /// Returns the id as text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// The members of [`WorkerId`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait WorkerIdInternals {
     /// Returns the host name with the first four digits of the number, or the whole id if it has another form.
-    #[doc(hidden)]
-    pub fn short(&self) -> &str {
+    fn short(&self) -> &str;
+}
+
+impl WorkerIdInternals for WorkerId {
+    fn short(&self) -> &str {
         let Some((host, number)) = self.0.rsplit_once('-') else { return &self.0 };
         if number.len() != 16 {
             return &self.0;
         }
         self.0.get(..host.len() + "-5f2c".len()).unwrap_or(&self.0)
-    }
-
-    /// Returns the id as text.
-    pub fn as_str(&self) -> &str {
-        &self.0
     }
 }
 
@@ -50,46 +55,47 @@ impl fmt::Debug for WorkerId {
     }
 }
 
-/// A worker's heartbeat record.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WorkerInfo {
-    /// The worker's id.
-    pub id: WorkerId,
-    /// The queues that it claims tasks from, in order.
-    pub queues: Vec<QueueName>,
-    /// The names and aliases of its tasks, [`WorkerInfo::MAX_TASKS`] at most; empty when the worker does not report
-    /// them.
-    pub tasks: Vec<String>,
-    /// Its capacity: the maximum number of tasks that it runs at once.
-    pub concurrency: u32,
-    /// The number of slots in use, by handlers of tasks and messages.
-    pub running: u32,
-    /// The maximum number of plain functions that it runs at once.
-    pub threads: u32,
-    /// The number of plain functions that it is running, excluding those that hang.
-    pub busy_threads: u32,
-    /// The number of used slots whose plain function still runs although its attempt has ended, by a timeout or a
-    /// cancellation. Such a function keeps its slot until it returns.
-    pub hanging: u32,
-    /// If the worker is stalled, what it cannot do. See [`Liveness::stalled`].
-    ///
-    /// [`Liveness::stalled`]: https://docs.rs/dtq/latest/dtq/struct.Liveness.html#method.stalled
-    pub stalled: Option<String>,
-    /// The version of its program; empty if it is unknown. See [`WorkerConfig::version`].
-    ///
-    /// [`WorkerConfig::version`]: https://docs.rs/dtq/latest/dtq/struct.WorkerConfig.html#method.version
-    pub version: String,
-    /// The tasks that it has been running for the longest time, the longest first; [`WorkerInfo::MAX_LONGEST`] at most.
-    pub longest_running: Vec<RunningTask>,
-    /// The time of its first heartbeat, by the store's clock. The store ignores the value that a worker sends.
-    pub started_at: Timestamp,
-    /// The time of its latest heartbeat, by the store's clock. The store ignores the value that a worker sends.
-    pub last_heartbeat_at: Timestamp,
-    /// A hash of its tasks, limits, schedules and queues. It is equal for workers with the same code and queues.
-    pub manifest: String,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// A worker's heartbeat record.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct WorkerInfo {
+        /// The worker's id.
+        pub id: WorkerId,
+        /// The queues that it claims tasks from, in order.
+        pub queues: Vec<QueueName>,
+        /// The names and aliases of its tasks, [`WorkerInfo::MAX_TASKS`] at most; empty when the worker does not report
+        /// them.
+        pub tasks: Vec<String>,
+        /// Its capacity: the maximum number of tasks that it runs at once.
+        pub concurrency: u32,
+        /// The number of slots in use, by handlers of tasks and messages.
+        pub running: u32,
+        /// The maximum number of plain functions that it runs at once.
+        pub threads: u32,
+        /// The number of plain functions that it is running, excluding those that hang.
+        pub busy_threads: u32,
+        /// The number of used slots whose plain function still runs although its attempt has ended, by a timeout or a
+        /// cancellation. Such a function keeps its slot until it returns.
+        pub hanging: u32,
+        /// If the worker is stalled, what it cannot do. See [`Liveness::stalled`].
+        ///
+        /// [`Liveness::stalled`]: https://docs.rs/dtq/latest/dtq/struct.Liveness.html#method.stalled
+        pub stalled: Option<String>,
+        /// The version of its program; empty if it is unknown. See [`WorkerConfig::version`].
+        ///
+        /// [`WorkerConfig::version`]: https://docs.rs/dtq/latest/dtq/struct.WorkerConfig.html#method.version
+        pub version: String,
+        /// The tasks that it has been running for the longest time, the longest first; [`WorkerInfo::MAX_LONGEST`] at most.
+        pub longest_running: Vec<RunningTask>,
+        /// The time of its first heartbeat, by the store's clock. The store ignores the value that a worker sends.
+        pub started_at: Timestamp,
+        /// The time of its latest heartbeat, by the store's clock. The store ignores the value that a worker sends.
+        pub last_heartbeat_at: Timestamp,
+        /// A hash of its tasks, limits, schedules and queues. It is equal for workers with the same code and queues.
+        pub manifest: String,
+    }
+);
 
 impl WorkerInfo {
     /// The maximum number of task names in a heartbeat.
@@ -97,9 +103,23 @@ impl WorkerInfo {
 
     /// The maximum number of running tasks in a heartbeat.
     pub const MAX_LONGEST: usize = 5;
+}
 
+/// The members of [`WorkerInfo`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait WorkerInfoInternals {
     /// Returns the record of an idle worker with one slot, and without queues and tasks.
-    pub fn new(id: WorkerId) -> Self {
+    fn new(id: WorkerId) -> Self;
+
+    /// Returns true if it has a free slot, but no thread for another plain function.
+    fn lacks_threads(&self) -> bool;
+
+    /// Returns true when the worker has a task with this name, or does not report all its names.
+    fn may_have_task(&self, task: &str) -> bool;
+}
+
+impl WorkerInfoInternals for WorkerInfo {
+    fn new(id: WorkerId) -> Self {
         Self {
             id,
             queues: Vec::new(),
@@ -115,55 +135,59 @@ impl WorkerInfo {
             manifest: String::new(),
             started_at: Timestamp::default(),
             last_heartbeat_at: Timestamp::default(),
-            _non_exhaustive: NonExhaustive,
         }
     }
 
-    /// Returns true if it has a free slot, but no thread for another plain function.
-    pub fn lacks_threads(&self) -> bool {
+    fn lacks_threads(&self) -> bool {
         self.busy_threads >= self.threads.max(1) && self.running < self.concurrency
     }
 
-    /// Returns true when the worker has a task with this name, or does not report all its names.
-    pub fn may_have_task(&self, task: &str) -> bool {
+    fn may_have_task(&self, task: &str) -> bool {
         self.tasks.is_empty() || self.tasks.len() >= Self::MAX_TASKS || self.tasks.iter().any(|name| name == task)
     }
 }
 
-/// A task that a worker is running.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
-pub struct RunningTask {
-    /// The task's id.
-    pub id: TaskId,
-    /// The task's name.
-    pub task: String,
-    /// When the attempt began.
-    pub since: Timestamp,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub _non_exhaustive: NonExhaustive,
+buildable!(
+    /// A task that a worker is running.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+    #[non_exhaustive]
+    pub struct RunningTask {
+        /// The task's id.
+        pub id: TaskId,
+        /// The task's name.
+        pub task: String,
+        /// When the attempt began.
+        pub since: Timestamp,
+    }
+);
+
+/// The members of [`RunningTask`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait RunningTaskInternals {
+    /// Describes an attempt that began at `since`.
+    fn new(id: TaskId, task: impl Into<String>, since: Timestamp) -> Self;
 }
 
-impl RunningTask {
-    /// Describes an attempt that began at `since`.
-    pub fn new(id: TaskId, task: impl Into<String>, since: Timestamp) -> Self {
-        Self { id, task: task.into(), since, _non_exhaustive: NonExhaustive }
+impl RunningTaskInternals for RunningTask {
+    fn new(id: TaskId, task: impl Into<String>, since: Timestamp) -> Self {
+        Self { id, task: task.into(), since }
     }
 }
 
-/// The start of a version of a program: see [`Client::versions`].
-///
-/// [`Client::versions`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.versions
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProgramVersion {
-    /// The version, as in [`WorkerInfo::version`].
-    pub name: String,
-    /// When its first worker started.
-    pub since: Timestamp,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// The start of a version of a program: see [`Client::versions`].
+    ///
+    /// [`Client::versions`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.versions
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct ProgramVersion {
+        /// The version, as in [`WorkerInfo::version`].
+        pub name: String,
+        /// When its first worker started.
+        pub since: Timestamp,
+    }
+);
 
 impl ProgramVersion {
     /// How many starts of versions a store keeps.

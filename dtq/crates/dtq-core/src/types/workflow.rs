@@ -33,6 +33,7 @@ pub struct WorkflowStep {
 /// What a workflow wants from the task of a [`WorkflowStep`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum StepKind {
     /// The workflow waits for the result.
     Run,

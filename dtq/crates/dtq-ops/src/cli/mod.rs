@@ -31,11 +31,11 @@ use args::{Command, ProgramArgs, ServeCommand, ToolArgs, WorkerArgs, command_lin
 use clap::{ArgMatches, FromArgMatches};
 use commands::SessionCommand;
 use dtq_core::internal::boxed_local;
+use dtq_runtime::Outbox;
 use dtq_runtime::admin::unavailable::Unavailable;
-use dtq_runtime::client::Client;
-use dtq_runtime::outbox::Outbox;
+use dtq_runtime::client::{Client, ClientInternals};
 use dtq_runtime::registry::{Registry, RegistryError};
-use dtq_runtime::worker::app::App;
+use dtq_runtime::worker::app::{App, AppInternals};
 use error::{CliError, CliResult};
 #[cfg(feature = "simulation")]
 pub use in_process::run_command;

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::store::{EventQuery, StoreError};
-use dtq_core::types::{Event, EventCursor, NonExhaustive, QueueName};
+use dtq_core::types::{Event, EventCursor, EventCursorInternals, QueueName};
 use dtq_runtime::client::Client;
+#[cfg(feature = "web")]
+use dtq_runtime::client::ClientInternals;
 
 use crate::common::queues::queues_or_all;
 
@@ -24,19 +27,14 @@ impl EventReader {
         after: EventCursor,
         limit: usize,
     ) -> Result<Self, StoreError> {
-        let query = EventQuery {
-            queues: queues_or_all(client, queues).await?,
-            after,
-            limit,
-            wait: Duration::ZERO,
-            _non_exhaustive: NonExhaustive,
-        };
+        let query =
+            build!(EventQuery { queues: queues_or_all(client, queues).await?, after, limit, wait: Duration::ZERO });
         Ok(Self { client: client.clone(), query, follows_all_queues: queues.is_empty() })
     }
 
     /// Returns the next page. If there are no new events, it waits for one up to `wait`.
     pub(crate) async fn next_page(&mut self, wait: Duration) -> Result<Vec<Event>, StoreError> {
-        let mut page = self.client.events(EventQuery { wait, ..self.query.clone() }).await?;
+        let mut page = self.client.events(build!(EventQuery { wait, ..self.query.clone() })).await?;
         while self.follows_all_queues {
             let queues = self.client.queues().await?;
             if queues == self.query.queues {
@@ -62,6 +60,6 @@ impl EventReader {
         if after == self.query.after {
             return Ok(false);
         }
-        self.client.store().has_event_gap(&EventQuery { after, ..self.query.clone() }).await
+        self.client.store().has_event_gap(&build!(EventQuery { after, ..self.query.clone() })).await
     }
 }

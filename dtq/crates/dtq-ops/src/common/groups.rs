@@ -2,10 +2,11 @@
 
 use std::cmp::Reverse;
 
+use dtq_core::build;
 use dtq_core::store::StoreError;
 use dtq_core::types::{
-    GroupLimits, GroupOverride, LimitChanges, NonExhaustive, PausedGroup, QueueLimits, QueuedGroup, Rate, Record,
-    Status, TaskLimit,
+    GroupLimits, GroupOverride, LimitChanges, LimitChangesInternals, PausedGroup, QueueLimits, QueuedGroup,
+    QueuedGroupInternals, Rate, RateInternals, Record, Status, TaskLimit,
 };
 use dtq_runtime::{Client, Group, Queue};
 
@@ -29,7 +30,7 @@ pub(crate) async fn page(
 /// Returns the override of a group, which is empty if nothing is set.
 pub(crate) async fn override_of(queue: &Queue, group: &str) -> Result<GroupOverride, StoreError> {
     let own = queue.group(group).overrides().await?;
-    Ok(own.unwrap_or_else(|| GroupOverride { group: group.to_owned(), ..GroupOverride::default() }))
+    Ok(own.unwrap_or_else(|| build!(GroupOverride { group: group.to_owned(), ..GroupOverride::default() })))
 }
 
 /// Returns true if a task is queued in a paused group.
@@ -61,13 +62,13 @@ pub(crate) async fn set_limits(
 
 /// Extends `changes` so that they also remove all other limits of a group.
 fn with_reset(mut changes: LimitChanges, own: GroupOverride) -> LimitChanges {
-    changes.concurrency.get_or_insert(None);
-    changes.rate.get_or_insert(None);
+    changes.overrides_mut().concurrency.get_or_insert(None);
+    changes.overrides_mut().rate.get_or_insert(None);
     for task in own.task_concurrency.into_keys() {
-        changes.tasks.entry(task).or_insert(None);
+        changes.overrides_mut().tasks.entry(task).or_insert(None);
     }
     for task in own.task_rates.into_keys() {
-        changes.rates.entry(task).or_insert(None);
+        changes.overrides_mut().rates.entry(task).or_insert(None);
     }
     changes
 }
@@ -136,7 +137,7 @@ impl GroupBacklogs {
         if let Some(paused) = self.paused.iter_mut().find(|paused| paused.group == own.group) {
             paused.queued += queued;
         } else if let Some(pause) = own.paused {
-            self.paused.push(PausedGroup { group: own.group, pause, queued, _non_exhaustive: NonExhaustive });
+            self.paused.push(build!(PausedGroup { group: own.group, pause, queued }));
         } else {
             let declared = task.groups.unwrap_or_default();
             self.limited.push(LimitedGroup { own, task: task.task.clone(), queued, declared });

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::internal::join_boxed;
 use dtq_core::store::{Fleet, QueueStatus, StoreError, StoreInfo};
 use dtq_core::types::{
-    AttemptCounts, Backlog, NonExhaustive, ProgramVersion, QueueLimits, QueueName, QueueStats, RelayInfo, SeriesPoint,
-    SeriesSpan, Timestamp, WorkerInfo,
+    AttemptCounts, Backlog, ProgramVersion, QueueLimits, QueueName, QueueStats, RelayInfo, SeriesPoint, SeriesSpan,
+    Timestamp, WorkerInfo,
 };
-use dtq_runtime::admin::unavailable::{FLEET, Unavailable};
-use dtq_runtime::client::{Client, ScheduleInfo};
+use dtq_runtime::admin::unavailable::{ClientOutageInternals, FLEET, Unavailable};
+use dtq_runtime::client::{Client, ClientInternals, ScheduleInfo};
 use futures_util::FutureExt;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
@@ -195,12 +196,13 @@ impl Overview {
     /// Returns the largest numbers that any relay reports, because the relays of one outbox count the same rows. Returns `None` if no
     /// relay has counted its rows.
     pub(crate) fn backlog(&self) -> Option<Backlog> {
-        let largest = |one: Backlog, other: Backlog| Backlog {
-            pending: one.pending.max(other.pending),
-            oldest: one.oldest.max(other.oldest),
-            failing: one.failing.max(other.failing),
-            last_error: if one.failing >= other.failing { one.last_error } else { other.last_error },
-            _non_exhaustive: NonExhaustive,
+        let largest = |one: Backlog, other: Backlog| {
+            build!(Backlog {
+                pending: one.pending.max(other.pending),
+                oldest: one.oldest.max(other.oldest),
+                failing: one.failing.max(other.failing),
+                last_error: if one.failing >= other.failing { one.last_error } else { other.last_error },
+            })
         };
         self.relays.iter().filter_map(|relay| relay.backlog.clone()).reduce(largest)
     }

@@ -4,7 +4,7 @@ use dtq_core::types::{Record, stored_secrets};
 use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
 use dtq_runtime::registry::definition::Definition;
-use dtq_runtime::workflow::{Signal, SignalError};
+use dtq_runtime::workflow::{Signal, SignalError, SignalErrorInternals};
 use serde_json::value::RawValue;
 
 /// Why a signal was not sent.
@@ -36,7 +36,7 @@ pub(crate) async fn send(
     }
     if let Some(value) = value {
         stored_secrets::reject(value.get().as_bytes())
-            .map_err(|detail| SignalError::Invalid { name: name.to_owned(), detail })?;
+            .map_err(|detail| SignalError::invalid(name.to_owned(), detail))?;
     }
     Ok(client.signal(&task.id, Signal::dynamic(name), value).await?)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{QueueName, QueueStats, Status, TaskSummary, Timestamp, WorkerInfo};
+use dtq_core::types::{QueueName, QueueStats, Status, TaskSummary, Timestamp, WorkerInfo, WorkerInfoInternals};
 use dtq_runtime::client::Client;
 
 use crate::text::phrases::count;

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use dtq_core::internal::ids;
 use dtq_core::store::StoreError;
-use dtq_core::types::{AuditAction, ProgramVersion, Record, SeriesSpan, Status, TaskId, Timestamp, WorkerId};
-use dtq_runtime::admin::ErrorGroup;
+use dtq_core::types::{
+    AuditAction, ProgramVersion, Record, SeriesSpan, Status, TaskId, Timestamp, WorkerId, WorkerInfoInternals,
+};
+use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals, TasksInternals};
 use dtq_runtime::client::Client;
 
 use super::incident::{Cause, MAX_SCAN, MIN_FAILURE_PERCENT, span_since};

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{AttemptCounts, ErrorKind, SeriesPoint, SeriesSpan, Status, TaskId, TaskSummary, Timestamp};
-use dtq_runtime::admin::ErrorGroup;
+use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals};
 use dtq_runtime::client::{Client, Queue};
 
 use super::change::{self, Change};
@@ -353,7 +353,7 @@ pub(crate) fn span_since(at: Timestamp, now: Timestamp) -> SeriesSpan {
 
 #[cfg(test)]
 mod tests {
-    use dtq_core::types::NonExhaustive;
+    use dtq_core::build;
 
     use super::*;
 
@@ -361,8 +361,8 @@ mod tests {
     fn run(minutes: &str) -> Option<RangeInclusive<usize>> {
         let point = |digit: u8| {
             let retried = u64::from(digit - b'0');
-            let counts = AttemptCounts { retried, succeeded: 10 - retried, ..AttemptCounts::default() };
-            SeriesPoint { at: Timestamp::default(), counts, sample: None, _non_exhaustive: NonExhaustive }
+            let counts = build!(AttemptCounts { retried, succeeded: 10 - retried, ..AttemptCounts::default() });
+            build!(SeriesPoint { at: Timestamp::default(), counts, sample: None })
         };
         latest_run(&minutes.bytes().map(point).collect::<Vec<_>>(), SeriesSpan::Hour.interval(), &[])
     }

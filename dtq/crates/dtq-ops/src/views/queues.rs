@@ -205,7 +205,7 @@ impl TaskLimitsView {
 }
 
 impl HeldGroupView {
-    fn new(HeldGroup { task, group, dead_letter, since, waiting, _non_exhaustive: _ }: HeldGroup) -> Self {
+    fn new(HeldGroup { task, group, dead_letter, since, waiting, .. }: HeldGroup) -> Self {
         Self { task, group, dead_letter, since, waiting }
     }
 }

@@ -1,12 +1,10 @@
 //! Views of schedules.
 
 use dtq_core::types::{
-    MissedRunPolicy, OverlapPolicy, QueueName, RawJson, ScheduleId, ScheduleOrigin, TaskId, Timestamp, Timing,
+    MissedRunPolicy, OverlapPolicy, QueueName, RawJson, ScheduleId, TaskId, Timestamp, TimingInternals,
 };
 use dtq_runtime::client::ScheduleInfo;
 use serde::Serialize;
-
-use super::millis;
 
 /// A schedule.
 #[derive(Serialize)]
@@ -46,10 +44,7 @@ impl ScheduleView {
     pub(crate) fn new(info: &ScheduleInfo) -> Self {
         let schedule = &info.schedule;
         let spec = &schedule.spec;
-        let (cron, tz, every_ms) = match &spec.timing {
-            Timing::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
-            Timing::Every(interval) => (None, None, Some(millis(*interval))),
-        };
+        let (cron, tz, every_ms) = spec.timing.parts();
         Self {
             id: spec.id.to_string(),
             queue: spec.id.queue().clone(),
@@ -61,7 +56,7 @@ impl ScheduleView {
             every_ms,
             missed: MissedRunPolicy::as_str(spec.missed),
             overlap: OverlapPolicy::as_str(spec.overlap),
-            origin: origin_name(schedule.origin),
+            origin: schedule.origin.as_str(),
             paused: schedule.paused,
             declared: schedule.declared,
             next_run_at: info.next,
@@ -70,13 +65,6 @@ impl ScheduleView {
             enqueued: schedule.enqueued,
             skipped: schedule.skipped,
         }
-    }
-}
-
-pub(crate) fn origin_name(origin: ScheduleOrigin) -> &'static str {
-    match origin {
-        ScheduleOrigin::Code => "code",
-        ScheduleOrigin::Client => "client",
     }
 }
 

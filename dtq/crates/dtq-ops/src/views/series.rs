@@ -45,7 +45,7 @@ impl SeriesView {
 }
 
 impl PointView {
-    fn new(SeriesPoint { at, counts, sample, _non_exhaustive: _ }: &SeriesPoint) -> Self {
+    fn new(SeriesPoint { at, counts, sample, .. }: &SeriesPoint) -> Self {
         let quantile = |times: &Histogram, share| times.quantile(share).map(millis);
         Self {
             at: *at,

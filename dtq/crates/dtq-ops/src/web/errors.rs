@@ -292,7 +292,7 @@ impl From<RequeueError> for HttpError {
     fn from(error: RequeueError) -> Self {
         match error {
             RequeueError::Store(error) => error.into(),
-            RequeueError::TooLarge { size, limit } => Self::too_large("the payload", size, limit).at("payload"),
+            RequeueError::TooLarge { size, limit, .. } => Self::too_large("the payload", size, limit).at("payload"),
             error => Self::invalid(error.to_string()).at("payload"),
         }
     }

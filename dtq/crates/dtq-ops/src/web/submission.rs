@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use dtq_core::internal::canonical::payload_hash;
 use dtq_core::store::StoreError;
-use dtq_core::types::{Idempotency, NewTask, Record, TaskId, WorkerInfo};
+use dtq_core::types::{Idempotency, NewTask, Record, TaskId, UniqueModeInternals, WorkerInfo};
 use dtq_runtime::admin::enqueue_by_name::unknown_task_hint;
-use dtq_runtime::client::validation::RESERVED_KEY_PREFIX;
-use dtq_runtime::client::{Client, EnqueueError, Handle};
+use dtq_runtime::admin::unavailable::ClientOutageInternals;
+use dtq_runtime::client::validation::{ClientLimitsInternals, RESERVED_KEY_PREFIX};
+use dtq_runtime::client::{
+    Client, ClientInternals, ClientMetadataInternals, EnqueueError, EnqueueErrorInternals, Handle,
+};
 use dtq_runtime::registry::definition::Definition;
 use serde_json::Value;
 
@@ -147,7 +150,7 @@ pub(crate) async fn submit(
     client: &Client,
     submissions: &[Submission],
 ) -> Result<Vec<Result<EnqueuedView, SubmitError>>, StoreFailure> {
-    let store_error = |cause| EnqueueError::Store { tasks: submissions.len(), cause };
+    let store_error = |cause| EnqueueError::store(submissions.len(), cause);
     let before_enqueue = |cause| StoreFailure { error: store_error(cause), may_be_stored: false };
     let in_enqueue = |error: EnqueueError| StoreFailure { may_be_stored: error.may_be_stored(), error };
     let after_enqueue = |cause| StoreFailure { error: store_error(cause), may_be_stored: true };

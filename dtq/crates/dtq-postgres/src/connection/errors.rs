@@ -2,7 +2,7 @@
 
 use std::error::Error as _;
 
-use dtq_core::store::StoreError;
+use dtq_core::store::{StoreError, StoreErrorInternals};
 use tokio_postgres::Error;
 use tokio_postgres::error::{Severity, SqlState};
 
@@ -45,10 +45,9 @@ pub(crate) fn needs_migration(error: &Error) -> bool {
 /// Converts the error of an operation that has changed nothing.
 pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> StoreError {
     let detail = detail(error);
-    let unreachable =
-        || StoreError::Unreachable { operation, store: store.to_owned(), detail: detail.clone(), sent: false };
-    let refused = |remedy| StoreError::Refused { operation, store: store.to_owned(), detail: detail.clone(), remedy };
-    let unusable = |remedy| StoreError::Unusable { store: store.to_owned(), detail: format!("{detail}; {remedy}") };
+    let unreachable = || StoreError::unreachable(operation, store.to_owned(), detail.clone(), false);
+    let refused = |remedy| StoreError::refused(operation, store.to_owned(), detail.clone(), remedy);
+    let unusable = |remedy| StoreError::unusable(store.to_owned(), format!("{detail}; {remedy}"));
     if is_server_full(error) {
         return refused("; raise the server's connection limit, lower pool_size in the URL, or use a pooler");
     }
@@ -67,7 +66,7 @@ pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> St
         return unreachable();
     };
     if code.code() == UNUSABLE {
-        return StoreError::Unusable { store: store.to_owned(), detail };
+        return StoreError::unusable(store.to_owned(), detail);
     }
     match *code {
         SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_FUNCTION | SqlState::UNDEFINED_OBJECT => {
@@ -101,8 +100,8 @@ pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> St
             // A rollback, a lack of resources, an object that is not ready, an operator's intervention, or a system error.
             "40" | "53" | "55" | "57" | "58" => refused(""),
             // An internal error, such as corrupted data.
-            "XX" => StoreError::Corrupt { operation, store: store.to_owned(), detail },
-            _ => StoreError::Rejected { operation, store: store.to_owned(), detail },
+            "XX" => StoreError::corrupt(operation, store.to_owned(), detail),
+            _ => StoreError::rejected(operation, store.to_owned(), detail),
         },
     }
 }

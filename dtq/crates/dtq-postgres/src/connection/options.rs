@@ -104,18 +104,26 @@ impl PostgresOptions {
     pub fn event_log_size(self, event_log_size: u64) -> Self {
         Self { event_log_size, ..self }
     }
+}
 
+/// The members of [`PostgresOptions`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait PostgresOptionsInternals {
     /// Counts the calls, for the project's own tests.
-    #[doc(hidden)]
     #[must_use]
-    pub fn count_calls(self, counts: Arc<CallCounts>) -> Self {
+    fn count_calls(self, counts: Arc<CallCounts>) -> Self;
+
+    /// Replaces the server's clock, for the project's own tests.
+    #[must_use]
+    fn clock(self, clock: Clock) -> Self;
+}
+
+impl PostgresOptionsInternals for PostgresOptions {
+    fn count_calls(self, counts: Arc<CallCounts>) -> Self {
         Self { counts, ..self }
     }
 
-    /// Replaces the server's clock, for the project's own tests.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn clock(self, clock: Clock) -> Self {
+    fn clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq_core::internal::lock;
-use dtq_core::store::{StoreError, credentials};
+use dtq_core::store::{StoreError, StoreErrorInternals, credentials};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_postgres::{AsyncMessage, Client, Config, Notification};
@@ -37,9 +37,7 @@ impl ConnectError {
     pub(crate) fn convert(self, operation: &'static str, store: &str) -> StoreError {
         match self {
             Self::Driver(error) => errors::convert(&error, operation, store),
-            Self::Unreachable(detail) => {
-                StoreError::Unreachable { operation, store: store.to_owned(), detail, sent: false }
-            }
+            Self::Unreachable(detail) => StoreError::unreachable(operation, store.to_owned(), detail, false),
         }
     }
 }

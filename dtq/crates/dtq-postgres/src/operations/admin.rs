@@ -1,11 +1,12 @@
 //! The calls of operators.
 
 use async_trait::async_trait;
+use dtq_core::build;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AuditQuery, BATCH, DEFAULT_RETENTION_SIZE, ListedTasks, OverrideQuery,
     PruneReply, PruneReport, PruneRequest, QueueChange, QueueRequest, Result, StoreError, TaskQuery,
 };
-use dtq_core::types::{Actor, AuditAction, AuditEntry, GroupOverride, NonExhaustive, QueueLimits, QueueName};
+use dtq_core::types::{Actor, AuditAction, AuditActionInternals, AuditEntry, GroupOverride, QueueLimits, QueueName};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -91,7 +92,7 @@ impl AdminStore for PostgresStore {
             object! { "keep": bigint(keep), "min_age_ms": millis(request.min_age), "sees_all": sees_all, "audit": audit },
         );
         let Pruned { tasks, freed_bytes, kept_bytes } = call.in_queue(&request.queue).send().await?;
-        Ok(PruneReply { report: PruneReport { tasks, freed_bytes, kept_bytes, _non_exhaustive: NonExhaustive }, keep })
+        Ok(PruneReply { report: build!(PruneReport { tasks, freed_bytes, kept_bytes }), keep })
     }
 
     async fn prunable_bytes(&self, queue: &QueueName) -> Result<u64> {
@@ -105,15 +106,16 @@ impl AdminStore for PostgresStore {
         };
         let call =
             self.call("audit", object! { "before": before, "limit": bigint(query.limit) }).in_queue(&query.queue);
-        let read = |entry: StoredEntry| AuditEntry {
-            position: entry.number.to_string(),
-            at: entry.at.into(),
-            queue: query.queue.clone(),
-            action: AuditAction::from_name(&entry.action),
-            target: entry.target,
-            tasks: entry.tasks,
-            actor: Actor::new(entry.actor, entry.reason),
-            _non_exhaustive: NonExhaustive,
+        let read = |entry: StoredEntry| {
+            build!(AuditEntry {
+                position: entry.number.to_string(),
+                at: entry.at.into(),
+                queue: query.queue.clone(),
+                action: AuditAction::from_name(&entry.action),
+                target: entry.target,
+                tasks: entry.tasks,
+                actor: Actor::new(entry.actor, entry.reason),
+            })
         };
         Ok(call.send::<Vec<_>>().await?.into_iter().map(read).collect())
     }

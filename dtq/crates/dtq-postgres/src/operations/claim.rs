@@ -3,8 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq_core::store::{BATCH, Claim, ClaimReply, DueSchedule, LostAttempt, RenewOutcome, Renewal, Result, StoreError};
-use dtq_core::types::{Delivery, Lease, Metadata, Policy, Priority, Status, TaskId, Timestamp};
+use dtq_core::store::{
+    BATCH, Claim, ClaimReply, DueSchedule, LostAttempt, RenewOutcome, Renewal, Result, StoreError, StoreErrorInternals,
+};
+use dtq_core::types::{
+    Delivery, Lease, Metadata, Policy, PolicyInternals, Priority, Status, TaskId, TaskIdInternals, Timestamp,
+};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -154,7 +158,7 @@ impl PostgresStore {
             }
             tokio::time::sleep(RENEWAL_PAUSE).await;
         }
-        Err(StoreError::Timeout { operation: "renew", store: self.location.address.clone(), after: limit })
+        Err(StoreError::timeout("renew", self.location.address.clone(), limit))
     }
 }
 

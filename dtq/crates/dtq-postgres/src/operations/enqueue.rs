@@ -5,7 +5,8 @@ use std::collections::HashSet;
 use dtq_core::internal::canonical;
 use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, Result};
 use dtq_core::types::{
-    CallOrigin, NewTask, OnDeadLetter, Policy, Priority, QueueName, TaskId, Timestamp, UniqueMode, stored_secrets,
+    CallOrigin, NewTask, NewTaskInternals, OnDeadLetterInternals, Policy, Priority, QueueName, TaskId, Timestamp,
+    UniqueMode, stored_secrets,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -77,10 +78,10 @@ pub(super) fn call_json(task: &NewTask) -> Value {
         "group_name": task.group,
         "metadata": if task.metadata.is_empty() { None } else { Some(&task.metadata) },
         "on_failure": on_failure,
-        "schedule": task.schedule,
+        "schedule": task.schedule(),
         "delay_ms": task.delay().duration().map(millis),
         "due_at_ms": task.delay().instant().map(Timestamp::as_millis),
-        "age_ms": if task.age.is_zero() { None } else { Some(millis(task.age)) },
+        "age_ms": if task.age().is_zero() { None } else { Some(millis(task.age())) },
     };
     let call = merge(required_fields(&task.task, task.priority, &task.policy), options);
     if has_key_or_order(task) {
@@ -125,8 +126,7 @@ fn required_fields(name: &str, priority: Priority, policy: &Policy) -> Value {
 fn key_fields(task: &NewTask) -> Value {
     let mode = task.unique.as_ref().map(|unique| unique.mode);
     let ordering = match task.ordered {
-        Some(OnDeadLetter::Release) => Some("release"),
-        Some(OnDeadLetter::Hold) => Some("hold"),
+        Some(ordered) => Some(if ordered.holds_group() { "hold" } else { "release" }),
         None => task.merge_key().map(|_| "merge"),
     };
     let keys = object! {
@@ -140,7 +140,7 @@ fn key_fields(task: &NewTask) -> Value {
         "max_wait_ms": if let Some(UniqueMode::Debounce { max_wait, .. }) = mode { Some(millis(max_wait)) } else { None },
     };
     let fields = merge(keys, fingerprint(&task.payload));
-    if task.merge_key().is_some() { merge(fields, origin_fields(&task.origin)) } else { fields }
+    if task.merge_key().is_some() { merge(fields, origin_fields(&task.origin())) } else { fields }
 }
 
 fn origin_fields(CallOrigin { stamp, row, uses_outbox }: &CallOrigin) -> Value {

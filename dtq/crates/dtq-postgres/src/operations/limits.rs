@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use dtq_core::build;
 use dtq_core::store::override_text::{EVERY_TASK, Pause};
 use dtq_core::store::{DeclaredLimits, QueueManifest, schedule_text};
 use dtq_core::types::{
-    DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, NonExhaustive, PauseInfo,
-    PausedGroup, QueueLimits, QueueStats, QueuedGroup, Rate, TaskId, TaskLimit, Timestamp,
+    DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, LimitChangesInternals, PauseInfo,
+    PausedGroup, QueueLimits, QueueStats, QueuedGroup, Rate, RateInternals, TaskId, TaskLimit, Timestamp,
 };
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
@@ -53,16 +54,18 @@ pub(super) fn patches(changes: &LimitChanges, is_for_group: bool) -> Value {
         };
         (name.to_owned(), value)
     }
-    let mut concurrency = Map::from_iter(changes.tasks.iter().map(|(name, &limit)| entry(name, limit, Value::from)));
-    let mut rates = Map::from_iter(changes.rates.iter().map(|(name, &limit)| entry(name, limit, rate_json)));
+    let mut concurrency =
+        Map::from_iter(changes.overrides().tasks.iter().map(|(name, &limit)| entry(name, limit, Value::from)));
+    let mut rates =
+        Map::from_iter(changes.overrides().rates.iter().map(|(name, &limit)| entry(name, limit, rate_json)));
     let mut queue = Map::new();
     if is_for_group {
-        concurrency.extend(changes.concurrency.map(|limit| entry(EVERY_TASK, limit, Value::from)));
-        rates.extend(changes.rate.map(|limit| entry(EVERY_TASK, limit, rate_json)));
+        concurrency.extend(changes.overrides().concurrency.map(|limit| entry(EVERY_TASK, limit, Value::from)));
+        rates.extend(changes.overrides().rate.map(|limit| entry(EVERY_TASK, limit, rate_json)));
     } else {
-        queue.extend(changes.depth.map(|limit| entry("max_depth", limit, Value::from)));
-        queue.extend(changes.concurrency.map(|limit| entry("concurrency", limit, Value::from)));
-        queue.extend(changes.rate.map(|limit| entry("rate", limit, rate_json)));
+        queue.extend(changes.overrides().depth.map(|limit| entry("max_depth", limit, Value::from)));
+        queue.extend(changes.overrides().concurrency.map(|limit| entry("concurrency", limit, Value::from)));
+        queue.extend(changes.overrides().rate.map(|limit| entry("rate", limit, rate_json)));
     }
     object! { "queue": queue, "concurrency": concurrency, "rates": rates }
 }
@@ -125,15 +128,14 @@ pub(super) struct StoredOverride {
 
 impl From<StoredOverride> for GroupOverride {
     fn from(mut stored: StoredOverride) -> Self {
-        Self {
+        build!(Self {
             group: stored.group_name,
             paused: stored.pause.map(PauseInfo::from),
             concurrency: stored.concurrency.remove(EVERY_TASK).map(limit),
             rate: stored.rates.remove(EVERY_TASK).map(limit),
             task_concurrency: stored.concurrency.into_iter().map(|(name, bound)| (name, limit(bound))).collect(),
             task_rates: stored.rates.into_iter().map(|(name, bound)| (name, limit(bound))).collect(),
-            _non_exhaustive: NonExhaustive,
-        }
+        })
     }
 }
 
@@ -161,13 +163,10 @@ impl From<NameDescription> for TaskLimit {
     fn from(name: NameDescription) -> Self {
         let declared = name.declared;
         let groups = GroupLimits::new(declared.group_concurrency, declared.group_rate.map(Rate::from));
-        let busy = |BusyGroup { group, queued, cooldown_until }| QueuedGroup {
-            group,
-            queued,
-            rate_limited_until: cooldown_until.map(Timestamp::from),
-            _non_exhaustive: NonExhaustive,
+        let busy = |BusyGroup { group, queued, cooldown_until }| {
+            build!(QueuedGroup { group, queued, rate_limited_until: cooldown_until.map(Timestamp::from) })
         };
-        Self {
+        build!(Self {
             task: name.name,
             declared_concurrency: declared.concurrency,
             concurrency_override: name.overrides.concurrency,
@@ -179,8 +178,7 @@ impl From<NameDescription> for TaskLimit {
             rate_limited_until: name.cooldown_until.map(Timestamp::from),
             running: name.running,
             throttled: name.throttled,
-            _non_exhaustive: NonExhaustive,
-        }
+        })
     }
 }
 
@@ -219,32 +217,17 @@ impl From<QueueDescription> for QueueLimits {
     fn from(queue: QueueDescription) -> Self {
         let stats = QueueStats::from(queue.counts);
         let Limits { max_depth, concurrency, rate, .. } = queue.declared;
-        let paused = |GroupPause { group, pause, queued }| PausedGroup {
-            group,
-            pause: pause.into(),
-            queued,
-            _non_exhaustive: NonExhaustive,
+        let paused = |GroupPause { group, pause, queued }| build!(PausedGroup { group, pause: pause.into(), queued });
+        let held = |Hold { id, name, group, since, waiting }| {
+            build!(HeldGroup { task: name, group, dead_letter: id, since: since.into(), waiting })
         };
-        let held = |Hold { id, name, group, since, waiting }| HeldGroup {
-            task: name,
-            group,
-            dead_letter: id,
-            since: since.into(),
-            waiting,
-            _non_exhaustive: NonExhaustive,
-        };
-        Self {
+        build!(Self {
             paused: queue.pause.map(PauseInfo::from),
             max_depth: queue.effective.max_depth,
             depth: stats.backlog(),
             concurrency: queue.effective.concurrency,
             rate: queue.effective.rate.map(Rate::from),
-            declared: DeclaredQueueLimits {
-                max_depth,
-                concurrency,
-                rate: rate.map(Rate::from),
-                _non_exhaustive: NonExhaustive,
-            },
+            declared: build!(DeclaredQueueLimits { max_depth, concurrency, rate: rate.map(Rate::from) }),
             running: stats.running,
             tasks: queue.tasks.into_iter().map(TaskLimit::from).collect(),
             held_group_count: queue.held_group_count,
@@ -252,7 +235,6 @@ impl From<QueueDescription> for QueueLimits {
             overridden_group_count: queue.overridden_group_count,
             paused_group_count: queue.paused_group_count,
             paused_groups: queue.paused_groups.into_iter().map(paused).collect(),
-            _non_exhaustive: NonExhaustive,
-        }
+        })
     }
 }

@@ -1,12 +1,14 @@
 //! Reads the tasks that inspect.sql returns.
 
 use async_trait::async_trait;
+use dtq_core::build;
 use dtq_core::store::{
     BATCH, ListOrder, ListedTasks, Result, SearchRange, SearchStore, StoreError, TaskQuery, TaskSearch,
 };
 use dtq_core::types::{
-    Attempt, ErrorKind, Failure, FailureHandler, Fraction, LogLine, Metadata, NonExhaustive, Policy, Priority,
-    Progress, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp, WorkerId,
+    Attempt, ErrorKind, Failure, FailureHandler, Fraction, FractionInternals, LogLine, Metadata, Policy, Priority,
+    Progress, QueueName, Record, RecordInternals, RequeueInfo, Status, StatusInternals, StepKind, TaskId,
+    TaskIdInternals, TaskSummary, TaskSummaryInternals, Timestamp, WorkerId,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -173,15 +175,14 @@ async fn read_records(call: Call) -> Result<Vec<Record>> {
 
 impl From<FailedAttempt> for Attempt {
     fn from(attempt: FailedAttempt) -> Self {
-        Self {
+        build!(Self {
             number: attempt.number,
             started_at: attempt.started_at.into(),
             ended_at: attempt.ended_at.into(),
             worker: attempt.worker.map(WorkerId::named),
             failure: Failure::new(ErrorKind::from_name(&attempt.kind), attempt.message),
             superseded_by: attempt.superseded_by.and_then(|id| id.parse().ok()),
-            _non_exhaustive: NonExhaustive,
-        }
+        })
     }
 }
 
@@ -204,11 +205,11 @@ impl Task {
     fn requeue_info(&self) -> Option<RequeueInfo> {
         let at = self.requeued_at?;
         let attempts = self.earlier_attempts?;
-        Some(RequeueInfo { times: self.requeues, attempts, at: at.into(), _non_exhaustive: NonExhaustive })
+        Some(build!(RequeueInfo { times: self.requeues, attempts, at: at.into() }))
     }
 
     fn into_summary(mut self, preview: &[u8]) -> TaskSummary {
-        TaskSummary {
+        build!(TaskSummary {
             enqueued_at: enqueued_at(&self.id),
             due_at: self.due_at(),
             waits_for: self.waits_for(),
@@ -237,8 +238,7 @@ impl Task {
             is_step: self.is_step,
             has_on_failure: self.on_failure.is_some(),
             cancel_requested: self.cancel_requested,
-            _non_exhaustive: NonExhaustive,
-        }
+        })
     }
 }
 
@@ -248,9 +248,8 @@ impl TaskWithReports {
         let [payload, result, checkpoint] = std::array::from_fn(|_| attachments.take());
         let has_attempt = matches!(task.status, Status::Running | Status::Succeeded);
         let requeued = task.requeue_info();
-        let line =
-            |StoredLine { text, attempt, at }| LogLine { at: at.into(), attempt, text, _non_exhaustive: NonExhaustive };
-        Record {
+        let line = |StoredLine { text, attempt, at }| build!(LogLine { at: at.into(), attempt, text });
+        build!(Record {
             enqueued_at: enqueued_at(&task.id),
             due_at: task.due_at(),
             waits_for: task.waits_for(),
@@ -279,16 +278,14 @@ impl TaskWithReports {
             unique_key: task.unique_key,
             aliases: task.aliases.unwrap_or_default(),
             group: task.group,
-            progress: progress.map(|StoredProgress { millionths, message, attempt, at }| Progress {
+            progress: progress.map(|StoredProgress { millionths, message, attempt, at }| build!(Progress {
                 done: Fraction::from_millionths(millionths),
                 message,
                 attempt,
                 at: at.into(),
-                _non_exhaustive: NonExhaustive,
-            }),
+            })),
             log: log.into_iter().map(line).collect(),
             checkpoint,
-            _non_exhaustive: NonExhaustive,
-        }
+        })
     }
 }

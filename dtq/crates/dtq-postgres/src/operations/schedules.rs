@@ -1,11 +1,12 @@
 //! The client's side of schedules.sql.
 
 use async_trait::async_trait;
+use dtq_core::build;
 use dtq_core::store::{
     Result, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
     schedule_text,
 };
-use dtq_core::types::{AuditAction, NonExhaustive, QueueName, Schedule, ScheduleId, ScheduleOrigin, TaskId, Timestamp};
+use dtq_core::types::{AuditAction, QueueName, Schedule, ScheduleId, ScheduleOrigin, TaskId, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -46,7 +47,7 @@ impl StoredSchedule {
             tracing::error!(%queue, name = self.name, "schedule ignored: it is damaged, or a newer version wrote it");
             return None;
         };
-        Some(Schedule {
+        Some(build!(Schedule {
             spec,
             origin: if self.in_code { ScheduleOrigin::Code } else { ScheduleOrigin::Client },
             revision: self.revision,
@@ -58,8 +59,7 @@ impl StoredSchedule {
             last_task_id: self.last_task,
             enqueued: self.enqueued,
             skipped: self.skipped,
-            _non_exhaustive: NonExhaustive,
-        })
+        }))
     }
 }
 

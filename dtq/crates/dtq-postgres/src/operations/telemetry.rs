@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use dtq_core::build;
 use dtq_core::store::point_text::{self, Addition};
 use dtq_core::store::positions::Positions;
 use dtq_core::store::{
     EventQuery, Measurement, QueueStatus, Result, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore,
 };
 use dtq_core::types::{
-    Event, EventCursor, EventKind, EventPage, NonExhaustive, QueueName, QueueStats, Timestamp, WorkerId,
+    Event, EventCursor, EventCursorInternals, EventKind, EventPage, QueueName, QueueStats, Timestamp, WorkerId,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -35,7 +36,7 @@ impl Counts {
 
 impl From<Counts> for QueueStats {
     fn from(counts: Counts) -> Self {
-        Self {
+        build!(Self {
             delayed: counts.get("delayed"),
             queued: counts.get("queued"),
             running: counts.get("running"),
@@ -48,8 +49,7 @@ impl From<Counts> for QueueStats {
             cancelled: counts.get("cancelled"),
             expired: counts.get("expired"),
             retries: counts.get("retries"),
-            _non_exhaustive: NonExhaustive,
-        }
+        })
     }
 }
 
@@ -90,7 +90,7 @@ impl StoredEvent {
             EventKind::WorkerStarted | EventKind::WorkerStopped => (None, Some(WorkerId::named(self.subject))),
             _ => (Some(self.subject.parse().ok()?), None),
         };
-        Some(Event { kind, at: self.at.into(), task, attempt: self.attempt, worker, _non_exhaustive: NonExhaustive })
+        Some(build!(Event { kind, at: self.at.into(), task, attempt: self.attempt, worker }))
     }
 }
 
@@ -142,7 +142,7 @@ impl PostgresStore {
         for log in &logs {
             positions.set(log.id, log.position);
         }
-        Ok(EventPage { events, next: EventCursor(positions.to_string()), _non_exhaustive: NonExhaustive })
+        Ok(build!(EventPage { events, next: EventCursor::from_text(positions.to_string()) }))
     }
 }
 

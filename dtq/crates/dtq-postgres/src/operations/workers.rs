@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use dtq_core::build;
 use dtq_core::store::{
     Declaration, DeclareOutcome, DeclareReply, Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, ManifestPart, Member,
     Result, WorkerStore, read_relay, worker_text,
 };
-use dtq_core::types::{NonExhaustive, ProgramVersion, Timestamp};
+use dtq_core::types::{ProgramVersion, Timestamp};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -102,8 +103,7 @@ impl WorkerStore for PostgresStore {
         let read =
             |own: StoredMember| worker_text::read(&own.id, &own.report, own.started_at.into(), own.seen_at.into());
         let workers: Option<_> = workers.into_iter().map(read).collect();
-        let version =
-            |Version { name, since }| ProgramVersion { name, since: since.into(), _non_exhaustive: NonExhaustive };
+        let version = |Version { name, since }| build!(ProgramVersion { name, since: since.into() });
         Ok(Fleet {
             workers: workers.ok_or_else(|| self.corrupt("fleet", "the description of a worker is damaged"))?,
             relays: relays.iter().filter_map(|relay| read_relay(&relay.report)).collect(),

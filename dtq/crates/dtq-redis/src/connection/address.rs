@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
-use dtq_core::store::StoreError;
 use dtq_core::store::credentials::{self, CredentialsProvider};
+use dtq_core::store::{StoreError, StoreErrorInternals};
 use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion, RedisConnectionInfo};
 
 use super::tls::Tls;
@@ -114,7 +114,7 @@ impl Address {
 
     /// Returns the error for stored data or a reply with an unexpected format.
     pub(crate) fn corrupt(&self, operation: &'static str, detail: impl Into<String>) -> StoreError {
-        StoreError::Corrupt { operation, store: self.to_string(), detail: detail.into() }
+        StoreError::corrupt(operation, self.to_string(), detail.into())
     }
 }
 

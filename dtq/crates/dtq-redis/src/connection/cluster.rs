@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use dtq_core::internal::{boxed, lock};
-use dtq_core::store::{Result, StoreError};
+use dtq_core::store::{Result, StoreError, StoreErrorInternals};
 use futures_util::stream::FuturesUnordered;
 use tokio::runtime;
 use tokio_util::task::AbortOnDropHandle;
@@ -177,7 +177,7 @@ impl Cluster {
     fn not_served(&self, operation: &'static str, slots: &str) -> StoreError {
         let store = self.address.to_string();
         let detail = format!("no node serves {slots}");
-        StoreError::Refused { operation, store, detail, remedy: "; run redis-cli --cluster check" }
+        StoreError::refused(operation, store, detail, "; run redis-cli --cluster check")
     }
 }
 

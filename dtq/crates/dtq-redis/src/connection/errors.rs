@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_core::store::StoreError;
+use dtq_core::store::{StoreError, StoreErrorInternals};
 use futures_util::{Stream, StreamExt};
 use redis::{ErrorKind, RedisError};
 
@@ -103,12 +103,7 @@ pub(crate) fn is_moved(error: &StoreError) -> bool {
 
 /// Returns the error for a server that reports itself as a replica.
 pub(crate) fn replica(operation: &'static str, store: &str) -> StoreError {
-    StoreError::Refused {
-        operation,
-        store: store.to_owned(),
-        detail: "it is not accepting writes".into(),
-        remedy: IS_REPLICA,
-    }
+    StoreError::refused(operation, store.to_owned(), "it is not accepting writes".into(), IS_REPLICA)
 }
 
 /// Returns the first successful reply of several servers. If all fail, prefers a permanent error, which has a remedy.
@@ -136,7 +131,7 @@ pub(crate) async fn first_success<T, E>(
 pub(crate) fn explain(operation: &'static str, address: &Address, limit: Duration, error: &RedisError) -> StoreError {
     let store = address.to_string();
     if error.is_timeout() {
-        return StoreError::Timeout { operation, store, after: limit };
+        return StoreError::timeout(operation, store, limit);
     }
 
     let code = error.code().unwrap_or_default();
@@ -154,20 +149,20 @@ pub(crate) fn explain(operation: &'static str, address: &Address, limit: Duratio
     let is_redirection = code == "MOVED" && address.is_node();
 
     if !is_redirection && let Some((_, remedy)) = DENIALS.iter().find(|(name, _)| has_code(name)) {
-        return StoreError::Unusable { store, detail: format!("{remedy} ({detail})") };
+        return StoreError::unusable(store, format!("{remedy} ({detail})"));
     }
     if error.kind() == ErrorKind::AuthenticationFailed {
-        return StoreError::Unusable { store, detail: format!("{CHECK_LOGIN} ({detail})") };
+        return StoreError::unusable(store, format!("{CHECK_LOGIN} ({detail})"));
     }
     if let Some((_, remedy)) = REFUSALS.iter().find(|(name, _)| has_code(name)) {
-        let refused = StoreError::Refused { operation, store, detail, remedy };
+        let refused = StoreError::refused(operation, store, detail, remedy);
         return if code == UNCONFIRMED { StoreError::PartiallyApplied(Box::new(refused)) } else { refused };
     }
     match error.kind() {
-        ErrorKind::Io | ErrorKind::Parse => StoreError::Unreachable { operation, store, detail, sent: true },
-        ErrorKind::UnexpectedReturnType => StoreError::Corrupt { operation, store, detail },
+        ErrorKind::Io | ErrorKind::Parse => StoreError::unreachable(operation, store, detail, true),
+        ErrorKind::UnexpectedReturnType => StoreError::corrupt(operation, store, detail),
         ErrorKind::Server(_) | ErrorKind::Extension => refused_command(operation, store, detail),
-        _ => StoreError::Unusable { store, detail },
+        _ => StoreError::unusable(store, detail),
     }
 }
 
@@ -178,49 +173,41 @@ pub(crate) fn is_out_of_memory(error: &StoreError) -> bool {
 
 fn refused_command(operation: &'static str, store: String, detail: String) -> StoreError {
     if detail.contains("WRONGTYPE") {
-        return StoreError::Corrupt { operation, store, detail };
+        return StoreError::corrupt(operation, store, detail);
     }
     if DENIED_IN_LUA.iter().any(|text| detail.contains(text)) {
-        return StoreError::Unusable { store, detail: format!("{MISSING_PERMISSIONS} ({detail})") };
+        return StoreError::unusable(store, format!("{MISSING_PERMISSIONS} ({detail})"));
     }
     if detail.contains("undeclared key") {
         let remedy = "Lua calls must be able to use undeclared keys: start Dragonfly with \
                       --default_lua_flags=allow-undeclared-keys, or use Redis or Valkey";
-        return StoreError::Unusable { store, detail: format!("{remedy} ({detail})") };
+        return StoreError::unusable(store, format!("{remedy} ({detail})"));
     }
     if detail.contains("unknown command") {
         let detail = format!(
             "it does not support a required command, or has renamed it; dtq needs Redis 6.2 (7.0 for sharded channels) \
              or Valkey, and redis+sentinel:// for a sentinel ({detail})"
         );
-        return StoreError::Unusable { store, detail };
+        return StoreError::unusable(store, detail);
     }
     if detail.contains("max number of clients") {
-        return StoreError::Refused {
-            operation,
-            store,
-            detail,
-            remedy: "; raise its maxclients, or connect less often",
-        };
+        return StoreError::refused(operation, store, detail, "; raise its maxclients, or connect less often");
     }
     if detail.contains("cluster support disabled") {
-        return StoreError::Unusable {
-            store,
-            detail: format!("it is not a cluster: write redis:// in the URL ({detail})"),
-        };
+        return StoreError::unusable(store, format!("it is not a cluster: write redis:// in the URL ({detail})"));
     }
     if detail.contains("non local key") {
-        return StoreError::Refused {
+        return StoreError::refused(
             operation,
             store,
             detail,
-            remedy: "; this queue's slot is being migrated; wait for that to finish",
-        };
+            "; this queue's slot is being migrated; wait for that to finish",
+        );
     }
     if detail.contains("DB index") {
-        return StoreError::Unusable { store, detail: format!("it has no database with that number ({detail})") };
+        return StoreError::unusable(store, format!("it has no database with that number ({detail})"));
     }
-    StoreError::Rejected { operation, store, detail }
+    StoreError::rejected(operation, store, detail)
 }
 
 #[cfg(test)]

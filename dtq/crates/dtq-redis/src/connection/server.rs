@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dtq_core::internal::{boxed, failpoint, lock};
 use dtq_core::store::call_counts::counted;
-use dtq_core::store::{Result, StoreError};
+use dtq_core::store::{Result, StoreError, StoreErrorInternals};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
 use redis::aio::AsyncPushSender;
@@ -79,8 +79,8 @@ fn has_no_functions(error: &RedisError) -> bool {
 /// Adds the file and line of the library to an error.
 fn in_library(error: StoreError) -> StoreError {
     match error {
-        StoreError::Rejected { operation, store, detail } => {
-            StoreError::Rejected { operation, store, detail: LIBRARY.name_lines(&detail) }
+        StoreError::Rejected { operation, store, detail, .. } => {
+            StoreError::rejected(operation, store, LIBRARY.name_lines(&detail))
         }
         other => other,
     }
@@ -373,7 +373,7 @@ impl Connections {
             let limit = block + self.options().response_timeout;
             match tokio::time::timeout(limit, command.query_async(connection)).await {
                 Ok(outcome) => outcome.map_err(|error| self.failed(operation, limit, &error)),
-                Err(_) => Err(StoreError::Timeout { operation, store: self.address.to_string(), after: limit }),
+                Err(_) => Err(StoreError::timeout(operation, self.address.to_string(), limit)),
             }
         })
     }
@@ -454,12 +454,12 @@ impl Connections {
     /// Returns the error for a connection that broke.
     pub(crate) fn broken(&self, operation: &'static str) -> StoreError {
         let detail = "the connection was lost".to_owned();
-        StoreError::Unreachable { operation, store: self.address.to_string(), detail, sent: true }
+        StoreError::unreachable(operation, self.address.to_string(), detail, true)
     }
 
     /// Returns the error for a command that was not sent, because the server cannot be reached.
     pub(crate) fn unreachable(&self, operation: &'static str, detail: String) -> StoreError {
-        StoreError::Unreachable { operation, store: self.address.to_string(), detail, sent: false }
+        StoreError::unreachable(operation, self.address.to_string(), detail, false)
     }
 
     /// Returns the error for stored data or a reply with an unexpected format.
@@ -469,7 +469,7 @@ impl Connections {
 
     /// Returns the error for a server that dtq cannot use.
     pub(crate) fn unusable(&self, detail: impl Into<String>) -> StoreError {
-        StoreError::Unusable { store: self.address.to_string(), detail: detail.into() }
+        StoreError::unusable(self.address.to_string(), detail.into())
     }
 }
 

@@ -8,8 +8,8 @@
 
 use std::sync::Arc;
 
-use dtq_core::store::credentials;
 use dtq_core::store::{Result, StoreError};
+use dtq_core::store::{StoreErrorInternals, credentials};
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
 use super::address::{Address, Host};
@@ -97,7 +97,7 @@ impl Url {
         let options: Vec<_> = url.query_pairs().into_owned().collect();
         let info = url.into_connection_info().map_err(|_| invalid_url(UNREADABLE))?;
         let store = form.shown(&info, encrypted);
-        Self::of(form, info, encrypted, &options).map_err(|detail| StoreError::Unusable { store, detail })
+        Self::of(form, info, encrypted, &options).map_err(|detail| StoreError::unusable(store, detail))
     }
 
     /// Applies the options. The error describes the problem and its solution.
@@ -270,7 +270,7 @@ fn check_names(options: &[(String, String)], known: &[&str]) -> Result<(), Strin
 }
 
 fn invalid_url(detail: &str) -> StoreError {
-    StoreError::Unusable { store: HIDDEN_ADDRESS.to_owned(), detail: detail.to_owned() }
+    StoreError::unusable(HIDDEN_ADDRESS.to_owned(), detail.to_owned())
 }
 
 #[cfg(test)]

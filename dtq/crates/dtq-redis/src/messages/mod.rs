@@ -51,6 +51,7 @@ impl Broker for RedisBroker {
         self.connections.run("connect to the message server", &redis::cmd("PING")).await.map(drop)
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn open(&self, def: &SubscriberDef, worker: &WorkerId) -> Arc<dyn Consumer> {
         let connections = self.connections.clone();
         match def.form {
@@ -63,6 +64,7 @@ impl Broker for RedisBroker {
             SubscriptionForm::Channel | SubscriptionForm::Pattern | SubscriptionForm::Sharded => {
                 Arc::new(pubsub::ChannelConsumer::new(connections, *def))
             }
+            _ => unreachable!("clippy checks that every variant is named"),
         }
     }
 

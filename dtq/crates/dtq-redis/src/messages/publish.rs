@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dtq_core::store::messages::{Body, Destination, OutgoingMessage, PublishReceipt};
-use dtq_core::store::{Result, StoreError};
+use dtq_core::store::{Result, StoreError, StoreErrorInternals};
 use redis::{Cmd, Pipeline, Value};
 
 use super::headers;
@@ -38,13 +38,14 @@ pub(super) async fn publish(
 }
 
 fn rejected(connections: &Connections, detail: &str) -> StoreError {
-    StoreError::Rejected { operation: OPERATION, store: connections.address().to_owned(), detail: detail.to_owned() }
+    StoreError::rejected(OPERATION, connections.address().to_owned(), detail.to_owned())
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn command(message: &OutgoingMessage) -> Result<Cmd, &'static str> {
     let mut command = Cmd::new();
     match &message.to {
-        Destination::Stream { key, payload, headers, max_len } => {
+        Destination::Stream { key, payload, headers, max_len, .. } => {
             command.arg("XADD").arg(key);
             if let Some(entries) = max_len {
                 command.arg("MAXLEN").arg("~").arg(*entries);
@@ -67,12 +68,13 @@ fn command(message: &OutgoingMessage) -> Result<Cmd, &'static str> {
                 command.arg(format!("{headers}{name}")).arg(value.as_ref());
             }
         }
-        Destination::List { key } => {
+        Destination::List { key, .. } => {
             command.arg("LPUSH").arg(key).arg(value(message)?.as_ref());
         }
-        Destination::Channel { name, sharded } => {
+        Destination::Channel { name, sharded, .. } => {
             command.arg(if *sharded { "SPUBLISH" } else { "PUBLISH" }).arg(name).arg(value(message)?.as_ref());
         }
+        _ => return Err("Redis has no such destination"),
     }
     Ok(command)
 }
@@ -85,11 +87,13 @@ fn value(message: &OutgoingMessage) -> Result<Bytes, &'static str> {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn published(answer: Value, message: &OutgoingMessage) -> Option<PublishReceipt> {
     let number = |answer: &Value| reply::int(answer).and_then(|number| u64::try_from(number).ok());
     match &message.to {
         Destination::Stream { .. } => reply::text(answer).map(PublishReceipt::Entry),
         Destination::List { .. } => number(&answer).map(PublishReceipt::Length),
         Destination::Channel { .. } => number(&answer).map(PublishReceipt::Receivers),
+        _ => None,
     }
 }

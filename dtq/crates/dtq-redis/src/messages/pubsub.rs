@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use dtq_core::store::messages::{AckOutcome, CleanupReport, Consumer, Disposition};
-use dtq_core::store::{Result, StoreError};
+use dtq_core::store::{Result, StoreError, StoreErrorInternals};
 use dtq_core::types::{Incoming, SubscriberDef, SubscriptionForm};
 use redis::aio::{AsyncPushSender, SendError};
 use redis::{PushInfo, PushKind, Value};
@@ -175,11 +175,11 @@ impl Consumer for ChannelConsumer {
             Some(channel) => {
                 self.send(channel, &message_format::value(message, &message_format::again(message, counted))).await
             }
-            None => Err(StoreError::Rejected {
-                operation: "publish",
-                store: self.connections.address().to_owned(),
-                detail: "retries cannot be published to a pattern: set retry_to".into(),
-            }),
+            None => Err(StoreError::rejected(
+                "publish",
+                self.connections.address().to_owned(),
+                "retries cannot be published to a pattern: set retry_to".into(),
+            )),
         }
     }
 

@@ -1,7 +1,8 @@
 //! Reads the audit log.
 
+use dtq_core::build;
 use dtq_core::store::{AuditQuery, Result};
-use dtq_core::types::{Actor, AuditAction, AuditEntry, NonExhaustive, QueueName};
+use dtq_core::types::{Actor, AuditAction, AuditActionInternals, AuditEntry, QueueName};
 use redis::Value;
 
 use crate::{RedisStore, reply, task_format};
@@ -28,7 +29,7 @@ pub(super) async fn audit(store: &RedisStore, query: &AuditQuery) -> Result<Vec<
 fn entry(queue: &QueueName, value: Value) -> Option<AuditEntry> {
     let (position, fields) = reply::entry(value)?;
     let field = |name| reply::field(&fields, name);
-    Some(AuditEntry {
+    Some(build!(AuditEntry {
         at: task_format::entry_time(&position)?,
         queue: queue.clone(),
         action: AuditAction::from_name(&field("action")?),
@@ -36,6 +37,5 @@ fn entry(queue: &QueueName, value: Value) -> Option<AuditEntry> {
         tasks: field("tasks")?.parse().ok()?,
         actor: Actor::new(field("actor")?, field("reason")?),
         position,
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }

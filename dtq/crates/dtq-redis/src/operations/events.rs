@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::store::{EventQuery, Result};
-use dtq_core::types::{Event, EventCursor, EventKind, EventPage, NonExhaustive, QueueName, Timestamp, WorkerId};
+use dtq_core::types::{Event, EventCursor, EventCursorInternals, EventKind, EventPage, QueueName, Timestamp, WorkerId};
 use redis::Value;
 
 use crate::connection::router::poll;
@@ -180,7 +181,7 @@ async fn page(store: &RedisStore, query: &EventQuery, logs: &[Log], mut cursor: 
         cursor.positions.insert(logs[entry.log].name().to_owned(), entry.id);
         events.extend(entry.events);
     }
-    Ok(EventPage { events, next: cursor.write(), _non_exhaustive: NonExhaustive })
+    Ok(build!(EventPage { events, next: cursor.write() }))
 }
 
 /// Merges the entries of all logs by time. If a log has more entries than were read, later entries of the others are
@@ -223,7 +224,7 @@ fn task_events(queue: &QueueName, at: Timestamp, fields: &[(String, Bytes)]) -> 
         events.extend(std::str::from_utf8(ids).unwrap_or_default().split(' ').filter_map(|word| {
             let (local_id, attempt) = word.split_once('/').unwrap_or((word, "1"));
             let task = Some(task_format::task_id(queue, local_id)?);
-            Some(Event { kind, at, task, attempt: attempt.parse().ok()?, worker: None, _non_exhaustive: NonExhaustive })
+            Some(build!(Event { kind, at, task, attempt: attempt.parse().ok()?, worker: None }))
         }));
     }
     events
@@ -240,7 +241,7 @@ fn kind(name: &str) -> Option<EventKind> {
 fn worker_event(at: Timestamp, fields: &[(String, Bytes)]) -> Option<Event> {
     let (name, worker) = fields.first()?;
     let worker = Some(WorkerId::named(String::from_utf8(worker.to_vec()).ok()?));
-    Some(Event { kind: kind(name)?, at, task: None, attempt: 0, worker, _non_exhaustive: NonExhaustive })
+    Some(build!(Event { kind: kind(name)?, at, task: None, attempt: 0, worker }))
 }
 
 /// Waits for the first entry after the cursor. Uses its own connection, because the command blocks.
@@ -259,6 +260,8 @@ async fn block(server: &Connections, logs: &[Log], cursor: &Cursor, wait: Durati
 
 #[cfg(test)]
 mod tests {
+    use dtq_core::types::TaskIdInternals;
+
     use super::*;
 
     #[test]

@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
+use dtq_core::build;
 use dtq_core::store::{KeyMatches, QueueStatus, Result};
-use dtq_core::types::{Fraction, LogLine, NonExhaustive, Progress, QueueName, QueueStats, Record, TaskId, Timestamp};
+use dtq_core::types::{
+    Fraction, FractionInternals, LogLine, Progress, QueueName, QueueStats, Record, TaskId, Timestamp,
+};
 use redis::Value;
 use serde_json::json;
 
@@ -22,7 +25,7 @@ pub(super) async fn get(store: &RedisStore, id: &TaskId) -> Result<Option<Record
 }
 
 fn record(id: &TaskId, fields: Fields<'_>) -> Option<Record> {
-    Some(Record {
+    Some(build!(Record {
         payload: fields.attachment("payload")?,
         result: fields.attachment("result"),
         checkpoint: fields.attachment("checkpoint"),
@@ -32,26 +35,20 @@ fn record(id: &TaskId, fields: Fields<'_>) -> Option<Record> {
         },
         log: fields.objects("log").map(log_line).collect::<Option<_>>()?,
         ..task_format::record(id, &fields.attachment("description")?)?
-    })
+    }))
 }
 
 fn progress(fields: Fields<'_>) -> Option<Progress> {
-    Some(Progress {
+    Some(build!(Progress {
         done: Fraction::from_millionths(fields.get("millionths")?),
         message: fields.get("message")?,
         attempt: fields.get("attempt")?,
         at: fields.time("at")?,
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }
 
 fn log_line(fields: Fields<'_>) -> Option<LogLine> {
-    Some(LogLine {
-        at: fields.time("at")?,
-        attempt: fields.get("attempt")?,
-        text: fields.get("text")?,
-        _non_exhaustive: NonExhaustive,
-    })
+    Some(build!(LogLine { at: fields.time("at")?, attempt: fields.get("attempt")?, text: fields.get("text")? }))
 }
 
 pub(super) async fn find_by_key(store: &RedisStore, queue: &QueueName, key: &str) -> Result<KeyMatches> {
@@ -84,7 +81,7 @@ pub(super) async fn queue_status(store: &RedisStore, queue: &QueueName) -> Resul
 fn stats(counts: Fields<'_>) -> QueueStats {
     // A counter that was set to a negative value by hand is read as zero.
     let count = |name| counts.get(name).unwrap_or(0);
-    QueueStats {
+    build!(QueueStats {
         queued: count("queued"),
         running: count("running"),
         delayed: count("delayed"),
@@ -97,8 +94,7 @@ fn stats(counts: Fields<'_>) -> QueueStats {
         cancelled: count("cancelled"),
         expired: count("expired"),
         retries: count("retries"),
-        _non_exhaustive: NonExhaustive,
-    }
+    })
 }
 
 pub(super) async fn queues(store: &RedisStore) -> Result<Vec<QueueName>> {

@@ -1,7 +1,8 @@
 //! Prunes the records of finished tasks.
 
+use dtq_core::build;
 use dtq_core::store::{DEFAULT_RETENTION_SIZE, PruneReply, PruneReport, PruneRequest, Result};
-use dtq_core::types::{NonExhaustive, QueueName};
+use dtq_core::types::QueueName;
 use serde_json::json;
 
 use super::probe;
@@ -21,12 +22,11 @@ pub(super) async fn prune(store: &RedisStore, prune: &PruneRequest) -> Result<Pr
         "audit": prune.actor.as_ref().map(|actor| audit(&PruneRequest::description(keep), actor)),
     }));
     let report = request.send(&store.router).await?.read("the sizes of the records", |reply| {
-        Some(PruneReport {
+        Some(build!(PruneReport {
             tasks: reply.get("tasks")?,
             freed_bytes: reply.get("freed_bytes")?,
             kept_bytes: reply.get("kept_bytes")?,
-            _non_exhaustive: NonExhaustive,
-        })
+        }))
     })?;
     Ok(PruneReply { report, keep })
 }

@@ -1,9 +1,11 @@
 //! Pauses and limits queues.
 
+use dtq_core::build;
 use dtq_core::store::{OverrideQuery, QueueChange, QueueRequest, Result, override_text};
 use dtq_core::types::{
-    Actor, DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, NonExhaustive, PauseInfo,
-    PausedGroup, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit,
+    Actor, DeclaredQueueLimits, GroupLimits, GroupLimitsInternals, GroupOverride, HeldGroup, Limit, LimitChanges,
+    LimitChangesInternals, PauseInfo, PausedGroup, QueueLimits, QueueName, QueuedGroup, QueuedGroupInternals, Rate,
+    RateInternals, TaskLimit,
 };
 use serde_json::{Value, json};
 
@@ -42,31 +44,30 @@ fn limit_changes(changes: &LimitChanges) -> Vec<Value> {
         limit.map(|limit| limit.bound().map_or(json!(UNLIMITED), |rate| json!(rate.parts())))
     };
     let mut list = Vec::new();
-    if let Some(limit) = changes.depth {
+    if let Some(limit) = changes.overrides().depth {
         list.push(json!({ "field": "depth", "limit": count(limit) }));
     }
-    if let Some(limit) = changes.concurrency {
+    if let Some(limit) = changes.overrides().concurrency {
         list.push(json!({ "field": "concurrency", "limit": count(limit) }));
     }
-    if let Some(limit) = changes.rate {
+    if let Some(limit) = changes.overrides().rate {
         list.push(json!({ "field": "rate", "limit": rate(limit) }));
     }
-    for (task, &limit) in &changes.tasks {
+    for (task, &limit) in &changes.overrides().tasks {
         list.push(json!({ "field": "concurrency_override", "task": task, "limit": count(limit) }));
     }
-    for (task, &limit) in &changes.rates {
+    for (task, &limit) in &changes.overrides().rates {
         list.push(json!({ "field": "rate_override", "task": task, "limit": rate(limit) }));
     }
     list
 }
 
 fn declared_limits(fields: Fields<'_>) -> DeclaredQueueLimits {
-    DeclaredQueueLimits {
+    build!(DeclaredQueueLimits {
         max_depth: fields.get("depth"),
         concurrency: fields.get("concurrency"),
         rate: fields.get("rate").map(Rate::of_parts),
-        _non_exhaustive: NonExhaustive,
-    }
+    })
 }
 
 pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<QueueLimits> {
@@ -77,7 +78,7 @@ pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<Queu
 fn queue_limits(queue: &QueueName, fields: Fields<'_>) -> Option<QueueLimits> {
     let mut tasks: Vec<_> = fields.objects("tasks").map(task_limit).collect::<Option<_>>()?;
     tasks.sort_by(|one, other| one.task.cmp(&other.task));
-    Some(QueueLimits {
+    Some(build!(QueueLimits {
         paused: match fields.object("paused") {
             Some(fields) => Some(pause(fields)?),
             None => None,
@@ -95,22 +96,20 @@ fn queue_limits(queue: &QueueName, fields: Fields<'_>) -> Option<QueueLimits> {
         paused_group_count: fields.get("paused_group_count")?,
         paused_groups: fields.objects("paused_groups").filter_map(paused_group).collect(),
         tasks,
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }
 
 fn pause(fields: Fields<'_>) -> Option<PauseInfo> {
     let actor = Actor::new(fields.text("actor")?, fields.text("reason")?);
-    Some(PauseInfo { since: fields.time("since")?, actor, _non_exhaustive: NonExhaustive })
+    Some(build!(PauseInfo { since: fields.time("since")?, actor }))
 }
 
 fn paused_group(fields: Fields<'_>) -> Option<PausedGroup> {
-    Some(PausedGroup {
+    Some(build!(PausedGroup {
         group: fields.get("group")?,
         pause: pause(fields.object("pause")?)?,
         queued: fields.get("queued")?,
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }
 
 fn task_limit(fields: Fields<'_>) -> Option<TaskLimit> {
@@ -120,7 +119,7 @@ fn task_limit(fields: Fields<'_>) -> Option<TaskLimit> {
     let mut busiest_groups: Vec<_> = fields.objects("busiest_groups").map(queued_group).collect::<Option<_>>()?;
     busiest_groups.sort_by(|one, other| (other.queued, &other.group).cmp(&(one.queued, &one.group)));
     busiest_groups.truncate(QueuedGroup::LISTED as usize);
-    Some(TaskLimit {
+    Some(build!(TaskLimit {
         task: fields.get("task")?,
         declared_concurrency: fields.get("declared_concurrency"),
         concurrency_override: if is_lifted("concurrency_override") { Some(Limit::Unlimited) } else { concurrency },
@@ -132,26 +131,23 @@ fn task_limit(fields: Fields<'_>) -> Option<TaskLimit> {
         throttled: fields.get("throttled")?,
         queued_groups: fields.get("queued_groups")?,
         busiest_groups,
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }
 
 fn held_group(queue: &QueueName, fields: Fields<'_>) -> Option<HeldGroup> {
-    Some(HeldGroup {
+    Some(build!(HeldGroup {
         dead_letter: fields.task_id(queue, "dead_letter")?,
         since: fields.time("since")?,
         task: fields.get("task")?,
         group: fields.get("group")?,
         waiting: fields.get("waiting")?,
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }
 
 fn queued_group(fields: Fields<'_>) -> Option<QueuedGroup> {
-    Some(QueuedGroup {
+    Some(build!(QueuedGroup {
         group: fields.get("group")?,
         queued: fields.get("queued")?,
         rate_limited_until: fields.time("rate_limited_until"),
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }

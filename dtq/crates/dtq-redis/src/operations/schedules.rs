@@ -1,13 +1,12 @@
 //! Changes, runs and lists schedules.
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::store::{
     DueSchedule, Result, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules,
     schedule_text,
 };
-use dtq_core::types::{
-    NonExhaustive, OverlapPolicy, QueueName, Schedule, ScheduleId, ScheduleOrigin, ScheduleSpec, Timestamp,
-};
+use dtq_core::types::{OverlapPolicy, QueueName, Schedule, ScheduleId, ScheduleOrigin, ScheduleSpec, Timestamp};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -131,7 +130,7 @@ fn read(id: ScheduleId, now: Timestamp, text: &Bytes) -> Option<Schedule> {
     let instant = |millis: Option<i64>| millis.map(Timestamp::from_millis);
     let is_declared = !state.undeclared && instant(state.declared_until).is_some_and(|until| now < until);
     let queue = id.queue().clone();
-    Some(Schedule {
+    Some(build!(Schedule {
         spec: schedule_text::read(
             id,
             std::str::from_utf8(&text[state_end + 1..definition_end]).ok()?,
@@ -147,6 +146,5 @@ fn read(id: ScheduleId, now: Timestamp, text: &Bytes) -> Option<Schedule> {
         last_task_id: state.last_task.and_then(|local_id| task_format::task_id(&queue, &local_id)),
         enqueued: state.runs,
         skipped: state.skipped,
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }

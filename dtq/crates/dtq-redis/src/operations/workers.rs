@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::store::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, Result, read_relay, worker_text};
-use dtq_core::types::{NonExhaustive, ProgramVersion, QueueName, WorkerInfo};
+use dtq_core::types::{ProgramVersion, QueueName, WorkerInfo};
 use serde_json::{Value, json};
 
 use crate::RedisStore;
@@ -57,7 +58,7 @@ pub(super) async fn fleet(store: &RedisStore) -> Result<Fleet> {
 }
 
 fn version(fields: Fields<'_>) -> Option<ProgramVersion> {
-    Some(ProgramVersion { name: fields.get("name")?, since: fields.time("since")?, _non_exhaustive: NonExhaustive })
+    Some(build!(ProgramVersion { name: fields.get("name")?, since: fields.time("since")? }))
 }
 
 fn worker(member: Fields<'_>) -> Option<WorkerInfo> {

@@ -10,8 +10,8 @@ use serde::de::IgnoredAny;
 use super::key_arguments;
 use super::requeue_guard::RequeueGuard;
 use crate::admin::edited_arguments;
-use crate::client::Client;
 use crate::client::validation::{TOO_DEEP, is_too_deep};
+use crate::client::{Client, ClientInternals};
 use crate::registry::definition::Definition;
 
 /// The error returned by [`Requeue::send`]. Tasks that were requeued before the error stay requeued.
@@ -29,6 +29,7 @@ pub enum RequeueError {
         "the new arguments are {size} bytes, but the limit is {limit}; make them smaller, or raise \
          ClientLimits::max_payload"
     )]
+    #[non_exhaustive]
     TooLarge {
         /// The size of the new arguments in bytes.
         size: usize,
@@ -43,6 +44,7 @@ pub enum RequeueError {
         "task {id} was not requeued: its {part} is built from the argument `{argument}`, so that argument cannot change; \
          enqueue a new task with these arguments instead"
     )]
+    #[non_exhaustive]
     ChangesKey {
         /// The task.
         id: TaskId,
@@ -53,6 +55,7 @@ pub enum RequeueError {
     },
     /// A [secret](crate::Secret) in the new arguments cannot be stored.
     #[error("task {id} was not requeued: {detail}")]
+    #[non_exhaustive]
     Secret {
         /// The task.
         id: TaskId,
@@ -73,8 +76,7 @@ pub struct Requeue {
     from: RequeueFrom,
     payload: Option<Bytes>,
     modes: BTreeSet<RequeueMode>,
-    #[doc(hidden)]
-    pub guard: RequeueGuard,
+    pub(crate) guard: RequeueGuard,
 }
 
 impl Requeue {
@@ -192,6 +194,19 @@ impl Requeue {
     }
 }
 
+/// The members of [`Requeue`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait RequeueInternals {
+    /// Replaces the checks that precede a requeue.
+    fn set_guard(&mut self, guard: RequeueGuard);
+}
+
+impl RequeueInternals for Requeue {
+    fn set_guard(&mut self, guard: RequeueGuard) {
+        self.guard = guard;
+    }
+}
+
 impl Client {
     /// Requeues finished tasks that did not succeed: dead letters, discarded ones included, and failed, cancelled and
     /// expired tasks whose record is still kept.
@@ -262,8 +277,46 @@ impl Client {
         self.act_on(id, TaskAction::Purge, reason).await
     }
 
-    #[doc(hidden)]
-    pub async fn act_on(
+    /// Checks arguments that were given as JSON text.
+    fn check_arguments(&self, payload: &Bytes) -> Result<(), RequeueError> {
+        let limit = self.limits().max_payload;
+        if payload.len() > limit {
+            return Err(RequeueError::TooLarge { size: payload.len(), limit });
+        }
+        if is_too_deep(payload) {
+            return Err(RequeueError::TooDeep);
+        }
+        match serde_json::from_slice::<IgnoredAny>(payload) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(RequeueError::NotJson(error.to_string())),
+        }
+    }
+}
+
+/// The members of [`Client`] that `dtq` does not export.
+#[doc(hidden)]
+#[allow(async_fn_in_trait, reason = "no caller is generic")]
+pub trait ClientActionInternals {
+    /// Applies an action to tasks.
+    async fn act_on(
+        &self,
+        id: &TaskId,
+        action: TaskAction,
+        reason: impl Into<String>,
+    ) -> Result<ActionOutcome, StoreError>;
+
+    /// Applies an action to tasks, queue by queue. Returns the outcomes in the order of the ids.
+    async fn act_on_ids(
+        &self,
+        ids: &[TaskId],
+        action: &TaskAction,
+        guard: &RequeueGuard,
+        reason: &str,
+    ) -> Result<Vec<ActionOutcome>, StoreError>;
+}
+
+impl ClientActionInternals for Client {
+    async fn act_on(
         &self,
         id: &TaskId,
         action: TaskAction,
@@ -274,9 +327,7 @@ impl Client {
         Ok(outcomes.into_iter().next().unwrap_or(ActionOutcome::NotFound))
     }
 
-    /// Applies an action to tasks, queue by queue. Returns the outcomes in the order of the ids.
-    #[doc(hidden)]
-    pub async fn act_on_ids(
+    async fn act_on_ids(
         &self,
         ids: &[TaskId],
         action: &TaskAction,
@@ -302,20 +353,5 @@ impl Client {
             }
         }
         Ok(outcomes)
-    }
-
-    /// Checks arguments that were given as JSON text.
-    fn check_arguments(&self, payload: &Bytes) -> Result<(), RequeueError> {
-        let limit = self.limits().max_payload;
-        if payload.len() > limit {
-            return Err(RequeueError::TooLarge { size: payload.len(), limit });
-        }
-        if is_too_deep(payload) {
-            return Err(RequeueError::TooDeep);
-        }
-        match serde_json::from_slice::<IgnoredAny>(payload) {
-            Ok(_) => Ok(()),
-            Err(error) => Err(RequeueError::NotJson(error.to_string())),
-        }
     }
 }

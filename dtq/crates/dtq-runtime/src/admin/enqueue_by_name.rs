@@ -1,10 +1,11 @@
 //! Calls of a task by its name, with arguments as JSON: from the command line, the HTTP API and outbox rows.
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::types::{NewTask, stored_secrets};
 
 use crate::client::overrides::Overrides;
-use crate::client::{Client, EnqueueError};
+use crate::client::{Client, ClientInternals, EnqueueError};
 use crate::registry::Keys;
 use crate::registry::definition::Definition;
 use crate::registry::payload_check::{self, PayloadError};
@@ -84,7 +85,8 @@ impl Definition {
             Some(own) => client.with_secrets(|| own.keys(&payload)).map_err(PayloadError::Undecodable)?,
             None => Keys::default(),
         };
-        let task = NewTask { payload, aliases: self.other_names(&name), ..overrides.resolve(self.defaults(&name))? };
+        let task =
+            build!(NewTask { payload, aliases: self.other_names(&name), ..overrides.resolve(self.defaults(&name))? });
         let task = overrides.add_keys(task, built, self.unique_mode);
 
         let missing = [task.idempotency.is_none(), task.unique.is_none(), task.group.is_none()];

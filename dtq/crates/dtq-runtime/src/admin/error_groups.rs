@@ -31,7 +31,7 @@ pub struct ErrorGroup {
     pub task: String,
     /// The kind of the errors.
     pub error_kind: ErrorKind,
-    /// What the error messages have in common, such as `order # not found`: see [`ErrorGroup::pattern_of`].
+    /// What the error messages have in common, such as `order # not found`.
     pub error_pattern: String,
     /// The number of tasks.
     pub count: u64,
@@ -123,12 +123,20 @@ impl ErrorGroup {
         let pattern = Self::pattern_of(message);
         pattern == other || pattern == Self::pattern_of(other)
     }
+}
 
+/// The members of [`ErrorGroup`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait ErrorGroupInternals {
     /// Returns the first line of a message with `#` in place of each number and each word of hexadecimal digits, such
     /// as UUIDs, hashes and addresses. HTTP status codes stay, as in `status 503` or `404 Not Found`.
     ///
     /// The text is truncated to [`ErrorGroup::MAX_PATTERN`] bytes.
-    pub fn pattern_of(message: &str) -> String {
+    fn pattern_of(message: &str) -> String;
+}
+
+impl ErrorGroupInternals for ErrorGroup {
+    fn pattern_of(message: &str) -> String {
         let mut out = String::new();
         let mut rest = message.lines().next().unwrap_or_default();
         while let Some(first) = rest.chars().next() {

@@ -9,56 +9,57 @@ use std::str::FromStr;
 
 use dtq_core::internal::suggest;
 use dtq_core::internal::times::TimeBound;
-use dtq_core::types::{ErrorKind, Metadata, NonExhaustive, QueueName, Status, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, Metadata, QueueName, Status, TaskSummary, Timestamp, buildable};
 
 use super::ErrorGroup;
 
-/// The conditions that select tasks. A task matches if it meets all conditions that are set, so the default matches
-/// every task.
-///
-/// The CLI, the HTTP API and the dashboard use the same field names. As text, a filter is a list of `field:value`
-/// terms, which is the syntax of the dashboard and of the audit log. Put a value in double quotes if it contains
-/// spaces. Words without a field are the value of `search`.
-///
-/// ```
-/// use dtq::admin::TaskFilter;
-///
-/// let filter: TaskFilter = r#"status:retrying task:charge error_contains:"timed out""#.parse()?;
-/// assert_eq!(filter.error_contains.as_deref(), Some("timed out"));
-/// # Ok::<(), dtq::admin::ParseFilterError>(())
-/// ```
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TaskFilter {
-    /// The task is in one of these queues. Empty for all queues.
-    pub queue: Vec<QueueName>,
-    /// The task has one of these statuses, which are listed in this order. Empty for all statuses.
-    pub status: Vec<Status>,
-    /// The task has this name.
-    pub task: Option<String>,
-    /// The task is in this group.
-    pub group: Option<String>,
-    /// The task's metadata has all of these pairs.
-    pub meta: Metadata,
-    /// The last error message or the [start of the payload](TaskSummary::payload_preview) contains this text.
-    /// Case-sensitive.
-    pub search: Option<String>,
-    /// The last error is of this kind.
-    pub error_kind: Option<ErrorKind>,
-    /// The last error message contains this text. Case-sensitive.
-    pub error_contains: Option<String>,
-    /// The last error message has this [pattern](ErrorGroup::error_pattern).
-    pub error_pattern: Option<String>,
-    /// The task was enqueued at this time or later.
-    pub enqueued_since: Option<TimeBound>,
-    /// The task was enqueued before this time.
-    pub enqueued_before: Option<TimeBound>,
-    /// The task finished at this time or later.
-    pub finished_since: Option<TimeBound>,
-    /// The task finished before this time.
-    pub finished_before: Option<TimeBound>,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// The conditions that select tasks. A task matches if it meets all conditions that are set, so the default matches
+    /// every task.
+    ///
+    /// The CLI, the HTTP API and the dashboard use the same field names. As text, a filter is a list of `field:value`
+    /// terms, which is the syntax of the dashboard and of the audit log. Put a value in double quotes if it contains
+    /// spaces. Words without a field are the value of `search`.
+    ///
+    /// ```
+    /// use dtq::admin::TaskFilter;
+    ///
+    /// let filter: TaskFilter = r#"status:retrying task:charge error_contains:"timed out""#.parse()?;
+    /// assert_eq!(filter.error_contains.as_deref(), Some("timed out"));
+    /// # Ok::<(), dtq::admin::ParseFilterError>(())
+    /// ```
+    #[derive(Debug, Clone, PartialEq, Eq, Default)]
+    #[non_exhaustive]
+    pub struct TaskFilter {
+        /// The task is in one of these queues. Empty for all queues.
+        pub queue: Vec<QueueName>,
+        /// The task has one of these statuses, which are listed in this order. Empty for all statuses.
+        pub status: Vec<Status>,
+        /// The task has this name.
+        pub task: Option<String>,
+        /// The task is in this group.
+        pub group: Option<String>,
+        /// The task's metadata has all of these pairs.
+        pub meta: Metadata,
+        /// The last error message or the [start of the payload](TaskSummary::payload_preview) contains this text.
+        /// Case-sensitive.
+        pub search: Option<String>,
+        /// The last error is of this kind.
+        pub error_kind: Option<ErrorKind>,
+        /// The last error message contains this text. Case-sensitive.
+        pub error_contains: Option<String>,
+        /// The last error message has this [pattern](ErrorGroup::error_pattern).
+        pub error_pattern: Option<String>,
+        /// The task was enqueued at this time or later.
+        pub enqueued_since: Option<TimeBound>,
+        /// The task was enqueued before this time.
+        pub enqueued_before: Option<TimeBound>,
+        /// The task finished at this time or later.
+        pub finished_since: Option<TimeBound>,
+        /// The task finished before this time.
+        pub finished_before: Option<TimeBound>,
+    }
+);
 
 impl TaskFilter {
     /// Returns true if a task matches. Relative times count back from `now`, a time on the store's clock.
@@ -78,7 +79,6 @@ impl TaskFilter {
             enqueued_before,
             finished_since,
             finished_before,
-            _non_exhaustive: _,
         } = self;
         let failure = task.last_failure.as_ref();
         let error_has = |text: &String| failure.is_some_and(|failure| failure.message.contains(text));
@@ -100,11 +100,18 @@ impl TaskFilter {
     }
 }
 
-/// What the front ends ask about a filter.
-impl TaskFilter {
+/// The members of [`TaskFilter`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait TaskFilterInternals: Sized {
     /// Restricts the filter to dead letters. Returns an error if it names another status.
-    #[doc(hidden)]
-    pub fn for_dead_letters(mut self) -> Result<Self, String> {
+    fn for_dead_letters(self) -> Result<Self, String>;
+
+    /// Returns true if the matches of the filter reveal something about payloads.
+    fn reveals_payloads(&self) -> bool;
+}
+
+impl TaskFilterInternals for TaskFilter {
+    fn for_dead_letters(mut self) -> Result<Self, String> {
         if let Some(status) = self.status.iter().find(|&&status| status != Status::DeadLettered) {
             return Err(format!("{status} tasks are not dead letters: leave out the status, or list tasks instead"));
         }
@@ -112,9 +119,7 @@ impl TaskFilter {
         Ok(self)
     }
 
-    /// Returns true if the matches of the filter reveal something about payloads.
-    #[doc(hidden)]
-    pub fn reveals_payloads(&self) -> bool {
+    fn reveals_payloads(&self) -> bool {
         self.search.is_some()
     }
 }

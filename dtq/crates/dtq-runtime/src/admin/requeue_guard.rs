@@ -6,7 +6,7 @@
 //! Each target is reviewed before the request is sent. Ordinary tasks pass at once. For the others, the first refusal counts:
 //!
 //! 1. A dry run asks whether the store would refuse the requeue.
-//! 2. A [`Survey`] of the histories shows whether the requeue conflicts with what has happened.
+//! 2. A `Survey` of the histories shows whether the requeue conflicts with what has happened.
 //! 3. A replay shows whether the workflow's function would continue.
 //! 4. The operator must have confirmed each effect that the survey has found.
 
@@ -19,8 +19,9 @@ use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, St
 use dtq_core::types::{Actor, ErrorKind, Record, Status, TaskId, TaskSummary, cut};
 use futures_util::future::try_join_all;
 
-use crate::client::Client;
+use crate::client::{Client, ClientInternals};
 use crate::registry::{Registration, Registry, linked};
+use crate::workflow::ClientHistoryInternals;
 use crate::workflow::effects::{NOTHING_TO_SKIP, Survey};
 use crate::workflow::runtime::{Host, Runtime};
 

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use dtq_core::internal::boxed;
 use dtq_core::store::{ListOrder, MAX_SCAN, StoreError, TaskPredicate, TaskQuery};
-use dtq_core::types::{NonExhaustive, QueueName, QueueStats, Status, TaskSummary, Timestamp};
+use dtq_core::types::{QueueName, QueueStats, QueueStatsInternals, Status, TaskSummary, Timestamp, buildable};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::Tasks;
 use super::error_groups::{ErrorGroups, Grouper};
 use super::unavailable::Unavailable;
+use crate::client::ClientInternals;
 
 /// The order of a listing without a status filter.
 const STATUS_ORDER: [Status; 10] = [
@@ -38,19 +39,20 @@ const MAX_PAGE_TIME: Duration = Duration::from_secs(5);
 /// The tolerated difference between the clocks of two cluster nodes.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 
-/// A page of a listing: see [`Tasks::page`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TaskPage {
-    /// The matching tasks.
-    pub tasks: Vec<TaskSummary>,
-    /// The cursor of the next page, or `None` on the last page.
-    pub next: Option<String>,
-    /// True if the search stopped before the page was full, after about 25,000 tasks or five seconds.
-    /// More tasks may match even if this page is empty: continue with `next`.
-    pub incomplete: bool,
-    #[doc(hidden)]
-    pub _non_exhaustive: NonExhaustive,
-}
+buildable!(
+    /// A page of a listing: see [`Tasks::page`].
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct TaskPage {
+        /// The matching tasks.
+        pub tasks: Vec<TaskSummary>,
+        /// The cursor of the next page, or `None` on the last page.
+        pub next: Option<String>,
+        /// True if the search stopped before the page was full, after about 25,000 tasks or five seconds.
+        /// More tasks may match even if this page is empty: continue with `next`.
+        pub incomplete: bool,
+    }
+);
 
 /// The work that scans and bulk actions have done so far, for a progress display.
 #[derive(Debug, Default)]
@@ -238,7 +240,7 @@ impl<'a> Scan<'a> {
         }
 
         let next = self.cursor();
-        Ok(TaskPage { incomplete: tasks.len() < limit && next.is_some(), tasks, next, _non_exhaustive: NonExhaustive })
+        Ok(TaskPage { incomplete: tasks.len() < limit && next.is_some(), tasks, next })
     }
 
     /// Reads until it has `limit` tasks or the listing ends.

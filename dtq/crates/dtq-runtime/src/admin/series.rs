@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::store::{SeriesQuery, SeriesSelector, StoreError, StoredPoints};
-use dtq_core::types::{AttemptCounts, SeriesPoint, SeriesSpan, check_task_name};
+use dtq_core::types::{AttemptCounts, SeriesPoint, SeriesSpan, SeriesSpanInternals, check_task_name};
 
-use crate::client::Queue;
+use crate::client::{ClientInternals, Queue};
 
 impl Queue {
     /// Returns the attempts and the size of the queue over time: [`SeriesSpan::points`] points, oldest first. Each
@@ -60,7 +61,7 @@ impl Queue {
         let mut stored: BTreeMap<_, _> = points.into_iter().map(|(_, point)| (point.at, point)).collect();
         let starts = (0..intervals).rev().map(|back| span.interval_start(now, back));
         Ok(starts
-            .map(|at| stored.remove(&at).unwrap_or_else(|| SeriesPoint { at, ..SeriesPoint::default() }))
+            .map(|at| stored.remove(&at).unwrap_or_else(|| build!(SeriesPoint { at, ..SeriesPoint::default() })))
             .collect())
     }
 }

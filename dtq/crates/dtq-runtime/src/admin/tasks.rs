@@ -49,8 +49,7 @@ pub struct Tasks {
     pub(super) progress: Arc<Progress>,
     /// The number of tasks that one call to the store examines at most.
     pub(super) max_scan: usize,
-    #[doc(hidden)]
-    pub guard: RequeueGuard,
+    pub(crate) guard: RequeueGuard,
 }
 
 impl Client {
@@ -69,11 +68,31 @@ impl Client {
     }
 }
 
-#[cfg(feature = "simulation")]
-impl Tasks {
+/// The members of [`Tasks`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait TasksInternals {
+    /// Returns the counters that scans and actions on this selection update.
+    fn progress(&self) -> Arc<Progress>;
+
+    /// Replaces the checks that precede a requeue.
+    fn set_guard(&mut self, guard: RequeueGuard);
+
     /// Lets each call to the store examine fewer tasks, so that a short listing is interrupted as often as a long one.
-    #[doc(hidden)]
-    pub fn max_scan(self, max_scan: usize) -> Self {
+    #[cfg(feature = "simulation")]
+    fn max_scan(self, max_scan: usize) -> Self;
+}
+
+impl TasksInternals for Tasks {
+    fn progress(&self) -> Arc<Progress> {
+        self.progress.clone()
+    }
+
+    fn set_guard(&mut self, guard: RequeueGuard) {
+        self.guard = guard;
+    }
+
+    #[cfg(feature = "simulation")]
+    fn max_scan(self, max_scan: usize) -> Self {
         Self { max_scan, ..self }
     }
 }
@@ -374,13 +393,5 @@ impl Tasks {
     async fn apply(&self, action: Action, reason: String) -> Result<BulkReport, BulkError> {
         let bulk = BulkAction::begin(self.clone(), action, None).await?;
         Ok(bulk.run(&reason).await?)
-    }
-}
-
-impl Tasks {
-    /// Returns the counters that scans and actions on this selection update.
-    #[doc(hidden)]
-    pub fn progress(&self) -> Arc<Progress> {
-        self.progress.clone()
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use dtq_core::internal::lock;
 use dtq_core::internal::simulation::in_process;
-use dtq_core::store::{BATCH, EnqueueOutcome, Result, Store, StoreError};
+use dtq_core::store::{BATCH, EnqueueOutcome, Result, Store, StoreError, StoreErrorInternals};
 use dtq_core::types::{NewTask, QueueName};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
@@ -66,7 +66,7 @@ impl Batcher {
                 let reply = reply.await.unwrap_or_else(|_| {
                     let store = self.store.location().address.clone();
                     let detail = "the Tokio runtime of this call has shut down".into();
-                    Err(StoreError::Unreachable { operation: "enqueue", store, detail, sent: true })
+                    Err(StoreError::unreachable("enqueue", store, detail, true))
                 });
                 Ok(vec![reply?])
             }

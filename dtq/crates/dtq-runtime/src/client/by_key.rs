@@ -11,6 +11,7 @@ use dtq_core::store::{Selection, StoreError};
 
 use super::action_call::{Place, Targets};
 use super::{Client, Handle};
+use crate::client::ClientInternals;
 use crate::task::definition::{Task, TaskDef};
 
 /// A lookup in flight. It is not generic over the task, so that it is compiled once.
@@ -63,14 +64,6 @@ impl<T: Task> KeyLookup<T> {
         Self { query, lookup: None, task: PhantomData }
     }
 
-    /// Creates a lookup of the unique key of a call.
-    #[doc(hidden)]
-    pub fn of_call(call: &T) -> Self {
-        let mut lookup = Self::new(call.unique().unwrap_or_default());
-        lookup.query.is_unique = true;
-        lookup
-    }
-
     /// Searches this queue instead of the task's own.
     pub fn queue(mut self, name: impl Into<String>) -> Self {
         self.query.place.queue = name.into();
@@ -86,6 +79,13 @@ impl<T: Task> KeyLookup<T> {
     pub(crate) fn query(&self) -> &KeyQuery {
         &self.query
     }
+}
+
+/// Creates a lookup of the unique key of a call.
+pub fn lookup_of_call<T: Task>(call: &T) -> KeyLookup<T> {
+    let mut lookup = KeyLookup::new(call.unique().unwrap_or_default());
+    lookup.query.is_unique = true;
+    lookup
 }
 
 impl KeyQuery {

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::task::{self, Poll};
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::internal::poll_or_keep;
 use dtq_core::types::{Delay, Idempotency, NewTask, Timestamp, UniqueMode};
 use tokio::time::Instant;
@@ -17,6 +18,7 @@ use super::payloads::Payloads;
 use super::request::{Reply, Request, enqueue, handles, into_handle, into_handles};
 use super::stamps::{Route, stamp};
 use super::{Client, Encoder, EnqueueError, Handle, current};
+use crate::client::ClientInternals;
 use crate::context::Context;
 use crate::task::arguments::Fields;
 use crate::task::definition::{Task, TaskDef};
@@ -51,7 +53,7 @@ impl Options {
         let payload = args.append_to(Vec::with_capacity(Fields::CAPACITY), limit);
         let payload = payload.map_err(|error| unencodable(self.def, &error, limit))?;
         let keys = args.keys(Some(payload.as_slice()));
-        Ok(self.with_keys(NewTask { payload: payload.into(), ..template }, keys))
+        Ok(self.with_keys(build!(NewTask { payload: payload.into(), ..template }), keys))
     }
 
     /// Returns the tasks of many calls. They share the options, and their arguments share buffers.
@@ -301,13 +303,6 @@ macro_rules! option_methods {
             self
         }
 
-        /// Replaces the definition of the task, and resets all options. The simulator generates definitions at run time.
-        #[cfg(feature = "simulation")]
-        #[doc(hidden)]
-        pub fn defined_as(self, def: &'static TaskDef) -> Self {
-            Self { options: Options::of(def), ..self }
-        }
-
         pub(crate) const fn def(&self) -> &'static TaskDef {
             self.options.def
         }
@@ -522,5 +517,27 @@ fn unencodable(def: &TaskDef, error: &serde_json::Error, limit: usize) -> Enqueu
         EnqueueError::PayloadTooLarge { task, limit }
     } else {
         EnqueueError::Unencodable { task, detail: error.to_string() }
+    }
+}
+
+/// The members of [`Call`] and [`CallMany`] that `dtq` does not export.
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub trait CallInternals {
+    /// Replaces the definition of the task, and resets all options. The simulator generates definitions at run time.
+    fn defined_as(self, def: &'static TaskDef) -> Self;
+}
+
+#[cfg(feature = "simulation")]
+impl<T: Task> CallInternals for Call<T> {
+    fn defined_as(self, def: &'static TaskDef) -> Self {
+        Self { options: Options::of(def), ..self }
+    }
+}
+
+#[cfg(feature = "simulation")]
+impl<T: Task> CallInternals for CallMany<T> {
+    fn defined_as(self, def: &'static TaskDef) -> Self {
+        Self { options: Options::of(def), ..self }
     }
 }

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use dtq_core::store::{ActionOutcome, CheckedChanges, StoreError, TaskAction};
-use dtq_core::types::{Delay, Priority, TaskId, Timestamp, millis};
+use dtq_core::types::{Delay, Priority, TaskId, Timestamp, TimestampInternals, millis};
 
 use super::action_call::Targets;
 use super::overrides::Overrides;
 use super::{ActionCall, Client, Handle, KeyLookup};
+use crate::admin::ClientActionInternals;
+use crate::client::ClientInternals;
 use crate::task::definition::Task;
 
 /// New options for tasks that are waiting to run: see [`Client::change`] and [`Tasks::change`](crate::admin::Tasks::change). A task keeps

@@ -19,6 +19,7 @@ pub enum EnqueueError {
     Name(#[from] NameError),
     /// An option has an invalid value.
     #[error("task {task:?}: {option} is invalid: {rule}")]
+    #[non_exhaustive]
     Invalid {
         /// The task.
         task: String,
@@ -32,6 +33,7 @@ pub enum EnqueueError {
         "task {task:?}: its arguments exceed the limit of {limit} bytes; store large data elsewhere and pass a \
          reference, or raise ClientLimits::max_payload"
     )]
+    #[non_exhaustive]
     PayloadTooLarge {
         /// The task.
         task: String,
@@ -40,6 +42,7 @@ pub enum EnqueueError {
     },
     /// A key is too long.
     #[error("task {task:?}: {option} is {size} bytes long, but the limit is {limit}; build it from ids, or use a hash")]
+    #[non_exhaustive]
     KeyTooLong {
         /// The task.
         task: String,
@@ -55,6 +58,7 @@ pub enum EnqueueError {
         "task {task:?}: a delay of {} is longer than the limit of {} (ClientLimits::max_delay)",
         days(*.delay), days(*.limit)
     )]
+    #[non_exhaustive]
     DelayTooLong {
         /// The task.
         task: String,
@@ -65,6 +69,7 @@ pub enum EnqueueError {
     },
     /// One of many calls is invalid. None of them was sent.
     #[error("call at index {index} of {count}: {cause}")]
+    #[non_exhaustive]
     InvalidCall {
         /// The index of the call, from 0.
         index: usize,
@@ -75,6 +80,7 @@ pub enum EnqueueError {
     },
     /// The arguments cannot be encoded as JSON, or are nested too deeply for a worker to decode.
     #[error("task {task:?}: its arguments cannot be encoded: {detail}")]
+    #[non_exhaustive]
     Unencodable {
         /// The task.
         task: String,
@@ -87,6 +93,7 @@ pub enum EnqueueError {
          the limit with Queue::set_limits{}",
         match .enqueued.len() { 0 => String::new(), some => format!(" (this call enqueued {some} of its tasks)") }
     )]
+    #[non_exhaustive]
     QueueFull {
         /// The full queue.
         queue: QueueName,
@@ -104,6 +111,7 @@ pub enum EnqueueError {
         "task {task:?}: the idempotency key {key:?} is in use by task {id}, which has not finished; wait for that \
          task, or use another key"
     )]
+    #[non_exhaustive]
     InProgress {
         /// The task that was to be enqueued.
         task: String,
@@ -114,6 +122,7 @@ pub enum EnqueueError {
     },
     /// The attempt that makes the call has no time left, see [`Context::deadline`](crate::Context::deadline).
     #[error("task {task:?}: the attempt that enqueues it has run out of time (Call::within)")]
+    #[non_exhaustive]
     DeadlineExceeded {
         /// The task.
         task: String,
@@ -123,6 +132,7 @@ pub enum EnqueueError {
     /// Some of the tasks may have been stored, in which case the message says so. Enqueuing them again creates
     /// duplicates, unless they have an [idempotency key](super::Call::idempotency_key).
     #[error("{cause}{}", if may_be_stored(.cause) { duplicate_warning(*.tasks) } else { String::new() })]
+    #[non_exhaustive]
     Store {
         /// How many tasks were sent.
         tasks: usize,
@@ -133,6 +143,19 @@ pub enum EnqueueError {
     /// application's database.
     #[error(transparent)]
     Database(#[from] DatabaseError),
+}
+
+/// The members of [`EnqueueError`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait EnqueueErrorInternals {
+    /// Creates [`EnqueueError::Store`].
+    fn store(tasks: usize, cause: StoreError) -> Self;
+}
+
+impl EnqueueErrorInternals for EnqueueError {
+    fn store(tasks: usize, cause: StoreError) -> Self {
+        Self::Store { tasks, cause }
+    }
 }
 
 impl EnqueueError {
@@ -173,6 +196,7 @@ fn ending(status: Status, failure: Option<&Failure>) -> String {
 pub enum ResultError {
     /// The task failed permanently, was cancelled or expired.
     #[error("task {id} ended as {}", ending(*.status, .failure.as_ref()))]
+    #[non_exhaustive]
     NotSucceeded {
         /// The task.
         id: TaskId,
@@ -183,6 +207,7 @@ pub enum ResultError {
     },
     /// The task did not end in time. It is not cancelled.
     #[error("task {id} did not finish within {}{}", humantime::format_duration(*.after), unfinished(*.status))]
+    #[non_exhaustive]
     Timeout {
         /// The task.
         id: TaskId,
@@ -198,6 +223,7 @@ pub enum ResultError {
     #[error(
         "waiting for task {id} would deadlock: {reason}; let the current task return, and wait for the result elsewhere"
     )]
+    #[non_exhaustive]
     Deadlock {
         /// The awaited task.
         id: TaskId,
@@ -208,24 +234,28 @@ pub enum ResultError {
     #[error(
         "task {id} is unknown: it never existed, its transaction has not committed, or its `retention` period has ended"
     )]
+    #[non_exhaustive]
     NotFound {
         /// The task.
         id: TaskId,
     },
     /// No task has the idempotency key.
     #[error("task {task} is unknown: it never existed, or the `keep` period of its key has ended")]
+    #[non_exhaustive]
     KeyNotFound {
         /// The name of the task, and the key.
         task: String,
     },
     /// The task succeeded, but its result is not kept. With a retention of zero it is deleted at once.
     #[error("task {id} succeeded, but its result is not available: its `retention` period has ended or is zero")]
+    #[non_exhaustive]
     ResultExpired {
         /// The task.
         id: TaskId,
     },
     /// The stored result cannot be decoded as the requested type.
     #[error("the result of task {id} cannot be decoded: {detail}")]
+    #[non_exhaustive]
     Undecodable {
         /// The task.
         id: TaskId,

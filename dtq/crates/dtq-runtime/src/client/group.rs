@@ -1,10 +1,11 @@
 //! One group of a queue: its pause and its own limits.
 
-use dtq_core::store::{BATCH, OverrideQuery, QueueChange, StoreError};
-use dtq_core::types::{GroupOverride, LimitChanges};
+use dtq_core::store::{BATCH, OverrideQuery, QueueChange, StoreError, StoreErrorInternals};
+use dtq_core::types::{GroupOverride, LimitChanges, LimitChangesInternals};
 
 use super::Queue;
 use super::validation::has_valid_key_length;
+use crate::client::ClientInternals;
 
 /// A handle to one group of a queue, such as a tenant, for pausing it and giving it its own limits.
 ///
@@ -93,7 +94,7 @@ impl Group {
     /// # Errors
     /// See [`Group::pause`]. A depth limit is refused with [`StoreError::InvalidGroup`].
     pub async fn set_limits(&self, changes: LimitChanges, reason: impl Into<String>) -> Result<(), StoreError> {
-        if changes.depth.is_some() {
+        if changes.overrides().depth.is_some() {
             return Err(self.invalid("a group has no depth limit; set it for the whole queue"));
         }
         self.queue.change(Some(self.name()?), QueueChange::Limits(changes), reason.into()).await.map(drop)
@@ -118,6 +119,6 @@ impl Group {
     }
 
     fn invalid(&self, rule: &'static str) -> StoreError {
-        StoreError::InvalidGroup { group: self.name.clone(), rule }
+        StoreError::invalid_group(self.name.clone(), rule)
     }
 }

@@ -37,20 +37,26 @@ use std::time::Duration;
 pub use action_call::ActionCall;
 use action_call::Targets;
 use batching::Batcher;
-pub use by_key::KeyLookup;
 pub(crate) use by_key::KeyQuery;
+pub use by_key::{KeyLookup, lookup_of_call};
+#[cfg(feature = "simulation")]
+pub use call::CallInternals;
 pub use call::{Call, CallMany};
 use completion::CompletionWatcher;
 pub use current::ClientScope;
 pub(crate) use defaults::RuntimeUser;
+use dtq_core::build;
 use dtq_core::internal::failpoint;
-use dtq_core::store::{ActionOutcome, ActionRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreWarning};
+use dtq_core::store::{
+    ActionOutcome, ActionRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreErrorInternals, StoreWarning,
+};
 use dtq_core::types::{Actor, EventPage, NewTask, ProgramVersion, QueueName, Record, RelayInfo, TaskId, WorkerInfo};
 pub(crate) use encoder::Encoder;
 pub use enqueue_all::Calls;
-pub use errors::{EnqueueError, ResultError};
+pub use errors::{EnqueueError, EnqueueErrorInternals, ResultError};
 pub use group::Group;
 pub use handle::Handle;
+pub use metadata::ClientMetadataInternals;
 pub use queue::Queue;
 pub(crate) use request::CallGuard;
 pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
@@ -185,25 +191,12 @@ impl Client {
         Ok(client)
     }
 
-    #[doc(hidden)]
-    pub fn with_store(store: Arc<dyn Store>) -> Self {
-        Self::new(store, None)
-    }
-
     /// Returns a clone of this client that applies the given limits when it enqueues.
     #[must_use]
     pub fn with_limits(&self, limits: ClientLimits) -> Self {
         let mut client = self.clone();
         client.encoder.limits = limits;
         client
-    }
-
-    /// Returns the same client with another connection to its store.
-    #[cfg(all(feature = "cli", feature = "web"))]
-    #[doc(hidden)]
-    pub async fn dedicated(&self) -> Result<Self, StoreError> {
-        let Inner { store, recorder, .. } = &*self.inner;
-        Ok(Self { inner: Self::new(store.dedicated().await?, recorder.clone()).inner, ..self.clone() })
     }
 
     /// Returns a clone of this client that uses these keys for [secrets](crate::Secret), instead of those in
@@ -220,12 +213,6 @@ impl Client {
 
     pub(crate) fn key_ring(&self) -> &KeyRing {
         &self.encoder.key_ring
-    }
-
-    /// Runs a function that encodes or decodes values, whose secrets use the keys of this client.
-    #[doc(hidden)]
-    pub fn with_secrets<R>(&self, function: impl FnOnce() -> R) -> R {
-        self.encoder.with_secrets(function)
     }
 
     /// Creates the client of a test. It invokes a callback for each enqueued task, and sets a flag for each call through
@@ -311,38 +298,8 @@ impl Client {
         ))
     }
 
-    /// Sets the process-wide client, whatever the settings are. Returns false, and changes nothing, if there is one.
-    #[doc(hidden)]
-    pub fn set_for_process(&self) -> bool {
-        defaults::choose(self)
-    }
-
-    /// Returns the process-wide client, unless it would have to be created.
-    #[doc(hidden)]
-    pub fn of_process() -> Option<Self> {
-        defaults::process_client()
-    }
-
-    /// Returns the URL from which the client was created, with its password. It is empty if there was none.
-    #[doc(hidden)]
-    pub fn url(&self) -> &str {
-        self.inner.url.get().map_or("", String::as_str)
-    }
-
-    /// Returns an error if a setting has a different URL from this client. An empty URL counts as not set.
-    #[doc(hidden)]
-    pub fn check_url(&self, url: &str, source: &str) -> Result<(), StoreError> {
-        if url.is_empty() || url == self.url() {
-            return Ok(());
-        }
-        Err(self.unusable(format!(
-            "this program has set it as its store, but {source} has a different URL: remove that URL, or change the \
-             program's own configuration"
-        )))
-    }
-
     fn unusable(&self, detail: impl Into<String>) -> StoreError {
-        StoreError::Unusable { store: self.store().location().address.clone(), detail: detail.into() }
+        StoreError::unusable(self.store().location().address.clone(), detail.into())
     }
 
     /// Wraps a future so that [`Client::current`] returns this client inside it, and every `enqueue` there uses it.
@@ -363,16 +320,6 @@ impl Client {
 
     pub(crate) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
         current::propagate_scope(function)
-    }
-
-    #[doc(hidden)]
-    pub fn store(&self) -> &Arc<dyn Store> {
-        &self.inner.store
-    }
-
-    #[doc(hidden)]
-    pub fn limits(&self) -> &ClientLimits {
-        &self.encoder.limits
     }
 
     /// Creates or upgrades the tables of a Postgres store. The other stores need nothing.
@@ -412,34 +359,6 @@ impl Client {
         self.enqueue_checked(tasks).await
     }
 
-    /// Enqueues tasks whose metadata is complete, and that the caller has checked against the client's limits.
-    #[doc(hidden)]
-    pub async fn enqueue_checked(
-        &self,
-        mut tasks: Vec<NewTask>,
-    ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
-        failpoint::reach("enqueue", "before");
-        stamps::stamp(&mut tasks, stamps::Route::Direct);
-        let count = tasks.len();
-        let names = replies::Names::of(&tasks);
-        let counters = enqueue_counts::Counters::of(&tasks);
-        let recorded = self.inner.recorder.as_ref().map(|recorder| (recorder, tasks.clone()));
-
-        let store = &self.inner.store;
-        let after = self.limits().time_for(count);
-        let replies = match timeout(after, self.inner.batcher.enqueue(tasks)).await {
-            Ok(replies) => replies,
-            Err(_) => Err(StoreError::Timeout { operation: "enqueue", store: store.location().address.clone(), after }),
-        };
-        let replies = replies.map_err(|cause| EnqueueError::Store { tasks: count, cause })?;
-
-        counters.count(&replies);
-        if let Some((recorder, tasks)) = recorded {
-            tasks.into_iter().zip(&replies).for_each(|(task, reply)| recorder(task, reply));
-        }
-        Ok(replies::into_results(self, replies, names.as_ref()))
-    }
-
     /// Returns the record of a task, or `None` if the task never existed or its retention has ended. For the id of a
     /// [merged call](Handle::merged_into), it returns the record of the task that has absorbed it.
     ///
@@ -447,22 +366,6 @@ impl Client {
     /// Returns a [`StoreError`] if the store fails.
     pub async fn get(&self, id: &TaskId) -> Result<Option<Record>, StoreError> {
         self.inner.store.get(id).await
-    }
-
-    /// Returns the record of a task when it is finished, or after `wait`. If the task ends without success and is deleted at once,
-    /// as in a purge, returns its earlier record with the final status.
-    #[doc(hidden)]
-    pub async fn get_after(&self, earlier: Record, wait: Duration) -> Result<Option<Record>, StoreError> {
-        if wait.is_zero() || earlier.status.is_terminal() {
-            return Ok(Some(earlier));
-        }
-        let ended = self.handle::<serde_json::Value>(earlier.id.clone()).result(wait).await;
-        Ok(match (self.get(&earlier.id).await?, ended) {
-            (None, Err(ResultError::NotSucceeded { status, .. })) => {
-                Some(Record { status, due_at: None, waits_for: None, ..earlier })
-            }
-            (record, _) => record,
-        })
     }
 
     /// Cancels a task, or requests its cancellation if it is running.
@@ -541,6 +444,134 @@ impl Client {
     /// This method is cancel safe. Reading does not consume events, so you can repeat the query with the same cursor.
     pub async fn events(&self, query: EventQuery) -> Result<EventPage, StoreError> {
         self.inner.store.events(query).await
+    }
+}
+
+/// The members of [`Client`] that `dtq` does not export.
+#[doc(hidden)]
+#[allow(async_fn_in_trait, reason = "no caller is generic")]
+pub trait ClientInternals: Sized {
+    /// Creates a client of an open store.
+    fn with_store(store: Arc<dyn Store>) -> Self;
+
+    /// Returns the same client with another connection to its store.
+    #[cfg(all(feature = "cli", feature = "web"))]
+    async fn dedicated(&self) -> Result<Self, StoreError>;
+
+    /// Runs a function that encodes or decodes values, whose secrets use the keys of this client.
+    fn with_secrets<R>(&self, function: impl FnOnce() -> R) -> R;
+
+    /// Sets the process-wide client, whatever the settings are. Returns false, and changes nothing, if there is one.
+    fn set_for_process(&self) -> bool;
+
+    /// Returns the process-wide client, unless it would have to be created.
+    fn of_process() -> Option<Self>;
+
+    /// Returns the URL from which the client was created, with its password. It is empty if there was none.
+    fn url(&self) -> &str;
+
+    /// Returns an error if a setting has a different URL from this client. An empty URL counts as not set.
+    fn check_url(&self, url: &str, source: &str) -> Result<(), StoreError>;
+
+    /// Returns the store.
+    fn store(&self) -> &Arc<dyn Store>;
+
+    /// Returns the limits for new tasks.
+    fn limits(&self) -> &ClientLimits;
+
+    /// Enqueues tasks whose metadata is complete, and that the caller has checked against the client's limits.
+    async fn enqueue_checked(
+        &self,
+        tasks: Vec<NewTask>,
+    ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError>;
+
+    /// Returns the record of a task when it is finished, or after `wait`. If the task ends without success and is deleted at once,
+    /// as in a purge, returns its earlier record with the final status.
+    async fn get_after(&self, earlier: Record, wait: Duration) -> Result<Option<Record>, StoreError>;
+}
+
+impl ClientInternals for Client {
+    fn with_store(store: Arc<dyn Store>) -> Self {
+        Self::new(store, None)
+    }
+
+    #[cfg(all(feature = "cli", feature = "web"))]
+    async fn dedicated(&self) -> Result<Self, StoreError> {
+        let Inner { store, recorder, .. } = &*self.inner;
+        Ok(Self { inner: Self::new(store.dedicated().await?, recorder.clone()).inner, ..self.clone() })
+    }
+
+    fn with_secrets<R>(&self, function: impl FnOnce() -> R) -> R {
+        self.encoder.with_secrets(function)
+    }
+
+    fn set_for_process(&self) -> bool {
+        defaults::choose(self)
+    }
+
+    fn of_process() -> Option<Self> {
+        defaults::process_client()
+    }
+
+    fn url(&self) -> &str {
+        self.inner.url.get().map_or("", String::as_str)
+    }
+
+    fn check_url(&self, url: &str, source: &str) -> Result<(), StoreError> {
+        if url.is_empty() || url == self.url() {
+            return Ok(());
+        }
+        Err(self.unusable(format!(
+            "this program has set it as its store, but {source} has a different URL: remove that URL, or change the \
+             program's own configuration"
+        )))
+    }
+
+    fn store(&self) -> &Arc<dyn Store> {
+        &self.inner.store
+    }
+
+    fn limits(&self) -> &ClientLimits {
+        &self.encoder.limits
+    }
+
+    async fn enqueue_checked(
+        &self,
+        mut tasks: Vec<NewTask>,
+    ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
+        failpoint::reach("enqueue", "before");
+        stamps::stamp(&mut tasks, stamps::Route::Direct);
+        let count = tasks.len();
+        let names = replies::Names::of(&tasks);
+        let counters = enqueue_counts::Counters::of(&tasks);
+        let recorded = self.inner.recorder.as_ref().map(|recorder| (recorder, tasks.clone()));
+
+        let store = &self.inner.store;
+        let after = self.limits().time_for(count);
+        let replies = match timeout(after, self.inner.batcher.enqueue(tasks)).await {
+            Ok(replies) => replies,
+            Err(_) => Err(StoreError::timeout("enqueue", store.location().address.clone(), after)),
+        };
+        let replies = replies.map_err(|cause| EnqueueError::Store { tasks: count, cause })?;
+
+        counters.count(&replies);
+        if let Some((recorder, tasks)) = recorded {
+            tasks.into_iter().zip(&replies).for_each(|(task, reply)| recorder(task, reply));
+        }
+        Ok(replies::into_results(self, replies, names.as_ref()))
+    }
+
+    async fn get_after(&self, earlier: Record, wait: Duration) -> Result<Option<Record>, StoreError> {
+        if wait.is_zero() || earlier.status.is_terminal() {
+            return Ok(Some(earlier));
+        }
+        let ended = self.handle::<serde_json::Value>(earlier.id.clone()).result(wait).await;
+        Ok(match (self.get(&earlier.id).await?, ended) {
+            (None, Err(ResultError::NotSucceeded { status, .. })) => {
+                Some(build!(Record { status, due_at: None, waits_for: None, ..earlier }))
+            }
+            (record, _) => record,
+        })
     }
 }
 

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::types::{
-    Delay, Limit, Metadata, NewTask, NonExhaustive, Policy, Priority, QueueName, Unique, UniqueMode,
+    Delay, Limit, Metadata, NewTask, Policy, PolicyInternals, Priority, QueueName, Unique, UniqueMode, attempt_limit,
 };
 
 use super::EnqueueError;
@@ -63,7 +64,7 @@ impl Overrides {
             return Err(invalid(option, "it does not apply to a workflow: set it on the workflow's steps"));
         }
 
-        Ok(NewTask {
+        Ok(build!(NewTask {
             priority,
             delay: self.delay,
             policy: self.policy(task.policy),
@@ -72,12 +73,12 @@ impl Overrides {
             on_failure: task.on_failure,
             metadata: self.metadata.clone(),
             ..NewTask::new(queue, task.name, Bytes::new())
-        })
+        }))
     }
 
     /// Returns an option that limits the number or the length of the attempts.
     fn limit_on_attempts(&self) -> Option<&'static str> {
-        if self.max_attempts.and_then(Policy::attempt_limit).is_some() {
+        if self.max_attempts.and_then(attempt_limit).is_some() {
             Some("max_attempts")
         } else if self.max_crashes.is_some() {
             Some("max_crashes")
@@ -89,16 +90,15 @@ impl Overrides {
     }
 
     fn policy(&self, own: Policy) -> Policy {
-        let policy = Policy {
-            max_attempts: self.max_attempts.map_or(own.max_attempts, Policy::attempt_limit),
+        let policy = build!(Policy {
+            max_attempts: self.max_attempts.map_or(own.max_attempts, attempt_limit),
             max_crashes: self.max_crashes.unwrap_or(own.max_crashes),
             timeout: self.timeout.map_or(own.timeout, Limit::bound),
             retention: self.retention.unwrap_or(own.retention),
             ttl: self.ttl.or(own.ttl),
             dead_letter: self.dead_letter.unwrap_or(own.dead_letter),
             workflow: own.workflow,
-            _non_exhaustive: NonExhaustive,
-        };
+        });
         if own.workflow { policy.for_workflow() } else { policy }
     }
 

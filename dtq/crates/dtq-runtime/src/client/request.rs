@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
 
-use dtq_core::store::StoreError;
+use dtq_core::store::{StoreError, StoreErrorInternals};
 use dtq_core::types::NewTask;
 use serde_json::Value;
 
@@ -88,6 +88,6 @@ pub(super) fn handles<T>(
 /// The error for a store that returned too few replies.
 fn missing_reply() -> EnqueueError {
     let detail = "the store returned no reply for a task".into();
-    let cause = StoreError::Corrupt { operation: "enqueue", store: "-".into(), detail };
+    let cause = StoreError::corrupt("enqueue", "-".into(), detail);
     EnqueueError::Store { tasks: 1, cause }
 }

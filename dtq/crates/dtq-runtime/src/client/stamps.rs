@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{LazyLock, Mutex};
 
 use dtq_core::internal::lock;
-use dtq_core::types::{CallOrigin, CallStamp, NewTask};
+use dtq_core::types::{CallOrigin, CallStamp, NewTask, NewTaskInternals};
 
 /// How a call reaches the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,6 +39,6 @@ pub(super) fn stamp(tasks: &mut [NewTask], route: Route) {
         }
         let uses_outbox =
             std::iter::once(&task.task).chain(&task.aliases).any(|name| sender.outbox_names.contains(name));
-        task.origin = CallOrigin { stamp: Some(sender.latest), row: None, uses_outbox };
+        *task.origin_mut() = CallOrigin { stamp: Some(sender.latest), row: None, uses_outbox };
     }
 }

@@ -5,7 +5,10 @@ use std::time::Duration;
 use dtq_core::internal::clock::Clock;
 use dtq_core::internal::codec;
 use dtq_core::store::BATCH;
-use dtq_core::types::{Delay, MAX_KEY_LEN, NewTask, OnDeadLetter, Timestamp, UniqueMode, check_task_name};
+use dtq_core::types::{
+    Delay, MAX_KEY_LEN, MetadataInternals, NewTask, NewTaskInternals, OnDeadLetter, Timestamp, TimestampInternals,
+    UniqueMode, check_task_name,
+};
 
 use super::EnqueueError;
 
@@ -22,11 +25,11 @@ pub(crate) const TOO_DEEP: &str = "they are nested more than 127 levels deep, an
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ClientLimits {
-    #[doc(hidden)]
+    /// The maximum size of the encoded arguments in bytes.
     pub max_payload: usize,
-    #[doc(hidden)]
+    /// The longest delay.
     pub max_delay: Duration,
-    #[doc(hidden)]
+    /// The time limit for enqueuing up to 128 tasks.
     pub enqueue_timeout: Duration,
 }
 
@@ -75,12 +78,6 @@ impl ClientLimits {
         self.enqueue_timeout.saturating_mul(u32::try_from(batches).unwrap_or(u32::MAX))
     }
 
-    #[doc(hidden)]
-    pub fn check(&self, task: &NewTask) -> Result<(), EnqueueError> {
-        self.check_storable(task)?;
-        check_timing(task)
-    }
-
     /// Checks everything except [`check_timing`].
     pub(crate) fn check_storable(&self, task: &NewTask) -> Result<(), EnqueueError> {
         check_task_name(&task.task)?;
@@ -106,7 +103,7 @@ impl ClientLimits {
             if key.mode == UniqueMode::Period(Duration::ZERO) {
                 return invalid("unique", "its period must be longer than zero");
             }
-            if let UniqueMode::Debounce { wait, max_wait } = key.mode
+            if let UniqueMode::Debounce { wait, max_wait, .. } = key.mode
                 && (wait.is_zero() || max_wait < wait)
             {
                 return invalid(
@@ -142,6 +139,20 @@ impl ClientLimits {
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// The members of [`ClientLimits`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait ClientLimitsInternals {
+    /// Checks that a task is valid and within the limits.
+    fn check(&self, task: &NewTask) -> Result<(), EnqueueError>;
+}
+
+impl ClientLimitsInternals for ClientLimits {
+    fn check(&self, task: &NewTask) -> Result<(), EnqueueError> {
+        self.check_storable(task)?;
+        check_timing(task)
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 #[cfg(feature = "subscribers")]
 use dtq_core::store::messages::Broker;
-use dtq_core::store::{ImportSource, Store, StoreError};
+use dtq_core::store::{ImportSource, Store, StoreError, StoreErrorInternals};
 #[cfg(feature = "postgres")]
 pub use dtq_postgres::PostgresOptions;
 #[cfg(feature = "redis")]
@@ -14,6 +14,8 @@ pub use dtq_redis::RedisOptions;
 use dtq_redis::RedisStore;
 #[cfg(feature = "sqlite")]
 pub use dtq_sqlite::SqliteOptions;
+#[cfg(feature = "sqlite")]
+use dtq_sqlite::SqliteOptionsInternals;
 #[cfg(feature = "sqlite")]
 use dtq_sqlite::SqliteStore;
 #[cfg(feature = "sqlite")]
@@ -206,7 +208,7 @@ const UNKNOWN: &str = "the URL scheme is not supported; use sqlite:FILE, sqlite:
      redis://HOST:PORT/DB, redis+sentinel://HOST,HOST/NAME, redis+cluster://HOST,HOST or unix:PATH";
 
 fn unusable(store: &str, detail: &str) -> StoreError {
-    StoreError::Unusable { store: store.into(), detail: detail.into() }
+    StoreError::unusable(store.into(), detail.into())
 }
 
 #[cfg(feature = "sqlite")]

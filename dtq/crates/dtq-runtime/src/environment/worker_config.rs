@@ -35,24 +35,24 @@ pub struct WorkerConfig {
     pub(crate) order: QueueOrder,
     pub(crate) concurrency: usize,
     pub(crate) threads: usize,
-    #[doc(hidden)]
+    /// The value that [`WorkerConfig::lease()`] sets.
     pub lease: Duration,
-    #[doc(hidden)]
+    /// The value that [`WorkerConfig::drain_timeout()`] sets.
     pub drain_timeout: Duration,
-    #[doc(hidden)]
+    /// The value that [`WorkerConfig::cancel_grace()`] sets.
     pub cancel_grace: Duration,
-    #[doc(hidden)]
+    /// The value that [`WorkerConfig::heartbeat()`] sets.
     pub heartbeat: Duration,
     pub(crate) max_result: usize,
     pub(crate) workflow_cache: usize,
-    #[doc(hidden)]
+    /// The value that [`WorkerConfig::poll()`] sets.
     pub poll: Duration,
     pub(crate) outbox_poll: Duration,
     pub(crate) ready_threshold: Duration,
     pub(crate) stall_timeout: Duration,
     pub(crate) retention_size: Option<u64>,
     pub(crate) unknown_task_timeout: Duration,
-    #[doc(hidden)]
+    /// The value that [`WorkerConfig::version()`] sets.
     pub version: String,
     pub(crate) subscribe_url: Option<ServerUrl>,
 }

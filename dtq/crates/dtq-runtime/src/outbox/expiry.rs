@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dtq_core::store::{Store, StoreError};
-use dtq_core::types::{Metadata, NewTask, QueueName};
+use dtq_core::types::{Metadata, MetadataInternals, NewTask, NewTaskInternals, QueueName};
 
 /// How much later than a signal its workflow may start. This covers a workflow that is enqueued just after the commit, and one that a
 /// second delivery restores.
@@ -16,8 +16,8 @@ const MIN_DELAY: Duration = Duration::from_secs(120);
 /// Records in a workflow's metadata how long its row has waited in the outbox. [`workflow_age`] adds that time, so that
 /// an outage does not make the workflow's signals expire.
 pub(super) fn record_delay(workflow: &mut NewTask) {
-    if workflow.idempotency.is_some() && workflow.age >= MIN_DELAY {
-        workflow.metadata.insert(Metadata::OUTBOX_DELAY, workflow.age.as_secs().to_string());
+    if workflow.idempotency.is_some() && workflow.age() >= MIN_DELAY {
+        workflow.metadata.insert(Metadata::OUTBOX_DELAY, workflow.age().as_secs().to_string());
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dtq_core::internal::boxed;
 use dtq_core::internal::simulation::in_process;
-use dtq_core::store::StoreError;
+use dtq_core::store::{StoreError, StoreErrorInternals};
 use dtq_core::types::QueueName;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use super::delivery::{self, Answered, DeliveryError};
 use super::status::RETRY_PAUSE;
 use super::table::{DueRow, Outbox};
-use crate::client::Client;
+use crate::client::{Client, ClientInternals};
 use crate::registry::Registry;
 
 /// How long after their read rows may still be sent. Later, another relay may have deleted them and released their
@@ -144,7 +144,7 @@ async fn before<T>(deadline: Instant, future: impl Future<Output = T>) -> Option
 }
 
 fn too_late(client: &Client) -> StoreError {
-    StoreError::Timeout { operation: "relay", store: client.store().location().address.clone(), after: MAX_BATCH_AGE }
+    StoreError::timeout("relay", client.store().location().address.clone(), MAX_BATCH_AGE)
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ mod pending_rows;
 mod relay;
 mod resolve;
 mod status;
-mod table;
+pub(crate) mod table;
 #[cfg(feature = "sqlite")]
 mod test_relay;
 
@@ -59,6 +59,6 @@ pub use dtq_core::types::outbox::{Backlog, DatabaseProblem, RelayInfo};
 pub use inbox::{InboxError, InboxKey, first_time, first_time_blocking};
 pub(crate) use ownership::find_other_owner;
 pub use relay::Relay;
-pub use table::Outbox;
+pub(crate) use table::Outbox;
 #[cfg(feature = "sqlite")]
 pub(crate) use test_relay::relay_for_test;

@@ -7,9 +7,10 @@
 
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::internal::ids::unique_id;
 use dtq_core::store::Store;
-use dtq_core::types::{DatabaseError, DatabaseProblem, NonExhaustive};
+use dtq_core::types::{DatabaseError, DatabaseProblem};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -93,13 +94,12 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
     if owner.store == own.store || own_id == Some(&owner.store) {
         return Ok(Ownership::Own(owner.store));
     }
-    Ok(Ownership::Foreign(DatabaseProblem {
+    Ok(Ownership::Foreign(build!(DatabaseProblem {
         message: format!("the outbox belongs to another store ({}), not to this one ({})", owner.location, own.location),
         remedy: "give each store its own outbox, in another database or schema; if the other store is retired or has lost its \
                  data, stop its relays, then run `DELETE FROM dtq_outbox_owner`"
             .to_owned(),
-        _non_exhaustive: NonExhaustive,
-    }))
+    })))
 }
 
 /// Returns true if a store is on this host.

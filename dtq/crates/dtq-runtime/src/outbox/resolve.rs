@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use dtq_core::internal::decode_errors::without_values;
 use dtq_core::internal::suggest;
-use dtq_core::store::{RowAction, StoreError, WorkflowRef};
-use dtq_core::types::{Delay, NewTask, QueueName, TaskId, stored_secrets};
+use dtq_core::store::{RowAction, StoreError, StoreErrorInternals, WorkflowRef};
+use dtq_core::types::{Delay, NewTask, NewTaskInternals, QueueName, TaskId, stored_secrets};
 use serde_json::value::RawValue;
 
 use super::expiry::{self, SIGNAL_TTL};
 use super::row_format::{Options, Resolved, SignalOptions, field_names};
 use super::table::Content;
 use crate::admin::enqueue_by_name::{CallError, NamedCall};
-use crate::client::{Client, EnqueueError};
+use crate::client::validation::ClientLimitsInternals;
+use crate::client::{Client, ClientInternals, ClientMetadataInternals, EnqueueError};
 use crate::registry::definition::Definition;
 use crate::registry::{PayloadError, Registry};
 use crate::workflow::signals;
@@ -107,7 +108,7 @@ impl<'a> Resolver<'a> {
         if let Delay::After(delay) = &mut task.delay {
             *delay = delay.saturating_sub(age);
         }
-        task.age = age;
+        task.set_age(age);
         if self.registry.get(&task.task).is_none_or(|function| function.def.workflow) {
             expiry::record_delay(&mut task);
         }

@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::internal::codec::json;
 use dtq_core::types::{
-    CallOrigin, CallStamp, Delay, FailureHandler, Idempotency, MAX_KEY_LEN, Metadata, NewTask, OnDeadLetter, Policy,
-    Priority, QueueName, TaskId, Timestamp, Unique, millis,
+    Buildable, CallOrigin, CallStamp, Delay, DelayInternals, FailureHandler, Fields, Idempotency, MAX_KEY_LEN,
+    Metadata, NewTask, OnDeadLetter, Policy, Priority, QueueName, TaskId, Timestamp, Unique, millis,
 };
 use serde::de::{DeserializeOwned, Error, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -116,7 +117,7 @@ fn lost_field<'a>(stored: &'a Value, decoded: &Value) -> Option<&'a str> {
 pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
     // Names every field, so that a new option needs a decision. Only workers and relays set the step, the schedule and
     // the age, and `is_limited` is only a hint.
-    let NewTask {
+    let Fields::<NewTask> {
         queue,
         task,
         aliases,
@@ -135,18 +136,13 @@ pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
         schedule: _,
         is_limited: _,
         age: _,
-        _non_exhaustive,
-    } = new;
-    let (delay_ms, at_ms) = match delay {
-        Delay::None => (None, None),
-        Delay::After(delay) => (Some(millis(delay)), None),
-        Delay::At(at) => (None, Some(at.as_millis())),
-    };
+    } = new.into_fields();
+    let (delay, at) = delay.parts();
     let stored = StoredTask {
         priority,
         policy,
-        delay_ms,
-        at_ms,
+        delay_ms: delay.map(millis),
+        at_ms: at.map(Timestamp::as_millis),
         idempotency,
         unique,
         aliases,
@@ -208,7 +204,7 @@ pub(super) fn field_names(column: &str, json: &str) -> Result<Vec<String>, Strin
 impl StoredTask {
     pub(super) fn into_task(self, queue: &QueueName, name: &str, payload: String) -> NewTask {
         let delay = self.delay_ms.map(|delay| Delay::After(Duration::from_millis(delay)));
-        NewTask {
+        build!(NewTask {
             aliases: self.aliases,
             priority: self.priority,
             delay: delay.or(self.at_ms.map(|at| Delay::At(Timestamp::from_millis(at)))).unwrap_or_default(),
@@ -221,6 +217,6 @@ impl StoredTask {
             metadata: self.meta,
             origin: CallOrigin { stamp: self.stamp, ..CallOrigin::default() },
             ..NewTask::new(queue.clone(), name, payload)
-        }
+        })
     }
 }

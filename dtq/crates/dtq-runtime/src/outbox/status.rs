@@ -3,9 +3,13 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use dtq_core::build;
+use dtq_core::internal::ids::WorkerIdInternals;
 use dtq_core::internal::lock;
 use dtq_core::store::{Heartbeat, Member, Store};
-use dtq_core::types::{Backlog, DatabaseError, DatabaseProblem, NonExhaustive, RelayInfo, WorkerId};
+use dtq_core::types::{
+    Backlog, DatabaseError, DatabaseErrorInternals, DatabaseProblem, DatabaseProblemInternals, RelayInfo, WorkerId,
+};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -175,14 +179,13 @@ impl RelayStatus {
     fn info(&self) -> RelayInfo {
         let state = lock(&self.state);
         let recent_error = state.delivery_error.as_ref().filter(|(_, at)| at.elapsed() < DELIVERY_ERROR_TTL);
-        RelayInfo {
+        build!(RelayInfo {
             id: self.id.clone(),
             backlog: state.backlog.clone(),
             database_problem: state.problem().cloned(),
             delivery_error: recent_error.map(|(error, _)| error.clone()),
             slow_read: if state.slow_reads >= SLOW_READS { Some(state.last_read) } else { None },
-            _non_exhaustive: NonExhaustive,
-        }
+        })
     }
 
     /// Counts the backlog and deletes expired inbox keys. Never returns.

@@ -12,10 +12,11 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::internal::codec::json;
 use dtq_core::store::BATCH;
-use dtq_core::store::outbox_sql::{Dialect, Statements};
-use dtq_core::types::{Backlog, DatabaseError, NonExhaustive, QueueName, RowPosition, Timestamp, cut};
+use dtq_core::store::outbox_sql::{Dialect, DialectInternals, Statements};
+use dtq_core::types::{Backlog, DatabaseError, DatabaseErrorInternals, QueueName, RowPosition, Timestamp, cut};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
@@ -39,7 +40,6 @@ const EXPIRY_BATCH: usize = 1000;
 
 /// The tables of dtq in one database of the application.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Outbox {
     database: Arc<dyn Database<()>>,
 }
@@ -237,7 +237,7 @@ impl Outbox {
         let line = from_hex(&line).ok_or_else(|| unexpected("the counts are not hexadecimal"))?;
         let (pending, oldest, failing, last_error) =
             serde_json::from_str(&String::from_utf8_lossy(&line)).map_err(unexpected)?;
-        Ok(Backlog { pending, oldest: seconds(oldest), failing, last_error, _non_exhaustive: NonExhaustive })
+        Ok(build!(Backlog { pending, oldest: seconds(oldest), failing, last_error }))
     }
 
     /// Returns true if statements are waiting for a lock on one of the tables.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dtq_core::internal::boxed;
-use dtq_core::store::{Store, StoreError};
+use dtq_core::store::{Store, StoreError, StoreErrorInternals};
 use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, UniqueMode, millis};
 use futures_util::future::BoxFuture;
 use serde::de::IgnoredAny;
@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Registry;
 use super::signature::Signature;
-use crate::client::Client;
-use crate::task::definition::{Defaults, TaskDef};
+use crate::client::{Client, ClientInternals};
+use crate::task::definition::{Defaults, TaskDef, TaskDefInternals};
 
 /// The options and arguments of a task function.
 // A worker of another version may have stored it, so a new field must be optional.
@@ -102,10 +102,12 @@ impl Definition {
             let Some(text) = stored_json(&**client.store(), task).await? else {
                 return Ok(Self::unknown(task));
             };
-            serde_json::from_str(&text).map_err(|error| StoreError::Corrupt {
-                operation: "definitions",
-                store: client.store().location().address.clone(),
-                detail: format!("the definition of {task:?}: {error}"),
+            serde_json::from_str(&text).map_err(|error| {
+                StoreError::corrupt(
+                    "definitions",
+                    client.store().location().address.clone(),
+                    format!("the definition of {task:?}: {error}"),
+                )
             })
         })
     }
@@ -245,18 +247,20 @@ async fn stored_json(store: &dyn Store, task: &str) -> Result<Option<String>, St
 }
 
 /// Formats the backoff of a task. A workflow has none.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub fn backoff(def: &TaskDef) -> Option<String> {
     if def.workflow {
         return None;
     }
     let show = humantime::format_duration;
     Some(match &def.backoff {
-        Backoff::Exponential { base, factor, cap, jitter } => {
+        Backoff::Exponential { base, factor, cap, jitter, .. } => {
             format!("exponential {} x{factor} to {} ±{:.0}%", show(*base), show(*cap), jitter * 100.0)
         }
-        Backoff::Linear { step, cap } => format!("linear {} to {}", show(*step), show(*cap)),
+        Backoff::Linear { step, cap, .. } => format!("linear {} to {}", show(*step), show(*cap)),
         Backoff::Fixed(delay) => format!("fixed {}", show(*delay)),
         Backoff::Custom(_) => "custom function".into(),
+        other => format!("{other:?}"),
     })
 }
 

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::panic::Location;
 use std::sync::Arc;
 
+use dtq_core::build;
 use dtq_core::schedule::RecurrenceError;
 use dtq_core::store::Strictest;
 use dtq_core::types::{
@@ -45,6 +46,7 @@ pub enum RegistryError {
     #[error(
         "the tasks at {first} and {second} declare different limits for the queue {queue:?}: let both use one constant"
     )]
+    #[non_exhaustive]
     QueueLimits {
         /// The name of the queue.
         queue: &'static str,
@@ -57,6 +59,7 @@ pub enum RegistryError {
     #[error(
         "two tasks are named {name:?}: one at {first}, one at {second}; give one of them #[dtq::task(name = \"..\")]"
     )]
+    #[non_exhaustive]
     Duplicate {
         /// The name.
         name: &'static str,
@@ -67,6 +70,7 @@ pub enum RegistryError {
     },
     /// An alias repeats the name or another alias of the same task.
     #[error("the task at {location} already has the name {alias:?}: remove the repetition from its `aliases`")]
+    #[non_exhaustive]
     RepeatedAlias {
         /// The location of the task.
         location: &'static Location<'static>,
@@ -75,6 +79,7 @@ pub enum RegistryError {
     },
     /// A declared task has two implementations.
     #[error("task {name:?} has two implementations: one at {first}, one at {second}; remove one of them")]
+    #[non_exhaustive]
     TwoImplementations {
         /// The name of the task.
         name: &'static str,
@@ -88,6 +93,7 @@ pub enum RegistryError {
         "task {task:?} takes #[state] of type {state}, but none was provided: call app.state(..) in the set-up \
          function (for `&dyn Trait`, pass an `Arc<dyn Trait>`)"
     )]
+    #[non_exhaustive]
     MissingState {
         /// The task.
         task: &'static str,
@@ -96,6 +102,7 @@ pub enum RegistryError {
     },
     /// A name is invalid.
     #[error("the task at {location}: {source}")]
+    #[non_exhaustive]
     Name {
         /// The location of the task.
         location: &'static Location<'static>,
@@ -104,6 +111,7 @@ pub enum RegistryError {
     },
     /// The schedule is invalid, or it would never run.
     #[error("the task at {location}: {source}")]
+    #[non_exhaustive]
     Schedule {
         /// The location of the task.
         location: &'static Location<'static>,
@@ -112,6 +120,7 @@ pub enum RegistryError {
     },
     /// The priority is invalid.
     #[error("the task at {location}: {source}")]
+    #[non_exhaustive]
     Priority {
         /// The location of the task.
         location: &'static Location<'static>,
@@ -347,10 +356,10 @@ fn check_queues(tasks: &BTreeMap<&'static str, Registration>) -> Result<(), Regi
 /// Returns the schedule in a task's options. The registry has already checked the options.
 fn declared_schedule(def: &TaskDef) -> Option<ScheduleSpec> {
     // All arguments have a default, so the payload can be empty.
-    let task = NewTask { payload: "{}".into(), ..Overrides::default().resolve(def.defaults()).ok()? };
+    let task = build!(NewTask { payload: "{}".into(), ..Overrides::default().resolve(def.defaults()).ok()? });
     let Ok(Some(recurrence)) = def.recurrence() else { return None };
     let spec = ScheduleSpec::new(def.name, recurrence.timing().clone(), task).ok()?;
-    Some(ScheduleSpec { missed: def.missed, overlap: def.overlap, ..spec })
+    Some(build!(ScheduleSpec { missed: def.missed, overlap: def.overlap, ..spec }))
 }
 
 #[cfg(test)]

@@ -57,6 +57,7 @@ pub enum AckError {
     #[error(
         "a message from a {form} cannot be acknowledged, retried or dropped: the server removed it when it was read"
     )]
+    #[non_exhaustive]
     Unsupported {
         /// The kind of message source, such as `list`.
         form: SubscriptionForm,

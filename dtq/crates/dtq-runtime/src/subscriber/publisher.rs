@@ -23,9 +23,9 @@ use std::sync::Arc;
 
 use dtq_core::store::messages::Broker;
 pub use dtq_core::store::messages::{Body, Destination, OutgoingMessage, PublishReceipt};
-use dtq_core::store::{BATCH, StoreError};
+use dtq_core::store::{BATCH, StoreError, StoreErrorInternals};
 
-use crate::client::Client;
+use crate::client::{Client, ClientInternals};
 use crate::environment::connect;
 
 /// A connection to a Redis or Valkey server, for publishing messages. Clones share the connection.
@@ -112,7 +112,7 @@ impl Publisher {
     fn unanswered(&self) -> StoreError {
         let operation = "publish";
         let store = self.broker.address().to_owned();
-        StoreError::Corrupt { operation, store, detail: "the server sent no reply for a message".into() }
+        StoreError::corrupt(operation, store, "the server sent no reply for a message".into())
     }
 }
 

@@ -18,6 +18,7 @@ pub enum SubscriberError {
         "subscriber {subscriber:?} takes #[state] of type {state}, but none was provided: call app.state(..) in the \
          set-up function (for `&dyn Trait`, pass an `Arc<dyn Trait>`)"
     )]
+    #[non_exhaustive]
     MissingState {
         /// The subscriber.
         subscriber: &'static str,
@@ -26,6 +27,7 @@ pub enum SubscriberError {
     },
     /// An option is not valid.
     #[error("subscriber {subscriber:?} at {location}: {problem}")]
+    #[non_exhaustive]
     InvalidOption {
         /// The subscriber.
         subscriber: &'static str,
@@ -40,6 +42,7 @@ pub enum SubscriberError {
          one: specify a server with --subscribe-url redis://HOST:PORT, DTQ_SUBSCRIBE_URL, subscribe-url in dtq.toml, \
          or WorkerConfig::subscribe_url"
     )]
+    #[non_exhaustive]
     NoServer {
         /// The subscriber.
         subscriber: &'static str,
@@ -113,6 +116,7 @@ impl Subscribers {
 
 #[cfg(test)]
 mod tests {
+    use dtq_core::build;
     use dtq_core::types::SubscriptionForm;
 
     use super::*;
@@ -136,7 +140,12 @@ mod tests {
         def.form = SubscriptionForm::ReliableList;
         let error = checked(def).unwrap_err().to_string();
         assert!(error.contains("min_idle") && error.contains("subscribers.rs:"), "{error}");
-        def = SubscriberDef { ordered_by: Some("customer"), max_attempts: 3, form: SubscriptionForm::List, ..def };
+        def = build!(SubscriberDef {
+            ordered_by: Some("customer"),
+            max_attempts: 3,
+            form: SubscriptionForm::List,
+            ..def
+        });
         assert!(checked(def).unwrap_err().to_string().contains("{customer}"));
     }
 }

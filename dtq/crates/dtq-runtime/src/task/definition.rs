@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::internal::decode_errors::without_values;
 use dtq_core::schedule::{Recurrence, RecurrenceError};
 use dtq_core::types::{
     Backoff, DeclaredQueueLimits, FailureHandler, Idempotency, MissedRunPolicy, OnDeadLetter, OverlapPolicy, Policy,
-    Priority, QueueName, Rate, UniqueMode,
+    PolicyInternals, Priority, QueueName, Rate, UniqueMode,
 };
 
 use super::arguments::{Fields, Payload};
@@ -127,104 +128,75 @@ pub struct TaskDef {
     /// The queue.
     pub queue: &'static str,
     /// The limits of the queue, if it is a [`QueueDef`](crate::QueueDef).
-    #[doc(hidden)]
     pub queue_limits: Option<DeclaredQueueLimits>,
     /// The priority, 0 to 9.
     pub priority: u8,
     /// The attempts, the time limits and the retention, as they are written in the attribute.
     pub policy: Policy,
     /// The concurrency limit in its queue, across all workers.
-    #[doc(hidden)]
     pub concurrency: Option<u32>,
     /// The rate limit in its queue, across all workers.
-    #[doc(hidden)]
     pub rate: Option<Rate>,
     /// The burst size, see [`Rate::burst`].
-    #[doc(hidden)]
     pub burst: Option<u32>,
     /// The template of the group.
-    #[doc(hidden)]
     pub group: Option<&'static str>,
     /// The concurrency limit of each group.
-    #[doc(hidden)]
     pub group_concurrency: Option<u32>,
     /// The rate limit of each group.
-    #[doc(hidden)]
     pub group_rate: Option<Rate>,
     /// Set if each task of a group starts only after the previous one has finished.
-    #[doc(hidden)]
     pub ordered: Option<OnDeadLetter>,
     /// The task to enqueue when this one fails permanently.
-    #[doc(hidden)]
     pub on_failure: Option<&'static TaskDef>,
     /// How its tasks are collected, if its function takes many at once.
-    #[doc(hidden)]
     pub batch: Option<BatchOptions>,
     /// The delay between attempts.
-    #[doc(hidden)]
     pub backoff: Backoff,
     /// The template of the idempotency key.
-    #[doc(hidden)]
     pub idempotency_key: Option<&'static str>,
     /// How long that key is remembered.
-    #[doc(hidden)]
     pub idempotency_keep: Duration,
     /// The template of the unique key.
-    #[doc(hidden)]
     pub unique: Option<&'static str>,
     /// How calls with the same unique key are combined.
-    #[doc(hidden)]
     pub unique_mode: UniqueMode,
     /// The names of the payload arguments.
-    #[doc(hidden)]
     pub arguments: &'static [&'static str],
     /// Other names of payload arguments, such as their former names.
-    #[doc(hidden)]
     pub argument_aliases: &'static [&'static str],
     /// For each argument: its name and aliases, its type as it is written, and whether it has a default.
-    #[doc(hidden)]
-    pub argument_types: &'static [(&'static [&'static str], &'static str, bool)],
+    pub(crate) argument_types: &'static [(&'static [&'static str], &'static str, bool)],
     /// The types of the arguments, and then that of the result.
-    #[doc(hidden)]
     #[cfg(feature = "test-util")]
-    pub stored_types: &'static [crate::hooks::probe::StoredType],
+    pub(crate) stored_types: &'static [crate::hooks::probe::StoredType],
     /// The names and aliases of the arguments whose written types mention [`Secret`](crate::Secret).
-    #[doc(hidden)]
-    pub secret_arguments: &'static [&'static str],
+    pub(crate) secret_arguments: &'static [&'static str],
     /// Other stored names of the task, such as its former names.
     pub aliases: &'static [&'static str],
     /// The cron expression of the schedule that its workers declare. The schedule has the name and the queue of the
     /// task, and its payload is empty.
-    #[doc(hidden)]
     pub cron: Option<&'static str>,
     /// The time zone of `cron`: a name from the IANA database.
-    #[doc(hidden)]
     pub tz: &'static str,
     /// The interval of the schedule, instead of `cron`.
-    #[doc(hidden)]
     pub every: Option<Duration>,
     /// What happens to missed runs of the schedule.
-    #[doc(hidden)]
     pub missed: MissedRunPolicy,
     /// What happens when the task of the previous run is not finished.
-    #[doc(hidden)]
     pub overlap: OverlapPolicy,
     /// True for a plain function, which runs on a thread of its own.
-    #[doc(hidden)]
     pub blocking: bool,
     /// True for a [workflow](crate::Flow).
-    #[doc(hidden)]
     pub workflow: bool,
     /// True for a task without a body. Only its implementation knows whether it is a plain function or a workflow.
-    #[doc(hidden)]
-    pub is_declaration: bool,
+    pub(crate) is_declaration: bool,
     /// The location of the definition.
     pub location: &'static Location<'static>,
 }
 
 impl TaskDef {
     /// Returns the name of the task, and then its aliases.
-    #[doc(hidden)]
     pub fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
         std::iter::once(self.name).chain(self.aliases.iter().copied())
     }
@@ -248,25 +220,6 @@ impl TaskDef {
     /// Returns true if this is the name of the task or one of its aliases.
     pub(crate) fn has_name(&self, name: &str) -> bool {
         self.names().any(|own| own == name)
-    }
-
-    /// Returns what is stored with each task for the `on_failure` option.
-    #[doc(hidden)]
-    pub fn failure_handler(&self) -> Option<Arc<FailureHandler>> {
-        let handler = self.on_failure?;
-        Some(Arc::new(FailureHandler {
-            priority: Priority::new(handler.priority).unwrap_or_default(),
-            policy: handler.stored_policy(),
-            ..FailureHandler::new(handler.name, *handler.arguments.first()?)
-        }))
-    }
-
-    /// Returns the definition of this declared task for an implementation at the caller's location.
-    #[doc(hidden)]
-    #[must_use]
-    #[track_caller]
-    pub const fn implemented(self, blocking: bool, workflow: bool) -> Self {
-        Self { blocking, workflow, is_declaration: false, location: Location::caller(), ..self }
     }
 
     /// Creates the definition of a task with every option at its default.
@@ -323,12 +276,6 @@ impl TaskDef {
         }
     }
 
-    /// Returns the options that are stored with a task, for a call that overrides none.
-    #[doc(hidden)]
-    pub const fn stored_policy(&self) -> Policy {
-        if self.workflow { self.policy.for_workflow() } else { self.policy }
-    }
-
     /// Returns what a call starts from.
     pub(crate) fn defaults(&self) -> Defaults<'static> {
         let Self { name, queue, priority, ordered, .. } = *self;
@@ -343,6 +290,31 @@ impl TaskDef {
             has_unique_key: self.unique.is_some(),
             on_failure: self.failure_handler(),
         }
+    }
+}
+
+/// The members of [`TaskDef`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait TaskDefInternals {
+    /// Returns what is stored with each task for the `on_failure` option.
+    fn failure_handler(&self) -> Option<Arc<FailureHandler>>;
+
+    /// Returns the options that are stored with a task, for a call that overrides none.
+    fn stored_policy(&self) -> Policy;
+}
+
+impl TaskDefInternals for TaskDef {
+    fn failure_handler(&self) -> Option<Arc<FailureHandler>> {
+        let handler = self.on_failure?;
+        Some(Arc::new(build!(FailureHandler {
+            priority: Priority::new(handler.priority).unwrap_or_default(),
+            policy: handler.stored_policy(),
+            ..FailureHandler::new(handler.name, *handler.arguments.first()?)
+        })))
+    }
+
+    fn stored_policy(&self) -> Policy {
+        if self.workflow { self.policy.for_workflow() } else { self.policy }
     }
 }
 

@@ -4,6 +4,7 @@ pub(crate) mod arguments;
 pub mod definition;
 pub(crate) mod erased;
 pub(crate) mod failed_task;
+pub(crate) mod generated;
 pub(crate) mod implementation;
 pub(crate) mod keys;
 pub(crate) mod outcome;

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use dtq_core::internal::codec;
 use dtq_core::store::Suspension;
-use dtq_core::types::task_error::{Directive, IntoTaskError, TaskError};
-use dtq_core::types::{ErrorKind, Failure, binary};
+use dtq_core::types::task_error::{Directive, IntoTaskError, TaskError, TaskErrorInternals};
+use dtq_core::types::{ErrorKind, Failure, FailureInternals, binary};
 use serde::Serialize;
 
 use crate::context::completion::check_result_size;
@@ -22,6 +22,7 @@ pub enum AttemptOutcome {
     /// Succeeded, with the result as JSON; `None` for a result without data.
     Succeeded(Option<Bytes>),
     /// Failed or requested a retry, after the backoff or a delay of its own.
+    #[non_exhaustive]
     Retry {
         /// The delay that the handler set, which the cap of the backoff does not limit.
         after: Option<Duration>,
@@ -31,6 +32,7 @@ pub enum AttemptOutcome {
     /// Snoozed: the task runs again without using an attempt.
     Snooze(Duration),
     /// An external service rate-limited the task. See [`TaskError::rate_limited`].
+    #[non_exhaustive]
     RateLimited {
         /// The length of the cooldown for the tasks with this name, or of this group.
         delay: Duration,
@@ -38,7 +40,7 @@ pub enum AttemptOutcome {
         failure: Failure,
     },
     /// A [workflow](crate::Flow) is waiting for a step, a signal or a timer.
-    Suspend(#[doc(hidden)] Suspension),
+    Suspend(Suspended),
     /// Dropped by the handler, with the reason.
     Drop(String),
     /// Failed permanently, without a retry.
@@ -46,6 +48,10 @@ pub enum AttemptOutcome {
     /// How each task of a batch ended, in their order.
     Batch(Vec<Self>),
 }
+
+/// What a suspended workflow waits for. Middleware passes it on unchanged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Suspended(pub(crate) Suspension);
 
 impl AttemptOutcome {
     /// Turns a result of more than `limit` bytes into a permanent failure, because the store might reject it.
@@ -92,6 +98,16 @@ impl AttemptOutcome {
             Self::Batch(each) => each.iter_mut().for_each(|outcome| outcome.map_errors(change)),
             Self::Succeeded(_) | Self::Snooze(_) | Self::Suspend(_) => {}
         }
+    }
+
+    /// Creates [`AttemptOutcome::Retry`].
+    pub const fn retry(after: Option<Duration>, failure: Failure) -> Self {
+        Self::Retry { after, failure }
+    }
+
+    /// Creates [`AttemptOutcome::RateLimited`].
+    pub const fn rate_limited(delay: Duration, failure: Failure) -> Self {
+        Self::RateLimited { delay, failure }
     }
 }
 

@@ -1,20 +1,22 @@
 //! Options that many tasks share: policies and declared queues.
 
-use dtq_core::types::{DeclaredQueueLimits, NonExhaustive, OnDeadLetter, Policy, Rate};
+use dtq_core::types::{DeclaredQueueLimits, OnDeadLetter, Policy, Rate, declared_queue_limits};
 
 use super::definition::{TaskDef, is_same_text};
 
 /// Options that many tasks share. [`dtq::policy!`](https://docs.rs/dtq/latest/dtq/macro.policy.html) creates it, and the `policy` option of a
 /// task applies it.
 #[derive(Debug, Clone, Copy)]
-pub struct TaskPolicy(#[doc(hidden)] pub TaskDef);
+pub struct TaskPolicy(TaskDef);
 
-impl TaskPolicy {
-    /// Gives its options to a task that has none yet.
-    #[doc(hidden)]
-    pub const fn apply(self, def: &mut TaskDef) {
-        *def = TaskDef { name: def.name, location: def.location, ..self.0 };
-    }
+/// Creates a policy with the options of a definition.
+pub const fn task_policy(def: TaskDef) -> TaskPolicy {
+    TaskPolicy(def)
+}
+
+/// Gives the options of a policy to a task that has none yet.
+pub const fn apply_policy(policy: TaskPolicy, def: &mut TaskDef) {
+    *def = TaskDef { name: def.name, location: def.location, ..policy.0 };
 }
 
 /// A queue with its limits. [`dtq::queue!`](https://docs.rs/dtq/latest/dtq/macro.queue.html) creates it. Pass it as the `queue` of a task
@@ -34,16 +36,16 @@ pub struct QueueDef {
     pub burst: Option<u32>,
 }
 
-impl QueueDef {
-    #[doc(hidden)]
-    pub const fn new(name: &'static str) -> Self {
-        Self { name, max_depth: None, concurrency: None, rate: None, burst: None }
-    }
+/// Creates a queue without limits.
+pub const fn queue_def(name: &'static str) -> QueueDef {
+    QueueDef { name, max_depth: None, concurrency: None, rate: None, burst: None }
+}
 
+impl QueueDef {
     pub(crate) const fn limits(self) -> DeclaredQueueLimits {
         let Self { max_depth, concurrency, rate, burst, .. } = self;
         let rate = if let (Some(rate), Some(burst)) = (rate, burst) { Some(rate.burst(burst)) } else { rate };
-        DeclaredQueueLimits { max_depth, concurrency, rate, _non_exhaustive: NonExhaustive }
+        declared_queue_limits(max_depth, concurrency, rate)
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq_core::internal::suggest;
 use dtq_core::store;
 use dtq_core::types::stored_secrets::redacted_text;
-use dtq_core::types::{Delay, Delivery, Metadata, NewTask, Priority, Record, TaskId};
+use dtq_core::types::{Delay, Delivery, Metadata, NewTask, Priority, Record, TaskId, TaskIdInternals};
 
 use super::{TestApp, format_duration};
 use crate::task::definition::Task;
@@ -122,10 +122,11 @@ impl RecordedCall {
         if self.id.queue().as_str() != T::DEF.queue {
             add(format!(", in queue {:?}", self.id.queue().as_str()));
         }
-        match self.delay {
-            Delay::None => {}
-            Delay::After(delay) => add(format!(", delayed by {}", format_duration(delay))),
-            Delay::At(instant) => add(format!(", at {instant}")),
+        if let Some(delay) = self.delay.duration() {
+            add(format!(", delayed by {}", format_duration(delay)));
+        }
+        if let Some(instant) = self.delay.instant() {
+            add(format!(", at {instant}"));
         }
         if let Err(error) = self.decoded::<T>() {
             add(format!(", which cannot be decoded: {error}"));

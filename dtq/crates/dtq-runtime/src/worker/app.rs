@@ -170,14 +170,6 @@ impl App {
         self
     }
 
-    /// Registers a function under a definition that the simulator has generated.
-    #[cfg(feature = "simulation")]
-    #[doc(hidden)]
-    pub fn register_as<T: Implementation>(&mut self, def: &crate::task::definition::TaskDef) -> &mut Self {
-        self.explicit.push(Registration { def: *def, ..Registration::of::<T>() });
-        self
-    }
-
     /// Registers a task unless the program has one with its name.
     #[cfg(feature = "sqlite")]
     pub(crate) fn register_fallback<T: Implementation>(&mut self) {
@@ -210,12 +202,50 @@ impl App {
         self
     }
 
+    /// Returns the shared state that was added so far.
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn states(&self) -> States {
+        self.states.clone()
+    }
+
+    pub(crate) fn subscribers(&self) -> Subscribers {
+        self.subscribers.resolve(!self.only_explicit)
+    }
+
+    /// Splits the app into its parts, after checking that it provides the shared state of every task.
+    pub(crate) fn checked(self) -> Result<(Registry, Subscribers, States), RegistryError> {
+        let registry = self.registry()?;
+        let subscribers = self.subscribers();
+        registry.check_state(&self.states)?;
+        Ok((registry, subscribers, self.states))
+    }
+}
+
+/// The members of [`App`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait AppInternals {
+    /// Registers a function under a definition that the simulator has generated.
+    #[cfg(feature = "simulation")]
+    fn register_as<T: Implementation>(&mut self, def: &crate::task::definition::TaskDef) -> &mut Self;
+
     /// Returns the tasks of this program.
     ///
     /// # Errors
     /// See [`RegistryError`].
-    #[doc(hidden)]
-    pub fn registry(&self) -> Result<Registry, RegistryError> {
+    fn registry(&self) -> Result<Registry, RegistryError>;
+
+    /// Returns the configured outboxes.
+    fn outboxes(&self) -> Vec<Outbox>;
+}
+
+impl AppInternals for App {
+    #[cfg(feature = "simulation")]
+    fn register_as<T: Implementation>(&mut self, def: &crate::task::definition::TaskDef) -> &mut Self {
+        self.explicit.push(Registration { def: *def, ..Registration::of::<T>() });
+        self
+    }
+
+    fn registry(&self) -> Result<Registry, RegistryError> {
         let mut tasks: Vec<Registration> = Vec::new();
         if !self.only_explicit {
             tasks.extend(linked::tasks());
@@ -237,26 +267,7 @@ impl App {
         Ok(registry.with_hooks(&self.middleware, &self.redaction))
     }
 
-    /// Returns the shared state that was added so far.
-    #[cfg(feature = "sqlite")]
-    pub(crate) fn states(&self) -> States {
-        self.states.clone()
-    }
-
-    #[doc(hidden)]
-    pub fn outboxes(&self) -> Vec<Outbox> {
+    fn outboxes(&self) -> Vec<Outbox> {
         self.outboxes.clone()
-    }
-
-    pub(crate) fn subscribers(&self) -> Subscribers {
-        self.subscribers.resolve(!self.only_explicit)
-    }
-
-    /// Splits the app into its parts, after checking that it provides the shared state of every task.
-    pub(crate) fn checked(self) -> Result<(Registry, Subscribers, States), RegistryError> {
-        let registry = self.registry()?;
-        let subscribers = self.subscribers();
-        registry.check_state(&self.states)?;
-        Ok((registry, subscribers, self.states))
     }
 }

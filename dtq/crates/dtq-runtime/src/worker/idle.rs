@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtq_core::store::{BATCH, Result};
-use dtq_core::types::{GroupLimits, QueueLimits, QueueName, QueueStats, Status, TaskSummary};
+use dtq_core::types::{GroupLimits, GroupOverrideInternals, QueueLimits, QueueName, QueueStats, Status, TaskSummary};
 use tokio::time::Instant;
 
 use super::state::WorkerState;

@@ -28,12 +28,13 @@ use super::services::Service;
 use super::state::WorkerState;
 use super::state::capacity::Capacity;
 use super::subscriptions::{self, Subscriptions};
-use crate::client::{Client, RuntimeUser};
+use crate::client::{Client, ClientInternals, RuntimeUser};
 use crate::context::shared_state::States;
 use crate::environment::worker_config::WorkerConfig;
 use crate::handler::panics;
 use crate::outbox::{self, Outbox, Relay};
 use crate::registry::Registry;
+use crate::worker::app::AppInternals;
 use crate::workflow::relay_progress::RelayProgress;
 use crate::workflow::runtime::Host;
 
@@ -107,12 +108,6 @@ impl Worker {
         Ok(Self { client, registry, subscriptions, outboxes, services, states, config })
     }
 
-    /// Returns the tasks that this worker runs.
-    #[doc(hidden)]
-    pub fn registry(&self) -> &Registry {
-        &self.registry
-    }
-
     /// Starts the worker in the background on the current Tokio runtime.
     ///
     /// If the store is unreachable, the worker still starts and keeps retrying: see [`RunningWorker::readiness`].
@@ -165,6 +160,19 @@ impl Worker {
             }
             Err(error) => Err(error),
         }
+    }
+}
+
+/// The members of [`Worker`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait WorkerInternals {
+    /// Returns the tasks that this worker runs.
+    fn registry(&self) -> &Registry;
+}
+
+impl WorkerInternals for Worker {
+    fn registry(&self) -> &Registry {
+        &self.registry
     }
 }
 
@@ -326,22 +334,6 @@ impl RunningWorker {
         self.worker.liveness.clone()
     }
 
-    /// Returns what the HTTP API shows of the worker.
-    #[doc(hidden)]
-    pub fn observed(&self) -> Observed {
-        let counts = self.worker.counts.clone();
-        let slots = self.worker.slots.clone();
-        Observed {
-            registry: self.worker.registry.clone(),
-            readiness: self.readiness(),
-            liveness: self.liveness(),
-            subscribers: self.running_subscriptions.counters(),
-            counts,
-            slots,
-            concurrency: self.worker.config.concurrency,
-        }
-    }
-
     /// Returns the message counters of each subscriber since the worker started.
     pub fn subscriber_stats(&self) -> Vec<SubscriberStats> {
         self.running_subscriptions.counters().iter().map(|counters| *lock(counters)).collect()
@@ -396,6 +388,29 @@ impl RunningWorker {
         ShutdownReport {
             drained: drained && settled && !worker.settlement_failed.load(Ordering::Acquire),
             service_failed: self.service_failed.is_cancelled(),
+        }
+    }
+}
+
+/// The members of [`RunningWorker`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait RunningWorkerInternals {
+    /// Returns what the HTTP API shows of the worker.
+    fn observed(&self) -> Observed;
+}
+
+impl RunningWorkerInternals for RunningWorker {
+    fn observed(&self) -> Observed {
+        let counts = self.worker.counts.clone();
+        let slots = self.worker.slots.clone();
+        Observed {
+            registry: self.worker.registry.clone(),
+            readiness: self.readiness(),
+            liveness: self.liveness(),
+            subscribers: self.running_subscriptions.counters(),
+            counts,
+            slots,
+            concurrency: self.worker.config.concurrency,
         }
     }
 }

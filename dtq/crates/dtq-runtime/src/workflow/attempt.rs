@@ -14,7 +14,9 @@ use dtq_core::store::{
     AdvanceRequest, CancelMode, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Milestone, Replacement,
     Store, StoreError, Suspension,
 };
-use dtq_core::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp};
+use dtq_core::types::{
+    ErrorKind, Failure, Lease, MetadataInternals, NewTask, NewTaskInternals, Record, Timestamp, UniqueModeInternals,
+};
 
 use super::errors::Stop;
 use super::execution::{Execution, KeyedCall, Next};
@@ -24,11 +26,11 @@ use super::relay_progress::Watermark;
 use super::runtime::Runtime;
 use super::saga::Ending;
 use super::{effects, requeue};
-use crate::client::Client;
+use crate::client::{Client, ClientMetadataInternals};
 use crate::context::Context;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
 use crate::task::implementation::Implementation;
-use crate::task::outcome::AttemptOutcome;
+use crate::task::outcome::{AttemptOutcome, Suspended};
 
 /// The value of [`CancelStepsRequest::numbers`] that selects every step.
 const ALL_STEPS: Option<Vec<Number>> = None;
@@ -270,7 +272,7 @@ impl Attempt<'_> {
                 let Journal { wakes, writes, .. } = execution.journal;
                 let until = until.into_iter().chain(self.next_offer(&execution.journal)).min();
                 self.runtime.put(execution);
-                Ok(AttemptOutcome::Suspend(Suspension { until, wakes, writes, waits_for }))
+                Ok(AttemptOutcome::Suspend(Suspended(Suspension { until, wakes, writes, waits_for })))
             }
             Next::Continue(payload) => self.continue_as_new(&mut execution.journal, payload).await,
             Next::End(outcome) => {
@@ -511,7 +513,7 @@ fn keyed_detached_names(tasks: &[NewTask]) -> BTreeMap<Number, String> {
         let is_detached = task.awaited_step().is_none();
         if is_detached
             && task.idempotency.is_some()
-            && let Some(step) = &task.step
+            && let Some(step) = task.step()
         {
             names.insert(step.number, task.task.clone());
         }
@@ -520,7 +522,7 @@ fn keyed_detached_names(tasks: &[NewTask]) -> BTreeMap<Number, String> {
 }
 
 fn resume_at_once(&Journal { now, wakes, writes, .. }: &Journal) -> AttemptOutcome {
-    AttemptOutcome::Suspend(Suspension { until: Some(now), wakes, writes, waits_for: String::new() })
+    AttemptOutcome::Suspend(Suspended(Suspension { until: Some(now), wakes, writes, waits_for: String::new() }))
 }
 
 /// Gives the tasks of a workflow the metadata that they inherit.

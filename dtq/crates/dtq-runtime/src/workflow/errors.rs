@@ -37,6 +37,7 @@ impl StepError {
 pub enum SignalError {
     /// The workflow has ended. A dead letter still accepts signals, and receives them after its requeue.
     #[error("the signal was not sent: workflow {id} has ended as {status}")]
+    #[non_exhaustive]
     Finished {
         /// The workflow.
         id: TaskId,
@@ -45,6 +46,7 @@ pub enum SignalError {
     },
     /// The workflow never existed, or its retention is over.
     #[error("the signal was not sent: workflow {workflow} never existed, or its retention period has ended")]
+    #[non_exhaustive]
     NotFound {
         /// The id of the workflow, or its name and key.
         workflow: String,
@@ -54,12 +56,14 @@ pub enum SignalError {
         "the signal was not sent: workflow {id} has {MAX_UNREAD_SIGNALS} unread signals; check that it is running and \
          that it waits for signals with these names"
     )]
+    #[non_exhaustive]
     TooManyUnread {
         /// The workflow.
         id: TaskId,
     },
     /// The name is empty or longer than 256 bytes, or the value cannot be encoded as JSON of at most 64 KiB.
     #[error("the signal {name:?} was not sent: {detail}")]
+    #[non_exhaustive]
     Invalid {
         /// The name of the signal.
         name: String,
@@ -73,6 +77,19 @@ pub enum SignalError {
     /// [`SignalCall::via_outbox`](crate::SignalCall::via_outbox) failed in the application's database.
     #[error(transparent)]
     Database(#[from] DatabaseError),
+}
+
+/// The members of [`SignalError`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait SignalErrorInternals {
+    /// Creates [`SignalError::Invalid`].
+    fn invalid(name: String, detail: String) -> Self;
+}
+
+impl SignalErrorInternals for SignalError {
+    fn invalid(name: String, detail: String) -> Self {
+        Self::Invalid { name, detail }
+    }
 }
 
 /// The error returned when a program cannot replay a workflow's history. A worker running that program would block the

@@ -14,7 +14,7 @@ use super::function::{self, EntryPoint, Program};
 use super::journal::{Journal, Requeue};
 use super::requeue;
 use super::runtime::Runtime;
-use crate::client::Client;
+use crate::client::{Client, ClientInternals};
 use crate::secret;
 
 /// The arguments and the complete history of a workflow, in the form that the `get ID --history` command prints as
@@ -136,26 +136,6 @@ fn first_unreadable_secret(journal: &Journal) -> Option<String> {
 }
 
 impl Client {
-    /// Returns the history of a finished task as it would be after a requeue, or `None` if the task has not started as a workflow.
-    #[doc(hidden)]
-    pub async fn requeued_history(
-        &self,
-        task: &Record,
-        arguments: Option<&Bytes>,
-        cancel: bool,
-    ) -> Result<Option<HistoryExport>, StoreError> {
-        let History { mut entries, now, writes, .. } =
-            self.store().history(&task.id, &HistoryCursor::default()).await?;
-        if writes == 0 {
-            return Ok(None);
-        }
-        entries.push((now, HistoryEntry::Requeue { restart: false, skip_failed: false }));
-        if cancel {
-            entries.push((now, HistoryEntry::Cancel { reason: String::new(), force: false }));
-        }
-        Ok(HistoryExport::new(task, arguments.unwrap_or(&task.payload), entries).ok())
-    }
-
     /// Exports the arguments and the complete history of a workflow, so that a test can replay it.
     ///
     /// Returns `None` if the task is unknown. A task that is not a workflow has an empty history.
@@ -175,5 +155,38 @@ impl Client {
             }
             record = later;
         }
+    }
+}
+
+/// The members of [`Client`] that `dtq` does not export.
+#[doc(hidden)]
+#[allow(async_fn_in_trait, reason = "no caller is generic")]
+pub trait ClientHistoryInternals {
+    /// Returns the history of a finished task as it would be after a requeue, or `None` if the task has not started as a workflow.
+    async fn requeued_history(
+        &self,
+        task: &Record,
+        arguments: Option<&Bytes>,
+        cancel: bool,
+    ) -> Result<Option<HistoryExport>, StoreError>;
+}
+
+impl ClientHistoryInternals for Client {
+    async fn requeued_history(
+        &self,
+        task: &Record,
+        arguments: Option<&Bytes>,
+        cancel: bool,
+    ) -> Result<Option<HistoryExport>, StoreError> {
+        let History { mut entries, now, writes, .. } =
+            self.store().history(&task.id, &HistoryCursor::default()).await?;
+        if writes == 0 {
+            return Ok(None);
+        }
+        entries.push((now, HistoryEntry::Requeue { restart: false, skip_failed: false }));
+        if cancel {
+            entries.push((now, HistoryEntry::Cancel { reason: String::new(), force: false }));
+        }
+        Ok(HistoryExport::new(task, arguments.unwrap_or(&task.payload), entries).ok())
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Display;
 
-use dtq_core::store::{HistoryCursor, StoreError};
+use dtq_core::store::{HistoryCursor, StoreError, StoreErrorInternals};
 use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{Status, TaskId, Timestamp};
 use serde::Serialize;
@@ -12,7 +12,7 @@ use super::commands::{Command, Invocation, Role};
 use super::errors::StepError;
 use super::journal::{Cancellation, CommandTasks, Journal, Number, Received, Recorded};
 use super::saga::{Cleanup, CleanupRun, CleanupState};
-use crate::client::Client;
+use crate::client::{Client, ClientInternals};
 
 /// What a workflow has done since it started, or since it last continued as new.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -155,74 +155,6 @@ pub enum HistoryEventState {
 }
 
 impl HistoryEvent {
-    /// Returns the event without the application's data. Every field is named, so that a new one needs a decision.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn without_data(self) -> Self {
-        let Self {
-            kind,
-            name,
-            undoes,
-            state,
-            started_at,
-            ended_at,
-            due_at,
-            task,
-            tasks,
-            ended,
-            failed,
-            error,
-            source,
-            value: _,
-        } = self;
-        Self {
-            kind,
-            name,
-            undoes,
-            state,
-            started_at,
-            ended_at,
-            due_at,
-            task,
-            tasks,
-            ended,
-            failed,
-            error,
-            source,
-            value: None,
-        }
-    }
-
-    /// Returns its state in the words of its kind, such as `fired` for a timer.
-    #[doc(hidden)]
-    pub fn state_name(&self) -> &'static str {
-        use HistoryEventKind as Kind;
-        use HistoryEventState as State;
-
-        match (self.kind, self.state) {
-            (_, State::Pending) => "pending",
-            (kind, State::Open) if kind.is_step() => "unfinished",
-            (_, State::Open) => "waiting",
-            (Kind::Step | Kind::Pivot | Kind::Compensation | Kind::Finally, State::Done) => "succeeded",
-            (Kind::Timer, State::Done) => "fired",
-            (Kind::Signal, State::Done) => "received",
-            (Kind::Enqueue | Kind::OnFailure, State::Done) => "enqueued",
-            (Kind::Patch, State::Done) => "applied",
-            (Kind::Cancellation | Kind::Requeue, State::Done) => "requested",
-            (Kind::Enqueue, State::Failed) => "refused",
-            (Kind::Cancellation, State::Failed) => "too late",
-            (_, State::Failed) if self.error.as_ref().is_some_and(|error| error.status == Status::Expired) => "expired",
-            (_, State::Failed) => "failed",
-            (Kind::Timer | Kind::Signal, State::Cancelled) => "abandoned",
-            (_, State::Cancelled) => "cancelled",
-            (_, State::Unread) => "unread",
-            (Kind::Signal, State::Skipped) => "skipped (unreadable)",
-            (_, State::Skipped) => "skipped",
-            (_, State::InDoubt) => "in doubt",
-            (_, State::Forced) => "forced",
-        }
-    }
-
     /// Returns an event without a duration.
     fn instant(kind: HistoryEventKind, name: &str, at: Timestamp) -> Self {
         Self {
@@ -258,6 +190,82 @@ impl HistoryEvent {
     fn end(&mut self, end: Option<(HistoryEventState, Timestamp)>) {
         self.state = end.map_or(HistoryEventState::Open, |(state, _)| state);
         self.ended_at = end.map(|(_, at)| at.max(self.started_at));
+    }
+}
+
+/// The members of [`HistoryEvent`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait HistoryEventInternals {
+    /// Returns the event without the application's data. Every field is named, so that a new one needs a decision.
+    #[must_use]
+    fn without_data(self) -> Self;
+
+    /// Returns its state in the words of its kind, such as `fired` for a timer.
+    fn state_name(&self) -> &'static str;
+}
+
+impl HistoryEventInternals for HistoryEvent {
+    fn without_data(self) -> Self {
+        let Self {
+            kind,
+            name,
+            undoes,
+            state,
+            started_at,
+            ended_at,
+            due_at,
+            task,
+            tasks,
+            ended,
+            failed,
+            error,
+            source,
+            value: _,
+        } = self;
+        Self {
+            kind,
+            name,
+            undoes,
+            state,
+            started_at,
+            ended_at,
+            due_at,
+            task,
+            tasks,
+            ended,
+            failed,
+            error,
+            source,
+            value: None,
+        }
+    }
+
+    fn state_name(&self) -> &'static str {
+        use HistoryEventKind as Kind;
+        use HistoryEventState as State;
+
+        match (self.kind, self.state) {
+            (_, State::Pending) => "pending",
+            (kind, State::Open) if kind.is_step() => "unfinished",
+            (_, State::Open) => "waiting",
+            (Kind::Step | Kind::Pivot | Kind::Compensation | Kind::Finally, State::Done) => "succeeded",
+            (Kind::Timer, State::Done) => "fired",
+            (Kind::Signal, State::Done) => "received",
+            (Kind::Enqueue | Kind::OnFailure, State::Done) => "enqueued",
+            (Kind::Patch, State::Done) => "applied",
+            (Kind::Cancellation | Kind::Requeue, State::Done) => "requested",
+            (Kind::Enqueue, State::Failed) => "refused",
+            (Kind::Cancellation, State::Failed) => "too late",
+            (_, State::Failed) if self.error.as_ref().is_some_and(|error| error.status == Status::Expired) => "expired",
+            (_, State::Failed) => "failed",
+            (Kind::Timer | Kind::Signal, State::Cancelled) => "abandoned",
+            (_, State::Cancelled) => "cancelled",
+            (_, State::Unread) => "unread",
+            (Kind::Signal, State::Skipped) => "skipped (unreadable)",
+            (_, State::Skipped) => "skipped",
+            (_, State::InDoubt) => "in doubt",
+            (_, State::Forced) => "forced",
+        }
     }
 }
 
@@ -507,10 +515,6 @@ impl Client {
     }
 
     pub(super) fn unreadable_history(&self, detail: &dyn Display) -> StoreError {
-        StoreError::Corrupt {
-            operation: "history",
-            store: self.store().location().address.clone(),
-            detail: detail.to_string(),
-        }
+        StoreError::corrupt("history", self.store().location().address.clone(), detail.to_string())
     }
 }

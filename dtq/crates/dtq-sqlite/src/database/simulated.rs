@@ -4,7 +4,7 @@ use std::sync::Mutex;
 
 use dtq_core::internal::lock;
 use dtq_core::internal::simulation::{Fate, Process};
-use dtq_core::store::StoreError;
+use dtq_core::store::{StoreError, StoreErrorInternals};
 
 use super::writer::Writer;
 use crate::database::job::Job;
@@ -31,11 +31,11 @@ pub(crate) fn send(writer: &Mutex<Writer>, mut job: Job) {
         Fate::Reply(delay) => (delay, failure),
         Fate::Refused(delay) => {
             let detail = "connection refused".to_owned();
-            let error = StoreError::Unreachable { operation, store: STORE.into(), detail, sent: false };
+            let error = StoreError::unreachable(operation, STORE.into(), detail, false);
             (delay, Some(JobError::Simulated(error)))
         }
         Fate::RequestLost(after) | Fate::ReplyLost(after) => {
-            (after, Some(JobError::Simulated(StoreError::Timeout { operation, store: STORE.into(), after })))
+            (after, Some(JobError::Simulated(StoreError::timeout(operation, STORE.into(), after))))
         }
     };
     tokio::spawn(process.run(async move {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dtq_core::types::LimitChanges;
+use dtq_core::types::{LimitChanges, LimitChangesInternals};
 use rusqlite::params;
 
 use crate::errors::JobResult;
@@ -43,8 +43,8 @@ impl QueueTxn<'_> {
     /// Returns an operator's changes, extended to the aliases of their tasks. An alias keeps a change of its own.
     pub(crate) fn for_all_names(&self, changes: &LimitChanges) -> JobResult<LimitChanges> {
         let mut all = changes.clone();
-        self.copy_to_aliases(&mut all.tasks)?;
-        self.copy_to_aliases(&mut all.rates)?;
+        self.copy_to_aliases(&mut all.overrides_mut().tasks)?;
+        self.copy_to_aliases(&mut all.overrides_mut().rates)?;
         Ok(all)
     }
 

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use dtq_core::store::BATCH;
+use dtq_core::types::RateInternals;
 use rusqlite::params;
 
 use super::parked::Lane;

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use dtq_core::build;
 use dtq_core::store::{OverrideQuery, QueueChange, override_text};
-use dtq_core::types::{Actor, GroupOverride, NonExhaustive, PauseInfo, PausedGroup, QueueLimits, QueuedGroup};
+use dtq_core::types::{
+    Actor, GroupOverride, LimitChangesInternals, PauseInfo, PausedGroup, QueueLimits, QueuedGroup, QueuedGroupInternals,
+};
 use rusqlite::params;
 
 use crate::database::connection::Connection;
@@ -39,12 +42,7 @@ pub(crate) fn summarize(conn: &Connection, queue: i64, limits: &mut QueueLimits)
                WHERE queue = ?1 AND grp = ?2 AND name IN (SELECT name FROM limits WHERE queue = ?1 AND priorities <> 0)";
     for GroupOverride { group, paused, .. } in paused {
         let queued = conn.query_all(sql, params![queue, group], |row| row.get::<u64>(0))?.into_iter().sum();
-        limits.paused_groups.extend(paused.map(|pause| PausedGroup {
-            group,
-            pause,
-            queued,
-            _non_exhaustive: NonExhaustive,
-        }));
+        limits.paused_groups.extend(paused.map(|pause| build!(PausedGroup { group, pause, queued })));
     }
     Ok(())
 }
@@ -61,7 +59,7 @@ fn apply<T: Copy>(limits: &mut BTreeMap<String, T>, changes: &BTreeMap<String, O
 impl QueueTxn<'_> {
     /// Applies a manual change to a group. Returns false if the group is already in that state.
     pub(crate) fn override_group(&mut self, group: &str, change: &QueueChange, actor: &Actor) -> JobResult<bool> {
-        let none = GroupOverride { group: group.to_owned(), ..GroupOverride::default() };
+        let none = build!(GroupOverride { group: group.to_owned(), ..GroupOverride::default() });
         let sql = "SELECT grp, json FROM group_overrides WHERE queue = ?1 AND grp = ?2";
         let stored = self.conn.query_optional(sql, params![self.queue.id, group], read)?;
 
@@ -69,11 +67,7 @@ impl QueueTxn<'_> {
         let mut had_cooldown = false;
         match change {
             QueueChange::Paused(true) => {
-                own.paused.get_or_insert(PauseInfo {
-                    since: self.now,
-                    actor: actor.clone(),
-                    _non_exhaustive: NonExhaustive,
-                });
+                own.paused.get_or_insert(build!(PauseInfo { since: self.now, actor: actor.clone() }));
             }
             QueueChange::Paused(false) => {
                 own.paused = None;
@@ -81,10 +75,10 @@ impl QueueTxn<'_> {
             }
             QueueChange::Limits(changes) => {
                 let changes = self.for_all_names(changes)?;
-                own.concurrency = changes.concurrency.unwrap_or(own.concurrency);
-                own.rate = changes.rate.unwrap_or(own.rate);
-                apply(&mut own.task_concurrency, &changes.tasks);
-                apply(&mut own.task_rates, &changes.rates);
+                own.concurrency = changes.overrides().concurrency.unwrap_or(own.concurrency);
+                own.rate = changes.overrides().rate.unwrap_or(own.rate);
+                apply(&mut own.task_concurrency, &changes.overrides().tasks);
+                apply(&mut own.task_rates, &changes.overrides().rates);
             }
         }
         let own = if own == none { None } else { Some(own) };

@@ -4,7 +4,7 @@
 //! starts were evenly spaced. [`Rate`] has the arithmetic. The TAT is the column `tat` of `queue_states`, `limits` and
 //! `group_rates`, in microseconds.
 
-use dtq_core::types::{Rate, Timestamp};
+use dtq_core::types::{Rate, RateInternals, Timestamp};
 use rusqlite::params;
 
 use super::config::Rules;

@@ -8,7 +8,9 @@
 //! may be too late, claims compute them again in batches, which is called *rescoring*.
 
 use dtq_core::store::{BATCH, override_text};
-use dtq_core::types::{GroupLimits, Priority, Timestamp, WorkerId};
+use dtq_core::types::{
+    GroupLimits, GroupOverrideInternals, Priority, RateInternals, Timestamp, TimestampInternals, WorkerId,
+};
 use rusqlite::params;
 
 use super::config::{Rules, priorities};

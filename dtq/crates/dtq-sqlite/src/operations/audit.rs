@@ -1,7 +1,8 @@
 //! The audit log of manual actions. Entries are written in the transition of the action, and their number is bounded.
 
+use dtq_core::build;
 use dtq_core::store::AuditQuery;
-use dtq_core::types::{Actor, AuditAction, AuditEntry, NonExhaustive, Timestamp};
+use dtq_core::types::{Actor, AuditAction, AuditActionInternals, AuditEntry, Timestamp};
 use rusqlite::{named_params, params};
 
 use crate::database::row::Row;
@@ -54,7 +55,7 @@ pub(super) fn list(view: &View<'_>, query: &AuditQuery) -> JobResult<Vec<AuditEn
         Some(position) => position.parse().map_err(|_| JobError::InvalidCursor(position.clone()))?,
     };
     let read = |row: &Row<'_>| {
-        Ok(AuditEntry {
+        Ok(build!(AuditEntry {
             position: row.get::<i64>("seq")?.to_string(),
             at: Timestamp::from_millis(row.get("at")?),
             queue: query.queue.clone(),
@@ -62,8 +63,7 @@ pub(super) fn list(view: &View<'_>, query: &AuditQuery) -> JobResult<Vec<AuditEn
             target: row.get("target")?,
             tasks: row.get("tasks")?,
             actor: Actor::new(row.get::<String>("actor")?, row.get::<String>("reason")?),
-            _non_exhaustive: NonExhaustive,
-        })
+        }))
     };
     let limit = i64::try_from(query.limit).unwrap_or(i64::MAX);
     let params = params![query.queue.as_str(), before, limit];

@@ -1,7 +1,7 @@
 //! Changes the priority, the attempt limit or the due time of a task in the backlog. `TaskAction::Change` states the rules.
 
 use dtq_core::store::{ActionOutcome, ChangeRefusal, CheckedChanges};
-use dtq_core::types::{Policy, Status, Timestamp};
+use dtq_core::types::{Status, Timestamp, attempt_limit};
 use rusqlite::params;
 
 use super::claim::promote_task;
@@ -44,7 +44,7 @@ pub(super) fn refusal_of_change(head: &Head, changes: &CheckedChanges, now: Time
 
 pub(super) fn change_task(txn: &mut QueueTxn<'_>, mut head: Head, changes: &CheckedChanges) -> JobResult<()> {
     let priority = changes.priority.unwrap_or(head.priority);
-    let max_attempts = changes.max_attempts.map_or(head.policy.max_attempts, Policy::attempt_limit);
+    let max_attempts = changes.max_attempts.map_or(head.policy.max_attempts, attempt_limit);
     let has_new_options = priority != head.priority || max_attempts != head.policy.max_attempts;
     if has_new_options {
         head.priority = priority;

@@ -3,8 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::store::{EnqueueOutcome, HistoryEntry, QueueFull, Refusal};
-use dtq_core::types::{Delay, EventKind, Failure, FailureHandler, Metadata, NewTask, Status, TaskId, Timestamp};
+use dtq_core::types::{
+    Delay, DelayInternals, EventKind, Failure, FailureHandler, FailureHandlerInternals, Metadata, NewTask,
+    NewTaskInternals, Status, TaskId, Timestamp, TimestampInternals, UniqueModeInternals,
+};
 use rusqlite::params;
 
 use super::task_keys::Kind;
@@ -110,18 +114,18 @@ fn prepare_lane(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<bool> {
         return Ok(true);
     }
     // The caller knows that the name has a limit, although no worker may have declared it yet.
-    if task.is_limited && !txn.has_name(&task.task)? {
+    if task.is_limited() && !txn.has_name(&task.task)? {
         txn.add_name(&task.task)?;
     }
-    txn.queue.state.by_name |= task.is_limited;
-    Ok(task.is_limited)
+    txn.queue.state.by_name |= task.is_limited();
+    Ok(task.is_limited())
 }
 
 /// Stores a task and its keys.
 pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId> {
     let sequence = txn.queue.next_sequence();
     // A task that expires before it is due is checked at its expiry.
-    let ttl_from = txn.now.minus(task.age);
+    let ttl_from = txn.now.minus(task.age());
     let expires_at = task.policy.ttl.map(|ttl| ttl_from.plus(ttl));
     let until_expiry = |time: Timestamp| expires_at.map_or(time, |expires_at| expires_at.min(time));
     let due = due(task.delay(), txn.now).map(until_expiry);
@@ -186,7 +190,7 @@ pub(super) fn insert_failure_handler(txn: &mut QueueTxn<'_>, failed: &Head, fail
     };
 
     let task = handler.task_for(&id, &payload, failure);
-    let task = insert(txn, &NewTask { metadata, ..task })?;
+    let task = insert(txn, &build!(NewTask { metadata, ..task }))?;
     if failed.flags.is_started_workflow() {
         txn.append(failed.seq, &HistoryEntry::OnFailure { name: handler.task, task })?;
     }
@@ -195,19 +199,17 @@ pub(super) fn insert_failure_handler(txn: &mut QueueTxn<'_>, failed: &Head, fail
 
 /// Returns the length of the delay, or `None` if the task waits for an instant.
 pub(super) fn delay(delay: Delay) -> Option<Duration> {
-    match delay {
-        Delay::None => Some(Duration::ZERO),
-        Delay::After(delay) => Some(delay),
-        Delay::At(_) => None,
+    match delay.parts() {
+        (_, Some(_)) => None,
+        (duration, None) => Some(duration.unwrap_or_default()),
     }
 }
 
 /// Returns the time at which the task becomes ready, or `None` for immediately.
 pub(super) fn due(delay: Delay, now: Timestamp) -> Option<Timestamp> {
-    let due = match delay {
-        Delay::None => return None,
-        Delay::After(delay) => Timestamp::from_millis(now.as_millis().saturating_add(millis(delay))),
-        Delay::At(at) => at,
+    let due = match delay.parts() {
+        (_, Some(at)) => at,
+        (duration, None) => Timestamp::from_millis(now.as_millis().saturating_add(millis(duration?))),
     };
     if due > now { Some(due) } else { None }
 }

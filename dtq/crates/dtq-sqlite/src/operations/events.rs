@@ -1,8 +1,9 @@
 //! `events`: reads the event log.
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::store::{EventQuery, Result};
-use dtq_core::types::{EventCursor, EventPage, NonExhaustive, Timestamp};
+use dtq_core::types::{EventCursor, EventCursorInternals, EventPage, Timestamp};
 use rusqlite::params;
 
 use super::positions::{queue_ids, read_positions};
@@ -73,7 +74,7 @@ fn page(view: &View<'_>, query: &EventQuery) -> JobResult<EventPage> {
             break;
         }
     }
-    Ok(EventPage { events, next: EventCursor(positions.to_string()), _non_exhaustive: NonExhaustive })
+    Ok(build!(EventPage { events, next: EventCursor::from_text(positions.to_string()) }))
 }
 
 /// Returns enough rows of a log for `count` events after a position.

@@ -1,10 +1,11 @@
 //! `get`, `stats`, `queues`: read-only queries.
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::store::QueueStatus;
 use dtq_core::types::{
-    Attempt, ErrorKind, Failure, FailureHandler, NonExhaustive, QueueName, QueueStats, Record, RequeueInfo, Status,
-    TaskId, Timestamp, WorkerId,
+    Attempt, ErrorKind, Failure, FailureHandler, QueueName, QueueStats, Record, RequeueInfo, Status, TaskId, Timestamp,
+    WorkerId,
 };
 use rusqlite::params;
 
@@ -55,7 +56,7 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     let started_at = if has_attempt { Some(head.started_at) } else { None };
     let worker = if has_attempt { workers::id_of(view.conn, head.worker)? } else { None };
     let record = record(id.clone(), head, body, columns, attempts, reports);
-    Ok(Some(Record { idempotency_key, unique_key, waits_for, parent, started_at, worker, ..record }))
+    Ok(Some(build!(Record { idempotency_key, unique_key, waits_for, parent, started_at, worker, ..record })))
 }
 
 impl RecordColumns {
@@ -85,11 +86,11 @@ fn record(
     let due_at = head.due_at();
     let RecordColumns { requeues, earlier, discarded_at, .. } = columns;
     let requeued = if head.was_requeued() {
-        Some(RequeueInfo { times: requeues, attempts: earlier, at: head.requeued_at, _non_exhaustive: NonExhaustive })
+        Some(build!(RequeueInfo { times: requeues, attempts: earlier, at: head.requeued_at }))
     } else {
         None
     };
-    Record {
+    build!(Record {
         requeued,
         discarded_at,
         id,
@@ -121,23 +122,21 @@ fn record(
         progress: reports.progress,
         log: reports.log,
         checkpoint: reports.checkpoint,
-        _non_exhaustive: NonExhaustive,
-    }
+    })
 }
 
 fn attempts(view: &View<'_>, seq: i64) -> JobResult<Vec<Attempt>> {
     let sql = "SELECT number, started_at, ended_at, kind, message, worker, superseded_by FROM attempts
                WHERE task = ?1 ORDER BY n";
     let read = |row: &Row<'_>| {
-        Ok(Attempt {
+        Ok(build!(Attempt {
             number: count_at(row, 0)?,
             started_at: Timestamp::from_millis(row.get(1)?),
             ended_at: Timestamp::from_millis(row.get(2)?),
             worker: row.get::<Option<String>>(5)?.map(WorkerId::named),
             failure: read_failure(row, 3)?,
             superseded_by: row.get::<Option<String>>(6)?.and_then(|id| id.parse().ok()),
-            _non_exhaustive: NonExhaustive,
-        })
+        }))
     };
     view.conn.query_all(sql, [seq], read)
 }

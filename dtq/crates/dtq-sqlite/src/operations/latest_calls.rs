@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dtq_core::internal::canonical;
-use dtq_core::types::{CallOrigin, CallStamp, NewTask, TaskId, Timestamp, stored_secrets};
+use dtq_core::types::{CallOrigin, CallStamp, NewTask, NewTaskInternals, TaskId, Timestamp, stored_secrets};
 use rusqlite::params;
 
 use super::order;
@@ -75,7 +75,7 @@ impl QueueTxn<'_> {
 
     /// Records that a task has the latest call.
     pub(super) fn set_latest_call(&self, id: LocalId, call: &NewTask) -> JobResult<()> {
-        let CallOrigin { stamp, row, uses_outbox: _ } = call.origin;
+        let CallOrigin { stamp, row, uses_outbox: _ } = call.origin();
         let latest = LatestCall {
             task: id.in_queue(&self.queue.name),
             called_at: row.map_or(self.now, |row| row.inserted_at.min(self.now)),
@@ -117,7 +117,7 @@ impl QueueTxn<'_> {
 
     /// Returns true if the task function of a call is also called through an outbox.
     pub(super) fn uses_outbox(&self, call: &NewTask) -> JobResult<bool> {
-        if call.origin.uses_outbox || call.origin.row.is_some() {
+        if call.origin().uses_outbox || call.origin().row.is_some() {
             return Ok(true);
         }
         let sql = "SELECT 1 FROM outbox_names WHERE queue = ?1 AND name = ?2 AND expires_at > ?3";
@@ -141,7 +141,7 @@ impl QueueTxn<'_> {
 
     /// Returns the latest call for the key of a row, if the row is outdated.
     pub(super) fn newer_call(&self, call: &NewTask) -> JobResult<Option<LatestCall>> {
-        if call.merge_key().is_none() || call.origin.row.is_none() {
+        if call.merge_key().is_none() || call.origin().row.is_none() {
             return Ok(None);
         }
         let sql = "SELECT task, called_at, row_seq, sender, number, arguments FROM latest_calls
@@ -151,7 +151,7 @@ impl QueueTxn<'_> {
             let params = params![self.queue.id, name, key, self.now.as_millis()];
             found.extend(self.conn.query_optional(sql, params, LatestCall::read)?.flatten());
         }
-        let newer = found.into_iter().filter(|latest| latest.is_newer(&call.origin, self.now));
+        let newer = found.into_iter().filter(|latest| latest.is_newer(&call.origin(), self.now));
         Ok(newer.max_by_key(|latest| latest.called_at))
     }
 

@@ -1,8 +1,9 @@
 //! `list`: lists the tasks that have one queue and status.
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::store::{ListOrder, ListedTasks, MAX_SCAN, TaskQuery};
-use dtq_core::types::{Failure, NonExhaustive, Status, TaskSummary, Timestamp};
+use dtq_core::types::{Failure, Status, TaskSummary, TaskSummaryInternals, Timestamp};
 use rusqlite::params;
 
 use super::inspect::read_failure;
@@ -163,7 +164,7 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: &Head) -> Jo
     let finished_at = if head.status.is_terminal() { Some(finished_at) } else { None };
     let (idempotency_key, unique_key) = task_keys::of_task(view, head)?;
     let name: String = row.get(col!("name"))?;
-    Ok(TaskSummary {
+    Ok(build!(TaskSummary {
         id: head.id().in_queue(&query.queue),
         aliases: aliases_at(row, col!("names"), &name)?,
         task: name,
@@ -191,8 +192,7 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: &Head) -> Jo
         is_step: head.flags.is_step(),
         has_on_failure: head.flags.has_failure_handler(),
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }
 
 pub(super) fn last_failure(conn: &Connection, seq: i64) -> JobResult<Option<Failure>> {

@@ -6,7 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::internal::codec::json;
 use dtq_core::store::{EnqueueOutcome, Transition};
-use dtq_core::types::{ErrorKind, EventKind, NewTask, Policy, Priority, Status, Timestamp, UniqueMode, stored_secrets};
+use dtq_core::types::{
+    ErrorKind, EventKind, NewTask, NewTaskInternals, Priority, Status, StatusInternals, Timestamp, TimestampInternals,
+    UniqueMode, attempt_limit, stored_secrets,
+};
 use rusqlite::params;
 
 use super::enqueue::{delay, due, has_other_group, insert};
@@ -280,7 +283,7 @@ impl QueueTxn<'_> {
     }
 
     fn adopt_options(&self, head: &mut Head, call: &NewTask) -> JobResult<()> {
-        self.extend_ttl(head, call.policy.ttl.map(|ttl| (ttl, self.now.minus(call.age))))?;
+        self.extend_ttl(head, call.policy.ttl.map(|ttl| (ttl, self.now.minus(call.age()))))?;
         let sql = "UPDATE tasks SET retention_ms = max(retention_ms, ?2), timeout_ms = ?3, max_crashes = ?4, dead_letter = ?5,
                        on_failure = ?6, flags = flags & ~?7 | ?8 WHERE seq = ?1";
         self.conn.execute(
@@ -305,7 +308,7 @@ impl QueueTxn<'_> {
     /// Raises the limit of attempts, so that `count` are left after those that are used.
     pub(super) fn allow_attempts(&self, head: &Head, used: u32, count: Option<u32>) -> JobResult<()> {
         let limit = match (head.policy.max_attempts, count) {
-            (Some(own), Some(count)) => Policy::attempt_limit(own.max(used.saturating_add(count))),
+            (Some(own), Some(count)) => attempt_limit(own.max(used.saturating_add(count))),
             // One of the two is unlimited.
             _ => None,
         };

@@ -11,8 +11,11 @@
 
 use std::collections::BTreeMap;
 
+use dtq_core::build;
 use dtq_core::store::BATCH;
-use dtq_core::types::{HeldGroup, NewTask, NonExhaustive, QueueName, QueuedGroup, Status, TaskId, Timestamp};
+use dtq_core::types::{
+    HeldGroup, NewTask, NewTaskInternals, QueueName, QueuedGroup, QueuedGroupInternals, Status, TaskId, Timestamp,
+};
 use rusqlite::{ToSql, params};
 
 use super::claim::promote_task;
@@ -234,14 +237,13 @@ pub(super) fn held_groups(conn: &Connection, queue: i64, name: &QueueName) -> Jo
          {holds} ORDER BY held_until LIMIT ?2"
     );
     let read = |row: &Row<'_>| {
-        Ok(HeldGroup {
+        Ok(build!(HeldGroup {
             dead_letter: LocalId::read(row, 0)?.in_queue(name),
             task: row.get(3)?,
             group: row.get(4)?,
             since: Timestamp::from_millis(row.get(5)?),
             waiting: row.get::<u64>(6)?,
-            _non_exhaustive: NonExhaustive,
-        })
+        }))
     };
     Ok((count, conn.query_all(&sql, params![queue, sql_int(QueuedGroup::LISTED)], read)?))
 }

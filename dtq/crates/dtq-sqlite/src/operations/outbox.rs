@@ -4,11 +4,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::store::{
     EnqueueOutcome, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, SignalOutcome,
     SignalRequest, WorkflowRef,
 };
-use dtq_core::types::{NewTask, Policy, QueueName, Status, TaskId, Timestamp};
+use dtq_core::types::{NewTask, NewTaskInternals, Policy, QueueName, Status, TaskId, Timestamp};
 use rusqlite::params;
 
 use super::latest_calls::LatestCall;
@@ -99,14 +100,14 @@ fn with_newer_arguments(txn: &QueueTxn<'_>, row: &NewTask, newer: &LatestCall) -
     }
     let enqueue::StoredHandler { handler, payload, metadata } = enqueue::failure_handler_of(txn, &head)?;
     let Policy { timeout, max_crashes, dead_letter, .. } = head.policy;
-    Ok(Some(NewTask {
+    Ok(Some(build!(NewTask {
         payload,
         metadata,
         group: txn.lane_of(&head)?.group,
         on_failure: handler.and_then(|text| serde_json::from_str(&text).ok()).map(Arc::new),
-        policy: Policy { timeout, max_crashes, dead_letter, ..row.policy },
+        policy: build!(Policy { timeout, max_crashes, dead_letter, ..row.policy }),
         ..row.clone()
-    }))
+    })))
 }
 
 fn add_task(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> {

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::internal::canonical::payload_hash;
 use dtq_core::store::{PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
-use dtq_core::types::{AuditAction, NonExhaustive, QueueName, Status};
+use dtq_core::types::{AuditAction, QueueName, Status};
 use rusqlite::{named_params, params};
 
 use crate::errors::JobResult;
@@ -79,7 +80,7 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest, keep: u64) -> JobRe
     let Some(mut queue_txn) = txn.queue(&request.queue)? else { return Ok(PruneReport::default()) };
     let before = queue_txn.queue.state.retained;
     if before <= keep {
-        return Ok(PruneReport { kept_bytes: before, ..PruneReport::default() });
+        return Ok(build!(PruneReport { kept_bytes: before, ..PruneReport::default() }));
     }
 
     let mut records = Vec::new();
@@ -105,12 +106,7 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest, keep: u64) -> JobRe
         queue_txn.audit(AuditAction::Prune, &PruneRequest::description(keep), tasks, actor)?;
     }
     let kept = queue_txn.queue.state.retained;
-    Ok(PruneReport {
-        tasks: tasks as u64,
-        freed_bytes: before - kept,
-        kept_bytes: kept,
-        _non_exhaustive: NonExhaustive,
-    })
+    Ok(build!(PruneReport { tasks: tasks as u64, freed_bytes: before - kept, kept_bytes: kept }))
 }
 
 /// Returns up to `count` records that are at least `min_age` old, starting with those that expire soonest.

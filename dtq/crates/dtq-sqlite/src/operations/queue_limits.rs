@@ -1,6 +1,7 @@
 //! The limits of a whole queue. Workers declare them, and an operator can override each.
 
-use dtq_core::types::{DeclaredQueueLimits, Limit, LimitChanges, NonExhaustive, Rate};
+use dtq_core::build;
+use dtq_core::types::{DeclaredQueueLimits, Limit, LimitChanges, LimitChangesInternals, Rate, RateInternals};
 use rusqlite::params;
 
 use crate::database::connection::Connection;
@@ -23,12 +24,11 @@ fn origin(conn: &Connection, queue: i64, column: &str) -> JobResult<Origin> {
 }
 
 pub(super) fn declared(conn: &Connection, queue: i64) -> JobResult<DeclaredQueueLimits> {
-    Ok(DeclaredQueueLimits {
+    Ok(build!(DeclaredQueueLimits {
         max_depth: origin(conn, queue, "max_depth")?.declared.and_then(|text| text.parse().ok()),
         concurrency: origin(conn, queue, "concurrency")?.declared.and_then(|text| text.parse().ok()),
         rate: origin(conn, queue, "rate")?.declared.as_deref().and_then(read_rate),
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }
 
 impl QueueTxn<'_> {
@@ -51,9 +51,9 @@ impl QueueTxn<'_> {
 
     /// Applies the changes of an operator. Returns true if any limit has changed.
     pub(super) fn override_queue_limits(&mut self, changes: &LimitChanges) -> JobResult<bool> {
-        Ok(self.override_limit("max_depth", changes.depth, |max| max.to_string())?
-            | self.override_limit("concurrency", changes.concurrency, |max| max.to_string())?
-            | self.override_limit("rate", changes.rate, Rate::write)?)
+        Ok(self.override_limit("max_depth", changes.overrides().depth, |max| max.to_string())?
+            | self.override_limit("concurrency", changes.overrides().concurrency, |max| max.to_string())?
+            | self.override_limit("rate", changes.overrides().rate, Rate::write)?)
     }
 
     /// `change` is a field of [`LimitChanges`]: `None` changes nothing, and `Some(None)` restores the declared limit.

@@ -1,9 +1,10 @@
 //! `change_queue`, `limits`: pauses and limits queues.
 
+use dtq_core::build;
 use dtq_core::store::{QueueChange, QueueRequest};
 use dtq_core::types::{
-    Actor, AuditAction, GroupLimits, Limit, LimitChanges, NonExhaustive, PauseInfo, QueueLimits, QueueName,
-    QueuedGroup, Rate, TaskLimit, Timestamp,
+    Actor, AuditAction, GroupLimits, Limit, LimitChanges, LimitChangesInternals, PauseInfo, QueueLimits, QueueName,
+    QueuedGroup, QueuedGroupInternals, Rate, RateInternals, TaskLimit, Timestamp,
 };
 use rusqlite::params;
 
@@ -60,11 +61,11 @@ fn set_paused(txn: &mut QueueTxn<'_>, actor: &Actor, pause: bool) -> JobResult<b
 fn set_limits(txn: &mut QueueTxn<'_>, changes: &LimitChanges) -> JobResult<bool> {
     let changes = &txn.for_all_names(changes)?;
     let mut changed = txn.override_queue_limits(changes)?;
-    for (name, limit) in &changes.tasks {
+    for (name, limit) in &changes.overrides().tasks {
         let setting = limit.map(|limit| limit.bound().map_or(UNLIMITED, i64::from));
         changed |= txn.set_limit(name, "setting", &setting)?;
     }
-    for (name, rate) in &changes.rates {
+    for (name, rate) in &changes.overrides().rates {
         let rate = rate.map(|rate| rate.bound().map_or_else(|| UNLIMITED.to_string(), Rate::write));
         changed |= txn.set_limit(name, "rate", &rate)?;
     }
@@ -81,11 +82,11 @@ pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimit
     let read = |row: &Row<'_>| {
         let actor = Actor::new(row.get::<String>("paused_by")?, row.get::<String>("paused_reason")?);
         let since = row.get::<Option<i64>>("paused_at")?.map(Timestamp::from_millis);
-        let paused = since.map(|since| PauseInfo { since, actor, _non_exhaustive: NonExhaustive });
+        let paused = since.map(|since| build!(PauseInfo { since, actor }));
         let max_depth = row.get("max_depth")?;
         let concurrency = row.get("concurrency")?;
         let rate = rate_at(row, "rate")?;
-        let limits = QueueLimits { paused, max_depth, concurrency, rate, ..QueueLimits::default() };
+        let limits = build!(QueueLimits { paused, max_depth, concurrency, rate, ..QueueLimits::default() });
         Ok((row.get("id")?, limits))
     };
     let found = view.conn.query_optional(sql, [queue.as_str()], read)?;
@@ -134,7 +135,7 @@ fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<Task
         if !is_configured && cooldown_until.is_none() && parked == 0 {
             return Ok(None);
         }
-        Ok(Some(TaskLimit {
+        Ok(Some(build!(TaskLimit {
             task,
             declared_concurrency: declared,
             concurrency_override,
@@ -146,8 +147,7 @@ fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<Task
             rate_limited_until: cooldown_until,
             running,
             throttled,
-            _non_exhaustive: NonExhaustive,
-        }))
+        })))
     };
     Ok(view.conn.query_all(sql, [queue], read)?.into_iter().flatten().collect())
 }
@@ -166,12 +166,7 @@ fn queued_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec
         ORDER BY total DESC, grp DESC LIMIT ?3";
     let read = |row: &Row<'_>| {
         let cooldown_until = Some(Timestamp::from_millis(row.get(2)?)).filter(|time| *time > view.now);
-        Ok(QueuedGroup {
-            group: row.get(0)?,
-            queued: row.get(1)?,
-            rate_limited_until: cooldown_until,
-            _non_exhaustive: NonExhaustive,
-        })
+        Ok(build!(QueuedGroup { group: row.get(0)?, queued: row.get(1)?, rate_limited_until: cooldown_until }))
     };
     Ok((count, view.conn.query_all(sql, params![queue, name, sql_int(QueuedGroup::LISTED)], read)?))
 }

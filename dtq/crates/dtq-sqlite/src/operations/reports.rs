@@ -1,8 +1,9 @@
 //! `report`: stores progress, log lines and checkpoints of running attempts.
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::store::Report;
-use dtq_core::types::{Fraction, LogLine, NonExhaustive, Progress, Timestamp};
+use dtq_core::types::{Fraction, FractionInternals, LogLine, Progress, Timestamp};
 use rusqlite::params;
 
 use crate::database::connection::Connection;
@@ -127,13 +128,12 @@ pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<Reports> {
         let read = |row: &Row<'_>| {
             let progress = match row.get::<Option<u32>>(0)? {
                 None => None,
-                Some(done) => Some(Progress {
+                Some(done) => Some(build!(Progress {
                     done: Fraction::from_millionths(done),
                     message: row.get(1)?,
                     attempt: row.get(2)?,
                     at: Timestamp::from_millis(row.get(3)?),
-                    _non_exhaustive: NonExhaustive,
-                }),
+                })),
             };
             Ok((progress, row.get(4)?))
         };
@@ -143,12 +143,7 @@ pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<Reports> {
     if head.flags.has_log() {
         let sql = "SELECT at, attempt, text FROM log WHERE task = ?1 ORDER BY n";
         let read = |row: &Row<'_>| {
-            Ok(LogLine {
-                at: Timestamp::from_millis(row.get(0)?),
-                attempt: row.get(1)?,
-                text: row.get(2)?,
-                _non_exhaustive: NonExhaustive,
-            })
+            Ok(build!(LogLine { at: Timestamp::from_millis(row.get(0)?), attempt: row.get(1)?, text: row.get(2)? }))
         };
         reports.log = view.conn.query_all(sql, [head.seq], read)?;
     }

@@ -1,8 +1,9 @@
 //! The stored rows of schedules.
 
 use bytes::Bytes;
+use dtq_core::build;
 use dtq_core::store::{Schedules, schedule_text};
-use dtq_core::types::{NonExhaustive, QueueName, Schedule, ScheduleId, ScheduleOrigin, TaskId, Timestamp};
+use dtq_core::types::{QueueName, Schedule, ScheduleId, ScheduleOrigin, TaskId, Timestamp};
 use rusqlite::params;
 
 use crate::database::columns::insert_row;
@@ -100,7 +101,7 @@ impl StoredSchedule {
             return None;
         };
         let number = |number| u64::try_from(number).unwrap_or(0);
-        Some(Schedule {
+        Some(build!(Schedule {
             spec,
             origin: if self.in_code { ScheduleOrigin::Code } else { ScheduleOrigin::Client },
             revision: number(self.revision),
@@ -112,8 +113,7 @@ impl StoredSchedule {
             last_task_id: self.last_task.clone(),
             enqueued: number(self.enqueued),
             skipped: number(self.skipped),
-            _non_exhaustive: NonExhaustive,
-        })
+        }))
     }
 }
 

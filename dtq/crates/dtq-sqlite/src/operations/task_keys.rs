@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 
 use dtq_core::store::KeyMatches;
-use dtq_core::types::{Idempotency, NewTask, QueueName, Status, TaskId, Timestamp, Unique, UniqueMode};
+use dtq_core::types::{
+    Idempotency, NewTask, NewTaskInternals, QueueName, Status, TaskId, Timestamp, TimestampInternals, Unique,
+    UniqueMode, UniqueModeInternals,
+};
 use rusqlite::params;
 
 use super::order;
@@ -117,7 +120,7 @@ impl QueueTxn<'_> {
 
     /// Assigns the keys of a new task. A previous owner loses them.
     pub(super) fn assign_keys(&self, id: LocalId, task: &NewTask) -> JobResult<()> {
-        if let Some(Idempotency { key, keep, _non_exhaustive: _ }) = &task.idempotency {
+        if let Some(Idempotency { key, keep, .. }) = &task.idempotency {
             let lifetime = Lifetime { until: UNTIL_RETENTION_ENDS, time_ms: millis(*keep), expires_at: NEVER };
             self.take(id, task, Kind::Idempotency, key, lifetime)?;
         }
@@ -137,7 +140,7 @@ impl QueueTxn<'_> {
 
     /// Assigns the idempotency key of a call to the task into which the call was merged.
     pub(super) fn assign_merged_key(&self, id: LocalId, call: &NewTask) -> JobResult<()> {
-        let Some(Idempotency { key, keep, _non_exhaustive: _ }) = &call.idempotency else { return Ok(()) };
+        let Some(Idempotency { key, keep, .. }) = &call.idempotency else { return Ok(()) };
         let expires_at = self.now.as_millis().saturating_add(millis(*keep));
         self.take(id, call, Kind::Idempotency, key, Lifetime { until: MERGED, time_ms: millis(*keep), expires_at })
     }

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::internal::codec::json;
 use dtq_core::store::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, read_relay};
-use dtq_core::types::{
-    EventKind, NonExhaustive, ProgramVersion, QueueName, RelayInfo, Timestamp, WorkerId, WorkerInfo,
-};
+use dtq_core::types::{EventKind, ProgramVersion, QueueName, RelayInfo, Timestamp, WorkerId, WorkerInfo};
 use rusqlite::params;
 
 use super::manifest;
@@ -104,13 +103,8 @@ fn record_version(txn: &Txn<'_>, worker: i64, version: &str) -> JobResult<()> {
 
 /// Returns the starts of versions, oldest first.
 fn versions(view: &View<'_>) -> JobResult<Vec<ProgramVersion>> {
-    let read = |row: &Row<'_>| {
-        Ok(ProgramVersion {
-            name: row.get(0)?,
-            since: Timestamp::from_millis(row.get(1)?),
-            _non_exhaustive: NonExhaustive,
-        })
-    };
+    let read =
+        |row: &Row<'_>| Ok(build!(ProgramVersion { name: row.get(0)?, since: Timestamp::from_millis(row.get(1)?) }));
     view.conn.query_all("SELECT name, since FROM versions ORDER BY seq", (), read)
 }
 
@@ -186,7 +180,7 @@ fn workers(view: &View<'_>) -> JobResult<Vec<WorkerInfo>> {
 fn info(row: &Row<'_>) -> JobResult<WorkerInfo> {
     let queues: String = row.get("queues")?;
     let tasks: String = row.get("tasks")?;
-    Ok(WorkerInfo {
+    Ok(build!(WorkerInfo {
         id: WorkerId::named(row.get::<String>("id")?),
         queues: queues.split(',').filter(|name| !name.is_empty()).map(queue_name).collect::<JobResult<_>>()?,
         tasks: tasks.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect(),
@@ -202,6 +196,5 @@ fn info(row: &Row<'_>) -> JobResult<WorkerInfo> {
             .map_err(|error| JobError::Data(format!("a heartbeat cannot be read: {error}")))?,
         started_at: Timestamp::from_millis(row.get("started_at")?),
         last_heartbeat_at: Timestamp::from_millis(row.get("seen_at")?),
-        _non_exhaustive: NonExhaustive,
-    })
+    }))
 }

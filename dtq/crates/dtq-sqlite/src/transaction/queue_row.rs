@@ -3,7 +3,8 @@
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
-use dtq_core::types::{EventKind, NonExhaustive, QueueName, QueueStats, Rate, Status, Timestamp};
+use dtq_core::build;
+use dtq_core::types::{EventKind, QueueName, QueueStats, Rate, Status, Timestamp};
 use rusqlite::params;
 
 use super::notifications::Notifications;
@@ -75,7 +76,7 @@ impl QueueState {
             written_at: Timestamp::from_millis(row.get(col!("written_at"))?),
             suspects_from: row.get(col!("suspects_from"))?,
             restart_after: row.get(col!("restart_after"))?,
-            counts: QueueStats {
+            counts: build!(QueueStats {
                 delayed: row.get(col!("delayed"))?,
                 queued: row.get(col!("queued"))?,
                 running: row.get(col!("running"))?,
@@ -88,8 +89,7 @@ impl QueueState {
                 expired: row.get(col!("expired"))?,
                 retries: row.get(col!("retries"))?,
                 dead_letters: row.get(col!("dead_letters"))?,
-                _non_exhaustive: NonExhaustive,
-            },
+            }),
         })
     }
 

@@ -7,6 +7,7 @@ use dtq::prelude::*;
 use dtq::store::{BATCH, ClaimKind, DECLARATION_TTL, ManifestPart, QueueManifest, WaitRequest};
 use dtq::types::Status;
 use dtq::types::limits::{DeclaredQueueLimits, Limit, LimitChanges};
+use dtq_core::store::StoreErrorInternals;
 use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, queue, with};
 
 /// The queue of the limited task. Only the workers of this test read it, so the limit affects no other test.
@@ -107,7 +108,9 @@ async fn a_full_queue_is_an_error_that_says_what_to_do(w: &World) {
     let mut call = wide::enqueue().idempotency_key("k").on(&fixture.client);
     let first = (&mut call).await.unwrap();
     let error = wide::enqueue().on(&fixture.client).await.unwrap_err();
-    let EnqueueError::QueueFull { queue: name, depth, limit, enqueued: accepted } = &error else { panic!("{error:?}") };
+    let EnqueueError::QueueFull { queue: name, depth, limit, enqueued: accepted, .. } = &error else {
+        panic!("{error:?}")
+    };
     assert_eq!((name, *depth, *limit, accepted.len()), (&queue(DEFAULT), 2, 2, 0));
     let expected = "queue \"default\" is full: its backlog is 2 and its depth limit is 2; try again later, or raise \
          the limit with Queue::set_limits";

@@ -4,10 +4,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use dtq::store::{Claim, ClaimKind, Heartbeat, Member, Renewal, Settlement, Transition, WaitRequest};
 use dtq::types::worker::{WorkerId, WorkerInfo};
-use dtq::types::{Delivery, Lease, QueueName, Timestamp};
 use dtq::{Client, WorkerConfig};
+use dtq_core::internal::ids::WorkerIdInternals;
+use dtq_core::store::{Claim, ClaimKind, Heartbeat, Member, Renewal, Settlement, Transition, WaitRequest};
+use dtq_core::types::WorkerInfoInternals;
+use dtq_core::types::{Delivery, Lease, QueueName, Timestamp};
+use dtq_runtime::client::ClientInternals;
 use tokio::time::sleep;
 
 use crate::ledger::Ledger;

@@ -32,9 +32,17 @@ impl Dialect {
             Self::Sqlite => include_str!("sqlite.sql"),
         }
     }
+}
 
-    #[doc(hidden)]
-    pub const fn statements(self) -> &'static Statements {
+/// The members of [`Dialect`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait DialectInternals {
+    /// Returns the SQL statements for the outbox tables.
+    fn statements(self) -> &'static Statements;
+}
+
+impl DialectInternals for Dialect {
+    fn statements(self) -> &'static Statements {
         match self {
             Self::Postgres => &POSTGRES,
             Self::Sqlite => &SQLITE,

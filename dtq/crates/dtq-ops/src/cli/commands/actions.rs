@@ -10,10 +10,12 @@ mod requeue;
 
 use apply::ActionOptions;
 use clap::Args;
+use dtq_core::build;
 use dtq_core::store::TaskAction;
 use dtq_core::types::{QueueName, Status, TaskId};
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::admin::bulk::Action;
+use dtq_runtime::admin::filter::TaskFilterInternals;
 pub(super) use requeue::{Requeue, RequeueSelection};
 
 use crate::cli::call_options::ChangeOptionArgs;
@@ -148,12 +150,12 @@ pub(in crate::cli) struct PurgeQueue {
 
 impl PurgeQueue {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
-        let filter = TaskFilter {
+        let filter = build!(TaskFilter {
             queue: vec![self.queue.clone()],
             status: if self.include_running { Status::UNFINISHED.to_vec() } else { Status::BACKLOG.to_vec() },
             task: self.task.clone(),
             ..TaskFilter::default()
-        };
+        });
         self.options.apply_to_matching(session, Action::PurgeBacklog, filter).await
     }
 }

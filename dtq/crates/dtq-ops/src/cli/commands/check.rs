@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::QueueName;
+use dtq_runtime::Outbox;
 use dtq_runtime::client::Client;
-use dtq_runtime::outbox::Outbox;
 use dtq_runtime::registry::Registry;
 use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::workflow::runtime::{Host, Runtime};

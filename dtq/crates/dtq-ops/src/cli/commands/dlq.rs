@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use dtq_runtime::admin::bulk::Action;
+use dtq_runtime::admin::filter::TaskFilterInternals;
 use dtq_runtime::admin::scan::Scan;
 
 use super::actions::{RequeueSelection, Selection};

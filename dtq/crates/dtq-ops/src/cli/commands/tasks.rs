@@ -6,10 +6,10 @@ use clap::Args;
 use dtq_core::internal::backoff;
 use dtq_core::types::{OnDeadLetter, QueueName, UniqueMode};
 use dtq_runtime::__private::ALL_ARGUMENTS;
-use dtq_runtime::outbox::Outbox;
+use dtq_runtime::Outbox;
 use dtq_runtime::registry::Registry;
 use dtq_runtime::registry::definition::{self, Definition};
-use dtq_runtime::task::definition::TaskDef;
+use dtq_runtime::task::definition::{TaskDef, TaskDefInternals};
 
 use super::check;
 use crate::cli::error::CliResult;
@@ -91,6 +91,7 @@ fn attempts(def: &TaskDef) -> String {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn unique(key: &str, mode: UniqueMode) -> String {
     let key = if key == ALL_ARGUMENTS { "by all arguments".to_owned() } else { format!("{key:?}") };
     match mode {
@@ -98,6 +99,7 @@ fn unique(key: &str, mode: UniqueMode) -> String {
         UniqueMode::Debounce { .. } => format!("debounce {key}"),
         UniqueMode::UntilFinished => format!("unique {key} until finished"),
         UniqueMode::Period(period) => format!("unique {key} for {}", duration(period)),
+        _ => format!("unique {key} ({mode:?})"),
     }
 }
 
@@ -124,9 +126,10 @@ fn details(def: &TaskDef) -> String {
     if let Some(group) = def.group
         && let Some(on_dead_letter) = def.ordered
     {
-        parts.push(match on_dead_letter {
-            OnDeadLetter::Release => format!("ordered by {group:?}"),
-            OnDeadLetter::Hold => format!("ordered by {group:?}; a dead letter holds its group"),
+        parts.push(if on_dead_letter == OnDeadLetter::Hold {
+            format!("ordered by {group:?}; a dead letter holds its group")
+        } else {
+            format!("ordered by {group:?}")
         });
     }
     parts.extend(def.on_failure.map(|handler| format!("on failure {}", handler.name)));

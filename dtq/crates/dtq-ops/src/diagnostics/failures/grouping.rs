@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtq_core::types::{ErrorKind, TaskSummary};
-use dtq_runtime::admin::ErrorGroup;
+use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals};
 
 use super::sample::{Sample, failed_at};
 use crate::common::overview::QueueState;

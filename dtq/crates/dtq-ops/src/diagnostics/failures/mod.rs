@@ -13,9 +13,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, Limit, QueueName, Status, TaskId, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, ErrorKindInternals, Limit, QueueName, Status, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::admin::unavailable::Unavailable;
-use dtq_runtime::admin::{ErrorGroup, TaskFilter};
+use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals, TaskFilter};
 use dtq_runtime::client::Client;
 use grouping::Alike;
 use sample::{RecentSuccesses, Sample, failed_at};

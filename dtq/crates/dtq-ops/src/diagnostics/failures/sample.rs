@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, Limit, Record, Status, TaskLimit, TaskSummary, Timestamp};
+use dtq_core::types::{
+    ErrorKind, ErrorKindInternals, Limit, Record, RecordInternals, Status, TaskLimit, TaskSummary, Timestamp,
+};
+use dtq_runtime::admin::TasksInternals;
 use dtq_runtime::client::Client;
 use dtq_runtime::worker::MAX_UNDECODABLE_DELAY;
 

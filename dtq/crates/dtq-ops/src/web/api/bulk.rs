@@ -5,10 +5,11 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
+use dtq_core::build;
 use dtq_core::internal::times::{duration, rfc3339};
 use dtq_core::types::{Status, Timestamp};
-use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::admin::bulk::{Action, BulkAction};
+use dtq_runtime::admin::{TaskFilter, TasksInternals};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -211,12 +212,12 @@ pub(super) async fn purge_queue(
     Body(body): Body,
 ) -> HandlerResult {
     let PurgeRequest { name, part } = body.into_request()?;
-    let filter = TaskFilter {
+    let filter = build!(TaskFilter {
         queue: vec![path.name()?],
         status: Status::BACKLOG.to_vec(),
         task: name.task,
         ..TaskFilter::default()
-    };
+    });
     apply(&site, &access, Action::PurgeBacklog, filter, None, part).await
 }
 
@@ -253,7 +254,7 @@ async fn apply(
 
     let as_of = site.as_of(as_of).await?;
     let mut tasks = site.client_for(access).tasks_matching(filter);
-    tasks.guard = site.requeue_guard(confirm.unwrap_or_default());
+    tasks.set_guard(site.requeue_guard(confirm.unwrap_or_default()));
     let bulk = BulkAction::begin(tasks, action, Some(as_of)).await?;
     let applied = bulk.run_part(&part.reason.unwrap_or_default(), part.after.as_deref(), time_limit).await;
     let (report, next) = applied.map_err(|error| HttpError::from(error).with(|problem| problem.as_of = Some(as_of)))?;

@@ -5,9 +5,11 @@ use std::cmp::Reverse;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
-use dtq_core::types::{NonExhaustive, TaskSummary, Timestamp};
+use dtq_core::build;
+use dtq_core::types::{TaskSummary, Timestamp};
+use dtq_runtime::admin::filter::TaskFilterInternals;
 use dtq_runtime::admin::scan::Scan;
-use dtq_runtime::admin::unavailable::Unavailable;
+use dtq_runtime::admin::unavailable::{ClientOutageInternals, Unavailable};
 use dtq_runtime::admin::{TaskFilter, TaskPage, Tasks};
 use dtq_runtime::client::Client;
 use serde::{Deserialize, Serialize};
@@ -77,7 +79,7 @@ pub(super) async fn tasks(
         access.require(&[Role::Operate])?;
         let now = site.as_of(None).await?;
         let tasks = with_key(&site.client, params.read(|params| params.take("queue"))?, &key).await?;
-        let page = TaskPage { tasks, next: None, incomplete: false, _non_exhaustive: NonExhaustive };
+        let page = build!(TaskPage { tasks, next: None, incomplete: false });
         return reply(&site.client, page, now, &Unavailable::default()).await;
     }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
-use dtq_core::types::{Limit, LimitChanges, QueueName, Rate, Status, TaskId, Timestamp};
-use dtq_runtime::admin::unavailable::Unavailable;
+use dtq_core::types::{Limit, LimitChanges, LimitChangesInternals, QueueName, Rate, Status, TaskId, Timestamp};
+use dtq_runtime::admin::unavailable::{ClientOutageInternals, Unavailable};
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -136,7 +136,8 @@ pub(super) async fn set_limits(
 ) -> HandlerResult {
     let name = path.name()?;
     let LimitsRequest { depth, limits, reason } = body.into_request()?;
-    let changes = LimitChanges { depth: depth.max_depth, ..limits.into_changes()? };
+    let mut changes = limits.into_changes()?;
+    changes.overrides_mut().depth = depth.max_depth;
 
     let queue = site.client_for(&access).queue(&name);
     if !changes.is_empty() {
@@ -194,14 +195,14 @@ struct TaskLimitFields {
 impl LimitFields {
     pub(super) fn into_changes(self) -> Result<LimitChanges, HttpError> {
         let mut changes = LimitChanges::new();
-        changes.concurrency = self.concurrency;
-        changes.rate = self.rate;
+        changes.overrides_mut().concurrency = self.concurrency;
+        changes.overrides_mut().rate = self.rate;
 
         for (task, json) in self.tasks.unwrap_or_default() {
             let limits = Fields::from_json(Some(&json)).and_then(Fields::into_request);
             let TaskLimitFields { concurrency, rate } = limits.map_err(|error| error.at(&task).at("tasks"))?;
-            changes.tasks.extend(concurrency.map(|limit| (task.clone(), limit)));
-            changes.rates.extend(rate.map(|rate| (task, rate)));
+            changes.overrides_mut().tasks.extend(concurrency.map(|limit| (task.clone(), limit)));
+            changes.overrides_mut().rates.extend(rate.map(|rate| (task, rate)));
         }
         Ok(changes)
     }

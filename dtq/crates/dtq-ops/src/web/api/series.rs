@@ -4,7 +4,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use dtq_core::store::QueueStatus;
-use dtq_core::types::SeriesSpan;
+use dtq_core::types::{SeriesSpan, SeriesSpanInternals};
+use dtq_runtime::client::ClientInternals;
 use serde::Deserialize;
 use utoipa::IntoParams;
 

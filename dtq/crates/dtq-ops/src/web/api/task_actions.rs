@@ -7,6 +7,8 @@ use axum::{Extension, Json};
 use dtq_core::store::ActionOutcome;
 use dtq_core::types::{RawJson, Status, TaskId};
 use dtq_runtime::admin::bulk::Action;
+use dtq_runtime::admin::{ClientActionInternals, RequeueInternals};
+use dtq_runtime::client::ClientInternals;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
@@ -106,7 +108,7 @@ pub(super) async fn requeue(
     let record = site.client.get(&id).await?.ok_or_else(HttpError::task_not_found)?;
 
     let mut requeue = site.client_for(&access).requeue([id.clone()]);
-    requeue.guard = site.requeue_guard(request.confirm.unwrap_or_default());
+    requeue.set_guard(site.requeue_guard(request.confirm.unwrap_or_default()));
     if let Some(payload) = request.payload {
         site.check_edited(&record, payload.get().as_bytes()).await?;
         requeue = requeue.arguments(payload.get().to_owned());

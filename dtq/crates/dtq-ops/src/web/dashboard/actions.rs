@@ -4,9 +4,11 @@ use axum::response::{IntoResponse, Redirect, Response};
 use dtq_core::internal::times::duration;
 use dtq_core::schedule::Recurrence;
 use dtq_core::store::{RequeueFrom, RequeueMode, TaskAction};
-use dtq_core::types::{Limit, LimitChanges, QueueName, ScheduleId, TaskId};
-use dtq_runtime::admin::bulk::Action;
-use dtq_runtime::admin::{ActionOutcome, BulkReport};
+use dtq_core::types::{
+    Limit, LimitChanges, LimitChangesInternals, LimitOverrides, QueueName, ScheduleId, ScheduleSpecInternals, TaskId,
+};
+use dtq_runtime::admin::bulk::{Action, BulkReportInternals};
+use dtq_runtime::admin::{ActionOutcome, BulkReport, ClientActionInternals, RequeueInternals};
 use dtq_runtime::client::{NewSchedule, ScheduleError};
 
 use super::bulk::Progress;
@@ -42,8 +44,9 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
             let mut changes = changed_limits(fields)?;
             if let Some(task) = fields.optional::<String>("task")? {
                 // The limits then apply only to this task name.
-                changes.tasks.extend(changes.concurrency.take().map(|limit| (task.clone(), limit)));
-                changes.rates.extend(changes.rate.take().map(|rate| (task, rate)));
+                let overrides = changes.overrides_mut();
+                overrides.tasks.extend(overrides.concurrency.take().map(|limit| (task.clone(), limit)));
+                overrides.rates.extend(overrides.rate.take().map(|rate| (task, rate)));
             }
             if changes.is_empty() {
                 return Err(HttpError::invalid("enter a concurrency limit or a rate limit"));
@@ -120,7 +123,7 @@ async fn requeue_changed(visit: &Visit) -> Result<Response, HttpError> {
     let payload = visit.fields.text("payload");
     visit.site.check_edited(&record, payload.as_bytes()).await?;
     let mut requeue = visit.client().requeue([record.id.clone()]).arguments(payload.to_owned());
-    requeue.guard = confirmation::guard(visit)?;
+    requeue.set_guard(confirmation::guard(visit)?);
     respond(visit, Action::Requeue, vec![record.id], requeue.send(visit.fields.text("reason")).await?)
 }
 
@@ -142,12 +145,12 @@ fn changed_limits(fields: &Fields) -> Result<LimitChanges, HttpError> {
         let is_edited = fields.text(name) != fields.text(&format!("old_{name}"));
         if is_edited { Some(value.map(Limit::AtMost)) } else { None }
     }
-    Ok(LimitChanges {
+    Ok(LimitChanges::from_overrides(LimitOverrides {
         concurrency: edited(fields, "concurrency", fields.optional("concurrency")?),
         rate: edited(fields, "rate", fields.optional("rate")?),
         depth: edited(fields, "depth", fields.optional("depth")?),
-        ..LimitChanges::default()
-    })
+        ..LimitOverrides::default()
+    }))
 }
 
 /// Returns a schedule with other times.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::response::{IntoResponse, Response};
 use dtq_core::types::Timestamp;
 use dtq_runtime::admin::bulk::{Action, BulkAction, skipped_by_reason};
-use dtq_runtime::admin::{ActionOutcome, BulkReport};
+use dtq_runtime::admin::{ActionOutcome, BulkReport, TasksInternals};
 use maud::html;
 
 use super::confirmation::{self, Unconfirmed};
@@ -37,7 +37,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
 
     let as_of = visit.site.as_of(Some(Timestamp::from_millis(fields.required("as_of")?))).await?;
     let mut tasks = visit.client().tasks_matching(filter);
-    tasks.guard = confirmation::guard(&visit)?;
+    tasks.set_guard(confirmation::guard(&visit)?);
     let bulk = BulkAction::begin(tasks, action, Some(as_of)).await?;
     let (report, next) = bulk.run_part(fields.text("reason"), fields.get("after"), TIME_LIMIT).await?;
     progress.add(&report);

@@ -1,5 +1,6 @@
 //! The buttons of actions. Only visitors with the `operate` role see them.
 
+use dtq_core::build;
 use dtq_core::types::{QueueName, Status};
 use dtq_runtime::admin::TaskFilter;
 use maud::{Markup, html};
@@ -204,13 +205,13 @@ pub(super) fn requeue_all(visit: &Visit, queue: &QueueName, incident: &Incident)
 /// Returns the button that requeues the workflows whose steps have failed.
 pub(super) fn requeue_workflows(visit: &Visit, workflows: &FailedWorkflows, is_still_failing: bool) -> Markup {
     let queue = &workflows.queue;
-    let filter = TaskFilter {
+    let filter = build!(TaskFilter {
         queue: vec![queue.clone()],
         status: vec![Status::DeadLettered],
         task: Some(workflows.task.clone()),
         finished_since: Some(workflows.since.into()),
         ..TaskFilter::default()
-    };
+    });
     let (label, most) = if workflows.is_partial {
         ("Requeue the workflows".to_owned(), visit.queue(queue).map_or(0, |queue| queue.stats.dead_letters))
     } else {

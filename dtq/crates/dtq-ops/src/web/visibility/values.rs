@@ -1,8 +1,9 @@
 //! Removes values from what the store has returned, before it is shown.
 
 use bytes::Bytes;
-use dtq_core::types::{AuditAction, AuditEntry, ErrorKind, Failure, NonExhaustive, Record, TaskSummary};
-use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, WorkflowHistory};
+use dtq_core::build;
+use dtq_core::types::{AuditAction, AuditEntry, ErrorKind, Failure, Record, TaskSummary};
+use dtq_runtime::workflow::{HistoryEvent, HistoryEventInternals, HistoryEventKind, WorkflowHistory};
 
 use crate::diagnostics::Kind;
 use crate::web::Role;
@@ -22,7 +23,7 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
             task
         }
         // Every field is named, so that a new one cannot reach the dashboard unnoticed.
-        Role::Read => Record {
+        Role::Read => build!(Record {
             id: task.id,
             task: task.task,
             status: task.status,
@@ -55,8 +56,7 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
             progress: None,
             log: Vec::new(),
             checkpoint: None,
-            _non_exhaustive: NonExhaustive,
-        },
+        }),
     }
 }
 
@@ -69,33 +69,34 @@ fn is_about_the_task(kind: ErrorKind) -> bool {
 
 /// Returns listed tasks as a role sees them.
 pub(in crate::web) fn summaries(tasks: Vec<TaskSummary>, role: Role) -> Vec<TaskSummary> {
-    let restricted = |task: TaskSummary| TaskSummary {
-        id: task.id,
-        task: task.task,
-        aliases: Vec::new(),
-        status: task.status,
-        attempt: task.attempt,
-        max_attempts: task.max_attempts,
-        is_workflow: task.is_workflow,
-        priority: task.priority,
-        enqueued_at: task.enqueued_at,
-        status_since: task.status_since,
-        metadata: task.metadata,
-        group: task.group,
-        due_at: task.due_at,
-        waits_for: task.waits_for,
-        finished_at: task.finished_at,
-        last_failure: task.last_failure,
-        requeues: task.requeues,
-        requeued_at: task.requeued_at,
-        is_step: task.is_step,
-        has_on_failure: task.has_on_failure,
-        cancel_requested: task.cancel_requested,
+    let restricted = |task: TaskSummary| {
+        build!(TaskSummary {
+            id: task.id,
+            task: task.task,
+            aliases: Vec::new(),
+            status: task.status,
+            attempt: task.attempt,
+            max_attempts: task.max_attempts,
+            is_workflow: task.is_workflow,
+            priority: task.priority,
+            enqueued_at: task.enqueued_at,
+            status_since: task.status_since,
+            metadata: task.metadata,
+            group: task.group,
+            due_at: task.due_at,
+            waits_for: task.waits_for,
+            finished_at: task.finished_at,
+            last_failure: task.last_failure,
+            requeues: task.requeues,
+            requeued_at: task.requeued_at,
+            is_step: task.is_step,
+            has_on_failure: task.has_on_failure,
+            cancel_requested: task.cancel_requested,
 
-        payload_preview: String::new(),
-        idempotency_key: None,
-        unique_key: None,
-        _non_exhaustive: NonExhaustive,
+            payload_preview: String::new(),
+            idempotency_key: None,
+            unique_key: None,
+        })
     };
     if role == Role::Operate { tasks } else { tasks.into_iter().map(restricted).collect() }
 }

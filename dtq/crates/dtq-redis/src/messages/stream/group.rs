@@ -59,15 +59,19 @@ impl StreamConsumer {
 
     /// Returns where the group starts. A group that is created again starts at its first position, so that it skips no
     /// entries that were added since.
+    #[deny(clippy::wildcard_enum_match_arm)]
     async fn origin(&self) -> Result<String> {
         let def = &self.shared.def;
         let known = lock(&self.shared.origin).clone();
         let is_first_call = known.is_none();
-        let origin = match (known, def.start) {
-            (_, StartPosition::Beginning) => BEGINNING.to_owned(),
-            (Some(origin), _) => origin,
-            (None, StartPosition::After(id)) => id.to_owned(),
-            (None, StartPosition::New) => self.latest().await?.unwrap_or_else(|| BEGINNING.to_owned()),
+        let origin = match def.start {
+            StartPosition::Beginning => BEGINNING.to_owned(),
+            StartPosition::After(id) => known.unwrap_or_else(|| id.to_owned()),
+            StartPosition::New => match known {
+                Some(origin) => origin,
+                None => self.latest().await?.unwrap_or_else(|| BEGINNING.to_owned()),
+            },
+            _ => unreachable!("clippy checks that every variant is named"),
         };
         *lock(&self.shared.origin) = Some(origin.clone());
         if is_first_call || origin == BEGINNING {

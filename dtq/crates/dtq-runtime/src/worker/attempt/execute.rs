@@ -20,7 +20,8 @@ use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, StoreError, Transition};
 use dtq_core::types::{
-    Backoff, Delivery, ErrorKind, Failure, GroupLimits, Lease, Metadata, Record, Status, StepKind, TaskId,
+    Backoff, Delivery, ErrorKind, Failure, GroupLimits, Lease, Metadata, MetadataInternals, PolicyInternals, Record,
+    Status, StepKind, TaskId,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -32,6 +33,7 @@ use super::batches::{Batches, Member};
 use super::blocking::Handler;
 use super::settle::Finished;
 use super::{policy, run_handler};
+use crate::client::ClientInternals;
 use crate::context::completion::Completion;
 use crate::context::progress::Reporting;
 #[cfg(feature = "task-log")]

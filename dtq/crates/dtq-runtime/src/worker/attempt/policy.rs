@@ -2,7 +2,7 @@
 
 use dtq_core::internal::backoff::delay;
 use dtq_core::store::Transition;
-use dtq_core::types::{Backoff, Policy};
+use dtq_core::types::{Backoff, ErrorKindInternals, Policy};
 
 use crate::handler::batch;
 use crate::secret::MISSING_KEY_DELAY;
@@ -15,7 +15,7 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backo
         AttemptOutcome::Succeeded(result) => Transition::Succeeded { result },
         AttemptOutcome::Snooze(delay) => Transition::Snooze { delay },
         AttemptOutcome::RateLimited { delay, failure } => Transition::RateLimited { delay, failure },
-        AttemptOutcome::Suspend(suspension) => Transition::Suspend(suspension),
+        AttemptOutcome::Suspend(suspended) => Transition::Suspend(suspended.0),
         AttemptOutcome::Drop(reason) => Transition::Cancelled { reason },
         AttemptOutcome::Failed(failure) => Transition::Failed { failure },
         each @ AttemptOutcome::Batch(_) => decide(batch::only(each), attempt, policy, backoff, roll),
@@ -33,6 +33,7 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backo
 mod tests {
     use std::time::Duration;
 
+    use dtq_core::build;
     use dtq_core::types::{ErrorKind, Failure};
 
     use super::*;
@@ -50,7 +51,7 @@ mod tests {
 
     #[test]
     fn the_last_attempt_fails_for_good() {
-        let policy = Policy { max_attempts: Some(2), ..Policy::DEFAULT };
+        let policy = build!(Policy { max_attempts: Some(2), ..Policy::DEFAULT });
         assert_eq!(delay_of(decide(again(), 1, &policy, &Backoff::DEFAULT, 0.5)), Duration::from_secs(1));
         assert!(matches!(decide(again(), 2, &policy, &Backoff::DEFAULT, 0.5), Transition::Failed { .. }));
     }

@@ -6,7 +6,9 @@ use std::sync::Mutex;
 use dtq_core::internal::{failpoint, join_boxed, lock};
 use dtq_core::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
 use dtq_core::store::{ActionRequest, BATCH, DueSchedule, RunOutcome, ScheduleRun, Store, StoreError};
-use dtq_core::types::{MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, Status, StepKind, TaskId, Timestamp};
+use dtq_core::types::{
+    MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, ScheduleSpecInternals, Status, StepKind, TaskId, Timestamp,
+};
 
 /// How many unfinished steps of the previous run are checked when a run is skipped.
 const MAX_CHECKED_STEPS: usize = 1024;
@@ -132,7 +134,8 @@ fn is_skipped(spec: &ScheduleSpec, run: Timestamp, now: Timestamp) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use dtq_core::types::{NonExhaustive, Policy, Priority, Schedule, ScheduleOrigin, Timing};
+    use dtq_core::build;
+    use dtq_core::types::{Policy, Priority, Schedule, ScheduleOrigin, Timing};
 
     use dtq_core::types::OverlapPolicy;
 
@@ -142,7 +145,7 @@ mod tests {
 
     /// An hourly schedule with the next run at 01:00, `minutes` after midnight.
     fn hourly(missed: MissedRunPolicy, overlap: OverlapPolicy, minutes: i64) -> DueSchedule {
-        let spec = ScheduleSpec {
+        let spec = build!(ScheduleSpec {
             id: "a".parse().unwrap(),
             timing: Timing::Cron { expression: "0 * * * *".into(), zone: "UTC".into() },
             missed,
@@ -154,10 +157,9 @@ mod tests {
             on_failure: None,
             metadata: dtq_core::types::Metadata::new(),
             policy: Policy::DEFAULT,
-            _non_exhaustive: NonExhaustive,
-        };
+        });
         let next = Some(Timestamp::from_millis(HOUR));
-        let schedule = Schedule {
+        let schedule = build!(Schedule {
             spec,
             origin: ScheduleOrigin::Client,
             revision: 3,
@@ -169,8 +171,7 @@ mod tests {
             last_task_id: None,
             enqueued: 0,
             skipped: 0,
-            _non_exhaustive: NonExhaustive,
-        };
+        });
         DueSchedule { schedule, now: Timestamp::from_millis(minutes * 60_000) }
     }
 

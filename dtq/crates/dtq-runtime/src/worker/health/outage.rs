@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq_core::internal::{backoff, lock};
-use dtq_core::store::{Result, StoreError};
+use dtq_core::store::{Result, StoreError, StoreErrorInternals};
 use tokio::time::Instant;
 
 /// The longest pause between two retries. A loop continues within two such pauses after the store's return.
@@ -252,11 +252,13 @@ impl Drop for Outage {
 
 #[cfg(test)]
 mod tests {
+    use dtq_core::store::StoreErrorInternals;
+
     use super::*;
 
     #[test]
     fn pauses_grow_and_stay_under_a_second() {
-        let down = StoreError::Timeout { operation: "claim", store: "here".into(), after: Duration::ZERO };
+        let down = StoreError::timeout("claim", "here".into(), Duration::ZERO);
         let mut outage = Outage::new("test", &Arc::default());
         let pauses: Vec<_> = (0..50).map(|_| outage.record_failure(&down)).collect();
         assert!(pauses[0] <= Duration::from_millis(100));
@@ -266,8 +268,8 @@ mod tests {
 
     #[test]
     fn each_failing_node_and_subscriber_is_logged_once() {
-        let down = |store: &str| StoreError::Timeout { operation: "read", store: store.into(), after: Duration::ZERO };
-        let denied = StoreError::Unusable { store: "here".into(), detail: "NOPERM".into() };
+        let down = |store: &str| StoreError::timeout("read", store.into(), Duration::ZERO);
+        let denied = StoreError::unusable("here".into(), "NOPERM".into());
         let shared = Arc::default();
         let line = |name, error: &StoreError| Outage::new("test", &shared).of_subscriber(name).line_for(error);
         assert_eq!(line("a", &down("here (node n1:1)")), Some(LogLine::Outage));

@@ -13,8 +13,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use dtq_core::internal::lock;
-use dtq_core::store;
-use dtq_core::types::{Lease, NonExhaustive, QueueName, RunningTask, TaskId, Timestamp, WorkerInfo};
+use dtq_core::types::{Lease, QueueName, RunningTask, TaskId, Timestamp, WorkerInfo};
+use dtq_core::{build, store};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -247,19 +247,14 @@ impl OwnedLeases {
         let mut oldest: BinaryHeap<_> = started.map(|((task, since), id)| Reverse((since, id, task))).collect();
         let first = std::iter::from_fn(|| oldest.pop()).take(WorkerInfo::MAX_LONGEST);
         first
-            .map(|Reverse((since, id, task))| RunningTask {
-                id: id.clone(),
-                task: task.to_owned(),
-                since,
-                _non_exhaustive: NonExhaustive,
-            })
+            .map(|Reverse((since, id, task))| build!(RunningTask { id: id.clone(), task: task.to_owned(), since }))
             .collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use dtq_core::types::Priority;
+    use dtq_core::types::{Priority, TaskIdInternals};
 
     use super::*;
 

@@ -12,12 +12,13 @@ use std::hash::Hasher;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 
+use dtq_core::build;
 use dtq_core::internal::{join_boxed, lock};
 use dtq_core::store::{
     ClaimReply, Declaration, DeclareOutcome, DeclaredLimits, ManifestPart, QueueManifest, Result, Settlement, Store,
     Transition,
 };
-use dtq_core::types::{Delivery, GroupLimits, NonExhaustive, QueueName, Rate, ScheduleId, Timestamp};
+use dtq_core::types::{Delivery, GroupLimits, QueueName, Rate, ScheduleId, Timestamp};
 use fnv::FnvHasher;
 
 use crate::registry::Registry;
@@ -208,11 +209,7 @@ fn limits_by_name<'a>(tasks: impl Iterator<Item = &'a TaskDef>) -> Vec<(String, 
 fn limits_of(def: &TaskDef) -> DeclaredLimits {
     let with_burst = |rate: Rate| def.burst.map_or(rate, |burst| rate.burst(burst));
     let has_groups = def.group.is_some();
-    let group_limits = GroupLimits {
-        concurrency: def.group_concurrency,
-        rate: def.group_rate.map(with_burst),
-        _non_exhaustive: NonExhaustive,
-    };
+    let group_limits = build!(GroupLimits { concurrency: def.group_concurrency, rate: def.group_rate.map(with_burst) });
     // Workers limit the running batches themselves (`attempt/batch_permits.rs`). The store limits the claimed tasks to
     // those batches and one more, which is being collected.
     let in_batches = def.batch.and_then(|batch| Some(batch.concurrency?.saturating_add(1).saturating_mul(batch.size)));

@@ -12,9 +12,10 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
+use dtq_core::build;
 use dtq_core::internal::ids;
 use dtq_core::store::Store;
-use dtq_core::types::{NonExhaustive, Timestamp, WorkerId, WorkerInfo};
+use dtq_core::types::{Timestamp, WorkerId, WorkerInfo};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +32,7 @@ use super::health::counts::AttemptMetrics;
 use super::health::liveness::Liveness;
 use super::health::outage::{Outage, SharedOutage};
 use super::pruning::Pruner;
-use crate::client::Client;
+use crate::client::{Client, ClientInternals};
 use crate::context::progress::PendingReports;
 use crate::context::shared_state::States;
 use crate::environment::worker_config::WorkerConfig;
@@ -126,7 +127,7 @@ impl WorkerState {
     /// Returns what the next heartbeat reports.
     pub(crate) fn info(&self) -> WorkerInfo {
         let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
-        WorkerInfo {
+        build!(WorkerInfo {
             id: self.id.clone(),
             queues: self.config.queue_names(),
             tasks: self.registry.all_names().take(WorkerInfo::MAX_TASKS).map(str::to_owned).collect(),
@@ -141,8 +142,7 @@ impl WorkerState {
             manifest: self.manifest.hash.clone(),
             started_at: Timestamp::default(),
             last_heartbeat_at: Timestamp::default(),
-            _non_exhaustive: NonExhaustive,
-        }
+        })
     }
 
     /// Returns the outage state of one loop. `operation` names its store call in log lines.

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use dtq_core::internal::lock;
 use dtq_core::store::Result;
-use dtq_core::types::{Attempt, Delivery, ErrorKind, QueueName, Rate, Record, Timestamp};
+use dtq_core::types::{
+    Attempt, Delivery, ErrorKind, ErrorKindInternals, QueueName, Rate, RateInternals, Record, Timestamp,
+};
 use tokio::time::Instant;
 
 use super::WorkerState;
@@ -131,20 +133,20 @@ fn time_waited(attempts: &[Attempt], requeued_at: Option<Timestamp>, now: Timest
 #[test]
 fn the_wait_begins_again_after_another_failure_or_a_requeue() {
     use ErrorKind::{Error, Undecodable};
-    use dtq_core::types::{Failure, NonExhaustive};
+    use dtq_core::build;
+    use dtq_core::types::Failure;
 
     let at = Timestamp::from_millis;
     let attempts = [(1, Undecodable), (2, Error), (3, Undecodable), (4, Undecodable)].map(|(time, kind)| {
         let failure = Failure::new(kind, "");
-        Attempt {
+        build!(Attempt {
             number: 1,
             started_at: at(time),
             ended_at: at(time),
             worker: None,
             failure,
             superseded_by: None,
-            _non_exhaustive: NonExhaustive,
-        }
+        })
     });
     assert_eq!(time_waited(&attempts[..2], None, at(10)).as_millis(), 0);
     assert_eq!(time_waited(&attempts, None, at(10)).as_millis(), 7);

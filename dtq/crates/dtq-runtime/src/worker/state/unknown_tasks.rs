@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use dtq_core::internal::lock;
 use dtq_core::store::{BATCH, Result, Store, Transition};
-use dtq_core::types::{Delivery, ErrorKind, Failure, QueueName, Status, TaskSummary, WorkerInfo};
+use dtq_core::types::{
+    Delivery, ErrorKind, Failure, MetadataInternals, QueueName, Status, TaskSummary, WorkerInfo, WorkerInfoInternals,
+};
 use tokio::time::Instant;
 
-use crate::client::Client;
+use crate::client::{Client, ClientInternals};
 use crate::registry::Registry;
 use crate::registry::definition::Definition;
 use crate::worker::health::outage::format_millis;

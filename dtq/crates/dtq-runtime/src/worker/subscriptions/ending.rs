@@ -53,13 +53,14 @@ fn dead(failure: Failure) -> Disposition {
 
 #[cfg(test)]
 mod tests {
+    use dtq_core::build;
     use dtq_core::types::{Backoff, SubscriptionForm};
 
     use super::*;
 
     fn def() -> SubscriberDef {
         let backoff = Backoff::Fixed(Duration::from_secs(5));
-        SubscriberDef { max_attempts: 3, backoff, ..SubscriberDef::new("s", SubscriptionForm::Stream, "s") }
+        build!(SubscriberDef { max_attempts: 3, backoff, ..SubscriberDef::new("s", SubscriptionForm::Stream, "s") })
     }
 
     fn again(kind: ErrorKind, after: Option<u64>) -> AttemptOutcome {
@@ -73,7 +74,7 @@ mod tests {
         assert_eq!(decide(again(ErrorKind::Retry, None), 1, &def(), 0.5), Disposition::Retry);
         assert_eq!(decide(again(ErrorKind::Retry, Some(9)), 1, &def(), 0.5), later(9, true));
         assert_eq!(decide(AttemptOutcome::Snooze(Duration::from_secs(2)), 9, &def(), 0.5), later(2, false));
-        let at_once = SubscriberDef { backoff: Backoff::Fixed(Duration::ZERO), ..def() };
+        let at_once = build!(SubscriberDef { backoff: Backoff::Fixed(Duration::ZERO), ..def() });
         assert_eq!(decide(again(ErrorKind::Panic, None), 1, &at_once, 0.5), Disposition::Retry);
     }
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::mem::take;
 
+use dtq_core::build;
 use dtq_core::store::BATCH;
-use dtq_core::types::{NewTask, Status, StepKind, Timestamp, WorkflowStep};
+use dtq_core::types::{NewTask, NewTaskInternals, Status, StepKind, Timestamp, WorkflowStep};
 
 use super::Execution;
 use crate::workflow::futures::Issued;
@@ -122,11 +123,13 @@ impl Execution {
     }
 
     /// Returns true if tasks of a kind may be enqueued now.
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn may_start(&self, kind: StepKind) -> bool {
         match kind {
             StepKind::Cleanup => true,
             StepKind::Detached => !self.journal.is_interrupted(),
             StepKind::Run | StepKind::Undoable | StepKind::Pivot => !self.journal.is_interrupted() && !self.has_ended(),
+            _ => unreachable!("clippy checks that every variant is named"),
         }
     }
 
@@ -165,7 +168,7 @@ impl Execution {
                     ..WorkflowStep::new(workflow.clone(), stored.store_number)
                 });
                 bytes += task.payload.len();
-                batch.push(NewTask { step, ..task.clone() });
+                batch.push(build!(NewTask { step, ..task.clone() }));
             }
 
             if stored.enqueued > before {

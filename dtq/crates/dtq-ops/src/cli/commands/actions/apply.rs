@@ -3,9 +3,11 @@
 use clap::Args;
 use dtq_core::store::TaskAction;
 use dtq_core::types::TaskId;
-use dtq_runtime::admin::bulk::{Action, BulkAction};
+use dtq_runtime::admin::bulk::{Action, BulkAction, BulkReportInternals};
 use dtq_runtime::admin::requeue_guard::RequeueGuard;
-use dtq_runtime::admin::{ActionOutcome, BulkError, BulkReport, TaskFilter};
+use dtq_runtime::admin::{
+    ActionOutcome, BulkError, BulkReport, ClientActionInternals, ClientDryRunInternals, TaskFilter, TasksInternals,
+};
 use serde::Serialize;
 
 use super::explain::{describe_ids, describe_preview, note_refusal, note_refusals, workflow_hint};
@@ -98,7 +100,7 @@ impl ActionOptions {
     ) -> CliResult {
         session.check_queues_exist(&filter.queue).await?;
         let mut tasks = session.client_with_actor().tasks_matching(filter);
-        tasks.guard = self.guard.clone();
+        tasks.set_guard(self.guard.clone());
         let bulk = BulkAction::begin(tasks, action, None).await?;
         let preview = with_progress(bulk.tasks(), bulk.preview()).await?;
         let dry_run = DryRun { selected: preview.counts.values().sum(), discarded: preview.skipped.discarded };

@@ -2,9 +2,9 @@
 
 use clap::Args;
 use dtq_core::types::TaskId;
-use dtq_runtime::admin::RequeueError;
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::admin::requeue_guard::RequeueGuard;
+use dtq_runtime::admin::{RequeueError, RequeueInternals};
 use dtq_runtime::registry::payload_check;
 use dtq_runtime::registry::signature::Signature;
 
@@ -100,7 +100,7 @@ impl Requeue {
             requeue = requeue.restart();
         }
         let options = &selection.options;
-        requeue.guard = options.guard.clone();
+        requeue.set_guard(options.guard.clone());
         let outcomes = requeue.send(&*options.reason).await?;
         options.print_outcomes(session, Action::Requeue, &ids, &outcomes).await
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use dtq_core::types::{
-    GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate,
-    TaskLimit, Timestamp,
+    GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, LimitChangesInternals, LimitOverrides, PauseInfo,
+    QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
 };
 
 use super::overrides;
@@ -144,7 +144,13 @@ impl Limits {
     pub(in crate::cli) fn changes(&self) -> LimitChanges {
         let mut rates = BTreeMap::from_iter(self.rate.clone());
         let tasks = BTreeMap::from_iter(self.task_concurrency.clone());
-        LimitChanges { depth: self.max_depth, concurrency: self.concurrency, rate: rates.remove(""), tasks, rates }
+        LimitChanges::from_overrides(LimitOverrides {
+            depth: self.max_depth,
+            concurrency: self.concurrency,
+            rate: rates.remove(""),
+            tasks,
+            rates,
+        })
     }
 }
 

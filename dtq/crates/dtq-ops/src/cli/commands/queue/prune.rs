@@ -2,8 +2,10 @@
 
 use bytesize::ByteSize;
 use clap::Args;
+use dtq_core::build;
 use dtq_core::store::PruneReport;
 use dtq_core::types::QueueName;
+use dtq_runtime::client::ClientInternals;
 use dtq_runtime::environment::worker_settings::size;
 
 use crate::cli::confirm::Confirmation;
@@ -49,10 +51,10 @@ impl Prune {
         }
         for queue in queues {
             let pruned = if self.dry_run {
-                PruneReport {
+                build!(PruneReport {
                     kept_bytes: session.client.store().prunable_bytes(&queue).await?,
                     ..PruneReport::default()
-                }
+                })
             } else {
                 session.client_with_actor().queue(&queue).prune(self.keep, &self.reason).await?
             };

@@ -65,7 +65,7 @@ fn table(schedules: &[ScheduleInfo], now: Timestamp) -> Table {
             schedule.last_run_at.map(|last| ago(last, now)).unwrap_or_default().into(),
             schedule.enqueued.into(),
             schedule.skipped.into(),
-            views::origin_name(schedule.origin).into(),
+            schedule.origin.as_str().into(),
             (&info.description).into(),
         ]);
     }

@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::store::{EventQuery, StoreError};
-use dtq_core::types::{AuditAction, AuditEntry, Event, EventCursor, QueueName};
+use dtq_core::types::{AuditAction, AuditEntry, Event, EventCursor, QueueName, WorkerIdInternals};
 use dtq_runtime::admin::unavailable::Unavailable;
 use maud::{Markup, html};
 use tokio::sync::Mutex;
@@ -157,7 +158,7 @@ impl LatestEvents {
         let mut page = visit.client().events(query.clone()).await?;
         if page.events.len() >= ROWS {
             // Skips the rest, so that the list does not fall behind a busy store.
-            page.next = visit.client().events(EventQuery { after: EventCursor::end(), ..query }).await?.next;
+            page.next = visit.client().events(build!(EventQuery { after: EventCursor::end(), ..query })).await?.next;
         }
         events.extend(page.events);
         events.drain(..events.len().saturating_sub(ROWS));

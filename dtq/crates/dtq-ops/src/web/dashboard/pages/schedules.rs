@@ -96,11 +96,13 @@ pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Ht
     Ok(Page::new("Schedules", name, html! { (sentence(severity, &headline, &detail, facts)) (table) }))
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn buttons(visit: &Visit, schedule: &Schedule) -> Markup {
     let form = || Form::new(visit).hidden("schedule", &schedule.spec.id);
     let (when, zone) = match &schedule.spec.timing {
         Timing::Cron { expression, zone } => (expression.clone(), zone.as_str()),
         Timing::Every(interval) => (humantime::format_duration(*interval).to_string(), Timing::UTC),
+        _ => (String::new(), Timing::UTC),
     };
     html! {
         (form().ask("Run now", "Enqueues one task. The next run does not change.", &[("run-schedule", "Run now")]))

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use dtq_core::build;
 use dtq_core::store::CheckedChanges;
-use dtq_core::types::{NonExhaustive, QueueName, Status, TaskSummary};
+use dtq_core::types::{QueueName, QueueStatsInternals, Status, TaskSummary};
 use dtq_runtime::admin::bulk::Action;
+use dtq_runtime::admin::filter::TaskFilterInternals;
 use dtq_runtime::admin::scan::Scan;
 use dtq_runtime::admin::{TaskFilter, TaskPage};
 use maud::{Markup, html};
@@ -64,7 +66,7 @@ async fn matching(visit: &Visit) -> Result<Page, HttpError> {
 
 /// Returns true if the filter selects by more than queue and status.
 fn has_conditions(filter: &TaskFilter) -> bool {
-    TaskFilter { queue: Vec::new(), status: Vec::new(), ..filter.clone() } != TaskFilter::default()
+    build!(TaskFilter { queue: Vec::new(), status: Vec::new(), ..filter.clone() }) != TaskFilter::default()
 }
 
 /// Returns the readable queues that the filter selects.
@@ -76,13 +78,15 @@ fn queues<'a>(visit: &'a Visit, filter: &'a TaskFilter) -> impl Iterator<Item = 
 async fn list(visit: &Visit, filter: &TaskFilter) -> Result<TaskPage, HttpError> {
     let counts: BTreeMap<_, _> = queues(visit, filter).map(|queue| (queue.name.clone(), queue.stats)).collect();
     if counts.is_empty() {
-        return Ok(TaskPage { tasks: Vec::new(), next: None, incomplete: false, _non_exhaustive: NonExhaustive });
+        return Ok(build!(TaskPage { tasks: Vec::new(), next: None, incomplete: false }));
     }
 
-    let tasks = visit.client().tasks_matching(TaskFilter { queue: counts.keys().cloned().collect(), ..filter.clone() });
+    let tasks =
+        visit.client().tasks_matching(build!(TaskFilter { queue: counts.keys().cloned().collect(), ..filter.clone() }));
     let scan = Scan::start(&tasks, None).await?.with_counts(counts).latest_finished_first();
-    let page = scan.resume(visit.fields.get("after"))?.page(ROWS).await?;
-    Ok(TaskPage { tasks: values::summaries(page.tasks, visit.access.role()), ..page })
+    let mut page = scan.resume(visit.fields.get("after"))?.page(ROWS).await?;
+    page.tasks = values::summaries(page.tasks, visit.access.role());
+    Ok(page)
 }
 
 fn filter_form(visit: &Visit, rest: Markup) -> Markup {
@@ -131,7 +135,7 @@ fn bulk_button(visit: &Visit, filter: &TaskFilter, action: Action) -> Markup {
         format!("Applies to {which}{} in {names}, as of {}.", count(tasks, noun), time_of_day(visit.now()))
     };
     let is_dead_letters = status == [Status::DeadLettered];
-    let form = Form::bulk(visit, &TaskFilter { status, ..filter.clone() }.to_string(), tasks, names);
+    let form = Form::bulk(visit, &build!(TaskFilter { status, ..filter.clone() }).to_string(), tasks, names);
     let (label, effect) = match action {
         Action::Cancel => ("Cancel all", effect("unfinished task")),
         Action::RunNow => ("Run all now", effect("delayed or retrying task")),
@@ -147,7 +151,7 @@ fn bulk_button(visit: &Visit, filter: &TaskFilter, action: Action) -> Markup {
 
 /// Returns the numbers of tasks by status. Each is a link that narrows the filter.
 fn counts(visit: &Visit, filter: &TaskFilter) -> Markup {
-    let link = |status| tasks_link(&TaskFilter { status: vec![status], ..filter.clone() }.to_string());
+    let link = |status| tasks_link(&build!(TaskFilter { status: vec![status], ..filter.clone() }).to_string());
     html! {
         span { @if filter.queue.is_empty() { "In all queues" } @else { "In these queues" } }
         p {

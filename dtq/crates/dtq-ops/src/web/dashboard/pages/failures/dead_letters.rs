@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dtq_core::build;
 use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, SeriesSpan, Status, TaskSummary, Timestamp};
-use dtq_runtime::admin::{ErrorGroup, TaskFilter};
+use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals, TaskFilter};
 use maud::{Markup, html};
 
 use crate::common::overview::{QueueState, read_each};
@@ -190,14 +191,14 @@ impl SameError<'_> {
         if visit.findings_of(queue).any(|finding| finding.kind == Kind::Failing) {
             effect += &format!(" {queue} is still failing.");
         }
-        let filter = TaskFilter {
+        let filter = build!(TaskFilter {
             queue: vec![queue.clone()],
             status: vec![Status::DeadLettered],
             task: Some(task.clone()),
             error_kind: Some(self.kind),
             error_pattern: Some(self.pattern.clone()),
             ..TaskFilter::default()
-        };
+        });
         requeue_or_discard(
             Form::bulk(visit, &filter.to_string(), most, queue.as_str()).class("plain"),
             letters,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_core::types::{Attempt, Record, Status, Timestamp};
+use dtq_core::types::{Attempt, Record, Status, Timestamp, WorkerIdInternals};
 use maud::{Markup, html};
 
 use crate::text::phrases::{duration, time_of_day};

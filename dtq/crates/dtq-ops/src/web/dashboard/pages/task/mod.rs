@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
+use dtq_core::build;
 use dtq_core::store::StoreError;
 use dtq_core::types::stored_secrets::redact;
 use dtq_core::types::{ErrorKind, Metadata, Record, Status, Timestamp};
@@ -337,19 +338,19 @@ fn data(visit: &Visit, task: &Record) -> Markup {
 
 /// Returns a link to the tasks that have this pair of metadata.
 fn same_pair_link(key: &str, value: &str) -> Markup {
-    let filter = TaskFilter { meta: Metadata::from_iter([(key, value)]), ..TaskFilter::default() };
+    let filter = build!(TaskFilter { meta: Metadata::from_iter([(key, value)]), ..TaskFilter::default() });
     html! { a href=(tasks_link(&filter.to_string())) { code { (key) "=" (value) } } }
 }
 
 /// Returns a link to the tasks of the same group that are unfinished or dead letters.
 fn same_group_link(task: &Record, group: &str) -> Markup {
-    let filter = TaskFilter {
+    let filter = build!(TaskFilter {
         queue: vec![task.id.queue().clone()],
         status: [Status::DeadLettered].into_iter().chain(Status::UNFINISHED).collect(),
         task: Some(task.task.clone()),
         group: Some(group.to_owned()),
         ..TaskFilter::default()
-    };
+    });
     html! { a href=(tasks_link(&filter.to_string())) { code { (group) } } }
 }
 
