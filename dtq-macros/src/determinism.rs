@@ -37,7 +37,13 @@ fn check_group(group: &Group, awaits_all: bool, errors: &mut Errors) {
         let (before, after) = (&tokens[..index], &tokens[index + 1..]);
         match token {
             TokenTree::Group(_) if ends_with_macro(before, &[ALLOW]) => {}
-            TokenTree::Group(inner) => check_group(inner, ends_with_macro(before, AWAITING_MACROS), errors),
+            TokenTree::Group(inner) => {
+                // In `join!((a), f(b))`, the macro awaits `a`, but not `b`.
+                let starts_argument = before.last().is_none_or(|last| is(last, ',') || is(last, '='));
+                let wraps_argument = starts_argument && inner.delimiter() == Delimiter::Parenthesis;
+                let is_awaited = (awaits_all && wraps_argument) || ends_with_macro(before, AWAITING_MACROS);
+                check_group(inner, is_awaited, errors);
+            }
             TokenTree::Ident(name) if name == "select" && is_random_select(before, after) => errors.at(name, SELECT),
             TokenTree::Ident(name) => {
                 if let Some(rule) = broken_rule(before, name, after, awaits_all) {
@@ -105,6 +111,8 @@ fn rule_for_call(qualifier: &str, name: &str, is_awaited: bool) -> Option<&'stat
 fn qualifier(before: &[TokenTree]) -> String {
     match before {
         [.., segment, first, second] if is(first, ':') && is(second, ':') => segment.to_string(),
+        // A range, as in `0..random()`.
+        [.., first, second] if is(first, '.') && is(second, '.') => String::new(),
         [.., dot] if is(dot, '.') => ".".into(),
         [.., TokenTree::Ident(keyword)] if keyword == "fn" => "fn".into(),
         _ => String::new(),
@@ -134,4 +142,20 @@ fn is_random_select(before: &[TokenTree], after: &[TokenTree]) -> bool {
 
 fn is(token: &TokenTree, char: char) -> bool {
     matches!(token, TokenTree::Punct(punct) if punct.as_char() == char)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parentheses_and_ranges_do_not_hide_a_call() {
+        for (code, expected) in
+            [("join!((a::enqueue()), b)", 1), ("0..random()", 1), ("join!(flow.run(a::enqueue()))", 0)]
+        {
+            let mut errors = Errors::default();
+            check(&Group::new(Delimiter::Brace, code.parse().unwrap()), &mut errors);
+            assert_eq!(errors.count(), expected, "{code}");
+        }
+    }
 }

@@ -93,7 +93,7 @@ fn parse_suggesting(
 ) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     let tokens: Vec<_> = tokens.into_iter().collect();
-    for setting in tokens.split(|token| matches!(token, TokenTree::Punct(comma) if comma.as_char() == ',')) {
+    for setting in split_settings(&tokens) {
         let Some(mut entry) = entry(setting, errors) else { continue };
         let name = entry.name();
         match known.iter().find(|(names, _)| accepted_name(names) == name) {
@@ -139,6 +139,29 @@ pub(crate) fn parse_with_crate(
     (settings, private)
 }
 
+/// Splits at commas, except for those between generic arguments, as in `f::<A, B>()`.
+fn split_settings(tokens: &[TokenTree]) -> Vec<&[TokenTree]> {
+    let mut settings = Vec::new();
+    let mut start = 0;
+    let mut depth = 0_usize;
+    let mut previous = ' ';
+    for (index, token) in tokens.iter().enumerate() {
+        let current = if let TokenTree::Punct(punct) = token { punct.as_char() } else { ' ' };
+        match current {
+            '<' if depth > 0 || previous == ':' => depth += 1,
+            '>' if depth > 0 && previous != '-' => depth -= 1,
+            ',' if depth == 0 => {
+                settings.push(&tokens[start..index]);
+                start = index + 1;
+            }
+            _ => {}
+        }
+        previous = current;
+    }
+    settings.push(&tokens[start..]);
+    settings
+}
+
 fn entry(tokens: &[TokenTree], errors: &mut Errors) -> Option<Entry> {
     let (key, value) = match tokens {
         [] => return None,
@@ -178,4 +201,15 @@ fn hint(name: &str, known: &OptionTable) -> String {
 
 pub(crate) fn find<'a>(settings: &'a [Entry], name: &str) -> Option<&'a Entry> {
     settings.iter().find(|entry| entry.key == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comma_between_generic_arguments_does_not_end_a_setting() {
+        let tokens = Vec::from_iter(quote!(a = f::<Vec<A>, fn() -> B, C>(), b = 1 << 2, c));
+        assert_eq!(split_settings(&tokens).len(), 3);
+    }
 }

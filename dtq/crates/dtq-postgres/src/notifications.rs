@@ -31,6 +31,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(15);
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns a row unless the listener is behind a pooler, whose server connections did not start with its unique name.
+/// `reset_val` is the value with which a connection started.
 const IS_DIRECT: &str =
     "SELECT FROM pg_catalog.pg_settings WHERE name = 'application_name' AND source = 'client' AND reset_val = $1";
 

@@ -136,6 +136,7 @@ async fn letters_are_grouped_by_what_they_share(w: &World) {
     let one = client.queue(DEFAULT).dead_letters().task("send").error_groups().await.expect("groups");
     assert_eq!(one.groups.len(), 1);
     assert_eq!(client.queue(DEFAULT).dead_letters().error_group(first).count().await.unwrap(), 7);
+    assert_eq!(client.queue("{invalid}").dead_letters().error_group(first).count().await.unwrap(), 7);
 }
 
 async fn groups_take_a_bounded_place(w: &World) {

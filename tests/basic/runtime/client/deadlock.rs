@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::ResultError;
 use dtq::prelude::*;
-use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, on_all_stores};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, on_all_stores, queue};
 
 /// Returns the message with which the wait is refused.
 async fn refusal(handle: Handle<String>) -> String {
@@ -13,7 +13,7 @@ async fn refusal(handle: Handle<String>) -> String {
     error.to_string()
 }
 
-#[dtq::task(group = "{account}", ordered, max_attempts = 1)]
+#[dtq::task(queue = "deadlocks", group = "{account}", ordered, max_attempts = 1)]
 async fn awaits_its_group(#[state] probe: &Probe, account: u64, is_first: bool) -> String {
     if is_first {
         return refusal(awaits_its_group::enqueue(account, false).await.unwrap()).await;
@@ -22,7 +22,7 @@ async fn awaits_its_group(#[state] probe: &Probe, account: u64, is_first: bool) 
     String::new()
 }
 
-#[dtq::task(unique = "{account}", max_attempts = 1)]
+#[dtq::task(queue = "deadlocks", unique = "{account}", max_attempts = 1)]
 async fn awaits_its_successor(#[state] probe: &Probe, account: u64, is_first: bool) -> String {
     if is_first {
         return refusal(awaits_its_successor::enqueue(account, false).await.unwrap()).await;
@@ -31,7 +31,7 @@ async fn awaits_its_successor(#[state] probe: &Probe, account: u64, is_first: bo
     String::new()
 }
 
-#[dtq::task(max_attempts = 1)]
+#[dtq::task(queue = "deadlocks", max_attempts = 1)]
 fn blocks_on_itself(ctx: &Context) -> String {
     let own = Client::current().unwrap().handle(ctx.task_id().clone());
     tokio::runtime::Handle::current().block_on(refusal(own))
@@ -39,7 +39,7 @@ fn blocks_on_itself(ctx: &Context) -> String {
 
 async fn a_wait_that_cannot_end_is_refused(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
+    let worker = fixture.worker_with(WorkerFixture::config().queues([queue("deadlocks")])).await;
     for (handle, reason) in [
         (awaits_its_group::enqueue(7, true).on(&fixture.client).await, "ordered group"),
         (awaits_its_successor::enqueue(7, true).on(&fixture.client).await, "unique key"),
@@ -58,7 +58,7 @@ async fn may_await(id: TaskId) -> bool {
     matches!(waited, Err(ResultError::Timeout { .. }))
 }
 
-#[dtq::task(group = "{account}", ordered)]
+#[dtq::task(queue = "deadlocks", group = "{account}", ordered)]
 async fn awaits_in_order(#[state] probe: &Probe, account: u64, awaited: Option<TaskId>) -> bool {
     probe.note(account.to_string());
     if let Some(id) = awaited {
@@ -68,7 +68,7 @@ async fn awaits_in_order(#[state] probe: &Probe, account: u64, awaited: Option<T
     true
 }
 
-#[dtq::task(group = "{account}", ordered)]
+#[dtq::task(queue = "deadlocks", group = "{account}", ordered)]
 async fn awaits_under_another_name(#[state] probe: &Probe, account: u64, awaited: TaskId) -> bool {
     probe.note(account.to_string());
     may_await(awaited).await
@@ -76,7 +76,7 @@ async fn awaits_under_another_name(#[state] probe: &Probe, account: u64, awaited
 
 async fn a_task_may_await_a_waiting_task_of_another_group(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
+    let worker = fixture.worker_with(WorkerFixture::config().queues([queue("deadlocks")])).await;
     awaits_in_order::enqueue(7, None).on(&fixture.client).await.unwrap();
     let waiting = awaits_in_order::enqueue(7, None).on(&fixture.client).await.unwrap();
     for handle in [

@@ -4,7 +4,8 @@
 --          audit      see protocol.lua. With an empty `actor`, the action stays out of the audit log.
 --          dry_run
 --          targets    a list of `{ id, finished_at }`, see `Target` in Rust
--- Reply    outcomes   a list of `{ outcome, owner }`. `owner` is the id of a task that owns a conflicting key.
+-- Reply    outcomes   a list of `{ outcome, owner }`. `owner` is the id of a task that owns a conflicting key, or that of the
+--                     later call for `superseded` and `obsolete`.
 --
 -- Each action has its own outcomes. All share `not_found`, `changed` (the task has finished again meanwhile), and the name of a
 -- status to which the action does not apply. actions.rs parses them.
@@ -16,16 +17,20 @@ local tasks = require('tasks')
 
 local actions = {}
 
--- Returns why an action does not apply to a task, or nil if it applies.
-local function refusal_of(action, task, finished_at)
+-- Returns why an action does not apply to a task, or nil if it applies. The second result is the `owner` of the reply.
+-- `seen_ended`: when the task had finished according to the caller, if it says so.
+local function refusal_of(action, task, seen_ended)
   if not task then return 'not_found' end
-  if task.ended and not task.defect and finished_at and finished_at ~= task.ended then return 'changed' end
+  -- A damaged record has lost its time: its `ended` is the time of this call, which would never match.
+  local has_end_time = task.ended and not task.defect
+  if has_end_time and seen_ended and seen_ended ~= task.ended then return 'changed' end
   return action.refusal(task)
 end
 
 -- Applies an action to the targets, or to the first ones if the payloads are large. Writes the audit log, and returns the reply.
 -- An action has `refusal(task)`, which changes nothing, and `apply(task)`. Both return an outcome. Only `done` and
--- `requested` count as a change. A dead letter that is refused as `obsolete` is discarded.
+-- `requested` count as a change. `refusal` may also return an `owner`. The refusal `obsolete` means that a later call has
+-- superseded a dead letter, which is then discarded.
 function actions.apply(q, action, request)
   local outcomes = {}
   local changed = 0
@@ -33,7 +38,7 @@ function actions.apply(q, action, request)
   local bytes = 0
   for i, target in ipairs(request.targets) do
     local task = tasks.find(q, target.id)
-    local outcome, key_owner = refusal_of(action, task, target.finished_at)
+    local outcome, owner = refusal_of(action, task, target.finished_at)
     if not outcome then
       if request.dry_run then
         outcome = 'done'
@@ -46,7 +51,7 @@ function actions.apply(q, action, request)
       dead.discard(q, task)
       discarded = discarded + 1
     end
-    outcomes[i] = { outcome = outcome, owner = key_owner }
+    outcomes[i] = { outcome = outcome, owner = owner }
     if task then bytes = bytes + #task.payload end
     if bytes >= ready.BYTES then break end
   end

@@ -101,6 +101,7 @@ function backlog.expire_ready(q, expire)
   local bytes = 0
   due.take_expiries(q, function(id)
     local task = tasks.find_unfinished(q, id)
+    -- A task with a defect does not expire: the claim that finds it makes it a dead letter.
     if task and task.status == 'queued' and not task.defect and tasks.is_expired(q, task) then
       backlog.withdraw(q, task)
       expire(q, task)

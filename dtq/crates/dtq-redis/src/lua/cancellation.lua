@@ -55,7 +55,7 @@ local function request_of_workflow(q, task, reason, force)
 
   if not is_first and not force then return 'requested_before' end
   workflows.append_and_wake(q, task.id, cancel_entry(task.record.cancel, force))
-  redis.call('HSET', (workflows.keys(q, task.id)), 'cancelled', '1')
+  redis.call('HSET', workflows.counters_key(q, task.id), 'cancelled', '1')
   return 'requested'
 end
 
@@ -65,7 +65,7 @@ function cancellation.apply(q, task, reason, force, is_purge)
   -- If a damaged record has lost the entry, the claim or the settlement that finds it applies the request.
   local must_wait = task.status == 'running' or (task.status == 'queued' and not task.entry)
   if tasks.is_started_workflow(task) then
-    if force then redis.call('HSET', (workflows.keys(q, task.id)), 'forced', '1') end
+    if force then redis.call('HSET', workflows.counters_key(q, task.id), 'forced', '1') end
     if force and not must_wait and not workflows.has_steps(q, task) then return end_by_force(q, task, reason) end
     return request_of_workflow(q, task, reason, force)
   end

@@ -31,10 +31,12 @@ local function restart_leases(q, priorities)
     local stream = q.root .. 'p' .. priority
     local from = '-'
     repeat
+      -- Fails if the stream or its consumer group is missing, in which case no entry is pending.
       local page = redis.pcall('XPENDING', stream, ready.GROUP, from, '+', queue.BATCH)
       if page.err then break end
       for _, pending in ipairs(page) do
         local id, consumer, idle = unpack(pending)
+        -- Claiming an entry resets its idle time. 0 is the minimum idle time, and JUSTID omits the fields from the reply.
         if idle <= 0 then redis.call('XCLAIM', stream, ready.GROUP, consumer, 0, id, 'JUSTID') end
         from = '(' .. id
       end

@@ -24,6 +24,7 @@ end
 
 -- Creates the consumer group of a stream.
 local function replace(q, priority)
+  -- Fails if the group already exists.
   redis.pcall('XGROUP', 'CREATE', q.root .. 'p' .. priority, ready.GROUP, '0', 'MKSTREAM')
   if ready.UNPARKED[priority] then begin_rebuild(q, priority) end
 end

@@ -94,7 +94,7 @@ function dead.requeue(q, task, changes)
   if restart or changes.payload then reports.drop_checkpoint(q, task) end
   if tasks.is_started_workflow(task) then
     workflows.requeue(q, task.id, { restart = restart, skip_failed = changes.mode == 'skip_failed' or nil })
-    if redis.call('HGET', (workflows.keys(q, task.id)), 'unreadable') == '1' then
+    if redis.call('HGET', workflows.counters_key(q, task.id), 'unreadable') == '1' then
       redis.call('ZADD', q.root .. 'unreadable', q.now, task.id)
     end
   end

@@ -346,6 +346,7 @@ function delivery.redeliver(q, claim, priorities)
     local stream = q.root .. 'p' .. priority
     local from = '-'
     repeat
+      -- Fails if the stream or its consumer group is missing, in which case no entry is pending.
       local page = redis.pcall('XPENDING', stream, ready.GROUP, from, '+', queue.BATCH, claim.consumer)
       if page.err then break end
       for _, pending in ipairs(page) do
@@ -353,6 +354,7 @@ function delivery.redeliver(q, claim, priorities)
         local fields = not claim.running[entry] and ready.read(q, entry)
         if fields then
           if claim.slots == 0 or claim.bytes <= 0 then return false end
+          -- Claiming an entry resets its idle time. 0 is the minimum idle time, and JUSTID omits the fields from the reply.
           redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, 0, pending[1], 'JUSTID')
           local task = tasks.load(q, entry, fields)
           task.options.checkpoint = flags.has(task, flags.CHECKPOINT) or nil

@@ -85,6 +85,7 @@ function latest_calls.finish(q, task, name, retention, is_last)
     expires_at = queue.digits(q.now + retention)
     redis.call('SET', key, expires_at .. ' ' .. (text or task.id))
   end
+  -- A damaged text may have a time that Redis rejects, which must not keep the task from finishing.
   if is_last then redis.pcall('PEXPIREAT', key, expires_at) end
 end
 
@@ -109,6 +110,7 @@ local function read(key)
   return id and { id = id, time = time, row_seq = row_seq, stamp = stamp, hash = hash }
 end
 
+-- Returns the sender and the number of a call, or nil.
 local function parse_stamp(stamp)
   local sender, number = string.match(stamp or '', '^(%x+):(%d+)$')
   return sender, tonumber(number)

@@ -35,6 +35,7 @@ function leases.not_owned(stream, ids, worker)
   local count = #ids
   while at <= #ids do
     local first = at
+    -- Fails if the stream or its consumer group is missing, in which case no entry is pending.
     local page = redis.pcall('XPENDING', stream, ready.GROUP, ids[at], ids[#ids], queue.integer(count))
     for i = 1, #page do
       local pending = page[i]
@@ -72,6 +73,7 @@ end
 -- Returns the consumers that own entries of a stream, as XPENDING lists them, or none if no lease is old enough to be overdue.
 -- That saves a command for each worker.
 local function consumers_to_check(stream, claim)
+  -- The fourth item lists the consumers. The error for a missing stream or group has no items.
   local consumers = redis.pcall('XPENDING', stream, ready.GROUP)[4]
   if not consumers then return {} end
   local shortest = math.huge

@@ -20,6 +20,7 @@ local merging = {}
 -- Returns the task with an id if a call may change it.
 local function find_changeable(q, id)
   local task = id and tasks.find_unfinished(q, id)
+  -- A task with a defect never runs, so a call that was merged into it would be lost.
   if not task or task.status == 'running' or task.defect then return nil end
   if tasks.is_started_workflow(task) or not task.options.merges then return nil end
   return task

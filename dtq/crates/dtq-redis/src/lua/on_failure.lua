@@ -17,11 +17,12 @@ return function(q, task, kind, message)
   local options = { meta = task.options.meta }
   for name, value in pairs(handler.options or {}) do options[name] = value end
 
-  local text = next(options) and cjson.encode(options) or ''
+  local options_json = next(options) and cjson.encode(options) or ''
   local payload = payload_for(q, task, handler.argument, kind, message)
-  local id = create.enqueue(q, handler.priority, handler.name, payload, options, text, '')
-  -- A workflow without retention has just lost its history.
-  if tasks.is_started_workflow(task) and redis.call('EXISTS', (workflows.keys(q, task.id))) == 1 then
+  local how = '' -- No delay or other instructions for the enqueue.
+  local id = create.enqueue(q, handler.priority, handler.name, payload, options, options_json, how)
+  -- The history of a workflow links to its handler. Without retention it was just deleted, and must not be created again.
+  if tasks.is_started_workflow(task) and redis.call('EXISTS', workflows.counters_key(q, task.id)) == 1 then
     workflows.append(q, task.id, cjson.encode({ on_failure = { name = handler.name, task = queue.name(q) .. ':' .. id } }))
   end
   queue.notify(q)

@@ -5,7 +5,8 @@
 --
 -- The end of a call writes in the order of the contract: records of finished tasks, events and counters, task keys and
 -- due times, notification, acknowledgement. Functions of this library collect these in `q` for `queue.close`, and write
--- everything else immediately.
+-- everything else immediately. The order matters because Redis does not roll back: no other command runs during a call, but
+-- if one of its commands fails, the earlier writes stay.
 --
 --   events     stream, an entry for each call: pairs of a kind of event and task ids. `/2` after an id is the
 --              attempt, if not 1.
@@ -55,6 +56,13 @@ end
 
 -- Starts a call. `max_events`: approximate maximum length of the stream of events. Most calls use few of the collections, so each
 -- is false until it has an item. Reading a nil field would call `clock.__index`.
+--
+-- These fields are nil until a file sets them:
+--   clock                see `queue.record_time`
+--   finished_retention   of all records in `finished`, in ms: `tasks.store_finished` collects only those with the default
+--   other_queues         see workflows.lua
+--   reply                see protocol.lua
+-- Other files add their own caches and pending writes, such as `q.due` in due.lua.
 function queue.open(root, max_events)
   return setmetatable({
     root = root,
@@ -65,11 +73,11 @@ function queue.open(root, max_events)
     counters = false,
     deferred = false, -- functions that run after the events
     ended = false, -- entries to acknowledge and delete: lists of ids by stream
-    notified = false,
-    has_resumptions = false,
+    notified = false, -- see `queue.notify`
+    has_resumptions = false, -- see `queue.notify_resumptions`
     has_new_tasks = false, -- the end of a task has made another one ready, which a claim may not have seen
     sequences = false, -- see ready.lua
-    checked_stream = false,
+    checked_stream = false, -- the priority of the last stream that `ready.is_ahead` found not to be ahead
     config = false, -- see limits/config.lua
   }, clock)
 end
@@ -190,6 +198,7 @@ function queue.write_times(key, times, option)
       removed[#removed + 1] = member
     end
   end
+  -- `CH` stands in for a missing option. It changes only the reply, which is not used.
   queue.in_parts(added, function(...) redis.call('ZADD', key, option or 'CH', ...) end)
   queue.in_parts(removed, function(...) redis.call('ZREM', key, ...) end)
 end
@@ -250,7 +259,7 @@ function queue.close(q)
   return is_untaken
 end
 
--- Like `close`, for a call that continues.
+-- Like `close`, for a call that continues. The notifications and `write_lanes` stay set, because repeating them is harmless.
 function queue.flush(q)
   queue.close(q)
   q.finished = false

@@ -152,7 +152,7 @@ end
 
 -- Uses up an id of a stream, and returns it.
 local function skip_id(q, priority, wanted)
-  local id = append(q, priority, wanted, '', '')
+  local id = append(q, priority, wanted, '', '') -- XADD needs a field and a value.
   redis.call('XDEL', q.root .. 'p' .. priority, id)
   return id
 end
@@ -326,12 +326,14 @@ end
 -- entry is not pending.
 function ready.owner(q, entry)
   local stream, id = ready.locate(q, entry)
+  -- Fails if the stream or its consumer group is missing, in which case no entry is pending.
   local pending = redis.pcall('XPENDING', stream, ready.GROUP, id, id, '1')[1]
   if pending then return pending[2], pending[3] end
 end
 
 -- Returns the consumer group of a stream, with the fields of XINFO GROUPS; nil if there is none.
 function ready.group(stream)
+  -- Fails if the stream is missing.
   local groups = redis.pcall('XINFO', 'GROUPS', stream)
   if groups.err then return nil end
   for _, fields in ipairs(groups) do

@@ -77,6 +77,7 @@ local function check_some_waiting(q)
   for _, id in ipairs(redis.call('ZRANGE', due.key(q, 'waiting'), first, math.min(first + MAX_CHECKED - 1, -1))) do
     local task = tasks.find_unfinished(q, id)
     if task then
+      -- A task with a defect becomes due, so that a claim makes it a dead letter.
       if task.defect then due.hasten(q, id) end
       if order.applies(task.options) then order.continue(q, task.name, task.options) end
       if tasks.is_started_workflow(task) then workflows.end_lost_steps(q, id) end
@@ -100,6 +101,7 @@ local function clean_up(q, priorities, consumer)
   local _, has_more = finished.remove_expired(q)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
+    -- Fails if the stream or its consumer group is missing.
     local found = redis.pcall('XINFO', 'CONSUMERS', stream, ready.GROUP)
     for _, fields in ipairs(found.err and {} or found) do
       local info = {}

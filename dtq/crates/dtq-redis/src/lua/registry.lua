@@ -8,6 +8,7 @@ local queue = require('queue')
 
 local registry = {}
 
+-- Returns the keys of the entries and of the sorted set of live members.
 local function keys_of(q, kind) return q.root .. kind, q.root .. 'alive:' .. kind end
 
 -- Removes members by their ids, and returns whether there were any.

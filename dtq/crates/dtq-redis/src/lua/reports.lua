@@ -10,6 +10,7 @@ local flags = require('flags')
 
 local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'history:', 'steps:' } }
 
+-- Returns the keys of a task's reports and of its log.
 local function keys_of(q, id) return q.root .. 'reports:' .. id, q.root .. 'log:' .. id end
 
 -- Adds log lines. An earlier copy of this call may have added some.

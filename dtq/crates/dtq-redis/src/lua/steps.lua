@@ -70,7 +70,7 @@ local function continue_previous(q, call, step, how)
   if not task then return end
   if not has_failed(task) then return share(to, step, task) end
   if not tasks.is_started_workflow(task) or has_lost_key(to, task, call) then return end
-  local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
+  local has_continued = redis.call('HEXISTS', workflows.counters_key(to, id), 'continued') == 1
   if not has_continued and not accepts_arguments(task, call) then return end
 
   local obstacle, owner = dead.obstacle(to, task)
@@ -98,6 +98,7 @@ local function gives_up_keys(task, step, kind, how)
   return is_same_workflow and is_from_before_requeue
 end
 
+-- Returns the reply of `create.enqueue`, and whether the task is new.
 local function create_task(q, call)
   local reply, is_new = create.enqueue(q, call.priority, call.name, call.payload, call.options, call.text, call.how)
   if is_new then queue.notify(q) end
@@ -194,7 +195,7 @@ function steps.cancel(q, step, link, cancel)
     if not was_forced then link.cancel = cancel end
     workflows.set_link(q, step, link)
     transfers.expect(q, link.queue)
-    if link.id then transfers.add(q, link.queue, { 'cancel', step, link.id, link.cancel }, '') end
+    if link.id then transfers.add(q, link.queue, { 'cancel', step, link.id, link.cancel }) end
   end
 end
 

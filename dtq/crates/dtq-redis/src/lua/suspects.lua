@@ -63,6 +63,7 @@ function suspects.take(q, claim, may_start)
     if not ready.owner(q, task.entry) then
       local is_skipped = claim.skips_last_chances and is_last_chance(task)
       if not is_skipped and may_start(task) then
+        -- FORCE assigns an entry that is not pending yet. JUSTID omits its fields from the reply.
         redis.call('XCLAIM', stream(q), ready.GROUP, claim.consumer, '0', id, 'FORCE', 'JUSTID')
         return task, fields
       end

@@ -50,14 +50,14 @@ function transfers.expect(q, peer)
   q.peers[peer] = true
 end
 
--- Stores a transfer and returns its id.
+-- Stores a transfer and returns its id. `payload` is optional.
 function transfers.add(q, peer, transfer, payload)
   transfers.expect(q, peer)
-  return redis.call('XADD', q.root .. 'outbox:' .. peer, '*', '', cjson.encode(transfer) .. '\n' .. payload)
+  return redis.call('XADD', q.root .. 'outbox:' .. peer, '*', '', cjson.encode(transfer) .. '\n' .. (payload or ''))
 end
 
 local function cancel_orphan(q, peer, step, id)
-  transfers.add(q, peer, { 'cancel_orphan', step, id }, '')
+  transfers.add(q, peer, { 'cancel_orphan', step, id })
 end
 
 local function orphans_of(q, workflow)

@@ -39,6 +39,11 @@ local workflows = { MAX_UNREAD_SIGNALS = 1000, MAX_WAITERS = 10000 }
 -- How many steps `end_lost_steps` checks. A lost one is among them once the others have ended.
 local CHECKED_STEPS = 4
 
+-- Returns the key of a workflow's counters.
+function workflows.counters_key(q, id)
+  return q.root .. 'flow:' .. id
+end
+
 -- Returns the keys of a workflow's counters and of its history.
 function workflows.keys(q, id)
   return q.root .. 'flow:' .. id, q.root .. 'history:' .. id
@@ -93,7 +98,7 @@ function workflows.append_and_wake(q, id, entry, at)
   if task.record.suspended then
     workflows.resume(q, task)
   elseif task.defect then
-    due.hasten(q, id)
+    due.hasten(q, id) -- The next claim makes it a dead letter.
   end
 end
 
@@ -107,7 +112,7 @@ end
 
 -- Returns whether a task is a workflow that has committed.
 function workflows.has_committed(q, task)
-  return tasks.is_started_workflow(task) and redis.call('HEXISTS', (workflows.keys(q, task.id)), 'committed') == 1
+  return tasks.is_started_workflow(task) and redis.call('HEXISTS', workflows.counters_key(q, task.id), 'committed') == 1
 end
 
 -- Returns whether a worker has ever claimed the task of a step that has not succeeded.
@@ -211,7 +216,7 @@ function workflows.failure_stage(q, task, status)
   if workflows.has_committed(q, task) then return 'committed' end
   if not workflows.has_started(task) then return 'never_started' end
   if task.options.workflow or tasks.is_started_workflow(task) then
-    local was_forced = redis.call('HEXISTS', (workflows.keys(q, task.id)), 'forced') == 1
+    local was_forced = redis.call('HEXISTS', workflows.counters_key(q, task.id), 'forced') == 1
     if was_forced or workflows.may_owe_cleanups(task) then return 'in_doubt' end
     return nil
   end
@@ -225,7 +230,7 @@ end
 function workflows.end_pivot(q, step, entry)
   local fields = string.match(entry, '^(.-),"value":') -- The value may be large.
   if string.find(fields, '"status":"succeeded"', 1, true) or string.find(fields, '"stage":"committed"', 1, true) then
-    redis.call('HSET', (workflows.keys(q, step[2])), 'committed', '1')
+    redis.call('HSET', workflows.counters_key(q, step[2]), 'committed', '1')
   end
 end
 

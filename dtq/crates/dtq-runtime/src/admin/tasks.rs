@@ -190,6 +190,7 @@ impl Tasks {
     /// Selects the tasks of an error group. This replaces the selected queues, and keeps the statuses.
     pub fn error_group(mut self, group: &ErrorGroup) -> Self {
         self.filter.queue = vec![group.queue.clone()];
+        self.invalid_queue = None;
         self.task(&group.task).error_kind(group.error_kind).error_pattern(&group.error_pattern)
     }
 
@@ -243,7 +244,7 @@ impl Tasks {
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn list(&self, limit: usize) -> Result<Vec<TaskSummary>, StoreError> {
-        Scan::start(self, None).await?.take(limit).await
+        self.start_scan().await?.take(limit).await
     }
 
     /// Returns a page of up to `limit` tasks. Pass `None` for the first page, and [`TaskPage::next`] for the following
@@ -256,7 +257,7 @@ impl Tasks {
     /// Returns [`StoreError::InvalidCursor`] if `after` is not from this listing, [`StoreError::Name`] if a queue name
     /// is invalid, or another [`StoreError`] if the store fails.
     pub async fn page(&self, after: Option<&str>, limit: usize) -> Result<TaskPage, StoreError> {
-        Scan::start(self, None).await?.resume(after)?.page(limit).await
+        self.start_scan().await?.resume(after)?.page(limit).await
     }
 
     /// Returns the number of tasks, by reading all of them. [`Queue::stats`] is cheaper if you only select by status.
@@ -264,7 +265,7 @@ impl Tasks {
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn count(&self) -> Result<u64, StoreError> {
-        Scan::start(self, None).await?.count().await
+        self.start_scan().await?.count().await
     }
 
     /// Counts the tasks by queue, task name and last error, by reading all of them. Tasks without an error are left
@@ -273,7 +274,13 @@ impl Tasks {
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn error_groups(&self) -> Result<ErrorGroups, StoreError> {
-        Scan::start(self, None).await?.error_groups().await
+        self.start_scan().await?.error_groups().await
+    }
+
+    /// Starts a scan that fails if a queue is unavailable.
+    async fn start_scan(&self) -> Result<Scan<'_>, StoreError> {
+        let unavailable = None;
+        Scan::start(self, unavailable).await
     }
 }
 
@@ -287,7 +294,7 @@ impl Tasks {
     ///
     /// # Errors
     /// Returns [`BulkError::InvalidStatus`] if the action does not apply to the selection, or [`BulkError::Store`] if
-    /// the store fails. Batches that finished before the error stay applied.
+    /// the store fails. Tasks that were cancelled before the error stay cancelled.
     pub fn cancel(&self, reason: impl Into<String>) -> ActionCall<Result<BulkReport, BulkError>> {
         let tasks = self.clone();
         ActionCall::cancellation(self.targets(), reason.into(), |reason| async move {
@@ -334,6 +341,9 @@ impl Tasks {
     }
 
     /// Returns the selection for an action in a transaction, which supports only one group of one queue.
+    /// `to_selection` checks the task name, the group and the statuses.
+    ///
+    /// `typed_search` is ignored: a `TaskList` has its own `targets`, and uses this selection only outside of transactions.
     fn targets(&self) -> Targets {
         // Moves the supported conditions out of `rest`. Any condition that remains is unsupported.
         let mut rest = self.filter.clone();
@@ -350,6 +360,8 @@ impl Tasks {
 
     /// Confirms effects for [`Tasks::requeue`], like [`Requeue::confirm`](super::Requeue::confirm). Tasks with other effects are
     /// [refused](BulkReport::refused).
+    ///
+    /// An *effect* is a consequence of a requeue that needs your consent, such as skipping a step of a workflow.
     pub fn confirm(mut self, effects: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.guard.confirmed.extend(effects.into_iter().map(Into::into));
         self
@@ -391,7 +403,8 @@ impl Tasks {
     }
 
     async fn apply(&self, action: Action, reason: String) -> Result<BulkReport, BulkError> {
-        let bulk = BulkAction::begin(self.clone(), action, None).await?;
+        let as_of = None; // Now.
+        let bulk = BulkAction::begin(self.clone(), action, as_of).await?;
         Ok(bulk.run(&reason).await?)
     }
 }

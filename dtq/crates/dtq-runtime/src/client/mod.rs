@@ -264,10 +264,13 @@ impl Client {
     ///    `dtq.toml`), or else for the file `dtq.db` in the working directory.
     ///
     /// # Errors
-    /// Returns [`StoreError::NoCurrentClient`] instead of guessing: if these workers use different stores, or if a worker
-    /// uses a different store from the process-wide client. After `make_current`, only the workers on this runtime count.
-    /// Once a process has created a `TestApp`, a call outside of any scope, worker or test fails unless `make_current` has
-    /// set a client, so that a test cannot reach a real store by accident.
+    /// Returns [`StoreError::NoCurrentClient`] instead of guessing:
+    ///
+    /// - If rule 2 or 3 finds several workers that use different stores.
+    /// - If a worker uses a different store from the process-wide client. After `make_current`, only the workers on this
+    ///   runtime count.
+    /// - If the process has created a `TestApp`, and neither rule 1, rule 2 nor `make_current` provides a client. This keeps a
+    ///   test from reaching a real store by accident.
     ///
     /// Returns the errors of [`Client::connect`] if the client has to be created, and [`StoreError::Unusable`] if
     /// `dtq.toml` is needed but cannot be read.
@@ -318,6 +321,7 @@ impl Client {
         defaults::use_on_runtime(self, user);
     }
 
+    /// Wraps a function so that it keeps the client of the surrounding scope on another thread.
     pub(crate) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
         current::propagate_scope(function)
     }
@@ -331,6 +335,7 @@ impl Client {
     /// Returns [`StoreError::Unusable`] if the user may not change the tables, or a [transient](StoreError::is_transient) error if
     /// the store is unavailable.
     pub async fn migrate(&self) -> Result<(), StoreError> {
+        // Any call makes the store migrate, and reading the time has no other effect.
         self.inner.store.now().await.map(drop)
     }
 
@@ -498,7 +503,9 @@ impl ClientInternals for Client {
     #[cfg(all(feature = "cli", feature = "web"))]
     async fn dedicated(&self) -> Result<Self, StoreError> {
         let Inner { store, recorder, .. } = &*self.inner;
-        Ok(Self { inner: Self::new(store.dedicated().await?, recorder.clone()).inner, ..self.clone() })
+        let inner = Self::new(store.dedicated().await?, recorder.clone()).inner;
+        inner.url.get_or_init(|| self.url().to_owned());
+        Ok(Self { inner, ..self.clone() })
     }
 
     fn with_secrets<R>(&self, function: impl FnOnce() -> R) -> R {
@@ -542,6 +549,7 @@ impl ClientInternals for Client {
         failpoint::reach("enqueue", "before");
         stamps::stamp(&mut tasks, stamps::Route::Direct);
         let count = tasks.len();
+        // The store consumes the tasks. Keep what is needed afterwards: names for errors, and counters for metrics.
         let names = replies::Names::of(&tasks);
         let counters = enqueue_counts::Counters::of(&tasks);
         let recorded = self.inner.recorder.as_ref().map(|recorder| (recorder, tasks.clone()));
@@ -578,5 +586,17 @@ impl ClientInternals for Client {
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client").field("limits", self.limits()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+#[cfg(all(feature = "cli", feature = "web", feature = "sqlite"))]
+mod tests {
+    use super::{Client, ClientInternals};
+
+    #[tokio::test]
+    async fn a_dedicated_client_keeps_its_url() {
+        let client = Client::connect("sqlite::memory:").unwrap();
+        assert_eq!(client.dedicated().await.unwrap().url(), "sqlite::memory:");
     }
 }

@@ -1,4 +1,4 @@
-//! `Context::once`: runs a part of a handler at most once per key.
+//! `Context::once`: skips a part of a handler if its result is stored under a key. Until then, that part can repeat.
 
 use std::collections::HashMap;
 use std::future::Future;

@@ -23,9 +23,9 @@ use serde_json::Value;
 pub(crate) use self::key_ring::OpenError;
 pub use self::key_ring::{KeyRing, KeyRingError};
 
-/// The delay after which a task is ready again if its worker lacks the key of its secrets. A rate limit can lengthen
-/// it: see `worker/state/postponements.rs`.
-pub const MISSING_KEY_DELAY: Duration = Duration::from_secs(10);
+/// The delay after which a task is ready again if its worker cannot decode it or lacks the key of its secrets.
+/// A rate limit can lengthen it: see `worker/state/postponements.rs`.
+pub const POSTPONE_DELAY: Duration = Duration::from_secs(10);
 
 tokio::task_local! {
     /// The key ring of the current client.

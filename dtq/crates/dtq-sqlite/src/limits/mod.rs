@@ -1,4 +1,4 @@
-//! The limits of a queue, of its task names and of their groups. The files match those in `redis/lua/limits/`.
+//! The limits of a queue, of its task names and of their groups. Most files have a counterpart in `redis/lua/limits/`.
 //!
 //! A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that may not
 //! start is *parked* in its lane, so that it blocks no other task. A task with a group or a limit is parked as soon as it is

@@ -82,6 +82,7 @@ local function backfill_from(q, first_stream, from)
   for position = first_stream, #ready.STREAMS do
     local priority = ready.STREAMS[position]
     while true do
+      -- Fails if the stream or its consumer group is missing, in which case no entry is pending.
       local page = redis.pcall('XPENDING', q.root .. 'p' .. priority, ready.GROUP, from, '+', budget)
       if page.err or #page == 0 then break end
       for _, pending in ipairs(page) do

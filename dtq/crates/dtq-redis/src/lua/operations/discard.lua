@@ -1,6 +1,6 @@
--- discard.lua: removes dead letters from the list, or deletes them.
+-- discard.lua: removes dead letters from the list, or deletes them. A damaged record is always deleted.
 -- Request  see ../actions.lua; delete (the records, too)
--- Reply    the outcomes `done` and `discarded`
+-- Reply    the outcome `done`, or the refusal `discarded` if the task was already discarded
 
 local actions = require('actions')
 local dead = require('dead')
@@ -16,6 +16,7 @@ return protocol.operation(function(q, request)
 
   function action.apply(task)
     order.release(q, task.id)
+    -- A discard rewrites the record, which is impossible if it could not be read.
     if request.delete or task.defect then
       dead.delete(q, task)
     else

@@ -39,7 +39,7 @@ function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
     transfers.add(q, peer, { options.step and 'ended' or 'refused', step, id }, entry)
   elseif step then
     link.transfer = id
-    transfers.add(q, peer, { 'enqueued', step, link, (options.idempotency_key or options.unique_key) ~= nil }, '')
+    transfers.add(q, peer, { 'enqueued', step, link, (options.idempotency_key or options.unique_key) ~= nil })
   end
 end
 

@@ -25,6 +25,7 @@ end
 
 return protocol.operation(function(q, request)
   local task = tasks.find(q, request.id)
+  -- Unless it is a dead letter, the status of a damaged finished record is unknown: `failed` is a placeholder.
   if not task or (task.defect and task.status == 'failed') then return { exists = task ~= nil } end
   if task.status == 'running' then
     local consumer, leased_at = read_lease(q, task.entry)

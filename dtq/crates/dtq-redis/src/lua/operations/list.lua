@@ -258,6 +258,7 @@ local function list_finished(q, listing, cursor)
       listing.budget = listing.budget - 1
       listing.reached = expiry .. ' ' .. id
       local task = tasks.find_finished(q, id)
+      -- A damaged record has no status or expiry to compare, and no summary.
       if task and (task.defect or task.status == listing.status and finished.expiry(task) == expiry) then
         listing.add(id, task.defect and '' or tasks.summary(task))
         bytes = bytes + #task.payload + #(task.result or '')

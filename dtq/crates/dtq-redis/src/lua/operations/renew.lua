@@ -8,22 +8,26 @@ local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
 
--- Restarts the leases that the worker owns. Returns them as a set of stream and id.
+-- Restarts the leases that the worker owns. Returns them as a set of stream and entry id.
 local function restart(q, request)
   local worker = leases.parse(request.consumer)
   local by_stream = {}
   local renewed = {}
   for _, one in ipairs(request.attempts) do
     if one.lease.worker == worker and leases.is_owned(q, one.lease) then
-      local stream, id = ready.locate(q, one.lease.entry)
-      by_stream[stream] = queue.extend(by_stream[stream], { id })
+      local stream, entry_id = ready.locate(q, one.lease.entry)
+      by_stream[stream] = queue.extend(by_stream[stream], { entry_id })
     end
   end
-  for stream, ids in pairs(by_stream) do
-    ids[#ids + 1] = 'JUSTID'
-    local claimed = redis.pcall('XCLAIM', stream, ready.GROUP, request.consumer, 0, unpack(ids))
+  for stream, entry_ids in pairs(by_stream) do
+    -- The age of a lease is the idle time of its entry, which XCLAIM resets. 0 is the minimum idle time, and JUSTID makes
+    -- the reply a list of ids.
+    local arguments = entry_ids
+    arguments[#arguments + 1] = 'JUSTID'
+    -- Fails if the stream or its consumer group is missing. Its leases are then lost.
+    local claimed = redis.pcall('XCLAIM', stream, ready.GROUP, request.consumer, 0, unpack(arguments))
     if not claimed.err then
-      for _, id in ipairs(claimed) do renewed[stream .. id] = true end
+      for _, entry_id in ipairs(claimed) do renewed[stream .. entry_id] = true end
     end
   end
   return renewed
@@ -32,14 +36,15 @@ end
 return protocol.operation(function(q, request)
   queue.record_time(q)
   local renewed = restart(q, request)
-  local ids = {}
+  local task_ids = {}
   local replies = {}
-  for i, one in ipairs(request.attempts) do ids[i] = one.lease.id end
-  for i, text in ipairs(tasks.records(q, ids)) do
+  for i, one in ipairs(request.attempts) do task_ids[i] = one.lease.id end
+  for i, text in ipairs(tasks.records(q, task_ids)) do
     local lease = request.attempts[i].lease
-    local stream, id = ready.locate(q, lease.entry)
-    if renewed[stream .. id] then
-      replies[i] = { is_owned = true, cancel = tasks.record_start(q, lease.id, lease.entry, text, lease.started) }
+    local stream, entry_id = ready.locate(q, lease.entry)
+    if renewed[stream .. entry_id] then
+      local cancel_reason = tasks.record_start(q, lease.id, lease.entry, text, lease.started)
+      replies[i] = { is_owned = true, cancel = cancel_reason }
     else
       replies[i] = {}
     end

@@ -65,6 +65,7 @@ local function close(q, settlement, fields, record)
     task.options.timeout = nil
   end
   local may_be_superseded = task.options.merges or task.options.schedule
+  -- In these cases the store may give the task another status than the worker asked for.
   local may_differ = (task.record.cancel or task.defect or may_be_superseded) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
   if may_differ then return status end

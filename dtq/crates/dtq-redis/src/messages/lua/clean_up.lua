@@ -54,6 +54,7 @@ end
 local function restart_idle_times()
   for _, pending in ipairs(redis.call('XPENDING', key, group, '-', '+', 1000)) do
     local id, consumer, idle = unpack(pending)
+    -- Claiming an entry resets its idle time. 0 is the minimum idle time, and JUSTID omits the fields from the reply.
     if idle <= 0 then redis.call('XCLAIM', key, group, consumer, 0, id, 'JUSTID') end
   end
 end
@@ -71,6 +72,7 @@ local function trim()
   return trim_before(key, oldest_needed)
 end
 
+-- Fails if the stream or its consumer group is missing.
 local consumers = redis.pcall('XINFO', 'CONSUMERS', key, group)
 if consumers.err then return { 0, 0 } end
 local removed = remove_gone(consumers)

@@ -14,6 +14,7 @@ if fence == 'pending' then
   local group = next_argument()
   local id = next_argument()
   local consumer = next_argument()
+  -- Fails if the stream or its consumer group is missing, in which case no entry is pending.
   local pending = redis.pcall('XPENDING', KEYS[1], group, id, id, 1, consumer)
   if pending.err or #pending == 0 then return 0 end
   -- Fail now if an ACL forbids XACK, by acknowledging an id that no entry has. Otherwise the script would fail after writing

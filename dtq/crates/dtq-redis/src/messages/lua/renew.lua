@@ -11,10 +11,12 @@ local consumer = ARGV[2]
 
 local lost = {}
 for n = 3, #ARGV do
+  -- Fails if the stream or its consumer group is missing, in which case no entry is pending.
   local pending = redis.pcall('XPENDING', stream, group, ARGV[n], ARGV[n], 1, consumer)
   if pending.err or #pending == 0 then
     lost[#lost + 1] = ARGV[n]
   elseif pending[1][3] < RELEASED then
+    -- Claiming an entry resets its idle time. 0 is the minimum idle time, and JUSTID omits the fields from the reply.
     redis.call('XCLAIM', stream, group, consumer, 0, ARGV[n], 'IDLE', 0, 'JUSTID')
   end
 end

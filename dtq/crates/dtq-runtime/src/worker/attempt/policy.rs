@@ -5,7 +5,7 @@ use dtq_core::store::Transition;
 use dtq_core::types::{Backoff, ErrorKindInternals, Policy};
 
 use crate::handler::batch;
-use crate::secret::MISSING_KEY_DELAY;
+use crate::secret::POSTPONE_DELAY;
 use crate::task::outcome::AttemptOutcome;
 
 /// Returns how to settle a task after attempt number `attempt`. `roll` (0.0 to 1.0) is the random part of the
@@ -20,7 +20,7 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backo
         AttemptOutcome::Failed(failure) => Transition::Failed { failure },
         each @ AttemptOutcome::Batch(_) => decide(batch::only(each), attempt, policy, backoff, roll),
         AttemptOutcome::Retry { after, failure } if failure.kind.postpones() => {
-            Transition::Postpone { delay: after.unwrap_or(MISSING_KEY_DELAY), failure }
+            Transition::Postpone { delay: after.unwrap_or(POSTPONE_DELAY), failure }
         }
         AttemptOutcome::Retry { failure, .. } if policy.is_last_attempt(attempt) => Transition::Failed { failure },
         AttemptOutcome::Retry { after, failure } => {

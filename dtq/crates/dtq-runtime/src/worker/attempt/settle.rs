@@ -1,5 +1,5 @@
 //! Settles finished attempts in batches. Attempts that end during a store call are settled by the next call,
-//! so no timer is needed.
+//! so no timer is needed. These batches are unrelated to the `batch` option of a task.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -53,6 +53,7 @@ async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<F
             biased;
             Some(count) = calls.next() => attempts.mark_settled(count),
             count = finished.recv_many(&mut received, BATCH), if !attempts.is_closed => attempts.is_closed = count == 0,
+            // `select!` also evaluates a disabled branch. The `async` block creates the timer only if it is polled.
             () = async { tokio::time::sleep(STALL_TIMEOUT).await }, if may_stall => attempts.free_capacity(),
         }
         attempts.extend(received.drain(..));
@@ -75,8 +76,8 @@ struct FinishedAttempts {
     /// The settlements that were not sent yet.
     unsent: Vec<Settlement>,
     /// The number of settlements that are unsent or in flight.
-    unsettled: usize,
-    /// The capacity that these attempts still use. Permits are interchangeable.
+    count: usize,
+    /// The capacity that these attempts still use, oldest first. Resumptions have permits of another semaphore.
     permits: Vec<UnsettledPermit>,
     /// True when no more attempts can arrive.
     is_closed: bool,
@@ -86,7 +87,7 @@ impl FinishedAttempts {
     fn extend(&mut self, attempts: impl Iterator<Item = Finished>) {
         for attempt in attempts {
             self.unsent.push(attempt.settlement);
-            self.unsettled += 1;
+            self.count += 1;
             self.permits.extend(attempt.unsettled);
         }
     }
@@ -105,13 +106,14 @@ impl FinishedAttempts {
         Some(self.unsent.drain(..size).collect())
     }
 
-    /// Records that a call has settled `count` attempts, and frees their capacity.
-    fn mark_settled(&mut self, count: usize) {
-        self.unsettled -= count;
+    /// Records that a call has settled some attempts, and frees their capacity.
+    fn mark_settled(&mut self, settled: usize) {
+        self.count -= settled;
         // There can be fewer permits than attempts: tasks with the `batch` option have none, and a stall frees them
         // early.
-        let still_needed = self.permits.len().min(self.unsettled);
-        capacity::free(self.permits.drain(still_needed..));
+        let surplus = self.permits.len().saturating_sub(self.count);
+        // Attempts are sent in order, so the oldest permits are normally those of the settled ones.
+        capacity::free(self.permits.drain(..surplus));
     }
 
     fn uses_capacity(&self) -> bool {
@@ -119,11 +121,11 @@ impl FinishedAttempts {
     }
 
     fn free_capacity(&mut self) {
-        self.permits.clear();
+        capacity::free(self.permits.drain(..));
     }
 
     fn is_done(&self) -> bool {
-        self.is_closed && self.unsettled == 0
+        self.is_closed && self.count == 0
     }
 }
 
@@ -133,9 +135,11 @@ async fn settle(worker: &WorkerState, settlements: Vec<Settlement>) -> usize {
     if !try_send(worker, &settlements, &mut outage).await {
         // One rejected settlement must not affect the others. A batch of one was already rejected.
         for settlement in &settlements {
-            let rejected =
-                settlements.len() == 1 || !try_send(worker, std::slice::from_ref(settlement), &mut outage).await;
-            worker.settlement_failed.fetch_or(rejected, Ordering::AcqRel);
+            let mut accepted = false;
+            if settlements.len() > 1 {
+                accepted = try_send(worker, std::slice::from_ref(settlement), &mut outage).await;
+            }
+            worker.settlement_failed.fetch_or(!accepted, Ordering::AcqRel);
         }
     }
     for settlement in &settlements {
@@ -144,7 +148,7 @@ async fn settle(worker: &WorkerState, settlements: Vec<Settlement>) -> usize {
     settlements.len()
 }
 
-/// Returns true if the store has applied the settlements. A panic counts as a rejection.
+/// Returns true if the store has applied each settlement or found it stale. A panic counts as a rejection.
 async fn try_send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Outage) -> bool {
     matches!(catch_panic("settle", send(worker, settlements, outage)).await, Some(Ok(())))
 }
@@ -155,8 +159,9 @@ async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Out
     failpoint::reach("settle", "before");
     let call = || async {
         let _pending = worker.liveness.call("settle tasks");
-        let settle = |current| worker.store().settle(current);
-        worker.leases.unless_superseded(settlements, |one| &one.delivery.lease, SettleOutcome::Stale, settle).await
+        let call_store = |current| worker.store().settle(current);
+        // A lease is *superseded* if the store cannot tell it from a later one. Its settlement is not sent, and is stale.
+        worker.leases.unless_superseded(settlements, |one| &one.delivery.lease, SettleOutcome::Stale, call_store).await
     };
     let replies = outage.until_answered(call).await.inspect_err(|error| {
         let tasks: Vec<_> = settlements.iter().map(|settlement| &settlement.delivery.lease.task_id).collect();
@@ -196,5 +201,23 @@ fn log(settlement: &Settlement, reply: SettleOutcome) {
             tracing::info!(%id, task, attempt, meta, "unfinished task released; the attempt does not count");
         }
         SettleOutcome::Applied(status) => tracing::debug!(%id, task, attempt, meta, %status, "settled"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::sync::Semaphore;
+
+    use super::FinishedAttempts;
+
+    #[test]
+    fn a_settlement_frees_the_oldest_permit() {
+        let pools = [Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(1))];
+        let permits = pools.iter().map(|pool| pool.clone().try_acquire_owned().unwrap()).collect();
+        let mut attempts = FinishedAttempts { count: 2, permits, ..FinishedAttempts::default() };
+        attempts.mark_settled(1);
+        assert_eq!(pools.map(|pool| pool.available_permits()), [1, 0]);
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::WorkerState;
 use super::unknown_tasks::CHECKS_PER_TIMEOUT;
-use crate::secret::MISSING_KEY_DELAY;
+use crate::secret::POSTPONE_DELAY;
 use crate::task::outcome::AttemptOutcome;
 
 /// An undecodable task is offered again after the time that it has waited so far, divided by this.
@@ -57,7 +57,7 @@ impl WorkerState {
     /// Returns the time until the next offer, or `None` if the task has waited long enough.
     async fn next_offer(&self, delivery: &Delivery, kind: ErrorKind) -> Result<Option<Duration>> {
         let Some(task) = self.store().get(&delivery.lease.task_id).await? else { return Ok(Some(MIN_DELAY)) };
-        let mut delay = MISSING_KEY_DELAY;
+        let mut delay = POSTPONE_DELAY;
         if kind == ErrorKind::Undecodable {
             let waited =
                 time_waited(&task.attempts, task.requeued.as_ref().map(|requeue| requeue.at), delivery.claimed_at);
