@@ -118,7 +118,7 @@ fn expand(
     let inherited_attributes = function::inherited_attributes(attrs);
     let docs = function::docs(attrs, &format!("The subscriber `{name}`."));
     let deprecated = function::attributes(attrs, "deprecated");
-    let new = function::respan_as_user_code(quote!(#private::SubscriberDef::new), sig.ident.span());
+    let new = function::respan_as_user_code(quote!(#private::subscriber_def), sig.ident.span());
     let structure = quote! {
         #docs #inherited_attributes #(#deprecated)*
         #[allow(dead_code)]

@@ -4,8 +4,6 @@ use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Method, Request, StatusCode};
 use dtq::prelude::*;
-use dtq::types::Timestamp;
-use dtq_core::types::TaskIdInternals;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tower::ServiceExt;
@@ -112,7 +110,8 @@ async fn old_photos_are_deleted_at_night(t: &TestApp) {
     }
     assert_eq!((deleted[0], deleted.len(), deleted.iter().sum::<u32>()), (0, 32, 1));
     assert_eq!(site.get(&photo).await.0, StatusCode::NOT_FOUND);
-    let night = Timestamp::from_millis(t.enqueued::<clean_up>()[0].id.time().try_into().unwrap());
+    let last = t.enqueued::<clean_up>().pop().unwrap();
+    let night = t.client().get(&last.id).await.unwrap().unwrap().enqueued_at;
     assert!(night.to_string().ends_with("T03:30:00.000Z"), "{night}");
 }
 

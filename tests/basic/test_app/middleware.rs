@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use dtq::prelude::*;
+use dtq::types::{ErrorKind, Failure};
 use dtq::{AttemptOutcome, Next};
 
 #[dtq::task(name = "testing_divide", max_attempts = 1)]
@@ -69,6 +70,19 @@ async fn it_may_end_an_attempt_without_the_task(t: &TestApp) {
         assert_eq!(ran.failure.as_ref().unwrap().message, r#"refused {"a":6,"b":2}"#);
     }
     assert_eq!(drained.attempts().len(), 2);
+}
+
+#[dtq::test]
+async fn a_long_message_that_it_assigns_is_truncated(t: &TestApp) {
+    async fn verbose(_: Context, _: Next) -> AttemptOutcome {
+        let mut failure = Failure::new(ErrorKind::Error, "");
+        failure.message = "x".repeat(2 * Failure::MAX_MESSAGE);
+        AttemptOutcome::Failed(failure)
+    }
+    t.setup(|app| _ = app.middleware(verbose));
+    divide::enqueue(6, 2).await.unwrap();
+    let drained = t.drain().await;
+    assert_eq!(drained.attempts()[0].failure.as_ref().unwrap().message.len(), Failure::MAX_MESSAGE);
 }
 
 #[dtq::test]

@@ -20,6 +20,8 @@ CLOSED_TYPES = {"Body", "Bytes", "Json", "Limit", "NoError", "PriorityError", "S
 CLOSED_VARIANTS = {"Timing::Cron", "ActionOutcome::Superseded"}
 # Only dtq and its macros implement these traits, so they may have hidden members.
 GENERATED_TRAITS = {"Calls", "Implementation", "Subscriber", "Task"}
+# Sealed traits, which appear in bounds although users cannot name them.
+UNNAMEABLE = {"dtq_ops::cli::set_up::SetUpResult", "dtq_runtime::testing::harness::TestReturn"}
 HEADER = """\
 # The public API with all features. To update it, run `UPDATE_EXPECT=1 ./test.sh extended api`.
 # Types are Send and Sync unless a line says otherwise. Paths that start with `dtq_` cannot be named by users."""
@@ -156,6 +158,27 @@ def render(crate, paths):
         return subprocess.check_output([tool, "--rustdoc-json", file.name], text=True).splitlines()
 
 
+def merge_simple_impls(lines):
+    """Yields the lines, with one line for all of a type's trait implementations without generics or listed members."""
+    traits = defaultdict(list)
+    type_at = {}
+    for position, (line, following) in enumerate(zip(lines, [*lines[1:], ""])):
+        if simple := re.fullmatch(r"impl (\S+) for (dtq::\S+)", line):
+            trait, name = simple.groups()
+            if re.match(rf"pub (type|const|fn) {re.escape(name)}::", following):
+                continue
+            type_at[position] = name
+            # The tool lists `impl From<A> for B` under both types.
+            if trait not in traits[name]:
+                traits[name].append(trait)
+    for position, line in enumerate(lines):
+        name = type_at.get(position)
+        if name is None:
+            yield line
+        elif name in traits:
+            yield f"impl {', '.join(traits.pop(name))} for {name}"
+
+
 def main():
     paths = {}
     lines = []
@@ -180,18 +203,12 @@ def main():
     # The private modules of the standard library change between releases.
     text = re.sub(r"\b(core|alloc|std)::([a-z_]+::)+", "", text)
 
-    # The simple trait implementations of a type share a line.
-    traits = defaultdict(dict)
-    for line in text.splitlines():
-        if simple := re.fullmatch(r"impl (\S+) for (dtq::\S+)", line):
-            traits[simple[2]][simple[1]] = None
-    merged = re.sub(
-        r"(?m)^impl \S+ for (dtq::\S+)$", lambda match: f"impl {', '.join(traits[match[1]])} for {match[1]}", text
-    )
-    print(HEADER)
-    for line in dict.fromkeys(merged.splitlines()):
-        if not re.fullmatch(r"impl dtq::\S+|impl From<\S+> for dtq_\S+|pub mod dtq", line):
-            print(line)
+    omitted = r"impl dtq::\S+|impl From<\S+> for dtq_\S+|impl<'__pin.*|pub mod dtq"
+    lines = [line for line in text.splitlines() if not re.fullmatch(omitted, line)]
+    leaks = [line for line in lines if set(re.findall(r"\bdtq_\w+(?:::\w+)+", line)) - UNNAMEABLE]
+    if leaks:
+        sys.exit("users cannot name the `dtq_` paths in these items: export them, or hide the items\n" + "\n".join(leaks))
+    print(HEADER, *merge_simple_impls(lines), sep="\n")
 
 
 main()

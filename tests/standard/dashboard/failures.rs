@@ -160,6 +160,14 @@ async fn groups_are_blamed_only_if_others_succeed(w: &World) {
     );
 }
 
+async fn the_largest_group_is_not_blamed_for_an_outage(w: &World) {
+    let worker = deploy(w, "1.0").await;
+    w.enqueue_many(20, || task("hook").group("acme")).await;
+    w.enqueue(task("hook").group("globex")).await;
+    fail_ready(w, &worker, "refused", HOUR).await;
+    assert_eq!(problems(w).await, ["The task hook is failing in default."]);
+}
+
 async fn a_paused_group_does_not_hide_another_with_the_same_error(w: &World) {
     fail_two_tenants(w).await;
     w.client().queue("default").group("acme").pause("failing").await.unwrap();
@@ -205,6 +213,7 @@ async fn tasks_whose_worker_crashed_are_failing(w: &World) {
 on_all_stores!(
     groups_are_blamed_only_if_others_succeed,
     a_paused_group_does_not_hide_another_with_the_same_error,
+    the_largest_group_is_not_blamed_for_an_outage,
     a_restored_version_is_not_blamed,
     only_a_retry_after_the_same_error_shows_a_recovery,
     tasks_whose_worker_crashed_are_failing,

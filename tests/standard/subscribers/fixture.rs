@@ -3,8 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dtq::__private::AttemptOutcome;
-use dtq::__private::SharedState;
+use dtq::__private::{AttemptOutcome, SharedState, subscriber_def};
 use dtq::types::subscriber::{SubscriberDef, SubscriptionForm};
 use dtq::types::{ErrorKind, Failure};
 use dtq::{AckError, App, Client, Message, RunningWorker, Subscriber, SubscriberStats, Worker, WorkerConfig};
@@ -51,7 +50,7 @@ pub(crate) struct Scripted;
 
 impl Subscriber for Scripted {
     const DEF: SubscriberDef = {
-        let mut def = SubscriberDef::new("scripted", SubscriptionForm::Stream, KEY);
+        let mut def = subscriber_def("scripted", SubscriptionForm::Stream, KEY);
         def.group = GROUP;
         // Longer than any change of the clock.
         def.min_idle = Some(Duration::from_secs(30 * 86_400));
@@ -61,6 +60,23 @@ impl Subscriber for Scripted {
 
     async fn handler(message: Message) -> AttemptOutcome {
         Probe::of_message(&message).handle(&message).await
+    }
+}
+
+/// [`Scripted`] as a plain function whose return type needs acknowledgements.
+pub(crate) struct PlainScripted;
+
+impl Subscriber for PlainScripted {
+    const DEF: SubscriberDef = {
+        let mut def = Scripted::DEF;
+        def.needs_ack = true;
+        def.blocking = true;
+        def
+    };
+    const STATE: &'static [dtq::registry::StateType] = Scripted::STATE;
+
+    async fn handler(message: Message) -> AttemptOutcome {
+        tokio::runtime::Handle::current().block_on(Scripted::handler(message))
     }
 }
 
@@ -137,11 +153,19 @@ impl SubscriberFixture {
         self.worker_of(WorkerConfig::new().concurrency(8), def).await
     }
 
-    pub(crate) async fn worker_of(&self, mut config: WorkerConfig, def: SubscriberDef) -> RunningWorker {
+    pub(crate) async fn worker_of(&self, config: WorkerConfig, def: SubscriberDef) -> RunningWorker {
+        self.worker_for::<Scripted>(config, def).await
+    }
+
+    pub(crate) async fn worker_for<S: Subscriber>(
+        &self,
+        mut config: WorkerConfig,
+        def: SubscriberDef,
+    ) -> RunningWorker {
         config.poll = Duration::from_millis(20);
         let config = config.subscribe_url(self.server.messages_url());
         let mut app = App::new();
-        app.only_registered().state(self.probe.clone()).subscribe_with::<Scripted>(|declared| *declared = def);
+        app.only_registered().state(self.probe.clone()).subscribe_with::<S>(|declared| *declared = def);
         let client = Client::connect("sqlite::memory:").unwrap();
         let worker = Worker::new(client, app, config).unwrap().start().await.unwrap();
         let ready = worker.readiness();
@@ -234,7 +258,7 @@ pub(crate) fn with(mut def: SubscriberDef, change: impl FnOnce(&mut SubscriberDe
 
 /// The subscriber on a source of another kind.
 pub(crate) fn reading(form: SubscriptionForm, source: &'static str) -> SubscriberDef {
-    let mut def = SubscriberDef::new("scripted", form, source);
+    let mut def = subscriber_def("scripted", form, source);
     def.group = if form.is_stream() { GROUP } else { "" };
     def
 }

@@ -8,7 +8,7 @@ use dtq_runtime::client::ClientInternals;
 use dtq_tests::{World, eventually, lasting, on_all_stores};
 use tokio::sync::Semaphore;
 
-use super::fixture::{Scripted, stream, with};
+use super::fixture::{PlainScripted, Scripted, stream, with};
 use super::{KEY, SubscriberFixture};
 
 static BEGUN: Semaphore = Semaphore::const_new(0);
@@ -43,7 +43,8 @@ async fn stream_of_a_plain_function_holds_two_messages_for_each_thread() {
     let fixture = SubscriberFixture::new();
     (0..6).for_each(|_| drop(fixture.append("wait")));
     let config = WorkerConfig::new().concurrency(8).threads(1);
-    let worker = fixture.worker_of(config, with(stream(), |def| def.blocking = true)).await;
+    // The options cannot change the kind of the function.
+    let worker = fixture.worker_for::<PlainScripted>(config, with(stream(), |def| def.blocking = false)).await;
     fixture.handled("wait #1").await;
     eventually("a second message is read", || async { (fixture.pending() >= 2).then_some(()) }).await;
     lasting(Duration::from_millis(200)).await;

@@ -6,7 +6,7 @@ use dtq::publish::{Destination, OutgoingMessage, Publisher};
 use dtq::types::subscriber::{DelayedRetry, SubscriberDef, SubscriptionForm};
 use dtq::{App, Client, Worker, WorkerConfig, WorkerError};
 
-use super::fixture::{Scripted, claiming, reading, reliable, stream, with};
+use super::fixture::{PlainScripted, Scripted, claiming, reading, reliable, stream, with};
 use super::{KEY, SubscriberFixture};
 
 fn started(url: Option<&str>, def: SubscriberDef, app: &mut App) -> Result<Worker, WorkerError> {
@@ -30,8 +30,6 @@ fn missing_state_names_subscriber_and_type() {
 fn invalid_options_are_refused_at_start() {
     let channel = reading(SubscriptionForm::Channel, KEY);
     for (def, problem) in [
-        (with(reading(SubscriptionForm::List, KEY), |def| def.needs_ack = true), "reliable_list"),
-        (with(channel, |def| def.needs_ack = true), "reliable_list"),
         (reading(SubscriptionForm::Claiming, KEY), "min_idle"),
         (reading(SubscriptionForm::ReliableList, KEY), "min_idle"),
         (with(stream(), |def| def.dead_letter = Some(KEY)), "dead letters would be read again"),
@@ -52,6 +50,17 @@ fn invalid_options_are_refused_at_start() {
         app.state(super::fixture::Probe::new());
         let error = started(Some("redis://127.0.0.1:1"), def, &mut app).unwrap_err().to_string();
         assert!(error.contains(problem) && error.contains("\"scripted\" at "), "{error}");
+    }
+}
+
+#[test]
+fn options_cannot_remove_the_need_for_acknowledgements() {
+    for form in [SubscriptionForm::List, SubscriptionForm::Channel] {
+        let def = with(reading(form, KEY), |def| def.needs_ack = false);
+        let mut app = App::new();
+        app.state(super::fixture::Probe::new()).subscribe_with::<PlainScripted>(|declared| *declared = def);
+        let error = started(Some("redis://127.0.0.1:1"), stream(), &mut app).unwrap_err().to_string();
+        assert!(error.contains("cannot be acknowledged"), "{error}");
     }
 }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dtq_core::store::{
     ImportOutcome, ImportProgress, ImportSource, MigrationOutcome, Result, SchemaState, ServerSchema, StoreError,
-    StoreErrorInternals,
 };
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;

@@ -18,7 +18,7 @@ pub struct RedisOptions {
     pub(crate) prefix: String,
     pub(crate) response_timeout: Duration,
     pub(crate) connect_timeout: Duration,
-    pub(crate) event_log_size: usize,
+    pub(crate) event_log_size: u64,
     pub(crate) allow_eviction: bool,
     pub(crate) credentials: Option<CredentialsProvider>,
 }
@@ -65,7 +65,7 @@ impl RedisOptions {
     /// Sets the approximate maximum number of entries in each event log. An entry contains the events of one
     /// transition. Default: 4096.
     #[must_use]
-    pub fn event_log_size(self, event_log_size: usize) -> Self {
+    pub fn event_log_size(self, event_log_size: u64) -> Self {
         Self { event_log_size, ..self }
     }
 

@@ -532,7 +532,7 @@ pub(crate) fn enqueue_options_on_cluster(task: &NewTask, caller: &QueueName) -> 
 }
 
 fn options_of(task: &NewTask) -> EnqueueOptions {
-    let (delay, at) = task.delay().parts();
+    let (delay, at) = task.effective_delay().parts();
     let delay = delay.map(millis);
     let at = at.map(instant);
     let max_wait = task.unique.as_ref().and_then(|unique| match unique.mode {

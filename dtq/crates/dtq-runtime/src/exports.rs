@@ -41,7 +41,7 @@ pub use crate::testing::TestApp;
 pub use crate::worker::app::App;
 pub use crate::worker::services::Shutdown;
 pub use crate::worker::{
-    Liveness, QueueOrder, Readiness, RunningWorker, ShutdownReport, SubscriberStats, Worker, WorkerConfig, WorkerError,
+    Liveness, Readiness, RunningWorker, ShutdownReport, SubscriberStats, Worker, WorkerConfig, WorkerError,
 };
 pub use crate::workflow::{
     Flow, FlowFuture, HistoryEvent, HistoryEventKind, HistoryEventState, HistoryExport, ReplayError, Signal,

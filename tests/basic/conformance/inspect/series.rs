@@ -45,7 +45,7 @@ fn active(points: &[SeriesPoint]) -> Vec<(usize, u64)> {
 async fn a_queue_without_data_has_all_its_points(w: &World) {
     align(w);
     add(w, &[("a", 1)]).await;
-    for span in SeriesSpan::ALL {
+    for &span in SeriesSpan::ALL {
         let points = read(w, "never", span).await;
         assert_eq!((points.len(), active(&points)), (span.points(), vec![]));
         assert!(points.windows(2).all(|pair| pair[1].at.since(pair[0].at) == span.interval()));

@@ -82,6 +82,15 @@ async fn an_invalid_call_of_many_is_named_by_its_index(w: &World) {
     assert_eq!(w.stats().await.unfinished(), 0);
 }
 
+async fn the_policy_of_a_failure_handler_is_checked(w: &World) {
+    let mut handler = dtq::types::FailureHandler::new("alert", "failed");
+    handler.policy.max_attempts = Some(0);
+    let tasks = vec![task("a").on_failure(handler).build()];
+    let error = Client::with_store(w.store()).enqueue_raw(tasks).await.unwrap_err().to_string();
+    assert!(error.contains("alert") && error.contains("max_attempts is invalid"), "{error}");
+    assert_eq!(w.stats().await.unfinished(), 0);
+}
+
 async fn a_call_that_breaks_a_rule_is_not_sent(w: &World) {
     let fixture = WorkerFixture::new(w);
     let call = || takes_a_number::enqueue(1).on(&fixture.client);
@@ -127,6 +136,7 @@ on_all_stores! {
     arguments_that_are_nested_too_deeply_are_refused,
     an_invalid_call_of_many_is_named_by_its_index,
     a_call_that_breaks_a_rule_is_not_sent,
+    the_policy_of_a_failure_handler_is_checked,
     a_client_may_have_limits_of_its_own,
     a_batch_with_one_bad_call_is_not_sent_at_all,
 }

@@ -119,6 +119,16 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// Creates [`StoreError::Timeout`], for example to test how your code handles it.
+    pub const fn timeout(operation: &'static str, store: String, after: Duration) -> Self {
+        Self::Timeout { operation, store, after }
+    }
+
+    /// Creates [`StoreError::Unreachable`], for example to test how your code handles it.
+    pub const fn unreachable(operation: &'static str, store: String, detail: String, sent: bool) -> Self {
+        Self::Unreachable { operation, store, detail, sent }
+    }
+
     /// Returns true if the same call may succeed later.
     pub fn is_transient(&self) -> bool {
         match self {
@@ -148,12 +158,6 @@ pub trait StoreErrorInternals {
     /// Creates [`StoreError::Rejected`].
     fn rejected(operation: &'static str, store: String, detail: String) -> Self;
 
-    /// Creates [`StoreError::Timeout`].
-    fn timeout(operation: &'static str, store: String, after: Duration) -> Self;
-
-    /// Creates [`StoreError::Unreachable`].
-    fn unreachable(operation: &'static str, store: String, detail: String, sent: bool) -> Self;
-
     /// Creates [`StoreError::Unusable`].
     fn unusable(store: String, detail: String) -> Self;
 
@@ -180,14 +184,6 @@ impl StoreErrorInternals for StoreError {
 
     fn rejected(operation: &'static str, store: String, detail: String) -> Self {
         Self::Rejected { operation, store, detail }
-    }
-
-    fn timeout(operation: &'static str, store: String, after: Duration) -> Self {
-        Self::Timeout { operation, store, after }
-    }
-
-    fn unreachable(operation: &'static str, store: String, detail: String, sent: bool) -> Self {
-        Self::Unreachable { operation, store, detail, sent }
     }
 
     fn unusable(store: String, detail: String) -> Self {

@@ -226,7 +226,7 @@ impl OutgoingMessage {
     ///
     /// # Errors
     /// Returns an error if the value cannot be encoded as JSON, or would be decoded as another value, such as NaN.
-    pub fn json<T: Serialize + ?Sized>(to: Destination, payload: &T) -> Result<Self, serde_json::Error> {
+    pub fn json<T: Serialize + ?Sized>(to: Destination, payload: &T) -> serde_json::Result<Self> {
         codec::to_json(payload).map(|bytes| Self::bytes(to, bytes))
     }
 

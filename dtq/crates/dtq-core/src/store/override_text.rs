@@ -31,9 +31,10 @@ pub struct Pause {
     reason: String,
 }
 
-impl From<Pause> for PauseInfo {
-    fn from(Pause { since, actor, reason }: Pause) -> Self {
-        Self { since: Timestamp::from_millis(since), actor: Actor::new(actor, reason) }
+impl Pause {
+    /// Converts the pause to its public form.
+    pub fn into_info(self) -> PauseInfo {
+        PauseInfo { since: Timestamp::from_millis(self.since), actor: Actor::new(self.actor, self.reason) }
     }
 }
 
@@ -69,7 +70,7 @@ pub fn read(group: String, text: &str) -> GroupOverride {
     let mut task_rates = read_limits(stored.rate, Rate::of_parts);
     GroupOverride {
         group,
-        paused: stored.paused.map(PauseInfo::from),
+        paused: stored.paused.map(Pause::into_info),
         concurrency: task_concurrency.remove(EVERY_TASK),
         rate: task_rates.remove(EVERY_TASK),
         task_concurrency,

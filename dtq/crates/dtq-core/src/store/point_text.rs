@@ -36,7 +36,7 @@ pub struct Addition {
 pub fn additions(measurement: &Measurement) -> Vec<Addition> {
     let mut all = Vec::new();
     let mut add = |task: &str, numbers: Vec<u64>| {
-        for span in SeriesSpan::ALL {
+        for &span in SeriesSpan::ALL {
             // A queue has a series for every span, but a task name only for some.
             if task.is_empty() || span.of_tasks() == span {
                 all.push(Addition { task: task.to_owned(), span, numbers: numbers.clone() });

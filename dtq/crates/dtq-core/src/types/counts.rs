@@ -8,8 +8,7 @@ use super::{Timestamp, buildable};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Histogram {
-    /// The number of durations in each bucket. See [`Histogram::BOUNDS`].
-    pub buckets: [u64; 16],
+    pub(crate) buckets: [u64; Self::BOUNDS.len() + 1],
     /// The sum of all durations.
     pub sum: Duration,
 }
@@ -17,8 +16,13 @@ pub struct Histogram {
 impl Histogram {
     /// The upper limits of the buckets in seconds. The last bucket counts longer times. The limits never change,
     /// because stored series depend on them.
-    pub const BOUNDS: [f64; 15] =
-        [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0];
+    pub const BOUNDS: &'static [f64] =
+        &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0];
+
+    /// Returns the number of durations in each bucket. See [`Histogram::BOUNDS`].
+    pub const fn buckets(&self) -> &[u64] {
+        &self.buckets
+    }
 
     /// Merges another histogram into this one.
     pub fn add(&mut self, other: &Self) {
@@ -48,7 +52,7 @@ impl Histogram {
         // Estimates the sum of the remaining buckets, by assuming that each earlier duration is in the middle of its bucket.
         let mut sum_above = self.sum.as_secs_f64();
         let [limited @ .., longer] = self.buckets.map(|count| count as f64);
-        for (count, upper) in limited.into_iter().zip(Self::BOUNDS) {
+        for (count, &upper) in limited.into_iter().zip(Self::BOUNDS) {
             if count > 0.0 && rank <= count {
                 return Duration::try_from_secs_f64(lower + (upper - lower) * rank / count).ok();
             }

@@ -47,7 +47,7 @@ pub enum EventKind {
 
 impl EventKind {
     /// Every kind.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: &'static [Self] = &[
         Self::Queued,
         Self::Started,
         Self::Succeeded,
@@ -127,7 +127,7 @@ impl EventKindInternals for EventKind {
     }
 
     fn from_code(code: char) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.code() == code)
+        Self::ALL.iter().copied().find(|kind| kind.code() == code)
     }
 }
 
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn every_kind_has_its_own_code() {
-        for kind in EventKind::ALL {
+        for &kind in EventKind::ALL {
             assert_eq!(EventKind::from_code(kind.code()), Some(kind));
         }
     }

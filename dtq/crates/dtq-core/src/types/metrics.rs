@@ -53,7 +53,7 @@ pub enum SeriesSpan {
 
 impl SeriesSpan {
     /// All spans, the shortest first.
-    pub const ALL: [Self; 4] = [Self::Hour, Self::EightHours, Self::Day, Self::Week];
+    pub const ALL: &'static [Self] = &[Self::Hour, Self::EightHours, Self::Day, Self::Week];
 
     /// Returns `1h`, `8h`, `1d` or `7d`.
     pub const fn as_str(self) -> &'static str {
@@ -121,7 +121,7 @@ impl FromStr for SeriesSpan {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let span = Self::ALL.into_iter().find(|span| span.as_str() == text);
+        let span = Self::ALL.iter().copied().find(|span| span.as_str() == text);
         span.ok_or_else(|| format!("{text:?} is not a valid time span: write 1h, 8h, 1d or 7d"))
     }
 }

@@ -216,7 +216,7 @@ pub trait NewTaskInternals {
     fn expires_before_start(&self, now: Timestamp) -> bool;
 
     /// Returns when the task becomes ready. A debounced task waits although its call has no delay.
-    fn delay(&self) -> Delay;
+    fn effective_delay(&self) -> Delay;
 }
 
 impl NewTaskInternals for NewTask {
@@ -278,7 +278,7 @@ impl NewTaskInternals for NewTask {
         self.policy.ttl.is_some_and(|ttl| at >= now.plus(ttl))
     }
 
-    fn delay(&self) -> Delay {
+    fn effective_delay(&self) -> Delay {
         match (self.delay, self.unique.as_ref().map(|unique| unique.mode)) {
             (Delay::None, Some(UniqueMode::Debounce { wait, .. })) => Delay::After(wait),
             (delay, _) => delay,

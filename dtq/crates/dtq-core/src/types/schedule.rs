@@ -208,13 +208,26 @@ buildable!(
     }
 );
 
-impl ScheduleSpec {
+/// The members of [`ScheduleSpec`] that `dtq` does not export.
+#[doc(hidden)]
+pub trait ScheduleSpecInternals: Sized {
     /// Creates the schedule of a task, which has no delay and no keys. The schedule belongs to the queue of the task.
     ///
     /// # Errors
     /// Returns a [`NameError`] unless the name has 1 to 64 letters, digits, `_`, `-`, `.` or `:`, and starts with a
     /// letter, a digit or `_`.
-    pub fn new(name: &str, timing: Timing, task: NewTask) -> Result<Self, NameError> {
+    fn new(name: &str, timing: Timing, task: NewTask) -> Result<Self, NameError>;
+
+    /// Returns the task to enqueue for one run.
+    fn new_task(&self) -> NewTask;
+
+    /// Returns the task of a run, if the next run follows after this time. With the default retention, the task is kept
+    /// until then, at most 7 days, so that the last run has a result.
+    fn task_before(&self, next_run: Duration) -> NewTask;
+}
+
+impl ScheduleSpecInternals for ScheduleSpec {
+    fn new(name: &str, timing: Timing, task: NewTask) -> Result<Self, NameError> {
         Ok(Self {
             id: ScheduleId::new(task.queue, name)?,
             timing,
@@ -229,20 +242,7 @@ impl ScheduleSpec {
             metadata: task.metadata,
         })
     }
-}
 
-/// The members of [`ScheduleSpec`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait ScheduleSpecInternals {
-    /// Returns the task to enqueue for one run.
-    fn new_task(&self) -> NewTask;
-
-    /// Returns the task of a run, if the next run follows after this time. With the default retention, the task is kept
-    /// until then, at most 7 days, so that the last run has a result.
-    fn task_before(&self, next_run: Duration) -> NewTask;
-}
-
-impl ScheduleSpecInternals for ScheduleSpec {
     fn new_task(&self) -> NewTask {
         let queue = self.id.queue.clone();
         let may_be_superseded = self.missed != MissedRunPolicy::All && !self.policy.workflow;

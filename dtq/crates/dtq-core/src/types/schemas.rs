@@ -32,7 +32,7 @@ schemas! {
     QueueName => string().pattern(Some("^[A-Za-z0-9][A-Za-z0-9_.-]*$")).max_length(Some(64)).examples(["default"]),
     RawJson => any_value(),
     Fraction => ObjectBuilder::new().schema_type(Type::Number).minimum(Some(0)).maximum(Some(1)),
-    SeriesSpan => one_of(SeriesSpan::ALL.map(SeriesSpan::as_str)),
+    SeriesSpan => one_of(SeriesSpan::ALL.iter().map(|span| span.as_str())),
     Status => one_of(Status::ALL.map(Status::as_str)),
     TaskId => string().examples(["default:5-1796025140123-7"]),
     Timestamp => string().format(Some(SchemaFormat::KnownFormat(KnownFormat::DateTime))),
@@ -49,7 +49,7 @@ pub fn integer() -> ObjectBuilder {
 }
 
 /// Returns the schema of a string with one of these values.
-pub fn one_of<const N: usize>(names: [&str; N]) -> ObjectBuilder {
+pub fn one_of<'a>(names: impl IntoIterator<Item = &'a str>) -> ObjectBuilder {
     string().enum_values(Some(names))
 }
 

@@ -136,38 +136,6 @@ buildable!(
 );
 
 impl SubscriberDef {
-    /// Creates a definition with default options.
-    #[track_caller]
-    pub const fn new(name: &'static str, form: SubscriptionForm, source: &'static str) -> Self {
-        Self {
-            name,
-            form,
-            source,
-            group: "",
-            start: StartPosition::Beginning,
-            min_idle: if matches!(form, SubscriptionForm::Stream) { Some(Duration::from_secs(60)) } else { None },
-            payload: "payload",
-            headers: "h:",
-            trim: false,
-            retry_to: None,
-            max_attempts: u32::MAX,
-            timeout: None,
-            backoff: Backoff::Exponential {
-                base: Duration::from_secs(1),
-                factor: 2.0,
-                cap: Duration::from_secs(600),
-                jitter: 0.2,
-            },
-            dead_letter: None,
-            delayed_retry: None,
-            ordered_by: None,
-            concurrency: None,
-            needs_ack: false,
-            blocking: false,
-            location: Location::caller(),
-        }
-    }
-
     /// Returns true if delayed retries wait in the memory of the worker.
     pub const fn retries_in_process(&self) -> bool {
         match self.delayed_retry {
@@ -183,50 +151,6 @@ impl SubscriberDef {
         } else {
             Some(self.source)
         }
-    }
-
-    /// Returns the first invalid option and what to write. It is checked at compile time, and again when the worker
-    /// starts.
-    pub const fn problem(&self) -> Option<&'static str> {
-        let form = self.form;
-        let stream = self.form.is_stream();
-        let lacks_min_idle = match self.min_idle {
-            Some(idle) => idle.as_millis() < 100,
-            None => form.acknowledges(),
-        };
-        let retries_without_copy = matches!(form, SubscriptionForm::Claiming) || self.ordered_by.is_some();
-        Some(if self.source.is_empty() {
-            "the name of the stream, list or channel is empty"
-        } else if stream && self.group.is_empty() {
-            "a stream needs a consumer group, such as `group = \"billing\"`"
-        } else if !stream && (!self.group.is_empty() || self.trim) {
-            "`group` and `trim` apply only to streams"
-        } else if !form.acknowledges() && self.min_idle.is_some() {
-            "messages from a list or a channel are gone once they are read: remove `min_idle`, or read a \
-             `reliable_list`"
-        } else if lacks_min_idle {
-            "this source needs a `min_idle` of at least 100ms, such as \"60s\": the time without a heartbeat after \
-             which another worker reclaims a message"
-        } else if self.needs_ack && !form.acknowledges() {
-            "messages from a list or a channel cannot be acknowledged, retried or dropped: return `()` or `Result<(), \
-             TaskError>`, or read a `reliable_list`"
-        } else if matches!(self.concurrency, Some(0)) || self.max_attempts == 0 {
-            "`concurrency` and `max_attempts` must be at least 1"
-        } else if matches!(self.dead_letter, Some(to) if self.reads(to)) {
-            "dead letters would be read again: choose a destination other than the message source"
-        } else if form.is_channel() && !self.retries_in_process() {
-            "a channel cannot store delayed retries: remove `delayed_retry`, or read a stream"
-        } else if self.retry_to.is_some() && !form.is_channel() {
-            "`retry_to` applies only to channels and patterns"
-        } else if self.retry_channel().is_none() {
-            "a pattern needs a channel for its retries, such as `retry_to = \"news.again\"`"
-        } else if self.delayed_retry.is_some() && retries_without_copy {
-            "with `claiming` or `ordered_by`, a message waits for its retry without a copy: remove `delayed_retry`"
-        } else if self.ordered_by.is_some() && self.max_attempts == u32::MAX {
-            "with `ordered_by`, a message that keeps failing would block its key forever: set `max_attempts`"
-        } else {
-            return None;
-        })
     }
 
     /// Returns true if the subscriber would read messages that are sent to `to`. Only the beginning of a pattern is
@@ -246,6 +170,84 @@ impl SubscriberDef {
     }
 }
 
+// These two functions are not in an `Internals` trait, because the methods of a trait cannot be `const`.
+
+/// Creates a definition with default options.
+#[track_caller]
+pub const fn subscriber_def(name: &'static str, form: SubscriptionForm, source: &'static str) -> SubscriberDef {
+    SubscriberDef {
+        name,
+        form,
+        source,
+        group: "",
+        start: StartPosition::Beginning,
+        min_idle: if matches!(form, SubscriptionForm::Stream) { Some(Duration::from_secs(60)) } else { None },
+        payload: "payload",
+        headers: "h:",
+        trim: false,
+        retry_to: None,
+        max_attempts: u32::MAX,
+        timeout: None,
+        backoff: Backoff::Exponential {
+            base: Duration::from_secs(1),
+            factor: 2.0,
+            cap: Duration::from_secs(600),
+            jitter: 0.2,
+        },
+        dead_letter: None,
+        delayed_retry: None,
+        ordered_by: None,
+        concurrency: None,
+        needs_ack: false,
+        blocking: false,
+        location: Location::caller(),
+    }
+}
+
+/// Returns the first invalid option and what to write. It is checked at compile time, and again when the worker
+/// starts.
+pub const fn subscriber_problem(def: &SubscriberDef) -> Option<&'static str> {
+    let form = def.form;
+    let stream = def.form.is_stream();
+    let lacks_min_idle = match def.min_idle {
+        Some(idle) => idle.as_millis() < 100,
+        None => form.acknowledges(),
+    };
+    let retries_without_copy = matches!(form, SubscriptionForm::Claiming) || def.ordered_by.is_some();
+    Some(if def.source.is_empty() {
+        "the name of the stream, list or channel is empty"
+    } else if stream && def.group.is_empty() {
+        "a stream needs a consumer group, such as `group = \"billing\"`"
+    } else if !stream && (!def.group.is_empty() || def.trim) {
+        "`group` and `trim` apply only to streams"
+    } else if !form.acknowledges() && def.min_idle.is_some() {
+        "messages from a list or a channel are gone once they are read: remove `min_idle`, or read a \
+         `reliable_list`"
+    } else if lacks_min_idle {
+        "this source needs a `min_idle` of at least 100ms, such as \"60s\": the time without a heartbeat after \
+         which another worker reclaims a message"
+    } else if def.needs_ack && !form.acknowledges() {
+        "messages from a list or a channel cannot be acknowledged, retried or dropped: return `()` or `Result<(), \
+         TaskError>`, or read a `reliable_list`"
+    } else if matches!(def.concurrency, Some(0)) || def.max_attempts == 0 {
+        "`concurrency` and `max_attempts` must be at least 1"
+    } else if matches!(def.dead_letter, Some(to) if def.reads(to)) {
+        "dead letters would be read again: choose a destination other than the message source"
+    } else if form.is_channel() && !def.retries_in_process() {
+        "a channel cannot store delayed retries: remove `delayed_retry`, or read a stream"
+    } else if def.retry_to.is_some() && !form.is_channel() {
+        "`retry_to` applies only to channels and patterns"
+    } else if def.retry_channel().is_none() {
+        "a pattern needs a channel for its retries, such as `retry_to = \"news.again\"`"
+    } else if def.delayed_retry.is_some() && retries_without_copy {
+        "with `claiming` or `ordered_by`, a message waits for its retry without a copy: remove `delayed_retry`"
+    } else if def.ordered_by.is_some() && def.max_attempts == u32::MAX {
+        "with `ordered_by`, a message that keeps failing would block its key forever: set `max_attempts`"
+    } else {
+        return None;
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -259,14 +261,14 @@ mod tests {
             (SubscriptionForm::Pattern, "news.*", "dead.news", false),
             (SubscriptionForm::Pattern, "*.news", "dead", false),
         ] {
-            assert_eq!(SubscriberDef::new("s", form, source).reads(to), read, "{source} {to}");
+            assert_eq!(subscriber_def("s", form, source).reads(to), read, "{source} {to}");
         }
     }
 
     #[test]
     fn copies_go_back_to_the_channel_and_a_pattern_must_name_one() {
-        assert_eq!(SubscriberDef::new("s", SubscriptionForm::Sharded, "c").retry_channel(), Some("c"));
-        let mut pattern = SubscriberDef::new("s", SubscriptionForm::Pattern, "c.*");
+        assert_eq!(subscriber_def("s", SubscriptionForm::Sharded, "c").retry_channel(), Some("c"));
+        let mut pattern = subscriber_def("s", SubscriptionForm::Pattern, "c.*");
         assert_eq!(pattern.retry_channel(), None);
         pattern.retry_to = Some("c.again");
         assert_eq!(pattern.retry_channel(), Some("c.again"));

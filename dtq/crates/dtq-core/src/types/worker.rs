@@ -93,7 +93,7 @@ buildable!(
         /// The time of its latest heartbeat, by the store's clock. The store ignores the value that a worker sends.
         pub last_heartbeat_at: Timestamp,
         /// A hash of its tasks, limits, schedules and queues. It is equal for workers with the same code and queues.
-        pub manifest: String,
+        pub(crate) manifest: String,
     }
 );
 
@@ -110,6 +110,9 @@ impl WorkerInfo {
 pub trait WorkerInfoInternals {
     /// Returns the record of an idle worker with one slot, and without queues and tasks.
     fn new(id: WorkerId) -> Self;
+
+    /// Returns the hash of its manifest.
+    fn manifest(&self) -> &str;
 
     /// Returns true if it has a free slot, but no thread for another plain function.
     fn lacks_threads(&self) -> bool;
@@ -136,6 +139,10 @@ impl WorkerInfoInternals for WorkerInfo {
             started_at: Timestamp::default(),
             last_heartbeat_at: Timestamp::default(),
         }
+    }
+
+    fn manifest(&self) -> &str {
+        &self.manifest
     }
 
     fn lacks_threads(&self) -> bool {

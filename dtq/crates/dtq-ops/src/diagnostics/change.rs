@@ -153,13 +153,13 @@ impl VersionEvidence {
             return Ok(None);
         };
         let version = &overview.versions[index];
-        let has_predecessor = index > 0;
+        let older = &overview.versions[..index];
         // A canary's tasks soon succeed elsewhere, so no example reaches back to its start.
         let is_canary = overview
             .workers_of(task.id.queue())
-            .any(|worker| worker.version != version.name && worker.may_have_task(&task.task));
+            .any(|worker| older.iter().any(|old| old.name == worker.version) && worker.may_have_task(&task.task));
         let began_with_it = *began >= version.since && (is_canary || began.since(version.since) <= WINDOW);
-        if !has_predecessor || !began_with_it {
+        if older.is_empty() || !began_with_it {
             return Ok(None);
         }
         let has_worked = has_worked_for_a_minute(client, overview, version, task, *began).await?

@@ -126,7 +126,9 @@ async fn check_all(
     if healthy > 0 {
         results.push(CheckResult::ok("queues", format!("{healthy} healthy")));
     }
-    results.extend(recovery::find(client, &overview).await.into_iter().map(|text| CheckResult::ok("tasks", text)));
+    results.extend(
+        recovery::find(client, &overview, &failures).await.into_iter().map(|text| CheckResult::ok("tasks", text)),
+    );
     results.extend(registry.and_then(|registry| undeployed(registry, workers)));
     Ok(results)
 }

@@ -240,7 +240,7 @@ async fn latest_period(
 
 /// Reads longer series until one contains the start.
 async fn extend_start(queue: &Queue, mut period: Period, deployments: &[Timestamp]) -> Result<Period, StoreError> {
-    for span in SeriesSpan::ALL {
+    for &span in SeriesSpan::ALL {
         if span > period.span && period.may_start_earlier {
             // Sums over longer intervals can hide a short period, and show another one.
             let longer = Period::latest(&queue.series(span).await?, span, deployments);
@@ -346,7 +346,8 @@ fn plural(kind: ErrorKind) -> Option<&'static str> {
 /// Returns the shortest span that contains an instant.
 pub(crate) fn span_since(at: Timestamp, now: Timestamp) -> SeriesSpan {
     SeriesSpan::ALL
-        .into_iter()
+        .iter()
+        .copied()
         .find(|span| intervals(now.since(at), span.interval()) < span.points())
         .unwrap_or(SeriesSpan::Week)
 }

@@ -296,7 +296,10 @@ impl Finding {
     }
 
     fn remedy_for_retries(&self, error: &OngoingError, program: &str) -> String {
-        let retry = format!("`{program} {}`", error.retry_command());
+        let mut retry = format!("`{program} {}`", error.retry_command());
+        if let Some(excess) = error.describe_excess() {
+            retry += &format!(" (which {excess})");
+        }
         if self.kind == Kind::AwaitingRetry {
             return format!("retry them now with {retry}");
         }

@@ -6,6 +6,7 @@ use dtq_core::store::StoreError;
 use dtq_core::types::{AttemptCounts, SeriesSpan, Timestamp};
 use dtq_runtime::client::Client;
 
+use super::failures::{ErrorState, Failures};
 use super::incident::{MIN_FAILURE_PERCENT, MIN_FAILURES};
 use crate::common::overview::{Overview, QueueState, read_each};
 use crate::text::phrases::{duration, percent, time_of_day};
@@ -31,13 +32,18 @@ pub(super) fn last_failure(at: Option<Timestamp>, now: Timestamp) -> String {
 }
 
 /// Returns a sentence for each queue in which a failing task has recently recovered.
-pub(crate) async fn find(client: &Client, overview: &Overview) -> Vec<String> {
-    let found = read_each(&overview.queues, |queue| in_queue(client, queue, overview.now())).await;
+pub(crate) async fn find(client: &Client, overview: &Overview, failures: &Failures) -> Vec<String> {
+    let found = read_each(&overview.queues, |queue| in_queue(client, queue, failures, overview.now())).await;
     // A queue that cannot be read has a finding.
     found.into_iter().filter_map(|recovery| recovery.ok().flatten()).collect()
 }
 
-async fn in_queue(client: &Client, state: &QueueState, now: Timestamp) -> Result<Option<String>, StoreError> {
+async fn in_queue(
+    client: &Client,
+    state: &QueueState,
+    failures: &Failures,
+    now: Timestamp,
+) -> Result<Option<String>, StoreError> {
     if state.minutes.iter().rev().take(MINUTES).map(|point| point.counts.failures()).sum::<u64>() < MIN_FAILURES {
         return Ok(None);
     }
@@ -45,6 +51,10 @@ async fn in_queue(client: &Client, state: &QueueState, now: Timestamp) -> Result
     let recovered =
         tasks.iter().filter(|(_, counts)| counts.failures() >= MIN_FAILURES && has_recovered(counts, state, now));
     let Some((task, counts)) = recovered.max_by_key(|(_, counts)| counts.failures()) else { return Ok(None) };
+
+    if failures.in_queue(&state.name).any(|error| error.state == ErrorState::Failing && error.names.contains(task)) {
+        return Ok(None);
+    }
 
     // Occasional failures need no repair.
     let points = client.queue(&state.name).task_series(task, SeriesSpan::Hour).await?;

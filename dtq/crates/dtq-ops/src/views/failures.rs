@@ -22,7 +22,7 @@ pub(crate) struct OngoingErrorView {
     retrying: u64,
     /// True if the queue has tasks that were not read, so that all counts are lower bounds.
     incomplete: bool,
-    /// The group that at least 90% of the tasks are in.
+    /// The group that all of the tasks are in.
     group: Option<String>,
     /// The versions on which some examples had this error.
     versions: Vec<String>,

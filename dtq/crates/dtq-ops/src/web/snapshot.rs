@@ -50,7 +50,7 @@ impl Site {
             let overview = self.overview().await?;
             let failures = self.failures(&overview).await?;
             let findings = diagnostics::find(&self.client, &overview, &failures).await?;
-            let recoveries = diagnostics::recovery::find(&self.client, &overview).await;
+            let recoveries = diagnostics::recovery::find(&self.client, &overview, &failures).await;
             Ok(Arc::new(Snapshot { overview, failures, findings, recoveries }))
         };
         self.snapshots.get((), Box::pin(read)).await

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq_core::internal::lock;
-use dtq_core::store::{StoreError, StoreErrorInternals, credentials};
+use dtq_core::store::{StoreError, credentials};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_postgres::{AsyncMessage, Client, Config, Notification};

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq_core::store::{
-    BATCH, Claim, ClaimReply, DueSchedule, LostAttempt, RenewOutcome, Renewal, Result, StoreError, StoreErrorInternals,
-};
+use dtq_core::store::{BATCH, Claim, ClaimReply, DueSchedule, LostAttempt, RenewOutcome, Renewal, Result, StoreError};
 use dtq_core::types::{
     Delivery, Lease, Metadata, Policy, PolicyInternals, Priority, Status, TaskId, TaskIdInternals, Timestamp,
 };

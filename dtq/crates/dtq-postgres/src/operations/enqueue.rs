@@ -79,8 +79,8 @@ pub(super) fn call_json(task: &NewTask) -> Value {
         "metadata": if task.metadata.is_empty() { None } else { Some(&task.metadata) },
         "on_failure": on_failure,
         "schedule": task.schedule(),
-        "delay_ms": task.delay().duration().map(millis),
-        "due_at_ms": task.delay().instant().map(Timestamp::as_millis),
+        "delay_ms": task.effective_delay().duration().map(millis),
+        "due_at_ms": task.effective_delay().instant().map(Timestamp::as_millis),
         "age_ms": if task.age().is_zero() { None } else { Some(millis(task.age())) },
     };
     let call = merge(required_fields(&task.task, task.priority, &task.policy), options);

@@ -6,7 +6,7 @@ use dtq_core::build;
 use dtq_core::store::override_text::{EVERY_TASK, Pause};
 use dtq_core::store::{DeclaredLimits, QueueManifest, schedule_text};
 use dtq_core::types::{
-    DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, LimitChangesInternals, PauseInfo,
+    DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, LimitChangesInternals,
     PausedGroup, QueueLimits, QueueStats, QueuedGroup, Rate, RateInternals, TaskId, TaskLimit, Timestamp,
 };
 use serde::{Deserialize, Deserializer};
@@ -130,7 +130,7 @@ impl From<StoredOverride> for GroupOverride {
     fn from(mut stored: StoredOverride) -> Self {
         build!(Self {
             group: stored.group_name,
-            paused: stored.pause.map(PauseInfo::from),
+            paused: stored.pause.map(Pause::into_info),
             concurrency: stored.concurrency.remove(EVERY_TASK).map(limit),
             rate: stored.rates.remove(EVERY_TASK).map(limit),
             task_concurrency: stored.concurrency.into_iter().map(|(name, bound)| (name, limit(bound))).collect(),
@@ -217,12 +217,13 @@ impl From<QueueDescription> for QueueLimits {
     fn from(queue: QueueDescription) -> Self {
         let stats = QueueStats::from(queue.counts);
         let Limits { max_depth, concurrency, rate, .. } = queue.declared;
-        let paused = |GroupPause { group, pause, queued }| build!(PausedGroup { group, pause: pause.into(), queued });
+        let paused =
+            |GroupPause { group, pause, queued }| build!(PausedGroup { group, pause: pause.into_info(), queued });
         let held = |Hold { id, name, group, since, waiting }| {
             build!(HeldGroup { task: name, group, dead_letter: id, since: since.into(), waiting })
         };
         build!(Self {
-            paused: queue.pause.map(PauseInfo::from),
+            paused: queue.pause.map(Pause::into_info),
             max_depth: queue.effective.max_depth,
             depth: stats.backlog(),
             concurrency: queue.effective.concurrency,

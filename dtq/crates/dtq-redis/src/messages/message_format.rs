@@ -169,7 +169,7 @@ pub(super) fn parts(member: &Bytes) -> Option<Vec<Bytes>> {
 mod tests {
     use super::*;
 
-    const DEF: SubscriberDef = SubscriberDef::new("s", SubscriptionForm::Stream, "s");
+    const DEF: SubscriberDef = dtq_core::types::subscriber_def("s", SubscriptionForm::Stream, "s");
 
     fn read(fields: &[(&'static str, &'static str)]) -> Incoming {
         let fields = fields.iter().map(|(name, value)| (Bytes::from(*name), Bytes::from(*value))).collect();

@@ -232,7 +232,7 @@ fn task_events(queue: &QueueName, at: Timestamp, fields: &[(String, Bytes)]) -> 
 
 /// Returns the event kind with a name such as `retry_scheduled`.
 fn kind(name: &str) -> Option<EventKind> {
-    EventKind::ALL.into_iter().find(|kind| {
+    EventKind::ALL.iter().copied().find(|kind| {
         let stored = kind.as_str();
         stored.strip_prefix("TASK_").unwrap_or(stored).eq_ignore_ascii_case(name)
     })

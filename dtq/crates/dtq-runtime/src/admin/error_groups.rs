@@ -147,7 +147,8 @@ impl ErrorGroupInternals for ErrorGroup {
             }
             let word_len = rest.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(rest.len());
             if word_len == 0 {
-                out.push(first);
+                // A command line cannot contain a NUL, so no filter could name such a pattern.
+                out.push(if first == '\0' { ' ' } else { first });
                 rest = &rest[first.len_utf8()..];
                 continue;
             }
@@ -245,6 +246,7 @@ mod tests {
         assert_eq!(pattern("one\ntwo"), "one");
         assert_eq!(pattern("é 1 \u{2028}2"), "é # \u{2028}#");
         assert_eq!(pattern(""), "");
+        assert_eq!(pattern("x\0y"), "x y");
         assert!(pattern(&"é".repeat(5000)).len() <= ErrorGroup::MAX_PATTERN);
     }
 }

@@ -77,8 +77,7 @@ pub trait TasksInternals {
     /// Replaces the checks that precede a requeue.
     fn set_guard(&mut self, guard: RequeueGuard);
 
-    /// Lets each call to the store examine fewer tasks, so that a short listing is interrupted as often as a long one.
-    #[cfg(feature = "simulation")]
+    /// Lets each call to the store examine fewer tasks, which bounds the cost of a page.
     fn max_scan(self, max_scan: usize) -> Self;
 }
 
@@ -91,7 +90,6 @@ impl TasksInternals for Tasks {
         self.guard = guard;
     }
 
-    #[cfg(feature = "simulation")]
     fn max_scan(self, max_scan: usize) -> Self {
         Self { max_scan, ..self }
     }

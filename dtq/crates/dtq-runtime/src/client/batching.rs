@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use dtq_core::internal::lock;
 use dtq_core::internal::simulation::in_process;
-use dtq_core::store::{BATCH, EnqueueOutcome, Result, Store, StoreError, StoreErrorInternals};
+use dtq_core::store::{BATCH, EnqueueOutcome, Result, Store, StoreError};
 use dtq_core::types::{NewTask, QueueName};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};

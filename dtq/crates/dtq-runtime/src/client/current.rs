@@ -1,5 +1,9 @@
 //! The client that `enqueue` uses when the call names none.
 
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
 use dtq_core::store::StoreError;
 use dtq_core::types::Metadata;
 use tokio::task::futures::TaskLocalFuture;
@@ -13,8 +17,28 @@ tokio::task_local! {
     static SCOPED: Client;
 }
 
-/// The future of [`Client::scope`].
-pub type ClientScope<F> = TaskLocalFuture<Client, TaskLocalFuture<KeyRing, F>>;
+pin_project_lite::pin_project! {
+    /// The future of [`Client::scope`].
+    #[must_use = "a future does nothing until it is awaited"]
+    pub struct ClientScope<F> {
+        #[pin]
+        inner: TaskLocalFuture<Client, TaskLocalFuture<KeyRing, F>>,
+    }
+}
+
+impl<F: Future> Future for ClientScope<F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        self.project().inner.poll(cx)
+    }
+}
+
+impl<F> fmt::Debug for ClientScope<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientScope").finish_non_exhaustive()
+    }
+}
 
 /// Returns the client of the surrounding scope, or else the default.
 pub(super) fn get(purpose: Purpose) -> Result<Client, StoreError> {
@@ -37,7 +61,7 @@ pub(super) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() 
 
 pub(super) fn scope<F: Future>(client: Client, future: F) -> ClientScope<F> {
     let future = KEY_RING.scope(client.key_ring().clone(), future);
-    SCOPED.scope(client, future)
+    ClientScope { inner: SCOPED.scope(client, future) }
 }
 
 /// Returns the metadata that tasks inherit from the surrounding scope, whichever client enqueues them.

@@ -6,8 +6,8 @@ use dtq_core::internal::clock::Clock;
 use dtq_core::internal::codec;
 use dtq_core::store::BATCH;
 use dtq_core::types::{
-    Delay, MAX_KEY_LEN, MetadataInternals, NewTask, NewTaskInternals, OnDeadLetter, Timestamp, TimestampInternals,
-    UniqueMode, check_task_name,
+    Delay, MAX_KEY_LEN, MetadataInternals, NewTask, NewTaskInternals, OnDeadLetter, Policy, Timestamp,
+    TimestampInternals, UniqueMode, check_task_name,
 };
 
 use super::EnqueueError;
@@ -81,16 +81,8 @@ impl ClientLimits {
     /// Checks everything except [`check_timing`].
     pub(crate) fn check_storable(&self, task: &NewTask) -> Result<(), EnqueueError> {
         check_task_name(&task.task)?;
+        check_policy(&task.task, &task.policy)?;
         let invalid = |option, rule| Err(EnqueueError::Invalid { task: task.task.clone(), option, rule });
-        if task.policy.max_attempts == Some(0) {
-            return invalid("max_attempts", "it must be at least 1");
-        }
-        if task.policy.max_crashes == 0 {
-            return invalid("max_crashes", "it must be at least 1");
-        }
-        if task.policy.timeout.is_some_and(|timeout| timeout.is_zero()) {
-            return invalid("timeout", "it must be longer than zero");
-        }
 
         if let Some(key) = &task.idempotency {
             check_key(&task.task, "idempotency_key", &key.key)?;
@@ -123,6 +115,7 @@ impl ClientLimits {
         }
         if let Some(handler) = &task.on_failure {
             check_task_name(&handler.task)?;
+            check_policy(&handler.task, &handler.policy)?;
         }
 
         if task.payload.len() > self.max_payload {
@@ -131,7 +124,7 @@ impl ClientLimits {
         if is_too_deep(&task.payload) {
             return Err(EnqueueError::Unencodable { task: task.task.clone(), detail: TOO_DEEP.into() });
         }
-        match task.delay() {
+        match task.effective_delay() {
             // `max_delay` does not apply to instants: checking it would need the client's clock.
             Delay::At(at) if at > Timestamp::NEVER => invalid("at", "it is later than the year 5138"),
             Delay::After(delay) if delay > self.max_delay => {
@@ -161,7 +154,7 @@ impl ClientLimitsInternals for ClientLimits {
 pub(crate) fn check_timing(task: &NewTask) -> Result<(), EnqueueError> {
     const RULE: &str =
         "the task would expire before it is due: shorten the delay, or raise the `ttl`, which counts from the enqueue";
-    match (task.delay(), task.policy.ttl) {
+    match (task.effective_delay(), task.policy.ttl) {
         (Delay::After(delay), Some(ttl)) if delay >= ttl => {
             let option = if task.delay == Delay::None { "debounce" } else { "delay" };
             return Err(EnqueueError::Invalid { task: task.task.clone(), option, rule: RULE });
@@ -207,6 +200,20 @@ pub(crate) fn is_too_deep(payload: &[u8]) -> bool {
 /// Returns true if a key or a group is neither empty nor too long.
 pub(crate) fn has_valid_key_length(key: &str) -> bool {
     (1..=MAX_KEY_LEN).contains(&key.len())
+}
+
+fn check_policy(task: &str, policy: &Policy) -> Result<(), EnqueueError> {
+    let invalid = |option, rule| Err(EnqueueError::Invalid { task: task.to_owned(), option, rule });
+    if policy.max_attempts == Some(0) {
+        return invalid("max_attempts", "it must be at least 1");
+    }
+    if policy.max_crashes == 0 {
+        return invalid("max_crashes", "it must be at least 1");
+    }
+    if policy.timeout.is_some_and(|timeout| timeout.is_zero()) {
+        return invalid("timeout", "it must be longer than zero");
+    }
+    Ok(())
 }
 
 fn check_key(task: &str, option: &'static str, key: &str) -> Result<(), EnqueueError> {

@@ -68,14 +68,9 @@ impl fmt::Debug for ServerUrl {
 }
 
 /// How a worker chooses between its queues.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub enum QueueOrder {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QueueOrder {
     /// Claims from a queue only while all queues before it are empty.
-    ///
-    /// Before each claim, a worker checks up to 32 earlier queues that were empty. It checks any others round-robin, so
-    /// a new task in one of those may start after a few claims from later queues.
-    #[default]
     Strict,
     /// Chooses a random order for each claim round, in proportion to the weights. No queue starves.
     Weighted,
@@ -112,7 +107,10 @@ impl WorkerConfig {
         Self::default()
     }
 
-    /// Claims from these queues, in this order. See [`QueueOrder::Strict`].
+    /// Claims from these queues in order: from each one only while all queues before it are empty.
+    ///
+    /// Before each claim, a worker checks up to 32 earlier queues that were empty. It checks any others round-robin, so
+    /// a new task in one of those may start after a few claims from later queues.
     ///
     /// By default, the worker uses every queue that a registered task names, with equal weights so that none of them starves.
     pub fn queues(mut self, queues: impl IntoIterator<Item = QueueName>) -> Self {
@@ -121,7 +119,7 @@ impl WorkerConfig {
         self
     }
 
-    /// Claims from these queues in proportion to their weights. See [`QueueOrder::Weighted`].
+    /// Claims from these queues in proportion to their weights. No queue starves.
     pub fn weighted_queues(mut self, queues: impl IntoIterator<Item = (QueueName, u32)>) -> Self {
         self.queues = queues.into_iter().collect();
         self.order = QueueOrder::Weighted;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dtq_core::internal::boxed;
 use dtq_core::internal::simulation::in_process;
-use dtq_core::store::{StoreError, StoreErrorInternals};
+use dtq_core::store::StoreError;
 use dtq_core::types::QueueName;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};

@@ -1,6 +1,7 @@
 //! The items that the code of `#[dtq::subscriber]` refers to, through `dtq::__private`.
 
-pub use dtq_core::types::subscriber::{DelayedRetry, StartPosition, SubscriberDef, SubscriptionForm};
+pub use dtq_core::types::subscriber::{DelayedRetry, StartPosition, SubscriberDef, SubscriptionForm, subscriber_def};
+use dtq_core::types::subscriber_problem;
 
 #[cfg(feature = "linkme")]
 pub use super::linked::SUBSCRIBERS;
@@ -13,7 +14,7 @@ pub use super::{FromMessage, Message, Subscriber, SubscriberOutput, SubscriberRe
 #[track_caller]
 #[allow(clippy::panic, reason = "a panic in a constant is a compiler error")]
 pub const fn check_subscriber(def: &SubscriberDef) {
-    if let Some(problem) = def.problem() {
+    if let Some(problem) = subscriber_problem(def) {
         panic!("{}", problem);
     }
 }

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use dtq_core::store::StoreError;
 use dtq_core::store::messages::{AckOutcome, Disposition};
-use dtq_core::types::{Incoming, SubscriberDef, SubscriptionForm};
+use dtq_core::types::{Incoming, SubscriberDef, SubscriptionForm, subscriber_def};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -93,7 +93,7 @@ impl Message {
     /// effect.
     pub fn detached(payload: impl Into<Bytes>) -> Self {
         let incoming = Incoming { payload: Some(payload.into()), deliveries: 1, ..Incoming::default() };
-        let def = SubscriberDef::new("detached", SubscriptionForm::ReliableList, "detached");
+        let def = subscriber_def("detached", SubscriptionForm::ReliableList, "detached");
         Self::new(incoming, def, Arc::default(), CancellationToken::new(), None)
     }
 

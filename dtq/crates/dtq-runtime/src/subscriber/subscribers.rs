@@ -2,7 +2,7 @@
 
 use std::panic::Location;
 
-use dtq_core::types::SubscriberDef;
+use dtq_core::types::{SubscriberDef, subscriber_problem};
 
 use super::linked;
 use super::order_key::OrderKey;
@@ -106,7 +106,7 @@ impl Subscribers {
                 return Err(SubscriberError::MissingState { subscriber, state: missing.name() });
             }
             let template = def.ordered_by.and_then(|template| OrderKey::parse(template).err());
-            if let Some(problem) = def.problem().or(template) {
+            if let Some(problem) = subscriber_problem(def).or(template) {
                 return Err(SubscriberError::InvalidOption { subscriber, location: def.location, problem });
             }
         }
@@ -117,7 +117,7 @@ impl Subscribers {
 #[cfg(test)]
 mod tests {
     use dtq_core::build;
-    use dtq_core::types::SubscriptionForm;
+    use dtq_core::types::{SubscriptionForm, subscriber_def};
 
     use super::*;
 
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn an_invalid_option_is_named_with_its_place() {
-        let mut def = SubscriberDef::new("s", SubscriptionForm::List, "l");
+        let mut def = subscriber_def("s", SubscriptionForm::List, "l");
         assert!(checked(def).is_ok());
         def.form = SubscriptionForm::ReliableList;
         let error = checked(def).unwrap_err().to_string();

@@ -83,7 +83,8 @@ impl AttemptOutcome {
         Self::Retry { after: None, failure: Failure::new(ErrorKind::Timeout, message) }
     }
 
-    /// Drops the errors that the handler returned, and keeps their messages.
+    /// Drops the errors that the handler returned, and keeps their messages. A message that middleware made too long
+    /// is truncated.
     pub(crate) fn drop_originals(&mut self) {
         self.map_errors(&str::to_owned);
     }

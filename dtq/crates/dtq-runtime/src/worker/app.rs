@@ -188,10 +188,13 @@ impl App {
     /// message source.
     ///
     /// The compiler checks the options in the attribute. Options that are set here are checked when the worker starts.
+    /// `needs_ack` and `blocking` follow from the function's signature, so changing them has no effect.
     #[cfg(feature = "subscribers")]
     pub fn subscribe_with<S: Subscriber>(&mut self, options: impl FnOnce(&mut SubscriberDef)) -> &mut Self {
         let mut subscriber = SubscriberRegistration::of::<S>();
         options(&mut subscriber.def);
+        subscriber.def.needs_ack = S::DEF.needs_ack;
+        subscriber.def.blocking = S::DEF.blocking;
         self.subscribers.add(subscriber);
         self
     }

@@ -29,4 +29,4 @@ pub use lifecycle::{RunningWorker, ShutdownReport, Worker};
 pub(crate) use manual::{Amount, Claimed, ManualWorker, declare_for_producers, run_due_schedules};
 pub use state::postponements::MAX_UNDECODABLE_DELAY;
 
-pub use crate::environment::worker_config::{QueueOrder, WorkerConfig};
+pub use crate::environment::worker_config::WorkerConfig;

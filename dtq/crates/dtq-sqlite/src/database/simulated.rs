@@ -4,7 +4,7 @@ use std::sync::Mutex;
 
 use dtq_core::internal::lock;
 use dtq_core::internal::simulation::{Fate, Process};
-use dtq_core::store::{StoreError, StoreErrorInternals};
+use dtq_core::store::StoreError;
 
 use super::writer::Writer;
 use crate::database::job::Job;

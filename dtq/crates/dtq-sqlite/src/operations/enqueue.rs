@@ -128,7 +128,7 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     let ttl_from = txn.now.minus(task.age());
     let expires_at = task.policy.ttl.map(|ttl| ttl_from.plus(ttl));
     let until_expiry = |time: Timestamp| expires_at.map_or(time, |expires_at| expires_at.min(time));
-    let due = due(task.delay(), txn.now).map(until_expiry);
+    let due = due(task.effective_delay(), txn.now).map(until_expiry);
     let merges = task.merge_key().is_some();
     let may_wait = task.ordered.is_some() || merges && due.is_none();
     let (status, key) = if may_wait && txn.has_predecessor(task)? {
@@ -141,7 +141,7 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
         (Status::Queued, place(task.priority, sequence))
     };
 
-    let wait = if due.is_some() { delay(task.delay()) } else { None };
+    let wait = if due.is_some() { delay(task.effective_delay()) } else { None };
     let seq = NewRow { task, queue: txn.queue.id, status, key, sequence, now: txn.now, wait }.insert(txn.conn)?;
 
     let id = LocalId { seq, priority: task.priority, enqueued_at: txn.now };

@@ -67,7 +67,7 @@ impl QueueTxn<'_> {
             self.change_group(&mut head, call.group.as_deref())?;
         }
         match (due, head.status) {
-            (Some(due), _) => self.reschedule(&head, Status::Delayed, due, delay(call.delay()))?,
+            (Some(due), _) => self.reschedule(&head, Status::Delayed, due, delay(call.effective_delay()))?,
             (None, Status::Queued) if changes_lane && !head.flags.is_suspect() => {
                 self.make_ready(&head, head.attempt, head.settled, self.now)?;
             }
@@ -209,7 +209,7 @@ impl QueueTxn<'_> {
             && let Some(limit) = self.max_backoff(head, &call.payload)?
         {
             let failed_at = head.started_at.min(self.now);
-            let due = failed_at.plus(limit).max(due(call.delay(), self.now).unwrap_or(self.now));
+            let due = failed_at.plus(limit).max(due(call.effective_delay(), self.now).unwrap_or(self.now));
             if due < own {
                 self.conn.execute(
                     "UPDATE tasks SET wait_ms = ?2 WHERE seq = ?1",
@@ -248,7 +248,7 @@ impl QueueTxn<'_> {
             UniqueMode::Debounce { max_wait, .. } => head.enqueued_at.plus(max_wait),
             _ => own,
         };
-        let due = due(call.delay(), self.now).unwrap_or(self.now).min(latest).max(self.now);
+        let due = due(call.effective_delay(), self.now).unwrap_or(self.now).min(latest).max(self.now);
         let keeps_own = head.status == Status::Retrying || head.flags.is_suspect() || due == own;
         if keeps_own { None } else { Some(due) }
     }

@@ -49,8 +49,8 @@ pub(in crate::cli) struct Events {
 fn kind(text: &str) -> Result<EventKind, String> {
     let name = text.to_ascii_uppercase().replace('-', "_");
     let fits = |kind: &EventKind| kind.as_str() == name || kind.as_str().strip_prefix("TASK_") == Some(&name);
-    let known = || EventKind::ALL.map(EventKind::as_str).join(", ");
-    EventKind::ALL.into_iter().find(fits).ok_or_else(|| format!("expected one of {}", known()))
+    let known = || EventKind::ALL.iter().map(|kind| kind.as_str()).collect::<Vec<_>>().join(", ");
+    EventKind::ALL.iter().copied().find(fits).ok_or_else(|| format!("expected one of {}", known()))
 }
 
 impl Events {

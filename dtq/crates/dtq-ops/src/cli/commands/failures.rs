@@ -80,7 +80,7 @@ fn print(session: &mut Session, queue: &QueueState, error: &OngoingError, now: T
     }
     if error.retrying > 0 {
         rows.push(("to retry now", format!("{program} {}", error.retry_command())));
-        rows.extend(error.describe_excess().map(|warning| ("", warning)));
+        rows.extend(error.describe_excess().map(|excess| ("", format!("(this {excess})"))));
     }
 
     session.out.line(&format!("{} in {} ({})", error.describe_tasks(), error.queue, error.state.as_str()))?;

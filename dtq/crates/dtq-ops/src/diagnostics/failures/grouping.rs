@@ -8,7 +8,7 @@ use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals};
 
 use super::sample::{Sample, failed_at};
 use crate::common::overview::QueueState;
-use crate::diagnostics::incident::MIN_FAILURES;
+use crate::diagnostics::incident::{MIN_FAILURES, shared_group};
 
 /// If more groups than this have the same error, they probably have a common cause.
 const MAX_FAILING_GROUPS: usize = 5;
@@ -43,10 +43,15 @@ impl Alike<'_> {
             }
         }
 
+        let dominant = shared_group(self.tasks.iter().copied());
         let mut separate = BTreeSet::new();
         for (&group, tasks) in &by_group {
             let working = groups_that_succeeded_since(tasks, successes);
-            let fails_alone = !working.contains(group) && working.iter().any(|other| !by_group.contains_key(other));
+            let own_successes = working.iter().filter(|other| **other == group).count();
+            let others_work = working.iter().any(|other| !by_group.contains_key(other));
+            // A large group has most of the failures in any outage, but then it also has most of the successes.
+            let is_disproportionate = dominant.as_deref() == Some(group) && 2 * own_successes < working.len();
+            let fails_alone = others_work && (own_successes == 0 || is_disproportionate);
             if fails_alone && tasks.len() as u64 + sample.count_behind(tasks) >= MIN_FAILURES {
                 separate.insert(group);
             }
@@ -67,8 +72,8 @@ impl Alike<'_> {
     }
 }
 
-/// Returns the groups in which a task with the name of a failing one has succeeded, although it was enqueued later or ran later.
-fn groups_that_succeeded_since<'a>(failing: &[&TaskSummary], successes: &'a [TaskSummary]) -> BTreeSet<&'a str> {
+/// Returns the group of each success that has the name of a failing task, and was enqueued later or ran later.
+fn groups_that_succeeded_since<'a>(failing: &[&TaskSummary], successes: &'a [TaskSummary]) -> Vec<&'a str> {
     let is_later = |success: &TaskSummary, failed: &TaskSummary| {
         success.enqueued_at >= failed.enqueued_at || failed_at(failed).is_some_and(|at| success.finished_at >= Some(at))
     };

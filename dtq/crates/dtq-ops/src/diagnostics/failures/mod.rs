@@ -21,7 +21,7 @@ use grouping::Alike;
 use sample::{RecentSuccesses, Sample, failed_at};
 
 use super::change::VersionEvidence;
-use super::incident::{EXAMPLES, MIN_FAILURES, by_frequency, shared_group};
+use super::incident::{EXAMPLES, MIN_FAILURES, by_frequency};
 use super::recovery::MIN_QUIET;
 use crate::common::overview::{CheckDepth, Overview, QueueState, read_each};
 use crate::text::phrases::{count, list, number};
@@ -69,7 +69,7 @@ pub(crate) struct OngoingError {
     pub(crate) last_due_at: Option<Timestamp>,
     /// The time of the latest failure, if it is known.
     pub(crate) last_failure_at: Option<Timestamp>,
-    /// The group that nearly all of the tasks are in.
+    /// The group that all of the tasks are in.
     pub(crate) group: Option<String>,
     /// The versions on which some examples had this error.
     pub(crate) versions: Vec<String>,
@@ -225,7 +225,7 @@ impl OngoingError {
             is_partial: sample.is_partial,
             last_due_at: retrying.filter_map(|task| task.due_at).max(),
             last_failure_at: failed_at(latest),
-            group: shared_group(tasks.iter().copied()),
+            group: if tasks.iter().all(|task| task.group == latest.group) { latest.group.clone() } else { None },
             versions: Vec::new(),
             suspected_version: None,
             previous_version: None,
@@ -253,17 +253,14 @@ impl OngoingError {
         let is_frequent = affected.len() as u64 >= MIN_FAILURES;
         let evidence = VersionEvidence::read(client, overview, &examples(affected), self.pattern.as_deref()).await?;
 
-        // An error of a single tenant may well begin during a deployment. If other tenants have it too, the largest one merely
-        // has most of the tasks.
-        let is_one_group = self.group.is_some() && alike.tasks.iter().all(|task| task.group == self.group);
+        // An error of a single tenant may well begin during a deployment.
         if is_frequent
-            && !is_one_group
+            && self.group.is_none()
             && let Some(version) = evidence.suspect(client, overview).await?
         {
             let older = overview.versions.iter().take_while(|other| other.name != version.name);
             self.previous_version = older.last().map(|previous| previous.name.clone());
             self.suspected_version = Some(version.name.clone());
-            self.group = None;
         }
         self.versions = evidence.versions();
         Ok(())
@@ -358,7 +355,7 @@ impl OngoingError {
     pub(crate) fn describe_excess(&self) -> Option<String> {
         match self.retryable.saturating_sub(self.retrying) {
             0 => None,
-            others => Some(format!("This includes {} with another error or group.", count(others, "task"))),
+            others => Some(format!("also retries {} with another error or group", count(others, "task"))),
         }
     }
 

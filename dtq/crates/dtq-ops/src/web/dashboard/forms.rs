@@ -179,7 +179,7 @@ fn retry_now(visit: &Visit, queue: &QueueState, error: &OngoingError) -> Markup 
     } else {
         (format!("Retry {} now", number(error.retryable)), error.retryable)
     };
-    let excess = error.describe_excess().unwrap_or_default();
+    let excess = error.describe_excess().map(|excess| format!("It {excess}.")).unwrap_or_default();
     let consequence = match error.state {
         ErrorState::Paused => "They will start when you resume them.",
         _ => "If the cause remains, each of them uses up an attempt.",

@@ -51,7 +51,7 @@ impl Timeline {
         let events = versions.map(|version| (version.since, format!("version {}", version.name))).collect();
         let choice = html! {
             span.choice {
-                @for other in SeriesSpan::ALL {
+                @for &other in SeriesSpan::ALL {
                     @let (number, unit) = other.as_str().split_at(1);
                     a href=(visit.link_with(&[("span", other.as_str())])) aria-current=[(other == span).then_some("true")] {
                         (number) " " (unit)

@@ -44,7 +44,7 @@ impl Metrics {
     pub(super) fn observations(&mut self, labels: &[(&str, &str)], observations: &Histogram) {
         let mut count = 0;
         let limits = Histogram::BOUNDS.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
-        for (limit, bucket) in limits.zip(observations.buckets) {
+        for (limit, bucket) in limits.zip(observations.buckets()) {
             count += bucket;
             self.sample("_bucket", &[labels, &[("le", &limit)]].concat(), count);
         }

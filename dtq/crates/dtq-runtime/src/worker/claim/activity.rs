@@ -13,7 +13,7 @@ use dtq_core::store::ClaimReply;
 use tokio::time::Instant;
 
 /// The maximum number of idle queues that one round looks up. If there are more, later rounds continue with the rest.
-/// [`QueueOrder::Strict`](crate::QueueOrder::Strict) documents this number.
+/// [`WorkerConfig::queues`](crate::WorkerConfig::queues) documents this number.
 const MAX_IDLE_QUEUES: usize = 32;
 
 /// The number of idle queues that a poll claims from; the next poll continues after them. A poll only looks up the

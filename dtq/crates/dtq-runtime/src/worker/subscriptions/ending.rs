@@ -60,7 +60,11 @@ mod tests {
 
     fn def() -> SubscriberDef {
         let backoff = Backoff::Fixed(Duration::from_secs(5));
-        build!(SubscriberDef { max_attempts: 3, backoff, ..SubscriberDef::new("s", SubscriptionForm::Stream, "s") })
+        build!(SubscriberDef {
+            max_attempts: 3,
+            backoff,
+            ..dtq_core::types::subscriber_def("s", SubscriptionForm::Stream, "s")
+        })
     }
 
     fn again(kind: ErrorKind, after: Option<u64>) -> AttemptOutcome {

@@ -1,7 +1,7 @@
 //! The commands `queue pause` and `queue resume`.
 
 use clap::Args;
-use dtq_core::types::QueueName;
+use dtq_core::types::{QueueName, Status};
 
 use super::overrides::warn_about_group;
 use crate::cli::commands::PauseAction;
@@ -93,7 +93,10 @@ impl Pause {
         }
 
         if action == PauseAction::Pause {
-            warn_about_group(name, group, queued);
+            // The tasks of a failing group may all be in their backoff.
+            if queue.tasks().status(Status::Retrying).group(group).page(None, 1).await?.tasks.is_empty() {
+                warn_about_group(name, group, queued);
+            }
         } else if limits.paused.is_some() {
             note(&format!("the whole queue is still paused; run `{} queue resume {name}`", session.program));
         }
