@@ -55,7 +55,7 @@ async fn a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both(w
     w.store().deregister(bad.as_str()).await.unwrap();
     open(w, "/failures").await.shows("only on the new version 2.0").press("Resume charge", &[]).await;
     assert_eq!(problems(w).await[0], "20 tasks are still waiting for a retry in default.");
-    open(w, "/").await.shows("has been paused").shows("bad signature").press("Retry 20 now", &[]).await;
+    open(w, "/").await.shows("Resume only after you fix").shows("bad signature").press("Retry 20 now", &[]).await;
     assert_eq!((w.claim(50).await.len(), w.stats().await.retrying), (20, 30));
 
     // Retries that wait in a paused group are still shown.

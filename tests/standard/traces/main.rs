@@ -1,4 +1,4 @@
-//! The spans that a program with the feature `otel` exports, and the events that reach the logs of tasks.
+//! The spans that a program with the `otel` feature exports, and the events that reach the logs of tasks.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod task_log;

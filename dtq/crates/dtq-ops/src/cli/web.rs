@@ -101,7 +101,7 @@ fn read_keys(found: &Setting<Vec<String>>) -> CliResult<Vec<Key>> {
     found.value.iter().enumerate().map(read).collect()
 }
 
-/// Runs the command `serve key`: prints a new key, and the settings that permit it.
+/// Runs the `serve key` command: prints a new key, and the settings that permit it.
 pub(super) fn create_key(args: &KeyArgs) -> CliResult {
     if args.name.is_empty() || args.name.contains([',', '=', '"', '\\', '\n']) {
         return Err(CliError::usage(format!(

@@ -59,6 +59,7 @@ pub struct WorkerConfig {
 
 /// A URL that may contain a password. `Debug` does not show it.
 #[derive(Clone)]
+#[cfg_attr(not(feature = "subscribers"), allow(dead_code, reason = "only subscribers connect to it"))]
 pub(crate) struct ServerUrl(pub(crate) String);
 
 impl fmt::Debug for ServerUrl {

@@ -82,7 +82,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
     })
 }
 
-/// Wakes the workflows of the steps that the claim has ended. They may be in other queues, so this borrows the claim's queue anew.
+/// Wakes the workflows of the steps that the claim has ended. They may be in other queues, so this borrows the claim's queue again.
 fn wake_workflows<'t>(txn: &'t mut Txn<'_>, claim: &Claim) -> JobResult<QueueTxn<'t>> {
     steps::wake_workflows(txn)?;
     txn.queue_or_create(&claim.queue)

@@ -7,7 +7,7 @@ use crate::common::overview::QueueState;
 use crate::diagnostics::incident::{Cause, MIN_FAILURES};
 use crate::diagnostics::recovery::last_failure;
 use crate::diagnostics::{Finding, Kind};
-use crate::text::phrases::{count_are, minute};
+use crate::text::phrases::{count_are, list, minute};
 
 /// How many findings of each kind a queue has at most. The Failures page lists all errors.
 const MAX_REPORTED: usize = 3;
@@ -104,6 +104,7 @@ pub(in crate::diagnostics) fn explain_pauses(found: &mut [Finding], queue: &Queu
         };
         if let Some(error) = failures.in_queue(&queue.name).find(is_paused_by_it) {
             finding.cause = Some(cause_of(error));
+            finding.detail += &format!(" Resume only after you {}.", error.repair());
         }
     }
 }
@@ -127,7 +128,10 @@ fn recovering(error: &OngoingError, now: Timestamp) -> Finding {
     let headline =
         format!("{at_least}{} still waiting for a retry in {}.", count_are(error.retrying, "task"), error.queue);
     let last_due = minute(error.last_due_at.unwrap_or(now), now);
-    let detail = format!("The cause seems to be gone, but the last retry is not due until {last_due}.");
+    let names = list(&error.names);
+    let group = error.group.as_ref().map(|group| format!(" in the group {group:?}")).unwrap_or_default();
+    let detail =
+        format!("The error of {names}{group} seems to be gone, but the last retry is not due until {last_due}.");
     Finding::new(Kind::AwaitingRetry, headline, detail)
 }
 

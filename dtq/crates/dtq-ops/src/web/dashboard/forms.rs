@@ -87,7 +87,7 @@ impl<'a> Form<'a> {
 
     /// Returns a button that first shows the effect and asks for a reason. `actions` are names with their labels.
     pub(super) fn ask(self, label: &str, effect: &str, actions: &[(&str, &str)]) -> Markup {
-        self.with(html! { label { "Reason" input name="reason" required; } }).dialog(label, effect, actions)
+        self.with(html! { label { "Reason (required)" input name="reason" required; } }).dialog(label, effect, actions)
     }
 
     /// Returns a button that opens the form.

@@ -141,7 +141,7 @@ fn header(label: &str, current: &str, snapshot: Option<&Snapshot>) -> Markup {
 
 /// Returns the number beside the link to the Failures page.
 fn failures_to_look_at(snapshot: &Snapshot) -> u64 {
-    let errors = snapshot.failures.errors.iter().filter(|error| error.state == ErrorState::Failing);
+    let errors = snapshot.failures.errors.iter().filter(|error| error.state != ErrorState::Minor);
     errors.map(|error| error.count).chain(snapshot.overview.queues.iter().map(new_dead_letters)).sum()
 }
 

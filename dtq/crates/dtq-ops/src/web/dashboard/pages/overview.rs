@@ -181,6 +181,8 @@ fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[S
         a href=(queue_link(name)) title=(name) { (name) }
         @if let Some(finding) = finding { small { (findings::hint(visit, finding)) } }
     };
+    let has_ongoing_error = visit.findings_of(name).any(|finding| finding.error.is_some());
+    let retrying = Cell::number(stats.retrying).amber_if(has_ongoing_error);
     let dead_letters = Cell::number(stats.dead_letters).red_if(has_failed);
     let cells = html! {
         (Cell::number(queue.last_minute().attempts()))
@@ -190,7 +192,7 @@ fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[S
             Some(limit) => (Cell::text(format!("{} of {}", number(stats.running), number(limit.into())))),
             None => (Cell::number(stats.running)),
         }
-        (Cell::number(stats.retrying).amber_if(visit.findings_of(name).any(|finding| finding.error.is_some())))
+        (if has_ongoing_error { retrying.on_phones("retrying") } else { retrying })
         (if has_failed { dead_letters.on_phones("dead letters") } else { dead_letters })
     };
     row(kind, head, timeline.bars(kind, bars), cells)
