@@ -25,7 +25,7 @@ local function request_of_running(q, task, reason)
 end
 
 local function cancel_entry(reason, force)
-  return cjson.encode({ cancel = { reason = reason, force = force } })
+  return cjson.encode({ cancel = { reason = reason, force = force or false } })
 end
 
 -- Ends a workflow that is not running and has no steps. This needs no worker, so the function need not exist any more.
