@@ -23,7 +23,7 @@ def the_first_screen_has_cause_start_and_next_step(shop):
                      "after version 1.8.0 started on 3 workers", "roll back version 1.8.0", "Open latest failure",
                      "Pause gateway"]:
             expect(page.get_by_text(re.compile(text)).first).to_be_in_viewport()
-        page.get_by_text("Open latest failure").click()
+        page.get_by_text("Open latest failure").first.click()
         expect(page.locator("h1")).to_contain_text("failed permanently")
         expect(page.locator(".timeline td code").first).to_be_visible()
         expect(page.locator("pre").first).to_contain_text('"order"')
@@ -116,7 +116,7 @@ def after_the_rollback_the_dead_letters_are_requeued(shop):
     act(page, "Resume gateway", "rolled back")
     for width in (390, 1440):
         page = shop.open("failures", width=width)
-        letters = page.locator("summary").first.inner_text().split()[1]
+        letters = page.locator("summary", has_text="Requeue").first.inner_text().split()[1]
         act(page, "Requeue", "rolled back")
         expect(page.locator("h1")).to_have_text(f"{letters} requeued.")
     page.goto("activity")

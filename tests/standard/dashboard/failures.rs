@@ -111,6 +111,15 @@ async fn errors_that_quote_their_argument_count_as_one(w: &World) {
     assert_eq!(w.stats().await.queued, 5);
 }
 
+async fn retries_and_dead_letters_with_one_error_are_one_problem(w: &World) {
+    let worker = deploy(w, "1.0").await;
+    fail_many(w, 5, || task("charge"), "refused 1").await;
+    w.enqueue_many(5, || task("charge")).await;
+    fail_ready(w, &worker, "refused", HOUR).await;
+    count_attempts(w, "default", 0, 10).await;
+    assert_eq!(problems(w).await.len(), 1);
+}
+
 async fn dead_letters_of_one_group_name_it(w: &World) {
     deploy(w, "1.0").await;
     fail_many(w, 9, || task("hook").group("acme"), "gone").await;
@@ -222,6 +231,7 @@ on_all_stores!(
     a_first_failure_with_a_short_backoff_is_listed_but_no_problem,
     one_task_that_blocks_its_ordered_group_is_a_problem,
     errors_that_quote_their_argument_count_as_one,
+    retries_and_dead_letters_with_one_error_are_one_problem,
     dead_letters_of_one_group_name_it,
     the_command_and_the_api_report_the_same_errors,
 );

@@ -37,6 +37,13 @@ pub(in crate::diagnostics) fn retries(
 
     let Some(by_counts) = by_counts else { return found };
     if !errors.iter().any(|error| repeats(&by_counts, error)) {
+        // An incident with dead letters also speaks for the retries with its error, unless they name a version or a group.
+        if by_counts.kind == Kind::Failing
+            && let Some(cause) = &by_counts.cause
+        {
+            let has_same_error = |finding: &Finding| finding.cause.as_ref().is_some_and(|its| its.error == cause.error);
+            found.retain(|finding| finding.kind != Kind::FailingTask || !has_same_error(finding));
+        }
         found.push(by_counts);
         return found;
     }

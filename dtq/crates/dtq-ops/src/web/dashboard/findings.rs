@@ -8,7 +8,6 @@ use super::forms::{Form, pause_and_retry, pause_or_resume, requeue_all, requeue_
 use super::groups::GroupButtons;
 use super::parts::{Severity, excerpt, fact, next, sentence};
 use super::visit::Visit;
-use crate::diagnostics::failures::ErrorState;
 use crate::diagnostics::incident::Incident;
 use crate::diagnostics::{Finding, Kind};
 use crate::text::phrases::minute;
@@ -69,7 +68,7 @@ pub(super) fn line(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup 
             h2 {
                 b { (finding.headline) } " " (detail(visit, finding))
                 @if let Some(cause) = &finding.cause { " " code { (excerpt(&cause.error)) } }
-                @if let Some(error) = finding.error.as_ref().filter(|error| error.state == ErrorState::Failing) {
+                @if let (Kind::FailingVersion | Kind::FailingGroup, Some(error)) = (finding.kind, &finding.error) {
                     " Remedy: " (error.repair()) "."
                 }
                 // These have no button that leads to a remedy.
