@@ -124,5 +124,5 @@ async fn middleware_sees_the_original_error_and_the_timeout(t: &TestApp) {
     let [failed, timed_out] = Vec::from_iter(seen.try_iter()).try_into().unwrap();
     let error = failed.error().unwrap();
     assert!(error.get_ref().is::<std::str::Utf8Error>() && error.type_name().ends_with("Utf8Error"));
-    assert_eq!(timed_out.kind, dtq::types::ErrorKind::Timeout);
+    assert_eq!(timed_out.kind, ErrorKind::Timeout);
 }
