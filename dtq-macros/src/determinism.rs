@@ -74,7 +74,7 @@ fn broken_rule(before: &[TokenTree], name: &Ident, after: &[TokenTree], awaits_a
 
     // Methods do not count, because the body of a `select!` branch may call `flow.enqueue(..)`.
     let is_awaited_by_macro = awaits_all && qualifier != ".";
-    let is_awaited = is_followed_by_await(&after[1..]) || is_awaited_by_macro;
+    let is_awaited = is_followed_by_await(after_arguments(after)) || is_awaited_by_macro;
     rule_for_call(&qualifier, &name, is_awaited)
 }
 
@@ -119,6 +119,22 @@ fn qualifier(before: &[TokenTree]) -> String {
     }
 }
 
+/// Takes the tokens after the name of a called function, and skips its turbofish, if any, and its arguments.
+fn after_arguments(tokens: &[TokenTree]) -> &[TokenTree] {
+    let mut open_angles = 0_usize;
+    for (index, token) in tokens.iter().enumerate() {
+        let ends_arrow = index > 0 && is(&tokens[index - 1], '-');
+        if is(token, '<') {
+            open_angles += 1;
+        } else if is(token, '>') && !ends_arrow {
+            open_angles = open_angles.saturating_sub(1);
+        } else if open_angles == 0 && !is(token, ':') {
+            return &tokens[index + 1..];
+        }
+    }
+    &[]
+}
+
 /// Returns true if these tokens begin with any number of method calls, and then `.await`.
 fn is_followed_by_await(tokens: &[TokenTree]) -> bool {
     match tokens {
@@ -147,6 +163,19 @@ fn is(token: &TokenTree, char: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_turbofish_does_not_hide_an_await() {
+        for (code, expected) in [
+            ("a::enqueue_many::<Vec<(u8, u8)>>(calls).await", 1),
+            ("timeout::<fn() -> (u8, u8)>(a, b).await", 1),
+            ("flow.run(a::enqueue::<u8>(1)).await", 0),
+        ] {
+            let mut errors = Errors::default();
+            check(&Group::new(Delimiter::Brace, code.parse().unwrap()), &mut errors);
+            assert_eq!(errors.count(), expected, "{code}");
+        }
+    }
 
     #[test]
     fn parentheses_and_ranges_do_not_hide_a_call() {

@@ -128,6 +128,17 @@ async fn after_a_rollback_a_worker_is_not_idle_until_it_has_run_the_renamed_task
     worker.stop().await;
 }
 
+async fn after_a_rollback_a_task_without_aliases_hides_no_later_one_of_its_priority(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let without_aliases = w.enqueue(task("takes_an_integer")).await;
+    let renamed = w.enqueue(task("takes_an_integer").alias("takes_a_number")).await;
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
+    worker.stop().await;
+    assert_eq!(w.status(&renamed).await, Status::Succeeded);
+    assert_eq!(w.status(&without_aliases).await, Status::Queued);
+}
+
 async fn undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate(w: &World) {
     const HOUR: Duration = Duration::from_secs(3600);
     let fixture = WorkerFixture::new(w);
@@ -154,6 +165,7 @@ async fn undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate(w: &World)
 on_all_stores! {
     a_call_without_keys_stores_its_aliases,
     after_a_rollback_a_worker_is_not_idle_until_it_has_run_the_renamed_tasks,
+    after_a_rollback_a_task_without_aliases_hides_no_later_one_of_its_priority,
     undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate,
     arguments_that_no_worker_decodes_are_a_permanent_failure,
     an_unregistered_task_is_a_permanent_failure,

@@ -18,7 +18,7 @@ use crate::types::{
     Delivery, Failure, Fraction, Lease, Metadata, NewTask, QueueName, Record, Status, TaskId, Timestamp, WorkerId,
 };
 
-/// How long the store keeps the record of work in progress that is done at most once.
+/// How long the store keeps the record of work that has [begun](TaskStore::begin_once), but not ended.
 pub const ONCE_IN_PROGRESS_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The operations that take a task from its enqueue to its end.
@@ -37,10 +37,12 @@ pub trait TaskStore: Send + Sync {
     ///    - A *skipping* call returns the task that owns the key, and states whether its payload differs. A key whose task is
     ///      deleted or finished is free, unless its period has not ended.
     ///    - A *merging* call changes and returns the last unfinished task with the key, unless that is running or is a started
-    ///      workflow. The task gets the payload, group, metadata, policy and failure handler of the call, but the higher priority,
+    ///      workflow. If there is no task to change, the call creates a *successor*, which is `waiting` instead of `queued` until
+    ///      the unfinished task has ended.
+    ///
+    ///      A changed task gets the payload, group, metadata, policy and failure handler of the call, but the higher priority,
     ///      the later expiry and the longer retention. Its limit of attempts rises so that the call gets all of its own. The call's
-    ///      idempotency key refers to it for its retention from now. If there is no task to change, the new one is the *successor*
-    ///      of the unfinished one: it is `waiting` instead of `queued` until that has finished.
+    ///      idempotency key refers to the changed task, and the key's retention counts from now.
     ///
     ///      Different arguments discard the task's checkpoint. They also cut its backoff to `2^(attempt - 1)` seconds, at most a minute,
     ///      but not to before the call is due. So do arguments with secrets, which cannot be compared.
@@ -86,7 +88,9 @@ pub trait TaskStore: Send + Sync {
     ///
     ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one, the
     ///    other reclaimed tasks have started or waited for a minute, and the limits permit its start. It stays a suspect
-    ///    if it is released. It also waits for the leases that were *overdue* (half over) when it was reclaimed: the
+    ///    if it is released.
+    ///
+    ///    A suspect also waits for the leases that were *overdue* (half over) when it was reclaimed: the
     ///    leases of a dead worker expire one by one, and the task that crashed it may be the last. Leases that had more
     ///    than half of [`Claim::lease`] left do not count, so a paused worker with a long lease causes no long wait.
     ///
@@ -99,10 +103,11 @@ pub trait TaskStore: Send + Sync {
     ///    whose own limit is reached, whose name is in [`Claim::unknown`], or that exceeds [`Claim::quota`]. A
     ///    skipped task stays `queued`, does not block other tasks, and keeps its place in the order.
     ///
-    ///    A task counts towards the limits from its claim to the end of its attempt. A reclaimed task counts once. The
-    ///    number of skipped and dropped tasks is bounded, too: for each priority by [`BATCH`] with a group, and as many without.
-    ///    A task need not be skipped if it had a group, a limit or a cooldown when it became ready.
-    /// 5. Removes duplicate entries, whose task is finished, unknown or queued under another entry. They are never
+    ///    A task counts towards the limits from its claim to the end of its attempt. A reclaimed task counts once.
+    ///
+    ///    For each priority, a claim skips or ends at most [`BATCH`] tasks with a group, and as many without. A task that had a
+    ///    group, a limit or a cooldown when it became ready is already set aside, so passing over it does not count.
+    /// 5. On Redis, removes duplicate stream entries, whose task is finished, unknown or queued under another entry. They are never
     ///    delivered. Event: `DuplicateAbsorbed`.
     ///
     /// Phase 1 also processes schedules. A due schedule is returned in `ClaimReply::due_schedules` and hidden from other
@@ -128,11 +133,17 @@ pub trait TaskStore: Send + Sync {
     /// event, unless the same settlement was applied before.
     ///
     /// If a task with a successor would fail or run again, here or after a reclaim, it is *superseded*: it ends as `cancelled`, and
-    /// the successor gets the higher priority, the earlier due time and the later expiry. After [`Transition::Retry`], the successor
-    /// becomes `retrying` with that attempt, failure and delay, which its arguments may cut as in [`enqueue`](Self::enqueue).
-    /// The successor also gets the count of crashes, and becomes a suspect from the second
-    /// crash on. A task without crashes left is not superseded, and neither is a workflow with a history. A task that would
-    /// run again continues instead if it has a checkpoint and equal arguments. It takes the successor's payload, for its secrets.
+    /// the successor gets the higher priority, the earlier due time and the later expiry. The successor also gets the count of
+    /// crashes, and becomes a suspect from the second crash on.
+    ///
+    /// After [`Transition::Retry`], the successor becomes `retrying` with the superseded task's attempt, failure and delay.
+    /// Different arguments may cut the delay, as in [`enqueue`](Self::enqueue).
+    ///
+    /// These tasks are not superseded:
+    /// - A task without crashes left.
+    /// - A workflow with a history.
+    /// - A task that would run again, has a checkpoint, and has the same arguments as its successor. It continues with the
+    ///   successor's payload, whose secrets may be newer.
     ///
     /// The caller of a declared task does not know whether it is a workflow. The worker does, so after a [workflow's
     /// failure](Settlement::is_workflow_failure) the store gives the task the policy of a workflow.
@@ -165,12 +176,14 @@ pub trait TaskStore: Send + Sync {
     /// current, and discards the others. The data is deleted with the task's record. No event.
     async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>>;
 
-    /// Begins work that is done at most once per key. The attempt may do the work if there is no record of it. It may
+    /// Begins the work of `Context::once`. It is not repeated once its result is stored, but a crash before that can repeat it.
+    ///
+    /// The attempt may do the work if there is no record of it. It may
     /// also do it if the recorded attempt is no longer current, or is the same attempt: this run then replaces the
     /// recorded one. The record of work in progress expires after [`ONCE_IN_PROGRESS_TTL`].
     async fn begin_once(&self, request: BeginOnceRequest) -> Result<OnceState>;
 
-    /// Ends work that is done at most once: stores its result, or deletes the record if the work failed. Returns true
+    /// Ends the work of `Context::once`: stores its result, or deletes the record if the work failed. Returns true
     /// if this call or an earlier copy of it did so. Returns false if the work no longer belongs to this attempt; then
     /// nothing changes.
     async fn end_once(&self, end: EndOnceRequest) -> Result<bool>;
@@ -341,12 +354,13 @@ pub struct Quota {
 pub struct ClaimReply {
     /// Attempts to run now.
     pub deliveries: Vec<Delivery>,
-    /// True if more tasks were ready than were delivered. Suspects do not count.
+    /// True if the worker should claim again without waiting, usually because more tasks could start than were delivered.
+    /// Suspects do not count.
     pub more: bool,
     /// True if [suspects](Delivery::suspect) are waiting in the queue.
     pub has_suspects: bool,
-    /// Time until the next delayed or retrying task, or the next run of a schedule, of this queue is due. A store may
-    /// add a second while another idle worker waits for it.
+    /// Time until the next delayed or retrying task, or the next run of a schedule, of this queue is due, or until a rate
+    /// permits the next start. A store may add a second while another idle worker waits for it.
     pub next_due: Option<Duration>,
     /// Time until the store needs another claim for its own work: to reclaim a task whose lease may expire,
     /// or to continue deleting expired records. `None` if there is no such work, or if enough other idle workers claim
@@ -459,7 +473,8 @@ pub enum Transition {
     /// The task waits as a suspect if [`Delivery::suspect`] is set, whether by the claim or by the worker.
     Release,
     /// Like [`Transition::Release`], and the task gets this name. It stays a suspect if it was claimed as one. If it has aliases, a key
-    /// or an ordered group, the name must be one of its [aliases](Record::aliases). The two are then swapped, and it keeps both.
+    /// or an ordered group, the name must be one of its [aliases](Record::aliases).
+    /// The task's previous name then replaces that alias.
     Rename(String),
 }
 
@@ -593,7 +608,7 @@ pub struct Report {
     pub checkpoint: Option<Bytes>,
 }
 
-/// A request to begin work that is done at most once per key. Keys belong to the queue of the attempt's task.
+/// A request to begin the work of `Context::once`. Keys belong to the queue of the attempt's task.
 #[derive(Debug, Clone)]
 pub struct BeginOnceRequest {
     /// The lease of the attempt.

@@ -24,6 +24,7 @@ pub(crate) fn desired_slots(
     minutes: &[SeriesPoint],
 ) -> u64 {
     if limits.paused.is_some() {
+        // The counts do not show cancelled workflows. Without a worker, these wait until the queue is resumed.
         return stats.running;
     }
     let slots = stats.running + for_ready_tasks(stats.queued, limits, groups, minutes);

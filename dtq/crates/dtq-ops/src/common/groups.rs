@@ -102,11 +102,13 @@ pub(crate) fn busiest(limits: &QueueLimits) -> Vec<(&TaskLimit, &QueuedGroup)> {
 /// The queued tasks that overrides apply to. Covers the busiest groups, and those that have been paused longest.
 pub(crate) struct GroupBacklogs {
     pub(crate) paused: Vec<PausedGroup>,
+    /// Sorted by the number of queued tasks, largest first.
     pub(crate) limited: Vec<LimitedGroup>,
 }
 
 /// The queued tasks of one name, in a group that has its own limits and is not paused.
 pub(crate) struct LimitedGroup {
+    /// The limits that an operator has set for the group.
     pub(crate) own: GroupOverride,
     pub(crate) task: String,
     pub(crate) queued: u64,

@@ -20,6 +20,7 @@ pub(super) fn find(queue: &QueueState, failures: &Failures, now: Timestamp) -> V
     let mut paused_groups: Vec<_> =
         queue.groups.paused.iter().filter(|paused| paused.queued > 0 || has_retries(&paused.group)).collect();
     paused_groups.sort_by_key(|group| Reverse(group.queued));
+    // A group is *stopped* if its concurrency limit is zero. `limited` is already sorted.
     let stopped_groups = queue.groups.limited.iter().filter(|group| group.is_stopped());
 
     let mut found: Vec<_> = paused_groups.iter().take(MAX_REPORTED).map(|group| paused(queue, group, now)).collect();

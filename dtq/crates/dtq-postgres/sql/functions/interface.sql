@@ -2,6 +2,8 @@
 --
 -- They run with the rights of their owner, so that each needs only its own grant. Their callers are not trusted: an invalid request
 -- could not be applied, and would stop its queue. They use CREATE OR REPLACE, so an upgrade keeps their grants (src/schema.rs).
+--
+-- `reject(NULL)` does nothing, so `PERFORM reject(prefix || problem)` raises an error only if there is a problem.
 
 CREATE FUNCTION definition_of(_task text, OUT _definition jsonb) LANGUAGE plpgsql AS $$
 BEGIN
@@ -61,6 +63,7 @@ BEGIN
     IF jsonb_typeof(_metadata) <> 'object' THEN
         RETURN false;
     END IF;
+    -- The aggregates run over the entries, in the FROM at the end. `every` is NULL for an empty object.
     RETURN count(*) FILTER (WHERE key <> 'traceparent') <= 16 AND every(
         key ~ '^[a-zA-Z0-9_.-]{1,64}$' AND jsonb_typeof(value) = 'string' AND octet_length(value #>> '{}') <= 256 AND value #>> '{}' !~ '[[:cntrl:]]'
     ) IS NOT FALSE FROM jsonb_each(_metadata);
@@ -92,7 +95,8 @@ DECLARE
     _definition jsonb := definition_of(task);
     _queue queues := begin_request(_definition ->> 'queue');
     _arguments argument[] := checked_arguments(_definition, arguments);
-    -- A definition has the priority and the policy under the same names. Its other fields differ.
+    -- A definition has the priority and the policy under the same names. Both also have a `schedule`, but in a call that is the
+    -- schedule that created it.
     _call call := jsonb_populate_record(NULL::call, _definition - 'schedule');
     _outcome jsonb;
 BEGIN
@@ -100,8 +104,10 @@ BEGIN
     _call.names := nullif(names_of(task, _definition), ARRAY[task]);
     _call.priority := coalesce(priority, _call.priority);
     _call.metadata := nullif(metadata, '{}');
+    -- A definition has the name of the failure handler in `task`, and a call has it in `name`.
     _call.on_failure := (_call.on_failure - 'task') || jsonb_build_object('name', _call.on_failure -> 'task');
     _call.delay_ms := ceil(extract(epoch FROM delay) * 1000);
+    -- Unlike `greatest` and `least`, these functions return NULL if there is no `due_at`.
     _call.due_at_ms := to_millis(timestamptz_larger('epoch', timestamptz_smaller(due_at, '9999-01-01')));
     _call.group_name := key_of_call('group_name', group_name, _definition ->> 'group', _arguments);
     _call.idempotency_key := key_of_call('idempotency_key', idempotency_key, _definition ->> 'idempotency_key', _arguments);
@@ -154,6 +160,7 @@ DECLARE
     _reason text := left(coalesce(reason, ''), 1000);
     _target text := concat_ws(' ', id, 'task:' || task, 'key:' || key, 'group:' || group_name);
 BEGIN
+    -- The statuses up to `running` are the unfinished ones.
     _request.body := jsonb_build_object(
         'name', 'cancel', 'statuses', enum_range(NULL, 'running'::status), 'reason', _reason,
         'audit', jsonb_build_object('action', 'cancel', 'target', _target, 'actor', session_user, 'reason', _reason));

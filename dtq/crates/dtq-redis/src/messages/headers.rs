@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_looks_like_a_frame_is_a_payload() {
+    fn what_only_looks_like_headers_is_a_payload() {
         for raw in [&b"dtq/1\n"[..], b"dtq/1\nno colon\n\n", b"dtq/1\na: %4\n\n", b"dtq/1\na: %zz\n\n", b"dtq/1\na: 1"]
         {
             let raw = Bytes::copy_from_slice(raw);

@@ -180,8 +180,8 @@ impl WorkerInternals for Worker {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShutdownReport {
-    /// True if all running tasks finished and were settled. False if some tasks were released unfinished, or
-    /// could not be settled.
+    /// True if all running tasks finished and were settled. False if some tasks were released unfinished or
+    /// could not be settled, or if a subscriber or a [service](App::service) was still running at the drain timeout.
     pub drained: bool,
     /// True if a [service](App::service) has returned an error or panicked.
     pub service_failed: bool,
@@ -241,7 +241,7 @@ impl RunningWorker {
         // leases of tasks that no longer run.
         let ends_renewal = worker.leaving.clone().drop_guard();
 
-        // The capacity counts the free slots, so it is created before a message can take one. It allows two finished
+        // The capacity counts the free slots, so it is created before a subscriber can take one. It allows two finished
         // tasks for each slot: one whose settlement is in flight, and one that is queued behind it.
         let capacity = Capacity::new(worker.slots.free.clone(), worker.config.concurrency.saturating_mul(2));
         let running_subscriptions = subscriptions.launch(&worker, &monitor)?;
@@ -249,7 +249,8 @@ impl RunningWorker {
         let (finished, when_finished) = mpsc::unbounded_channel();
         let max_batch_wait = Duration::MAX;
         let executor = Executor::new(worker.clone(), finished, max_batch_wait);
-        let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(!subscriptions.is_empty()));
+        let subscribers_share_slots = !subscriptions.is_empty();
+        let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(subscribers_share_slots));
         let idle = IdleCheck {
             worker: worker.clone(),
             claim_loops: claim_loops.iter().map(|claim_loop| claim_loop.idle.clone()).collect(),
@@ -276,7 +277,7 @@ impl RunningWorker {
             // The mutex lets a restarted settler borrow the same receiver.
             let when_finished = Mutex::new(when_finished);
             supervise("settle", || async { settle::run(&settling, &mut *when_finished.lock().await).await }).await;
-            // Messages are settled by their own tokio tasks, and need heartbeats until then.
+            // Subscribers' messages are settled by their own tokio tasks, and need heartbeats until then.
             settling.tracker.close();
             settling.tracker.wait().await;
         })));
@@ -352,6 +353,7 @@ impl RunningWorker {
     pub async fn stop(mut self) -> ShutdownReport {
         let worker = &self.worker;
         tracing::info!(worker = %worker.id, "worker stopping; waiting for running tasks");
+        // Phase 1, `stopping`: claims end, and running work may finish. The tracker's `wait` returns once it is closed and empty.
         worker.stopping.cancel();
 
         let drain = async {
@@ -361,6 +363,7 @@ impl RunningWorker {
         };
         let drained = tokio::time::timeout(worker.config.drain_timeout, drain).await.is_ok();
 
+        // Phase 2, `abort`: unfinished attempts are released. The drain may have timed out before it closed the tracker.
         worker.tracker.close();
         worker.abort.cancel();
         self.claim.abort();
@@ -375,8 +378,8 @@ impl RunningWorker {
         }
         self.settle.abort();
 
+        // Phase 3, `leaving`: the renewal thread, the subscribers and the relays remove themselves from the store.
         worker.leaving.cancel();
-        // The renewal thread, the subscribers and the relays now remove themselves from the store.
         let deregistered = async {
             (&mut self.renewal_ended).await.ok();
             self.running_subscriptions.deregistered().await;

@@ -78,7 +78,8 @@ impl Runtime {
         matches!(self.host, Host::Check)
     }
 
-    /// Returns how far the slowest relay of the worker has come in a queue.
+    /// Returns how far the slowest relay of the worker has come in a queue. Signals that were sent later may still be in an outbox,
+    /// and so be missing from a workflow's history.
     pub(super) fn watermark(&self, queue: &QueueName) -> Option<Watermark> {
         let Host::Worker(relays) = &self.host else { return None };
         relays.iter().map(|relay| relay.of(queue)).max_by_key(Watermark::lag)
@@ -110,6 +111,7 @@ impl Runtime {
         drop(cache);
 
         // This runs the destructors of the functions' variables. Their panics must not fail the current attempt.
+        // `catch_sync` requires an outcome, which is not used.
         panics::catch_sync(|| {
             drop(evicted);
             AttemptOutcome::Succeeded(None)
@@ -117,7 +119,7 @@ impl Runtime {
     }
 
     /// Runs code that polls a workflow function. It gets a thread outside of the program's runtime, so that the function can
-    /// neither use Tokio nor stall other tasks. A panic, and a function that blocks the thread, block the workflow.
+    /// neither use Tokio nor stall other tasks. If the function panics or hangs, the workflow becomes blocked.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         program: &Program,
@@ -128,6 +130,7 @@ impl Runtime {
         }
 
         let returned = CancellationToken::new();
+        // The result comes through this channel. The thread's outcome is a placeholder, unless `work` panics.
         let (sender, mut receiver) = oneshot::channel();
         let mut running = std::pin::pin!(self.threads.thread(Some(&returned)).run_outside(move || {
             drop(sender.send(work()));

@@ -29,7 +29,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
         return resumptions::claim(&mut queue_txn, claim);
     }
 
-    let next_sweep = queue_txn.sweep_expired()?;
+    let next_deletion = queue_txn.sweep_expired()?;
     let mut claimed = Deliveries::new(&queue_txn, claim);
     let paused = queue_txn.queue.paused;
     if paused || !declared_limits::are_stored(&queue_txn, claim)? {
@@ -39,11 +39,13 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
             paused,
             needs_manifest: !paused,
             more: !paused,
-            next_upkeep: next_sweep,
+            next_upkeep: next_deletion,
             ..ClaimReply::default()
         });
     }
 
+    // The phases follow the order of `TaskStore::claim`. Whatever makes a task ready precedes `start_tasks`, so that this claim can
+    // start it. Expiring and reclaiming can end steps, so their workflows are woken after each.
     let needs_upkeep = needs_upkeep(&queue_txn)?;
     if needs_upkeep {
         expire_ready(&mut queue_txn)?;
@@ -59,6 +61,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
         reclaim::run(&mut queue_txn, &mut claimed)?;
         queue_txn = wake_workflows(txn, claim)?;
     }
+    // Where a task has left its ordered group above, the next one becomes ready.
     queue_txn.start_followers()?;
     let has_suspects = start_tasks(&mut queue_txn, &mut claimed, needs_upkeep)?;
 
@@ -66,11 +69,13 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
     // A check costs little, so the store does not compute when a lease expires.
     let will_wait = claimed.deliveries.is_empty() || claimed.free_slots() > 0;
     let next_reclaim = if will_wait && queue_txn.queue.running() > 0 { Some(RECLAIM_INTERVAL) } else { None };
-    let next_upkeep = next_sweep.or(next_reclaim);
+    let next_upkeep = next_deletion.or(next_reclaim);
+    // After a clock change, each claim restarts only some of the delays (see `clock_changes`).
+    let has_delays_to_restart = queue_txn.queue.state.restart_after.is_some();
     let Deliveries { deliveries, more, over_quota, lost, .. } = claimed;
     Ok(ClaimReply {
         deliveries,
-        more: more || queue_txn.queue.state.restart_after.is_some(),
+        more: more || has_delays_to_restart,
         has_suspects,
         next_due,
         next_upkeep,
@@ -94,6 +99,7 @@ fn needs_upkeep(txn: &QueueTxn<'_>) -> JobResult<bool> {
     if txn.queue.state.counts.unfinished() == 0 {
         return Ok(false);
     }
+    // `key` depends on the status: a due time (?3 to ?5), the end of a lease (?6), or a place in the queue (?7).
     let sql = concat!("SELECT 1", from_expiring!(), " AND ", expires_at!(), " <= ?2
           UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?3 AND key <= ?2
           UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?4 AND key <= ?2
@@ -125,6 +131,7 @@ fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>, may_have_su
     selection::run(txn, claimed)?;
     txn.count_queue_starts(claimed.deliveries.len() - redelivered);
 
+    // `claimed.claim.max` is what the worker asked for. `claimed.max` is what the limits leave of that.
     if is_capped && claimed.deliveries.len() == claimed.max {
         // A limit of the queue is reached. The end of a running task notifies a worker, so the caller need not claim
         // again before the rate permits the next start.
@@ -166,8 +173,9 @@ pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()>
         return txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None)).map(drop);
     }
 
-    let may_follow = head.flags.merges_calls() && head.status == Status::Delayed && !head.flags.is_started_workflow();
-    if may_follow && !txn.is_first(head.seq)? {
+    let may_be_successor =
+        head.flags.merges_calls() && head.status == Status::Delayed && !head.flags.is_started_workflow();
+    if may_be_successor && !txn.is_first(head.seq)? {
         return txn.delay(head, Status::Waiting, Timestamp::NEVER, None, head.settled);
     }
 

@@ -18,8 +18,8 @@ use crate::errors::{JobError, JobResult};
 use crate::task_format::{millis, queue_name};
 use crate::transaction::{QueueTxn, Txn, View};
 
-/// How long the row of a worker that is gone is kept. It is longer than any lease, so all its tasks were reclaimed
-/// before.
+/// How long the row of a worker that is gone is kept. A task that is reclaimed even later, as in a paused queue, only
+/// lacks the worker's name in its failure.
 const WORKER_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// How often the activity of a worker is recorded. Busy workers claim a thousand times a second.
@@ -41,6 +41,7 @@ pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> JobResult<H
 
 fn register_relay(txn: &Txn<'_>, relay: &RelayInfo, ttl: Duration) -> JobResult<()> {
     let now = txn.now.as_millis();
+    // With `abs`, this also deletes heartbeats that are far in the future because the clock was set back.
     let sql = "DELETE FROM relays WHERE id = ?1 OR abs(at - ?2) >= ttl_ms";
     txn.conn.execute(sql, params![relay.id, now])?;
     let sql = "INSERT INTO relays (id, at, ttl_ms, info) VALUES (?1, ?2, ?3, ?4)";
@@ -52,7 +53,7 @@ fn register_worker(txn: &mut Txn<'_>, worker: &WorkerInfo, ttl: Duration) -> Job
     let now = txn.now.as_millis();
     let sql = "SELECT seq, started_at FROM workers WHERE id = ?1 AND expires_at > ?2 AND started_at IS NOT NULL";
     let known = txn.conn.query_optional(sql, params![worker.id.as_str(), now], |row| Ok((row.get(0)?, row.get(1)?)))?;
-    let (row, since) = match known {
+    let (worker_seq, since) = match known {
         Some(known) => known,
         None => (start_worker(txn, worker)?, now),
     };
@@ -62,7 +63,7 @@ fn register_worker(txn: &mut Txn<'_>, worker: &WorkerInfo, ttl: Duration) -> Job
     let tasks = worker.tasks.join(",");
     let WorkerInfo { concurrency, running, hanging, version, stalled, threads, busy_threads, .. } = worker;
     let longest = json(&worker.longest_running);
-    update_row!(txn.conn, "workers", seq == row, {
+    update_row!(txn.conn, "workers", seq == worker_seq, {
         queues: queues,
         concurrency: concurrency,
         running: running,
@@ -110,6 +111,7 @@ fn versions(view: &View<'_>) -> JobResult<Vec<ProgramVersion>> {
     view.conn.query_all("SELECT name, since FROM versions ORDER BY seq", (), read)
 }
 
+/// Deletes the rows of inactive workers, unless a task's record still names them (`named_until`, set by [`keep_until`]).
 fn delete_old(conn: &Connection, now: i64) -> JobResult<()> {
     let sql = "DELETE FROM workers WHERE active_at <= ?1 AND named_until <= ?2";
     conn.execute(sql, [now.saturating_sub(millis(WORKER_RETENTION)), now])
@@ -138,6 +140,7 @@ pub(super) fn record_activity(conn: &Connection, now: Timestamp, worker: &Worker
     if let Some(seq) = active_row(conn, now, worker)? {
         return Ok(seq);
     }
+    // A new row is a placeholder. Its `started_at` is NULL, which means unregistered, until a heartbeat fills it in.
     let sql = "INSERT INTO workers (id, queues, concurrency, running, seen_at, expires_at, active_at)
                VALUES (?1, '', 0, 0, 0, 0, ?2) ON CONFLICT (id) DO UPDATE SET active_at = ?2 RETURNING seq";
     conn.query_one(sql, params![worker.as_str(), now.as_millis()], |row| row.get(0))

@@ -41,6 +41,7 @@ pub(crate) struct QueueState {
     pub(crate) written_at: Timestamp,
     pub(crate) counts: QueueStats,
     pub(crate) suspects_from: i64,
+    /// While claims restart the queue's delays after a clock change: the `seq` of the last task that is done.
     pub(crate) restart_after: Option<i64>,
 }
 

@@ -40,6 +40,7 @@ impl Status {
         }
         let mut signals = Signals::listen().map_err(CliError::failure)?;
         let mut refreshes = tokio::time::interval(self.interval.max(Duration::from_millis(100)));
+        refreshes.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 _ = refreshes.tick() => {

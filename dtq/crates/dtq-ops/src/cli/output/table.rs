@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn prose_is_cut_to_fit_and_words_are_not() {
+    fn text_is_cut_to_fit_and_names_are_not() {
         assert_eq!(
             table().render(Some(30), false),
             "queue    ready  error\n\
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_cell_is_truncated_in_a_table_and_whole_in_a_sheet() {
+    fn a_huge_cell_is_truncated_in_a_table_and_whole_in_key_values() {
         let huge = "語".repeat(100_000);
         let mut table = Table::new(&[name_column("id"), text_column("reason")]);
         table.row(["a".into(), (&huge).into()]);

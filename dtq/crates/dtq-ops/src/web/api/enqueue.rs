@@ -42,6 +42,7 @@ const MAX_BATCH: usize = 1000;
 /// The bytes by which a batch may exceed the limit of one payload.
 const BATCH_EXTRA: usize = 16 * 1024 * 1024;
 
+// `request_body!` flattens: the fields of all members of a struct are in one JSON object.
 request_body! {
     struct EnqueueRequest {
         task: TaskRequest,
@@ -305,13 +306,15 @@ fn submission(
     token: &str,
     now: Option<Timestamp>,
 ) -> Result<Submission, HttpError> {
-    if access.is_restricted_to_groups() && definition.signature.is_none() {
+    // There is a signature only if this program defines or declares the task.
+    let can_build_group = definition.signature.is_some();
+    if access.is_restricted_to_groups() && !can_build_group {
         let detail = "this API key is restricted to certain groups, but this server cannot build the group from the arguments: \
                       send the request to a program that defines the task";
         return Err(HttpError::forbidden(detail).at("group"));
     }
     // A submitter could otherwise use up the limits of another tenant.
-    if access.role() == Role::Submit && call.overrides.keys.group.is_some() && definition.signature.is_some() {
+    if access.role() == Role::Submit && call.overrides.keys.group.is_some() && can_build_group {
         return Err(
             HttpError::forbidden("the server builds the group from the arguments: leave out `group`").at("group")
         );

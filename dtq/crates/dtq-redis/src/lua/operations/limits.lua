@@ -26,20 +26,21 @@ local function paused_groups(q, count)
   local total, list = overrides.paused(q, count)
   for i, group in ipairs(list) do
     local queued = 0
+    -- The field `priorities` has an entry for each task name that may have groups with parked tasks.
     for name in pairs(config.read(q).priorities or {}) do queued = queued + round_robin.size(q, name, group) end
     list[i] = { group = group, pause = (overrides.get(q, group) or {}).paused, queued = queued }
   end
   return total, list
 end
 
-local function of_task(q, name, groups)
+local function of_task(q, name, max_listed)
   local function own(field) return (config.read(q)[field] or {})[name] end
   return {
     task = name, declared_concurrency = own('declared_concurrency'), concurrency_override = own('concurrency_override'),
     declared_rate = own('declared_rate'), rate_override = own('rate_override'), rate_limited_until = own('cooldown_until'),
     groups = own('groups') or (own('priorities') and { 0, 0, 0, 0 }), -- Zeros: the task has groups, but no limits for them.
     running = permits.count(q, config.counted_lane(q, name)), throttled = eligible.throttled(q, name),
-    queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name, groups),
+    queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name, max_listed),
   }
 end
 
@@ -48,6 +49,7 @@ return protocol.operation(function(q, request)
   local all = config.read(q)
   local reply = { paused = all.paused, max_depth = all.depth, concurrency = all.concurrency, rate = all.rate, tasks = {} }
   reply.declared = all.queue_declared
+  -- Unlike the field of that name, the key `priorities` lists the priorities that have a stream.
   reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')
   reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
   reply.paused_group_count = 0

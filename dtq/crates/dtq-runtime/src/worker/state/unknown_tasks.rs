@@ -92,6 +92,8 @@ impl UnknownTasks {
                 return Transition::Failed { failure: self.failure(&delivery.task) };
             }
         }
+        // After a rollback, this also skips later tasks of the name that could be renamed. A release moves this task to the end of
+        // its priority, so they come first after `stop_skipping`. Those with a lower priority may wait until this task times out.
         if self.skip(delivery) { Transition::Release } else { Transition::Snooze { delay: SNOOZE_DELAY } }
     }
 

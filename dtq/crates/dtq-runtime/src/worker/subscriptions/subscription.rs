@@ -30,7 +30,7 @@ pub(super) struct Subscription {
 
 impl std::fmt::Debug for Subscription {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Subscribed").field("def", self.def()).finish_non_exhaustive()
+        f.debug_struct("Subscription").field("def", self.def()).finish_non_exhaustive()
     }
 }
 

@@ -205,10 +205,12 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
 
 fn buttons_for_unfinished(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
     let form = || Form::new(visit).hidden("id", &task.id);
-    let is_workflow = task.policy.workflow || !history.events.is_empty();
+    let has_history = !history.events.is_empty();
+    // The caller of a declared task does not know whether it is a workflow, so the policy may not say so.
+    let is_workflow = task.policy.workflow || has_history;
     html! {
         @if Action::RunNow.statuses().contains(&task.status) { (form().button("run-now", "Run now")) }
-        @if task.status != Status::Running && history.events.is_empty() {
+        @if task.status != Status::Running && !has_history {
             (change(form(), "Change", "The task keeps its id. If it is queued, it goes to the end of its priority."))
         }
         @if is_workflow {
@@ -243,8 +245,12 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
         // A requeue of the workflow repeats the step. A step that runs by itself returns its result to nobody.
         return html! { a.button.primary href=(task_link(parent)) { "Open workflow" } };
     }
+    let has_work_to_resume = !history.has_compensated || history.events.iter().any(is_unfinished_cleanup);
+    // The operator must first resolve such a step, with "Requeue" or "Skip".
+    let is_stopped_by_step_in_doubt =
+        has_cleanup_error && history.steps().any(|step| step.state == HistoryEventState::InDoubt);
     html! {
-        @if !history.has_compensated || history.events.iter().any(is_unfinished_cleanup) { (form().button("requeue", "Requeue")) }
+        @if has_work_to_resume { (form().button("requeue", "Requeue")) }
         @if has_cleanup_error {
             @let effect = "Do this only if its failed compensations and final steps are no longer needed, and its steps in doubt \
                            have left no effect. The remaining compensations then run.";
@@ -255,7 +261,7 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
             @let effect = "The task runs again with these arguments.";
             (form().with(payload).ask("Edit and requeue", effect, &[("requeue-changed", "Requeue with this payload")]))
         }
-        @if is_workflow && (!history.steps().any(|step| step.state == HistoryEventState::InDoubt) || !has_cleanup_error) {
+        @if is_workflow && !is_stopped_by_step_in_doubt {
             @let effect = "The workflow discards its history and runs from the beginning. Steps that have succeeded run again, \
                            unless they still own a key.";
             (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
@@ -299,14 +305,14 @@ fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Mark
     form.with(inputs).dialog("Send signal", effect, &[("signal", "Send")])
 }
 
-/// Returns the recent manual actions that name the task.
+/// Returns the manual actions that name the task, among the latest 200 of its queue. The audit log cannot be read by task.
 async fn manual_actions(visit: &Visit, task: &Record) -> Result<Markup, StoreError> {
     let mut entries = visit.client().queue(task.id.queue()).audit(None, 200).await?;
     entries.retain(|entry| entry.task_id().as_ref() == Some(&task.id));
     Ok(html! {
         @if !entries.is_empty() {
             section.section {
-                h2 { "Manual actions" }
+                h2 { "Recent manual actions" }
                 div { @for entry in &entries { p { (minute(entry.at, visit.now())) " " (entry.actor.name) " " (describe(entry)) } } }
             }
         }
