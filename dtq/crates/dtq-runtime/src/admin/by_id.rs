@@ -10,8 +10,10 @@ use serde::de::IgnoredAny;
 use super::key_arguments;
 use super::requeue_guard::RequeueGuard;
 use crate::admin::edited_arguments;
+use crate::client::action_call::Targets;
+use crate::client::changes::{ChangeError, TaskChanges};
 use crate::client::validation::{TOO_DEEP, is_too_deep};
-use crate::client::{Client, ClientInternals};
+use crate::client::{ActionCall, Client, ClientInternals};
 use crate::registry::definition::Definition;
 
 /// The error returned by [`Requeue::send`]. Tasks that were requeued before the error stay requeued.
@@ -208,6 +210,42 @@ impl RequeueInternals for Requeue {
 }
 
 impl Client {
+    /// Changes the priority, the due time or the attempts of a task that is waiting to run. It keeps its id and its keys.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use dtq::admin::TaskChanges;
+    ///
+    /// # async fn example(client: &dtq::Client, id: &dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
+    /// let later = TaskChanges::new().priority(2).delay(Duration::from_secs(3600));
+    /// let outcome = client.change(id, later, "the meeting was moved").await?;
+    /// if !outcome.is_applied() {
+    ///     println!("{id}: {outcome}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The task gets all of the options or none. A queued task that changes goes to the end of its priority. The outcome is
+    /// [`ActionOutcome::InvalidStatus`] if the task is running or finished, and [`ActionOutcome::Unchangeable`] if an option
+    /// conflicts with one that it has.
+    ///
+    /// # Errors
+    /// Returns [`ChangeError::InvalidChanges`] if no option is set or one is out of range, or [`ChangeError::Store`] if the
+    /// store fails.
+    pub fn change(
+        &self,
+        id: &TaskId,
+        changes: TaskChanges,
+        reason: impl Into<String>,
+    ) -> ActionCall<Result<ActionOutcome, ChangeError>> {
+        let client = self.clone();
+        let id = id.clone();
+        ActionCall::change(Targets::of_id(self, &id), changes, reason.into(), |reason| async move {
+            Ok(client.act_on(&id, TaskAction::Change(changes.check(&client)?), reason).await?)
+        })
+    }
+
     /// Requeues finished tasks that did not succeed: dead letters, discarded ones included, and failed, cancelled and
     /// expired tasks whose record is still kept.
     ///

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use dtq_core::store::{ActionOutcome, CheckedChanges, StoreError, TaskAction};
-use dtq_core::types::{Delay, Priority, TaskId, Timestamp, TimestampInternals, millis};
+use dtq_core::store::{ActionOutcome, CheckedChanges, StoreError};
+use dtq_core::types::{Delay, Priority, Timestamp, TimestampInternals, millis};
 
-use super::action_call::Targets;
 use super::overrides::Overrides;
 use super::{ActionCall, Client, Handle, KeyLookup};
-use crate::admin::ClientActionInternals;
 use crate::client::ClientInternals;
 use crate::task::definition::Task;
 
@@ -100,44 +98,6 @@ pub enum ChangeError {
     /// The store failed. The task may have been changed, and the call is safe to repeat.
     #[error(transparent)]
     Store(#[from] StoreError),
-}
-
-impl Client {
-    /// Changes the priority, the due time or the attempts of a task that is waiting to run. It keeps its id and its keys.
-    ///
-    /// ```
-    /// use std::time::Duration;
-    ///
-    /// use dtq::admin::TaskChanges;
-    ///
-    /// # async fn example(client: &dtq::Client, id: &dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
-    /// let later = TaskChanges::new().priority(2).delay(Duration::from_secs(3600));
-    /// let outcome = client.change(id, later, "the meeting was moved").await?;
-    /// if !outcome.is_applied() {
-    ///     println!("{id}: {outcome}");
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// The task gets all of the options or none. A queued task that changes goes to the end of its priority. The outcome is
-    /// [`ActionOutcome::InvalidStatus`] if the task is running or finished, and [`ActionOutcome::Unchangeable`] if an option
-    /// conflicts with one that it has.
-    ///
-    /// # Errors
-    /// Returns [`ChangeError::InvalidChanges`] if no option is set or one is out of range, or [`ChangeError::Store`] if the
-    /// store fails.
-    pub fn change(
-        &self,
-        id: &TaskId,
-        changes: TaskChanges,
-        reason: impl Into<String>,
-    ) -> ActionCall<Result<ActionOutcome, ChangeError>> {
-        let client = self.clone();
-        let id = id.clone();
-        ActionCall::change(Targets::of_id(self, &id), changes, reason.into(), |reason| async move {
-            Ok(client.act_on(&id, TaskAction::Change(changes.check(&client)?), reason).await?)
-        })
-    }
 }
 
 impl<T> Handle<T> {
