@@ -428,7 +428,7 @@ async fn a_renamed_task_without_aliases_does_not_hide_one_with_them(w: &World) {
     assert_eq!(record.task, "new_name");
     assert!(!record.status.is_terminal(), "{record:?}");
     let _new = start_version(&fixture, NEW, &[]).await;
-    assert_eq!(raw.result(TIMEOUT).await.unwrap(), 1);
+    assert_eq!(raw.result(TIMEOUT).await.unwrap(), 101, "the new version adds 100");
 }
 
 async fn a_new_variant_waits_for_a_worker_that_can_decode_it(w: &World) {
