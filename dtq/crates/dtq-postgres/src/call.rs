@@ -175,7 +175,7 @@ impl Call {
             "lock_timeout_ms": millis(target.options.response_timeout / 4 * 3).clamp(1, i32::MAX.into()),
             "test_time": self.store.test_time(),
         };
-        // The three NULLs stand for the OUT parameters.
+        // The three NULLs are placeholders for the OUT parameters.
         let sql = format!("CALL {}({}, $1, $2, $3, $4, $5, NULL, NULL, NULL)", target.qualify("run"), schema::VERSION);
         let parameters: [(&(dyn ToSql + Sync), _); _] = [
             (&self.operation, Type::TEXT),

@@ -1,6 +1,6 @@
 //! Refuses the requeue of a task, unless it can continue and the operator has confirmed its effects.
 //!
-//! The store checks statuses and keys, but does not interpret the history of a workflow. So it cannot tell that a workflow would
+//! The store checks statuses and keys, but does not interpret the history of a workflow. So it cannot detect that a workflow would
 //! fail again at once, or that the failure has had *effects*, such as a refund, that make it unsafe to continue.
 //!
 //! Each target is reviewed before the request is sent. Ordinary tasks pass at once. For the others, the first refusal counts:

@@ -122,7 +122,7 @@ const POSTGRES: Statements = Statements {
         FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - (size * fits::int)::numeric AS bytes_before FROM sized) AS batch
         WHERE bytes_before < (SELECT ($1::text::jsonb ->> text 'batch_size')::numeric)
         ORDER BY due_at, seq",
-    // The zeros stand for the fields of `read_due` that the caller does not need.
+    // The zeros are placeholders for the fields of `read_due` that the caller does not need.
     read_pending: "SELECT encode(pg_catalog.convert_to(pg_catalog.json_build_array(token, seq, 0, 0, 0, left(error, 10000), left(queue, 100), task, payload, options)::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT * FROM dtq_outbox WHERE seq > ($1::text::jsonb ->> text 'after')::bigint AND (due_at = '-infinity' OR error IS NOT NULL)

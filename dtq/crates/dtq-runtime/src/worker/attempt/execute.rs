@@ -249,7 +249,7 @@ impl Executor {
             // The task whose lease took the permit has left the batch, which frees the permit.
             return self.release_all(members);
         }
-        // The function runs with the delivery of the first task, adjusted to stand for the whole batch.
+        // The function runs with the delivery of the first task, but with the timeout and metadata of the batch.
         first.policy.timeout = longest_timeout(&members);
         // Log lines and enqueued tasks get the metadata that all tasks share, and the trace context of the first.
         let is_shared =
