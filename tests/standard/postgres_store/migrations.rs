@@ -109,3 +109,18 @@ async fn a_limited_queue_continues_after_its_tasks_were_truncated_or_deleted() {
     w.tables().execute("DELETE FROM tasks");
     w.running(task("a").group("next")).await;
 }
+
+#[tokio::test]
+async fn events_get_new_numbers_after_their_total_was_lost() {
+    let w = World::postgres().await;
+    let add_event = async || {
+        w.enqueue(task("a")).await;
+        w.tables().execute("SELECT sum_up_changes(id, 100) FROM queues");
+    };
+    add_event().await;
+    for accident in ["DELETE FROM totals", "UPDATE totals SET events = 0"] {
+        w.tables().execute(accident);
+        add_event().await;
+    }
+    assert_eq!(w.tables().numbers("SELECT max(last_event) FROM event_batches"), [3]);
+}

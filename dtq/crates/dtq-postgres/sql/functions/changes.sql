@@ -61,10 +61,10 @@ BEGIN
     IF NOT EXISTS (SELECT FROM changes WHERE queue = _queue AND number >= _first) THEN
         RETURN true;
     END IF;
-    IF _queue = 0 THEN
-        INSERT INTO totals VALUES (0) ON CONFLICT DO NOTHING;
-    END IF;
+    INSERT INTO totals VALUES (_queue) ON CONFLICT DO NOTHING;
     SELECT events INTO _events FROM totals WHERE queue = _queue FOR UPDATE;
+    -- The total is behind the log if its row was deleted, or restored from a backup.
+    _events := greatest(_events, (SELECT last_event FROM event_batches WHERE queue = _queue ORDER BY last_event DESC LIMIT 1));
 
     WITH moved AS (
         DELETE FROM changes
