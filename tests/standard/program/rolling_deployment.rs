@@ -428,6 +428,12 @@ async fn a_renamed_task_without_aliases_does_not_hide_one_with_them(w: &World) {
     assert_eq!(record.task, "new_name");
     assert!(!record.status.is_terminal(), "{record:?}");
     let _new = start_version(&fixture, NEW, &[]).await;
+    // The old worker may have snoozed it to reach the other task.
+    eventually("it ends", || async {
+        w.act_on(raw.id(), TaskAction::RunNow).await;
+        w.status(raw.id()).await.is_terminal().then_some(())
+    })
+    .await;
     assert_eq!(raw.result(TIMEOUT).await.unwrap(), 101, "the new version adds 100");
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dtq::__private::{AttemptOutcome, Fields, Payload, Read, Written};
 use dtq::prelude::*;
+use dtq::store::TaskAction;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::{ErrorKind, Status};
 use dtq::{TaskDef, Worker, WorkerConfig, WorkerError};
@@ -136,7 +137,29 @@ async fn after_a_rollback_a_task_without_aliases_hides_no_later_one_of_its_prior
     tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
     worker.stop().await;
     assert_eq!(w.status(&renamed).await, Status::Succeeded);
-    assert_eq!(w.status(&without_aliases).await, Status::Queued);
+    assert!(!w.status(&without_aliases).await.is_terminal());
+}
+
+async fn after_a_rollback_tasks_without_aliases_hide_none_of_a_lower_priority(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let plain = w.enqueue(task("takes_an_integer").priority(9)).await;
+    let with_key = w.enqueue(task("takes_an_integer").priority(8).key("k")).await;
+    let renamed = w.enqueue(task("takes_an_integer").alias("takes_a_number")).await;
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
+    assert_eq!(w.status(&renamed).await, Status::Succeeded);
+
+    // Once they hide nothing, they stay ready, so that the timeout for unknown tasks applies.
+    for id in [&plain, &with_key] {
+        w.act_on(id, TaskAction::RunNow).await;
+    }
+    let last = fixture.client.handle::<u8>(w.enqueue(task("takes_a_number")).await);
+    last.result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+    for id in [&plain, &with_key] {
+        let record = w.record(id).await;
+        assert_eq!((record.task.as_str(), record.status), ("takes_an_integer", Status::Queued));
+    }
 }
 
 async fn undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate(w: &World) {
@@ -166,6 +189,7 @@ on_all_stores! {
     a_call_without_keys_stores_its_aliases,
     after_a_rollback_a_worker_is_not_idle_until_it_has_run_the_renamed_tasks,
     after_a_rollback_a_task_without_aliases_hides_no_later_one_of_its_priority,
+    after_a_rollback_tasks_without_aliases_hide_none_of_a_lower_priority,
     undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate,
     arguments_that_no_worker_decodes_are_a_permanent_failure,
     an_unregistered_task_is_a_permanent_failure,

@@ -106,7 +106,7 @@ impl IdleCheck {
                 let is_first_of_lane = checked_lanes.insert((task.task.clone(), task.group.clone()));
                 if is_first_of_lane && !self.is_stopped(&task, &names, limits).await? {
                     // After a rollback, claims may still be skipping the name.
-                    worker.unknown_tasks.stop_skipping(&task.task);
+                    worker.unknown_tasks.make_way_for(&task);
                     return Ok(true);
                 }
             }

@@ -11,7 +11,8 @@ use std::time::Duration;
 use dtq_core::internal::lock;
 use dtq_core::store::{BATCH, Result, Store, Transition};
 use dtq_core::types::{
-    Delivery, ErrorKind, Failure, MetadataInternals, QueueName, Status, TaskSummary, WorkerInfo, WorkerInfoInternals,
+    Delivery, ErrorKind, Failure, MetadataInternals, QueueName, Status, TaskId, TaskSummary, WorkerInfo,
+    WorkerInfoInternals,
 };
 use tokio::time::Instant;
 
@@ -30,7 +31,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(3600);
 /// The maximum number of names that claims skip. Tasks with further names are snoozed instead.
 const MAX_NAMES: usize = 1000;
 
-/// The delay of such a snooze.
+/// The delay of an unknown task whose name cannot be skipped.
 const SNOOZE_DELAY: Duration = Duration::from_secs(60);
 
 /// How often the worker checks whether the rename of a skipped task was rolled back.
@@ -55,6 +56,10 @@ struct Seen {
     last: Instant,
     queue: QueueName,
     is_skipped: bool,
+    /// A task of this name that was ready, and that this worker can rename.
+    renamable: Option<TaskId>,
+    /// Where the search for such a task continues.
+    cursor: Option<String>,
 }
 
 impl UnknownTasks {
@@ -91,10 +96,22 @@ impl UnknownTasks {
             if waited >= self.timeout && self.may_give_up(&delivery.task) {
                 return Transition::Failed { failure: self.failure(&delivery.task) };
             }
+            // Skipping the name would hide the renamable task, and after a release the next claim could return this one again.
+            // This task cannot borrow the other's alias: its keys and its ordered group exist only under its own names.
+            if self.has_renamable_task(store, &delivery.task).await {
+                return Transition::Snooze { delay: SNOOZE_DELAY };
+            }
         }
-        // After a rollback, this also skips later tasks of the name that could be renamed. A release moves this task to the end of
-        // its priority, so they come first after `stop_skipping`. Those with a lower priority may wait until this task times out.
         if self.skip(delivery) { Transition::Release } else { Transition::Snooze { delay: SNOOZE_DELAY } }
+    }
+
+    /// Returns true if the task that was passed to `make_way_for` is still ready under this name.
+    async fn has_renamable_task(&self, store: &dyn Store, name: &str) -> bool {
+        let renamable = lock(&self.names).get(name).and_then(|seen| seen.renamable.clone());
+        let Some(id) = renamable else { return false };
+        // If the store does not reply, `watch_renamed` finds the task again.
+        let Ok(Some(task)) = store.get(&id).await else { return false };
+        task.status == Status::Queued && task.task == name
     }
 
     /// Stops skipping the new name of a renamed task once no live worker knows it. Never returns.
@@ -114,18 +131,38 @@ impl UnknownTasks {
             if !seen.is_skipped || versions.any_knows(&seen.queue, name).await? {
                 continue;
             }
-            let aliases = aliases_of_name(client, &seen.queue, name).await?;
-            if aliases.iter().any(|alias| registry.get(alias).is_some()) {
-                self.stop_skipping(name);
+            if let Some(stored) = Definition::stored_if_readable(client.store().as_ref(), name).await?
+                && !stored.aliases.iter().any(|alias| registry.get(alias).is_some())
+            {
+                continue;
+            }
+            // Each check reads only one page, because the backlog may be large.
+            let cursor = lock(&self.names).get_mut(name).and_then(|seen| seen.cursor.take());
+            let page = client
+                .queue(&seen.queue)
+                .tasks()
+                .task(name.as_str())
+                .status(Status::Queued)
+                .page(cursor.as_deref(), BATCH)
+                .await?;
+            for task in &page.tasks {
+                if versions.name_after_rollback(task).await?.is_some() {
+                    self.make_way_for(task);
+                }
+            }
+            if let Some(seen) = lock(&self.names).get_mut(name) {
+                seen.cursor = page.next;
             }
         }
         Ok(())
     }
 
-    /// Lets claims deliver the tasks of this name again.
-    pub(crate) fn stop_skipping(&self, name: &str) {
-        if let Some(seen) = lock(&self.names).get_mut(name) {
+    /// Lets claims reach a ready task that this worker can rename. They stop skipping its name, and the tasks before it
+    /// that cannot be renamed are snoozed.
+    pub(crate) fn make_way_for(&self, task: &TaskSummary) {
+        if let Some(seen) = lock(&self.names).get_mut(&task.task) {
             seen.is_skipped = false;
+            seen.renamable = Some(task.id.clone());
         }
     }
 
@@ -156,7 +193,14 @@ impl UnknownTasks {
             "unknown task returned to its queue");
         names.insert(
             delivery.task.clone(),
-            Seen { first: now, last: now, queue: delivery.lease.task_id.queue().clone(), is_skipped: true },
+            Seen {
+                first: now,
+                last: now,
+                queue: delivery.lease.task_id.queue().clone(),
+                is_skipped: true,
+                renamable: None,
+                cursor: None,
+            },
         );
         true
     }
@@ -205,14 +249,4 @@ impl<'a> OtherVersions<'a> {
         }
         Ok(self.registry.known_alias(task, self.definitions.get(name).and_then(Option::as_ref)))
     }
-}
-
-/// Returns the aliases that a worker has declared for a name. Without a stored definition, it takes them from the
-/// name's ready tasks.
-async fn aliases_of_name(client: &Client, queue: &QueueName, name: &str) -> Result<Vec<String>> {
-    if let Some(stored) = Definition::stored_if_readable(client.store().as_ref(), name).await? {
-        return Ok(stored.aliases);
-    }
-    let ready = client.queue(queue).tasks().task(name).status(Status::Queued).page(None, BATCH).await?.tasks;
-    Ok(ready.into_iter().flat_map(|task| task.aliases).collect())
 }
