@@ -12,6 +12,8 @@ use tokio::sync::Semaphore;
 
 use crate::{DEFAULT, World, drains, eventually, queue};
 
+const HOUR: Duration = Duration::from_secs(3600);
+
 /// The longest possible lease.
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -136,8 +138,7 @@ impl<'w> WorkerFixture<'w> {
         .await
     }
 
-    /// Moves the clock by an hour once for each delay of a task, until it has ended. An hour during an attempt would
-    /// end its lease.
+    /// Moves the clock once for each delay of a task, until it has ended. A delay may be up to an hour long.
     pub async fn runs_out<T>(&self, handle: &Handle<T>) -> Record {
         let waited = Cell::new(None);
         let status = Cell::new(None);
@@ -152,7 +153,10 @@ impl<'w> WorkerFixture<'w> {
             }
             let waits = matches!(record.status, Status::Retrying | Status::Delayed | Status::Waiting);
             if waits && waited.replace(record.due_at) != record.due_at {
-                self.w.advance(Duration::from_secs(3600));
+                // After a short wait, the task may have ended since it was read. A whole hour, the default retention,
+                // would then delete its record.
+                let is_long_wait = record.due_at.is_some_and(|due| due.since(self.w.now()) > HOUR / 2);
+                self.w.advance(if is_long_wait { HOUR } else { HOUR / 2 });
             }
             record.status.is_terminal().then_some(record)
         })

@@ -84,7 +84,8 @@ async fn flow_fan_out(flow: &Flow) {
 
 async fn a_cancellation_overtakes_a_backlog_and_a_pause(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let config = WorkerFixture::config().queues(["default", "other"].map(queue));
+    // The running steps must keep their slots, however long it takes to cancel the others.
+    let config = WorkerFixture::config().queues(["default", "other"].map(queue)).cancel_grace(HOUR);
     let worker = fixture.worker_with(config).await;
     let handle = flow_fan_out::enqueue().on(&fixture.client).await.unwrap();
     fixture.reaches(&handle, Status::Waiting).await;
