@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use dtq::store::{BATCH, DeclaredLimits};
+use dtq::store::{BATCH, Declaration, DeclaredLimits, ManifestPart, QueueManifest};
 use dtq::types::limits::{Limit, LimitChanges, Rate};
 use dtq::{Group, StoreError};
-use dtq_tests::{DEFAULT, LEASE, World, claim_request, on_all_stores, task};
+use dtq_tests::{DEFAULT, LEASE, World, claim_request, on_all_stores, queue, task};
 
 use super::round_robin::{declare, enqueue, groups_of, refuse};
 
@@ -152,7 +152,20 @@ async fn a_concurrency_limit_leaves_room_for_whole_batches(w: &World) {
     assert_eq!(w.claim(20).await.len(), 10);
 }
 
+async fn a_concurrency_limit_counts_tasks_while_a_version_has_no_batches(w: &World) {
+    for (manifest, batch_size) in [("first", Some(5)), ("second", None), ("third", Some(4))] {
+        let limits = DeclaredLimits { groups: Some(Default::default()), batch_size, ..DeclaredLimits::default() };
+        let limits = vec![("a".into(), limits)];
+        let part = ManifestPart::Queue(QueueManifest { limits, ..QueueManifest::new(queue(DEFAULT)) });
+        w.store().declare(Declaration { manifest: manifest.into(), part, stamp: None }).await.unwrap();
+    }
+    group(w, "A").set_limits(LimitChanges::new().concurrency(2), "it is slow").await.unwrap();
+    w.enqueue_many(20, || task("a").group("A")).await;
+    assert_eq!(w.claim(20).await.len(), 2);
+}
+
 on_all_stores! {
+    a_concurrency_limit_counts_tasks_while_a_version_has_no_batches,
     a_concurrency_limit_leaves_room_for_whole_batches,
     a_paused_group_starts_no_task_of_any_name_or_priority,
     a_pause_stops_claimed_retried_and_reclaimed_tasks,

@@ -139,8 +139,9 @@ impl Strictest for DeclaredLimits {
             concurrency: self.concurrency.strictest(other.concurrency),
             rate: self.rate.strictest(other.rate),
             groups: self.groups.strictest(other.groups),
-            // An exception: `None` means 1 here, but a declared size wins, so that workers with `batch` get whole batches.
-            batch_size: self.batch_size.strictest(other.batch_size),
+            // `None` means 1 here, so it wins. The size multiplies an operator's concurrency limit for a group, and a worker
+            // without `batch` would run all those tasks at once.
+            batch_size: self.batch_size.min(other.batch_size),
             counted_as: self.counted_as.into_iter().chain(other.counted_as).min(),
         }
     }

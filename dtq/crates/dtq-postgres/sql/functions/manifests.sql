@@ -15,6 +15,9 @@ BEGIN
         -- Of two rates, take the slower one and the smaller burst.
         RETURN CASE WHEN (_one -> 'starts')::numeric * (_other -> 'seconds')::numeric <= (_other -> 'starts')::numeric * (_one -> 'seconds')::numeric
                     THEN _one ELSE _other END || jsonb_build_object('burst', least(_one -> 'burst', _other -> 'burst'));
+    ELSIF (_one ? 'batch_size') <> (_other ? 'batch_size') THEN
+        -- A missing batch size means 1, so it is the strictest.
+        RETURN stricter(_one - 'batch_size', _other - 'batch_size');
     END IF;
     RETURN coalesce(jsonb_object_agg(key, coalesce(stricter(_one -> key, _other -> key), value)), '{}') FROM jsonb_each(_one || _other);
 END $$;

@@ -50,8 +50,11 @@ local OF_TASK = {
 }
 
 local function merge(fields, merged, limits)
+  -- A missing batch size means 1, so it is the strictest.
+  local lacks_batch_size = merged and not (merged.batch_size and limits.batch_size)
   merged = merged or {}
   for field, combine in pairs(fields) do merged[field] = strictest(combine, merged[field], limits[field]) end
+  if lacks_batch_size then merged.batch_size = nil end
   return merged
 end
 

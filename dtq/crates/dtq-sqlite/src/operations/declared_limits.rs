@@ -50,7 +50,7 @@ fn apply_strictest(txn: &mut Txn<'_>, queue: &QueueName) -> JobResult<()> {
     for manifest in current.into_iter().flatten() {
         of_queue = of_queue.strictest(manifest.queue_limits);
         for (name, limits) in manifest.limits {
-            let merged = tasks.entry(name).or_default();
+            let merged = tasks.entry(name).or_insert_with(|| limits.clone());
             *merged = std::mem::take(merged).strictest(limits);
         }
     }
