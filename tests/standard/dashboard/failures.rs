@@ -42,7 +42,7 @@ async fn a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both(w
 
     let tenant = r#"The group "acme" is failing in default."#;
     assert_eq!(problems(w).await, ["Version 2.0 is failing in default.", tenant]);
-    open(w, "/").await.shows("no currency in order #").shows("roll back to version 1.0").shows("bad signature");
+    open(w, "/").await.shows("no currency in order #").shows("roll back or deploy a fix").shows("bad signature");
     assert_eq!(
         failing_series(w).await,
         [r#"{queue="default",group="acme"} 30"#, r#"{queue="default",suspected_version="2.0"} 20"#]
@@ -219,7 +219,62 @@ async fn tasks_whose_worker_crashed_are_failing(w: &World) {
     assert_eq!(failing_series(w).await, [r#"{queue="default",suspected_version="2.0"} 6"#]);
 }
 
+async fn a_rollback_names_the_version_on_which_the_task_worked(w: &World) {
+    let good = deploy(w, "1.0").await;
+    w.enqueue_many(10, || task("charge")).await;
+    for delivery in w.drain(Claim { worker: good, ..claim_request(10) }).await {
+        w.succeed(&delivery).await;
+    }
+    for (version, error) in [("2.0", "no currency"), ("3.0", "no amount")] {
+        let bad = deploy(w, version).await;
+        w.enqueue_many(5, || task("charge")).await;
+        fail_ready(w, &bad, error, HOUR).await;
+    }
+    let page = open(w, "/").await;
+    page.shows("Version 3.0 is failing").shows("roll back to version 1.0");
+    assert!(!page.html.contains("roll back to version 2.0"));
+}
+
+async fn a_pause_asks_for_a_rollback_only_until_it_is_done(w: &World) {
+    deploy(w, "1.0").await;
+    let bad = deploy(w, "2.0").await;
+    w.enqueue_many(5, || task("charge")).await;
+    fail_ready(w, &bad, "refused", HOUR).await;
+    w.client().queue("default").pause("failing").await.unwrap();
+    open(w, "/").await.shows("Resume only after you roll back");
+
+    w.store().deregister(bad.as_str()).await.unwrap();
+    let page = open(w, "/").await;
+    page.shows("The version that had this error has been replaced.");
+    assert!(!page.html.contains("Resume only after"));
+}
+
+async fn the_group_with_most_dead_letters_is_blamed_only_if_others_succeed(w: &World) {
+    deploy(w, "1.0").await;
+    fail_many(w, 19, || task("hook").group("acme"), "gone").await;
+    fail_many(w, 1, || task("hook").group("globex"), "gone").await;
+    count_attempts(w, "default", 0, 20).await;
+    open(w, "/").await.shows("default has been failing since");
+    w.succeed(&w.running(task("hook").group("initech")).await).await;
+    open(w, "/").await.shows(r#"The group "acme" has been failing"#);
+}
+
+async fn larger_errors_do_not_hide_an_incident(w: &World) {
+    let worker = deploy(w, "1.0").await;
+    for (name, tasks) in [("mail", 30), ("hook", 30), ("resize", 30), ("charge", 25)] {
+        w.advance(MINUTE);
+        w.enqueue_many(tasks, || task(name)).await;
+        fail_ready(w, &worker, &format!("{name} was refused"), HOUR).await;
+    }
+    count_attempts(w, "default", 0, 25).await;
+    assert_eq!(problems(w).await[0], "The task charge is failing in default.");
+}
+
 on_all_stores!(
+    a_rollback_names_the_version_on_which_the_task_worked,
+    a_pause_asks_for_a_rollback_only_until_it_is_done,
+    the_group_with_most_dead_letters_is_blamed_only_if_others_succeed,
+    larger_errors_do_not_hide_an_incident,
     groups_are_blamed_only_if_others_succeed,
     a_paused_group_does_not_hide_another_with_the_same_error,
     the_largest_group_is_not_blamed_for_an_outage,

@@ -7,8 +7,8 @@ use dtq_core::build;
 use dtq_core::internal::join_boxed;
 use dtq_core::store::{Fleet, QueueStatus, StoreError, StoreInfo};
 use dtq_core::types::{
-    AttemptCounts, Backlog, ProgramVersion, QueueLimits, QueueName, QueueStats, RelayInfo, SeriesPoint, SeriesSpan,
-    Timestamp, WorkerInfo,
+    AttemptCounts, Backlog, Limit, ProgramVersion, QueueLimits, QueueName, QueueStats, RelayInfo, SeriesPoint,
+    SeriesSpan, TaskLimit, Timestamp, WorkerInfo,
 };
 use dtq_runtime::admin::unavailable::{ClientOutageInternals, FLEET, Unavailable};
 use dtq_runtime::client::{Client, ClientInternals, ScheduleInfo};
@@ -90,6 +90,11 @@ impl QueueState {
     /// Returns the depth limit if the backlog has reached it.
     pub(crate) fn reached_depth_limit(&self) -> Option<u64> {
         self.limits.max_depth.map(u64::from).filter(|limit| self.limits.depth >= *limit)
+    }
+
+    /// Returns the limits of the task names whose concurrency limit is 0.
+    pub(crate) fn stopped_tasks(&self) -> impl Iterator<Item = &TaskLimit> {
+        self.limits.tasks.iter().filter(|limit| limit.concurrency() == Limit::AtMost(0))
     }
 
     /// Returns the attempts of the last complete minute.
@@ -177,10 +182,6 @@ impl Overview {
     pub(crate) fn missing(&self) -> impl Iterator<Item = (&str, &StoreError)> {
         let queues = self.unreadable.iter().map(|(queue, error)| (queue.as_str(), error));
         self.fleet_error.iter().map(|error| (FLEET, error)).chain(queues)
-    }
-
-    pub(crate) fn queue(&self, name: &QueueName) -> Option<&QueueState> {
-        self.queues.iter().find(|queue| queue.name == *name)
     }
 
     /// Returns the live workers that serve a queue.

@@ -6,7 +6,8 @@ use std::time::Duration;
 use dtq_core::internal::ids;
 use dtq_core::store::StoreError;
 use dtq_core::types::{
-    AuditAction, ProgramVersion, Record, SeriesSpan, Status, TaskId, Timestamp, WorkerId, WorkerInfoInternals,
+    AuditAction, ProgramVersion, QueueName, Record, SeriesSpan, Status, TaskId, Timestamp, WorkerId,
+    WorkerInfoInternals,
 };
 use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals, TasksInternals};
 use dtq_runtime::client::Client;
@@ -53,10 +54,10 @@ pub(super) async fn find(
     if let Some(cause) = cause
         && cause.group.is_none()
     {
-        let evidence = VersionEvidence::read(client, overview, &cause.examples, Some(&cause.error)).await?;
+        let mut evidence = VersionEvidence::read(client, overview, &cause.examples, Some(&cause.error)).await?;
         // The counts may reach further back than the examples. They give the start only to within one point of the chart.
-        let latest_start = start.plus(span_since(start, overview.now()).interval());
-        if let Some(version) = evidence.began_by(latest_start).suspect(client, overview).await? {
+        evidence.began = evidence.began.min(start.plus(span_since(start, overview.now()).interval()));
+        if let Some(Suspect { version, .. }) = evidence.suspect(client, overview, &queue.name).await? {
             let workers = overview.workers.iter().filter(|worker| worker.version == version.name).count();
             let predicate = if workers == 0 {
                 "started".to_owned()
@@ -90,12 +91,19 @@ pub(super) async fn find(
 }
 
 /// On which versions, and since when, some example tasks have had an error.
-#[derive(Default)]
 pub(super) struct VersionEvidence {
     /// The versions of the workers that had the error, as far as they are known.
-    versions: BTreeSet<String>,
-    /// The example that had the error first, and when the error began.
-    first: Option<(Record, Timestamp)>,
+    pub(super) versions: BTreeSet<String>,
+    /// The name of the example that had the error first.
+    task: String,
+    began: Timestamp,
+}
+
+/// The version that probably introduced an error.
+pub(super) struct Suspect<'a> {
+    pub(super) version: &'a ProgramVersion,
+    /// An older version on which the task often succeeded before the error began.
+    pub(super) last_good: Option<&'a ProgramVersion>,
 }
 
 impl VersionEvidence {
@@ -106,7 +114,7 @@ impl VersionEvidence {
         examples: &[TaskId],
         pattern: Option<&str>,
     ) -> Result<Self, StoreError> {
-        let mut evidence = Self::default();
+        let mut evidence = Self { versions: BTreeSet::new(), task: String::new(), began: Timestamp::MAX };
         // With only one version, there is nothing to compare.
         if overview.versions.len() < 2 {
             return Ok(evidence);
@@ -117,24 +125,13 @@ impl VersionEvidence {
                     continue;
                 }
                 evidence.versions.extend(version_of(overview, attempt.worker.as_ref()).map(str::to_owned));
-                if evidence.first.as_ref().is_none_or(|(_, began)| attempt.ended_at < *began) {
-                    evidence.first = Some((task.clone(), attempt.ended_at));
+                if attempt.ended_at < evidence.began {
+                    evidence.task.clone_from(&task.task);
+                    evidence.began = attempt.ended_at;
                 }
             }
         }
         Ok(evidence)
-    }
-
-    /// Adds the knowledge that the error began at this time or earlier.
-    fn began_by(mut self, time: Timestamp) -> Self {
-        if let Some((_, began)) = &mut self.first {
-            *began = time.min(*began);
-        }
-        self
-    }
-
-    pub(super) fn versions(self) -> Vec<String> {
-        self.versions.into_iter().collect()
     }
 
     /// Returns the version that probably introduced the error: the error has occurred on no other version, it began soon after
@@ -143,8 +140,8 @@ impl VersionEvidence {
         &self,
         client: &Client,
         overview: &'a Overview,
-    ) -> Result<Option<&'a ProgramVersion>, StoreError> {
-        let Some((task, began)) = &self.first else { return Ok(None) };
+        queue: &QueueName,
+    ) -> Result<Option<Suspect<'a>>, StoreError> {
         if self.versions.len() != 1 {
             return Ok(None);
         }
@@ -156,57 +153,52 @@ impl VersionEvidence {
         let older = &overview.versions[..index];
         // A canary's tasks soon succeed elsewhere, so no example reaches back to its start.
         let is_canary = overview
-            .workers_of(task.id.queue())
-            .any(|worker| older.iter().any(|old| old.name == worker.version) && worker.may_have_task(&task.task));
-        let began_with_it = *began >= version.since && (is_canary || began.since(version.since) <= WINDOW);
-        if older.is_empty() || !began_with_it {
+            .workers_of(queue)
+            .any(|worker| older.iter().any(|old| old.name == worker.version) && worker.may_have_task(&self.task));
+        let began_with_it = self.began >= version.since && (is_canary || self.began.since(version.since) <= WINDOW);
+        if older.is_empty() || !began_with_it || self.has_worked_for_a_minute(client, overview, queue, version).await? {
             return Ok(None);
         }
-        let has_worked = has_worked_for_a_minute(client, overview, version, task, *began).await?
-            || has_task_worked(client, overview, version, task, *began).await?;
-        Ok(if has_worked { None } else { Some(version) })
+        let successes = self.earlier_successes(client, queue).await?;
+        let has_worked_on = |name: &str| {
+            let on_version = successes.iter().filter(|task| version_of(overview, task.worker.as_ref()) == Some(name));
+            on_version.count() >= MIN_SUCCESSES
+        };
+        let last_good = older.iter().rfind(|old| has_worked_on(&old.name));
+        Ok(if has_worked_on(&version.name) { None } else { Some(Suspect { version, last_good }) })
     }
-}
 
-/// Returns true if tasks with the name of `task` succeeded for a whole minute between a deployment and an instant, and no other
-/// version can have run them. Unlike [`has_task_worked`], this does not need the records of the tasks.
-async fn has_worked_for_a_minute(
-    client: &Client,
-    overview: &Overview,
-    version: &ProgramVersion,
-    task: &Record,
-    before: Timestamp,
-) -> Result<bool, StoreError> {
-    let queue = task.id.queue();
-    let minute = SeriesSpan::Hour.interval();
-    if before.since(version.since) < minute || overview.workers_of(queue).any(|worker| worker.version != version.name) {
-        return Ok(false);
+    /// Returns true if the task succeeded for a whole minute between a deployment and the error, and no other version can have
+    /// run it. Unlike [`Self::earlier_successes`], this does not need the records of the tasks.
+    async fn has_worked_for_a_minute(
+        &self,
+        client: &Client,
+        overview: &Overview,
+        queue: &QueueName,
+        version: &ProgramVersion,
+    ) -> Result<bool, StoreError> {
+        let has_other_version = overview.workers_of(queue).any(|worker| worker.version != version.name);
+        if has_other_version || self.began.since(version.since) < SeriesSpan::Hour.interval() {
+            return Ok(false);
+        }
+        let span = span_since(version.since, overview.now());
+        let points = client.queue(queue).task_series(&self.task, span).await?;
+        let mut between =
+            points.iter().filter(|point| point.at >= version.since && point.at.plus(span.interval()) <= self.began);
+        Ok(between.any(|point| {
+            point.counts.succeeded > 0
+                && percent(point.counts.failures(), point.counts.attempts()) < MIN_FAILURE_PERCENT
+        }))
     }
-    let span = span_since(version.since, overview.now());
-    let points = client.queue(queue).task_series(&task.task, span).await?;
-    let mut between =
-        points.iter().filter(|point| point.at >= version.since && point.at.plus(span.interval()) <= before);
-    Ok(between.any(|point| {
-        point.counts.succeeded > 0 && percent(point.counts.failures(), point.counts.attempts()) < MIN_FAILURE_PERCENT
-    }))
-}
 
-/// Returns true if tasks with the name of `task` often succeeded on this version before an instant.
-async fn has_task_worked(
-    client: &Client,
-    overview: &Overview,
-    version: &ProgramVersion,
-    task: &Record,
-    before: Timestamp,
-) -> Result<bool, StoreError> {
-    let successes = client.queue(task.id.queue()).tasks().status(Status::Succeeded).task(&task.task);
-    // The search passes all later successes, which are many in a busy queue. It gives up after a few thousand.
-    let earlier =
-        successes.finished_before(before).newest_first().max_scan(MAX_SCAN).page(None, 2 * MIN_SUCCESSES).await?;
-    let ids: Vec<_> = earlier.tasks.into_iter().map(|task| task.id).collect();
-    let earlier = records(client, &ids).await?;
-    let on_version = earlier.iter().filter(|task| version_of(overview, task.worker.as_ref()) == Some(&version.name));
-    Ok(on_version.count() >= MIN_SUCCESSES)
+    /// Returns the last successes of the task before the error began.
+    async fn earlier_successes(&self, client: &Client, queue: &QueueName) -> Result<Vec<Record>, StoreError> {
+        let successes = client.queue(queue).tasks().status(Status::Succeeded).task(&self.task).newest_first();
+        // The search passes all later successes, which are many in a busy queue. It gives up after a few thousand.
+        let earlier = successes.finished_before(self.began).max_scan(MAX_SCAN).page(None, 2 * MIN_SUCCESSES).await?;
+        let ids: Vec<_> = earlier.tasks.into_iter().map(|task| task.id).collect();
+        records(client, &ids).await
+    }
 }
 
 /// Returns the version of a worker, even if it has stopped since.

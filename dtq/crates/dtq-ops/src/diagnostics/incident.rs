@@ -16,6 +16,7 @@ use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals};
 use dtq_runtime::client::{Client, Queue};
 
 use super::change::{self, Change};
+use super::failures::grouping::blamed_group;
 use super::recovery::has_recovered;
 use super::workflows::FailedWorkflows;
 use crate::common::overview::{Overview, QueueState};
@@ -43,9 +44,6 @@ const MAX_RETRIES_SCANNED: usize = 25;
 
 /// The number of latest failures whose records are read, to find out which version they ran on.
 pub(super) const EXAMPLES: usize = 8;
-
-/// Failures are attributed to a group if it has at least this share of them, in percent.
-const MIN_GROUP_PERCENT: u64 = 90;
 
 /// A time in which many attempts of a queue failed.
 #[derive(Debug, Clone)]
@@ -90,7 +88,7 @@ pub(crate) struct Cause {
     pub(super) examples: Vec<TaskId>,
     /// A kind of error that most of the failed tasks have, such as `94 % timeouts`.
     pub(super) main_kind: Option<String>,
-    /// The group that nearly all of the failed tasks are in.
+    /// The group that is to blame.
     pub(super) group: Option<String>,
 }
 
@@ -98,14 +96,6 @@ impl Cause {
     pub(super) const fn new(error: String, tasks: String, latest: TaskId) -> Self {
         Self { error, tasks, latest, examples: Vec::new(), main_kind: None, group: None }
     }
-}
-
-/// A task whose last attempt failed.
-struct FailedTask {
-    summary: TaskSummary,
-    kind: ErrorKind,
-    /// The message, with `#` for each number.
-    pattern: String,
 }
 
 /// Returns the ongoing incident, or one of the last 8 hours that left dead letters, here or among workflows.
@@ -135,24 +125,28 @@ pub(super) async fn find(
         return Ok(None);
     }
 
-    let failed = failed_tasks(&queue, letters, is_ongoing).await?;
-    let blocked = failed.iter().filter(|task| task.kind == ErrorKind::Blocked).count();
-    let is_blocked_workflows = 2 * blocked > failed.len();
-    let cause = cause(&failed).or_else(|| workflows.as_ref().map(FailedWorkflows::cause));
+    // The dead letters show the cause, and while there are few of them, so do retries.
+    let mut failed = letters;
+    if is_ongoing && failed.len() < MAX_RETRIES_SCANNED {
+        // Retries that are due wait at the end of the queue.
+        let retries = queue.tasks().status(Status::Retrying).status(Status::Queued).newest_first();
+        failed.extend(retries.list(MAX_RETRIES_SCANNED).await?);
+    }
+    failed.retain(|task| task.last_failure.is_some());
+    let blocked = failed.iter().filter(|task| error_kind(task) == Some(ErrorKind::Blocked)).count();
+    let group = blamed_group(client, state, &failed).await?;
+    let cause = cause(&failed, group).or_else(|| workflows.as_ref().map(FailedWorkflows::cause));
     let change = change::find(client, overview, state, start, cause.as_ref()).await?;
-    let end = if is_ongoing { None } else { Some(end.min(overview.now())) };
-    let age = overview.now().since(from);
-    let failures = counts.failures();
     Ok(Some(Incident {
         start,
-        end,
+        end: if is_ongoing { None } else { Some(end.min(overview.now())) },
         last_failure: counts.last_failure,
-        failures,
+        failures: counts.failures(),
         dead_letters,
-        age,
+        age: overview.now().since(from),
         cause,
         workflows,
-        is_blocked_workflows,
+        is_blocked_workflows: 2 * blocked > failed.len(),
         change,
     }))
 }
@@ -176,24 +170,6 @@ async fn many_dead_letters(
     let older = oldest.iter().filter(|letter| letter.finished_at < Some(from)).count();
     let others = state.stats.dead_letters.saturating_sub(older as u64);
     Ok(if older < MAX_SCAN { others } else { others.min(counts.failed) })
-}
-
-/// Returns the tasks that show the cause: dead letters, and while there are few of them, retries.
-async fn failed_tasks(
-    queue: &Queue,
-    mut tasks: Vec<TaskSummary>,
-    is_ongoing: bool,
-) -> Result<Vec<FailedTask>, StoreError> {
-    if is_ongoing && tasks.len() < MAX_RETRIES_SCANNED {
-        // Retries that are due wait at the end of the queue.
-        let retries = queue.tasks().status(Status::Retrying).status(Status::Queued).newest_first();
-        tasks.extend(retries.list(MAX_RETRIES_SCANNED).await?);
-    }
-    let failed = tasks.into_iter().filter_map(|summary| {
-        let failure = summary.last_failure.as_ref()?;
-        Some(FailedTask { kind: failure.kind, pattern: ErrorGroup::pattern_of(&failure.message), summary })
-    });
-    Ok(failed.collect())
 }
 
 /// The failing points of one series.
@@ -290,28 +266,24 @@ fn are_separate(points: &[SeriesPoint], interval: Duration, deployments: &[Times
 }
 
 /// Returns the most frequent error. `failed` has the latest task first.
-fn cause(failed: &[FailedTask]) -> Option<Cause> {
-    let (error, with_error) = *by_frequency(failed.iter().map(|task| &task.pattern)).first()?;
-    let alike: Vec<_> = failed.iter().filter(|task| task.pattern == *error).map(|task| &task.summary).collect();
+fn cause(failed: &[TaskSummary], group: Option<String>) -> Option<Cause> {
+    let pattern = |task: &TaskSummary| Some(ErrorGroup::pattern_of(&task.last_failure.as_ref()?.message));
+    let (error, with_error) = by_frequency(failed.iter().filter_map(pattern)).into_iter().next()?;
+    let alike: Vec<_> = failed.iter().filter(|task| pattern(task).as_ref() == Some(&error)).collect();
     let names = by_frequency(alike.iter().map(|task| &task.task));
-    let mut cause = Cause::new(error.clone(), describe_tasks(&names, failed.len()), alike.first()?.id.clone());
+    let mut cause = Cause::new(error, describe_tasks(&names, failed.len()), alike.first()?.id.clone());
     cause.examples = alike.iter().take(EXAMPLES).chain(alike.last()).map(|task| task.id.clone()).collect();
-    if failed.len() as u64 >= MIN_FAILURES {
-        cause.group = shared_group(failed.iter().map(|task| &task.summary));
-    }
+    cause.group = group;
 
-    let mut kinds = by_frequency(failed.iter().filter_map(|task| plural(task.kind)));
+    let mut kinds = by_frequency(failed.iter().filter_map(error_kind).filter_map(plural));
     kinds.push(("with the same error", with_error));
     let mut shares = kinds.into_iter().map(|(kind, tasks)| (kind, percent(tasks, failed.len() as u64)));
     cause.main_kind = shares.find(|(_, share)| *share > 50).map(|(kind, share)| format!("{share}% {kind}"));
     Some(cause)
 }
 
-/// Returns the group that nearly all of these tasks are in.
-pub(super) fn shared_group<'a>(tasks: impl ExactSizeIterator<Item = &'a TaskSummary>) -> Option<String> {
-    let total = tasks.len() as u64;
-    let (group, in_group) = *by_frequency(tasks.filter_map(|task| task.group.as_ref())).first()?;
-    if percent(in_group, total) >= MIN_GROUP_PERCENT { Some(group.clone()) } else { None }
+fn error_kind(task: &TaskSummary) -> Option<ErrorKind> {
+    task.last_failure.as_ref().map(|failure| failure.kind)
 }
 
 /// Formats the three most frequent task names with their counts, and says when they come from a sample.

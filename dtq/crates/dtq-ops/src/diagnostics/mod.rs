@@ -131,8 +131,6 @@ pub(crate) struct Finding {
     pub(crate) cause: Option<Cause>,
     /// The tasks that are being retried, if the problem is one error.
     pub(crate) error: Option<OngoingError>,
-    /// The command that pauses those tasks, without the name of the program.
-    pause_command: Option<String>,
     /// The workflows to requeue, if the failing tasks are steps.
     pub(crate) workflows: Option<FailedWorkflows>,
 }
@@ -151,7 +149,6 @@ impl Finding {
             incident: None,
             cause: None,
             error: None,
-            pause_command: None,
             workflows: None,
         }
     }
@@ -303,11 +300,9 @@ impl Finding {
         if self.kind == Kind::AwaitingRetry {
             return format!("retry them now with {retry}");
         }
-        let pause = self.pause_command.as_deref().unwrap_or_default();
-        format!(
-            "{}, then retry the tasks with {retry}; to pause them until then, run `{program} {pause}`",
-            error.repair()
-        )
+        let repair = error.repair();
+        let pause = error.pause_command();
+        format!("{repair}, then retry the tasks with {retry}; to pause them until then, run `{program} {pause}`")
     }
 }
 

@@ -78,7 +78,7 @@ pub(super) async fn find(
         found.extend(failing_for_long(queue));
     }
     found.extend(groups::find(queue, failures, now));
-    failures::findings::explain_pauses(&mut found, queue, failures);
+    failures::findings::explain_pauses(&mut found, overview, queue, failures);
     found.extend(workflows::unfinished_sagas(client, overview, queue).await?);
     found.extend(full(queue));
     found.extend(long_running(client, overview, queue).await?);
@@ -139,12 +139,9 @@ fn stalled(overview: &Overview, queue: &QueueState) -> Option<Finding> {
         return None;
     }
 
-    let is_idle = |worker: &&WorkerInfo| {
-        worker.queues.contains(&queue.name)
-            && worker.running == 0
-            && overview.now().since(worker.started_at) > MIN_REPORTED_WAIT
-    };
-    let idle: Vec<_> = overview.workers.iter().filter(is_idle).collect();
+    let is_idle =
+        |worker: &&WorkerInfo| worker.running == 0 && overview.now().since(worker.started_at) > MIN_REPORTED_WAIT;
+    let idle: Vec<_> = overview.workers_of(&queue.name).filter(is_idle).collect();
     let name = &queue.name;
     let example = &idle.first()?.id;
     let oldest = duration(oldest);
@@ -284,8 +281,7 @@ async fn stopped(client: &Client, overview: &Overview, queue: &QueueState) -> Re
         let headline = format!("The concurrency limit of {} is 0.", queue.name);
         return Ok(Some(Finding::new(Kind::Stopped, headline, still_queued(queue.stats.queued))));
     }
-    let stopped: Vec<_> = queue.limits.tasks.iter().filter(|limit| limit.concurrency() == Limit::AtMost(0)).collect();
-    if stopped.is_empty() {
+    if queue.stopped_tasks().next().is_none() {
         return Ok(None);
     }
 
@@ -294,7 +290,7 @@ async fn stopped(client: &Client, overview: &Overview, queue: &QueueState) -> Re
     let has_tasks = |limit: &&TaskLimit| {
         limit.throttled > 0 || limit.queued_groups > 0 || next.iter().any(|task| task.task == limit.task)
     };
-    Ok(stopped.into_iter().find(has_tasks).map(|TaskLimit { task, .. }| {
+    Ok(queue.stopped_tasks().find(has_tasks).map(|TaskLimit { task, .. }| {
         let headline = format!("The concurrency limit of the task {task} is 0 in {}.", queue.name);
         Finding {
             task: Some(task.clone()),

@@ -6,7 +6,7 @@ use dtq_core::types::{QueueName, Timestamp};
 use crate::cli::error::CliResult;
 use crate::cli::output::{ago, note, relative};
 use crate::cli::session::Session;
-use crate::common::overview::{CheckDepth, Overview, QueueState};
+use crate::common::overview::{CheckDepth, Overview};
 use crate::diagnostics::failures::{self, ErrorState, OngoingError};
 use crate::text::phrases::count;
 use crate::views::OngoingErrorView;
@@ -41,8 +41,8 @@ impl Failures {
         for error in failures.errors.iter().take(self.limit) {
             if self.json {
                 session.out.json(&OngoingErrorView::new(error))?;
-            } else if let Some(queue) = overview.queue(&error.queue) {
-                print(session, queue, error, overview.now())?;
+            } else {
+                print(session, error, overview.now())?;
             }
         }
         if failures.errors.len() > self.limit {
@@ -64,7 +64,7 @@ impl Failures {
     }
 }
 
-fn print(session: &mut Session, queue: &QueueState, error: &OngoingError, now: Timestamp) -> CliResult {
+fn print(session: &mut Session, error: &OngoingError, now: Timestamp) -> CliResult {
     let program = session.program;
     let mut rows = vec![
         ("pattern", error.describe_error()),
@@ -76,7 +76,7 @@ fn print(session: &mut Session, queue: &QueueState, error: &OngoingError, now: T
     rows.extend(error.last_due_at.map(|at| ("all due", relative(at, now))));
     rows.push(("example", format!("{program} get {}", error.example)));
     if error.state == ErrorState::Failing {
-        rows.push(("to pause", format!("{program} {}", error.pause_command(queue))));
+        rows.push(("to pause", format!("{program} {}", error.pause_command())));
     }
     if error.retrying > 0 {
         rows.push(("to retry now", format!("{program} {}", error.retry_command())));

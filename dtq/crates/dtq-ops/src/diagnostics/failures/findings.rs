@@ -3,13 +3,13 @@
 use dtq_core::types::{ErrorKind, ErrorKindInternals, Timestamp};
 
 use super::{ErrorState, Failures, OngoingError};
-use crate::common::overview::QueueState;
+use crate::common::overview::{Overview, QueueState};
 use crate::diagnostics::incident::{Cause, MIN_FAILURES};
 use crate::diagnostics::recovery::last_failure;
 use crate::diagnostics::{Finding, Kind};
 use crate::text::phrases::{count_are, list, minute};
 
-/// How many findings of each kind a queue has at most. The Failures page lists all errors.
+/// How many findings of each kind a queue has at most, besides the one for its incident. The Failures page lists all errors.
 const MAX_REPORTED: usize = 3;
 
 /// Returns a finding for each significant error of a queue.
@@ -27,34 +27,31 @@ pub(in crate::diagnostics) fn retries(
         error.state != ErrorState::Minor && error.kind != ErrorKind::Blocked && !error.kind.postpones()
     };
     let errors: Vec<_> = failures.in_queue(&queue.name).filter(is_reported_here).collect();
+    let repeated = by_counts.as_ref().and_then(|finding| errors.iter().position(|error| repeats(finding, error)));
+    let failing_queue = by_counts.as_ref().filter(|finding| finding.kind == Kind::Failing);
 
     let mut found: Vec<Finding> = Vec::new();
-    for finding in errors.iter().filter_map(|error| finding_of(queue, error, now)) {
-        if found.iter().filter(|other| other.kind == finding.kind).count() < MAX_REPORTED {
+    for (index, error) in errors.into_iter().enumerate() {
+        let Some(mut finding) = finding_of(error, now) else { continue };
+        let replaces_counts = repeated == Some(index);
+        if finding.kind == Kind::FailingTask
+            && let Some(Finding { incident, cause, .. }) = failing_queue
+        {
+            if replaces_counts {
+                // A large share of the queue is failing, which is more urgent, and the counts know since when.
+                finding.kind = Kind::Failing;
+                finding.incident.clone_from(incident);
+            } else if repeated.is_none() && cause.as_ref().is_some_and(|cause| cause.error == error.describe_error()) {
+                // An incident with dead letters also speaks for the retries with its error.
+                continue;
+            }
+        }
+        if replaces_counts || found.iter().filter(|other| other.kind == finding.kind).count() < MAX_REPORTED {
             found.push(finding);
         }
     }
-
-    let Some(by_counts) = by_counts else { return found };
-    if !errors.iter().any(|error| repeats(&by_counts, error)) {
-        // An incident with dead letters also speaks for the retries with its error, unless they name a version or a group.
-        if by_counts.kind == Kind::Failing
-            && let Some(cause) = &by_counts.cause
-        {
-            let has_same_error = |finding: &Finding| finding.cause.as_ref().is_some_and(|its| its.error == cause.error);
-            found.retain(|finding| finding.kind != Kind::FailingTask || !has_same_error(finding));
-        }
-        found.push(by_counts);
-        return found;
-    }
-    let is_same = |finding: &&mut Finding| finding.error.as_ref().is_some_and(|error| repeats(&by_counts, error));
-    if let Some(same) = found.iter_mut().find(is_same)
-        && same.kind == Kind::FailingTask
-        && by_counts.kind == Kind::Failing
-    {
-        // A large share of the queue is failing, which is more urgent, and the counts know since when.
-        same.kind = Kind::Failing;
-        same.incident = by_counts.incident;
+    if repeated.is_none() {
+        found.extend(by_counts);
     }
     found
 }
@@ -74,7 +71,7 @@ fn repeats(finding: &Finding, error: &OngoingError) -> bool {
     }
 }
 
-fn finding_of(queue: &QueueState, error: &OngoingError, now: Timestamp) -> Option<Finding> {
+fn finding_of(error: &OngoingError, now: Timestamp) -> Option<Finding> {
     let mut finding = match error.state {
         ErrorState::Failing => failing(error),
         ErrorState::Recovering if error.retrying > 0 => recovering(error, now),
@@ -90,7 +87,6 @@ fn finding_of(queue: &QueueState, error: &OngoingError, now: Timestamp) -> Optio
     finding.cause = Some(cause_of(error));
     finding.task = error.only_name().map(str::to_owned);
     finding.group.clone_from(&error.group);
-    finding.pause_command = Some(error.pause_command(queue));
     finding.error = Some(error.clone());
     Some(finding)
 }
@@ -100,7 +96,12 @@ fn cause_of(error: &OngoingError) -> Cause {
 }
 
 /// Adds the error of the paused tasks to the finding about their pause, so that the overview still names the cause.
-pub(in crate::diagnostics) fn explain_pauses(found: &mut [Finding], queue: &QueueState, failures: &Failures) {
+pub(in crate::diagnostics) fn explain_pauses(
+    found: &mut [Finding],
+    overview: &Overview,
+    queue: &QueueState,
+    failures: &Failures,
+) {
     for finding in found {
         let is_paused_by_it = |error: &&OngoingError| match finding.kind {
             // A queue that was paused for another reason usually has a few retries too.
@@ -109,9 +110,15 @@ pub(in crate::diagnostics) fn explain_pauses(found: &mut [Finding], queue: &Queu
             Kind::Stopped => finding.task.as_ref().is_some_and(|task| error.names.contains(task)),
             _ => false,
         };
-        if let Some(error) = failures.in_queue(&queue.name).find(is_paused_by_it) {
+        // An error that still needs a repair comes first.
+        let is_harmless = |error: &&OngoingError| error.count < MIN_FAILURES || error.is_version_replaced(overview);
+        if let Some(error) = failures.in_queue(&queue.name).filter(is_paused_by_it).min_by_key(is_harmless) {
             finding.cause = Some(cause_of(error));
-            finding.detail += &format!(" Resume only after you {}.", error.repair());
+            if error.is_version_replaced(overview) {
+                finding.detail += " The version that had this error has been replaced.";
+            } else {
+                finding.detail += &format!(" Resume only after you {}.", error.repair());
+            }
         }
     }
 }

@@ -3,12 +3,18 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, TaskSummary};
 use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals};
+use dtq_runtime::client::Client;
 
-use super::sample::{Sample, failed_at};
+use super::sample::{RecentSuccesses, Sample, failed_at};
 use crate::common::overview::QueueState;
-use crate::diagnostics::incident::{MIN_FAILURES, shared_group};
+use crate::diagnostics::incident::MIN_FAILURES;
+use crate::text::phrases::percent;
+
+/// A group is *dominant* if it has at least this share of the failures, in percent.
+const DOMINANT_PERCENT: u64 = 90;
 
 /// If more groups than this have the same error, they probably have a common cause.
 const MAX_FAILING_GROUPS: usize = 5;
@@ -36,23 +42,11 @@ impl Alike<'_> {
         sample: &Sample,
         successes: &[TaskSummary],
     ) -> Vec<Self> {
-        let mut by_group = BTreeMap::<&str, Vec<_>>::new();
-        for &task in &self.tasks {
-            if let Some(group) = &task.group {
-                by_group.entry(group).or_default().push(task);
-            }
-        }
-
-        let dominant = shared_group(self.tasks.iter().copied());
+        let mut by_group = tasks_by_group(&self.tasks);
         let mut separate = BTreeSet::new();
         for (&group, tasks) in &by_group {
-            let working = groups_that_succeeded_since(tasks, successes);
-            let own_successes = working.iter().filter(|other| **other == group).count();
-            let others_work = working.iter().any(|other| !by_group.contains_key(other));
-            // A large group has most of the failures in any outage, but then it also has most of the successes.
-            let is_disproportionate = dominant.as_deref() == Some(group) && 2 * own_successes < working.len();
-            let fails_alone = others_work && (own_successes == 0 || is_disproportionate);
-            if fails_alone && tasks.len() as u64 + sample.count_behind(tasks) >= MIN_FAILURES {
+            let is_significant = tasks.len() as u64 + sample.count_behind(tasks) >= MIN_FAILURES;
+            if is_significant && fails_alone(group, &by_group, self.tasks.len(), successes) {
                 separate.insert(group);
             }
             if separate.len() > MAX_FAILING_GROUPS {
@@ -72,16 +66,54 @@ impl Alike<'_> {
     }
 }
 
-/// Returns the group of each success that has the name of a failing task, and was enqueued later or ran later.
-fn groups_that_succeeded_since<'a>(failing: &[&TaskSummary], successes: &'a [TaskSummary]) -> Vec<&'a str> {
+type ByGroup<'a> = BTreeMap<&'a str, Vec<&'a TaskSummary>>;
+
+fn tasks_by_group<'a>(tasks: &[&'a TaskSummary]) -> ByGroup<'a> {
+    let mut by_group = ByGroup::new();
+    for &task in tasks {
+        if let Some(group) = &task.group {
+            by_group.entry(group).or_default().push(task);
+        }
+    }
+    by_group
+}
+
+/// Returns the group that has all of these failures, or that is dominant while other groups succeed.
+pub(in crate::diagnostics) async fn blamed_group(
+    client: &Client,
+    queue: &QueueState,
+    failed: &[TaskSummary],
+) -> Result<Option<String>, StoreError> {
+    let failed = Vec::from_iter(failed);
+    let total = failed.len();
+    let by_group = tasks_by_group(&failed);
+    let Some((&group, tasks)) = by_group.iter().max_by_key(|(_, tasks)| tasks.len()) else { return Ok(None) };
+    if (total as u64) < MIN_FAILURES || percent(tasks.len() as u64, total as u64) < DOMINANT_PERCENT {
+        return Ok(None);
+    }
+    let mut successes = RecentSuccesses::default();
+    successes.read_for(client, queue, tasks).await?;
+    let is_to_blame = tasks.len() == total || fails_alone(group, &by_group, total, &successes.tasks);
+    Ok(if is_to_blame { Some(group.to_owned()) } else { None })
+}
+
+/// Returns true if one of the `failing` groups fails while others succeed. `total` includes the failures without a group.
+fn fails_alone(group: &str, failing: &ByGroup<'_>, total: usize, successes: &[TaskSummary]) -> bool {
+    let tasks = &failing[group];
     let is_later = |success: &TaskSummary, failed: &TaskSummary| {
-        success.enqueued_at >= failed.enqueued_at || failed_at(failed).is_some_and(|at| success.finished_at >= Some(at))
+        let ended_at = failed_at(failed).or(failed.finished_at);
+        success.enqueued_at >= failed.enqueued_at || ended_at.is_some_and(|at| success.finished_at >= Some(at))
     };
-    successes
+    let working: Vec<_> = successes
         .iter()
-        .filter(|success| failing.iter().any(|failed| failed.task == success.task && is_later(success, failed)))
+        .filter(|success| tasks.iter().any(|failed| failed.task == success.task && is_later(success, failed)))
         .filter_map(|success| success.group.as_deref())
-        .collect()
+        .collect();
+    let own_successes = working.iter().filter(|other| **other == group).count();
+    let others_work = working.iter().any(|other| !failing.contains_key(*other));
+    let is_dominant = percent(tasks.len() as u64, total as u64) >= DOMINANT_PERCENT;
+    // A large group has most of the failures in any outage, but then it also has most of the successes.
+    others_work && (own_successes == 0 || (is_dominant && 2 * own_successes < working.len()))
 }
 
 /// Groups tasks by the kind and the pattern of their error. Returns the largest group first.

@@ -5,15 +5,14 @@
 //! the findings in `findings.rs` and the `dtq_failing_tasks` metric all show that result.
 
 pub(super) mod findings;
-mod grouping;
+pub(super) mod grouping;
 mod sample;
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, ErrorKindInternals, Limit, QueueName, Status, TaskId, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, ErrorKindInternals, QueueName, Status, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals, TaskFilter};
 use dtq_runtime::client::Client;
@@ -75,8 +74,10 @@ pub(crate) struct OngoingError {
     pub(crate) versions: Vec<String>,
     /// The version that probably introduced the error.
     pub(crate) suspected_version: Option<String>,
-    /// The version that started before the suspected one.
-    previous_version: Option<String>,
+    /// A version before the suspected one, on which the task is known to have worked.
+    last_good_version: Option<String>,
+    /// True if an operator has set a concurrency limit for the name of the example.
+    has_limit_override: bool,
     /// How many of the tasks are steps, whose workflows are waiting for them.
     pub(crate) steps: u64,
     /// The number of tasks that must run after these, because they have the same ordered group or unique key.
@@ -163,8 +164,11 @@ async fn errors_of(
         if is_investigated {
             successes.read_for(client, queue, &same_error.tasks).await?;
         }
+        // Computing patterns is slow, so `retryable` is counted among the tasks that are known to match.
+        let matching =
+            if same_error.pattern.is_some() { same_error.tasks.clone() } else { Vec::from_iter(&sample.failing) };
         for alike in same_error.split_by_group(queue, &sample, &successes.tasks) {
-            let Some(mut error) = OngoingError::new(&alike, &sample) else { continue };
+            let Some(mut error) = OngoingError::new(&alike, queue, &sample) else { continue };
             // The tasks that had this error, and succeeded on a retry.
             let mut recovered = Vec::from_iter(&successes.tasks);
             recovered.retain(|task| alike.matches(task) && error.covers(task));
@@ -172,13 +176,14 @@ async fn errors_of(
                 error.find_versions(client, overview, &alike, &recovered).await?;
             }
 
-            let filter = error.filter(&[Status::Retrying]);
-            error.retryable = sample.failing.iter().filter(|task| filter.matches(task, overview.now())).count() as u64;
+            let mut filter = error.filter(&[Status::Retrying]);
+            filter.error_pattern = None;
+            error.retryable = matching.iter().filter(|task| filter.matches(task, overview.now())).count() as u64;
             error.state = if error.is_paused(queue) {
                 ErrorState::Paused
             } else if !error.is_significant(&alike.tasks) {
                 ErrorState::Minor
-            } else if error.is_cause_gone(overview, &recovered) {
+            } else if error.is_version_replaced(overview) || error.do_retries_succeed(overview, &recovered) {
                 ErrorState::Recovering
             } else {
                 ErrorState::Failing
@@ -208,10 +213,11 @@ fn is_stuck(task: &TaskSummary) -> bool {
 
 impl OngoingError {
     /// Describes tasks as far as their summaries tell. Returns `None` if there are none.
-    fn new(Alike { kind, pattern, tasks }: &Alike<'_>, sample: &Sample) -> Option<Self> {
+    fn new(Alike { kind, pattern, tasks }: &Alike<'_>, queue: &QueueState, sample: &Sample) -> Option<Self> {
         let latest = tasks.iter().max_by_key(|task| failed_at(task))?;
         let retrying = tasks.iter().filter(|task| task.status == Status::Retrying);
         let names = by_frequency(tasks.iter().map(|task| &task.task));
+        let limit = queue.limits.tasks.iter().find(|limit| limit.task == latest.task);
         Some(Self {
             queue: latest.id.queue().clone(),
             kind: *kind,
@@ -228,7 +234,8 @@ impl OngoingError {
             group: if tasks.iter().all(|task| task.group == latest.group) { latest.group.clone() } else { None },
             versions: Vec::new(),
             suspected_version: None,
-            previous_version: None,
+            last_good_version: None,
+            has_limit_override: limit.is_some_and(|limit| limit.concurrency_override.is_some()),
             steps: tasks.iter().filter(|task| task.is_step).count() as u64,
             tasks_behind: sample.count_behind(tasks),
             state: ErrorState::Minor,
@@ -256,13 +263,12 @@ impl OngoingError {
         // An error of a single tenant may well begin during a deployment.
         if is_frequent
             && self.group.is_none()
-            && let Some(version) = evidence.suspect(client, overview).await?
+            && let Some(suspect) = evidence.suspect(client, overview, &self.queue).await?
         {
-            let older = overview.versions.iter().take_while(|other| other.name != version.name);
-            self.previous_version = older.last().map(|previous| previous.name.clone());
-            self.suspected_version = Some(version.name.clone());
+            self.last_good_version = suspect.last_good.map(|version| version.name.clone());
+            self.suspected_version = Some(suspect.version.name.clone());
         }
-        self.versions = evidence.versions();
+        self.versions = Vec::from_iter(evidence.versions);
         Ok(())
     }
 
@@ -285,21 +291,19 @@ impl OngoingError {
     }
 
     fn is_paused(&self, queue: &QueueState) -> bool {
-        let stopped = queue.limits.tasks.iter().filter(|limit| limit.concurrency() == Limit::AtMost(0));
-        let stopped_names: BTreeSet<_> = stopped.map(|limit| &limit.task).collect();
         queue.limits.paused.is_some()
             || self.group.as_ref().is_some_and(|group| queue.groups.is_paused(group))
-            || self.names.iter().all(|name| stopped_names.contains(name))
+            || self.names.iter().all(|name| queue.stopped_tasks().any(|limit| limit.task == *name))
     }
 
-    /// Returns true if the suspected version has been replaced, or if retries of these tasks succeed again.
-    fn is_cause_gone(&self, overview: &Overview, recovered: &[&TaskSummary]) -> bool {
-        if let Some(version) = &self.suspected_version {
-            let mut workers = overview.workers_of(&self.queue).peekable();
-            if workers.peek().is_some() && workers.all(|worker| worker.version != *version) {
-                return true;
-            }
-        }
+    /// Returns true if the queue has workers, and none of them runs the suspected version.
+    fn is_version_replaced(&self, overview: &Overview) -> bool {
+        let Some(version) = &self.suspected_version else { return false };
+        let mut workers = overview.workers_of(&self.queue).peekable();
+        workers.peek().is_some() && workers.all(|worker| worker.version != *version)
+    }
+
+    fn do_retries_succeed(&self, overview: &Overview, recovered: &[&TaskSummary]) -> bool {
         let Some(last_failure) = self.last_failure_at else { return false };
         overview.now().since(last_failure) >= MIN_QUIET
             && recovered.iter().any(|task| task.finished_at > Some(last_failure))
@@ -310,17 +314,13 @@ impl OngoingError {
         if let [name] = self.names.as_slice() { Some(name) } else { None }
     }
 
-    pub(crate) fn pause_scope(&self, queue: &QueueState) -> PauseScope<'_> {
-        if let Some(group) = &self.group {
-            return PauseScope::Group(group);
+    pub(crate) fn pause_scope(&self) -> PauseScope<'_> {
+        match (&self.group, self.only_name()) {
+            (Some(group), _) => PauseScope::Group(group),
+            // Resuming a task restores its declared limit, which would lose a limit that an operator has set.
+            (None, Some(name)) if !self.has_limit_override => PauseScope::Task(name),
+            (None, _) => PauseScope::Queue,
         }
-        // Resuming a task restores its declared limit, which would lose a limit that an operator has set.
-        if let Some(name) = self.only_name()
-            && !queue.limits.tasks.iter().any(|limit| limit.task == name && limit.concurrency_override.is_some())
-        {
-            return PauseScope::Task(name);
-        }
-        PauseScope::Queue
     }
 
     /// Returns the filter for the tasks with this error and one of these statuses, including those that were not read.
@@ -337,8 +337,10 @@ impl OngoingError {
 
     /// Returns what a person must do before a retry can succeed.
     pub(crate) fn repair(&self) -> String {
-        if let Some(version) = &self.previous_version {
+        if let Some(version) = &self.last_good_version {
             format!("roll back to version {version} or deploy a fix")
+        } else if self.suspected_version.is_some() {
+            "roll back or deploy a fix".to_owned()
         } else if self.group.is_some() {
             "fix the data, credentials or endpoint of this group".to_owned()
         } else {
@@ -360,9 +362,9 @@ impl OngoingError {
     }
 
     /// Returns the command that pauses these tasks, without the name of the program.
-    pub(crate) fn pause_command(&self, queue: &QueueState) -> String {
-        let name = &queue.name;
-        match self.pause_scope(queue) {
+    pub(crate) fn pause_command(&self) -> String {
+        let name = &self.queue;
+        match self.pause_scope() {
             PauseScope::Group(group) => format!("queue pause {name} {}", shell::flag("group", group)),
             PauseScope::Task(task) => {
                 format!("queue limits {name} {}", shell::flag("task-concurrency", &format!("{task}=0")))

@@ -1,11 +1,11 @@
 //! Reads the failing tasks of a queue, and the tasks that wait behind them, at a bounded cost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{
-    ErrorKind, ErrorKindInternals, Limit, Record, RecordInternals, Status, TaskLimit, TaskSummary, Timestamp,
+    ErrorKind, ErrorKindInternals, Limit, Record, RecordInternals, Status, TaskId, TaskLimit, TaskSummary, Timestamp,
 };
 use dtq_runtime::admin::TasksInternals;
 use dtq_runtime::client::Client;
@@ -21,36 +21,29 @@ const LONGEST_POSTPONEMENT: Duration = MAX_UNDECODABLE_DELAY.saturating_mul(2);
 pub(super) struct Sample {
     pub(super) failing: Vec<TaskSummary>,
     /// The tasks that cannot start before a failing one has finished.
-    behind: Vec<TaskSummary>,
+    behind: BTreeMap<Line, Vec<TaskId>>,
     /// True if there are probably more failing tasks, or more tasks behind them.
     pub(super) is_partial: bool,
 }
 
 /// The tasks of one name that run one after the other.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Line<'a> {
-    OrderedGroup { name: &'a str, group: &'a str },
-    UniqueKey { name: &'a str, key: &'a str },
+struct Line {
+    /// Whether they share an ordered group or a unique key, as in `TaskSummary::waits_for`.
+    waits_for: &'static str,
+    name: String,
+    group_or_key: String,
 }
 
-/// Returns the lines that these tasks may be in. A renamed task is in those of each of its names.
-fn lines_of<'a>(tasks: impl IntoIterator<Item = &'a TaskSummary>) -> BTreeSet<Line<'a>> {
-    let mut lines = BTreeSet::new();
-    for task in tasks {
-        for name in task.aliases.iter().chain([&task.task]) {
-            lines.extend(task.group.as_deref().map(|group| Line::OrderedGroup { name, group }));
-            lines.extend(task.unique_key.as_deref().map(|key| Line::UniqueKey { name, key }));
-        }
+/// Returns the lines that a task may be in. A renamed task is in those of each of its names.
+fn lines_of(task: &TaskSummary) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for name in task.aliases.iter().chain([&task.task]) {
+        let line = |waits_for, shared: &str| Line { waits_for, name: name.clone(), group_or_key: shared.to_owned() };
+        lines.extend(task.group.as_deref().map(|group| line(Record::WAITS_FOR_GROUP, group)));
+        lines.extend(task.unique_key.as_deref().map(|key| line(Record::WAITS_FOR_KEY, key)));
     }
     lines
-}
-
-/// Returns true if a task is waiting in one of these lines.
-fn waits_in(task: &TaskSummary, lines: &BTreeSet<Line<'_>>) -> bool {
-    lines_of([task]).iter().filter(|line| lines.contains(line)).any(|line| match line {
-        Line::OrderedGroup { .. } => task.waits_for.as_deref() == Some(Record::WAITS_FOR_GROUP),
-        Line::UniqueKey { .. } => task.waits_for.as_deref() == Some(Record::WAITS_FOR_KEY),
-    })
 }
 
 impl Sample {
@@ -71,20 +64,26 @@ impl Sample {
             sample.failing.extend(tasks);
         }
 
-        let lines = lines_of(&sample.failing);
+        let lines: BTreeSet<_> = sample.failing.iter().flat_map(lines_of).collect();
         if !lines.is_empty() {
-            let Listing { mut tasks, is_partial } = list(client, queue, Status::Waiting, size).await?;
-            tasks.retain(|task| waits_in(task, &lines));
-            sample.is_partial |= is_partial && !tasks.is_empty();
-            sample.behind = tasks;
+            let Listing { tasks, is_partial } = list(client, queue, Status::Waiting, size).await?;
+            for task in &tasks {
+                for line in lines_of(task) {
+                    if task.waits_for.as_deref() == Some(line.waits_for) && lines.contains(&line) {
+                        sample.behind.entry(line).or_default().push(task.id.clone());
+                    }
+                }
+            }
+            sample.is_partial |= is_partial && !sample.behind.is_empty();
         }
         Ok(sample)
     }
 
     /// Returns the number of tasks that wait behind these.
     pub(super) fn count_behind(&self, tasks: &[&TaskSummary]) -> u64 {
-        let lines = lines_of(tasks.iter().copied());
-        self.behind.iter().filter(|task| waits_in(task, &lines)).count() as u64
+        let lines: BTreeSet<_> = tasks.iter().copied().flat_map(lines_of).collect();
+        let behind: BTreeSet<_> = lines.iter().filter_map(|line| self.behind.get(line)).flatten().collect();
+        behind.len() as u64
     }
 }
 

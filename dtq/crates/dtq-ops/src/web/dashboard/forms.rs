@@ -138,7 +138,7 @@ pub(super) fn pause_and_retry(visit: &Visit, error: &OngoingError) -> Markup {
 }
 
 fn pause_tasks_with(visit: &Visit, queue: &QueueState, error: &OngoingError) -> Markup {
-    match error.pause_scope(queue) {
+    match error.pause_scope() {
         PauseScope::Group(group) => GroupButtons::new(visit, &queue.name, group).pause("Pause this group"),
         PauseScope::Task(task) => {
             let label = format!("Pause {task}");

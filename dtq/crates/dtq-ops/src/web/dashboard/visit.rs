@@ -94,7 +94,7 @@ impl Visit {
     }
 
     pub(super) fn queue(&self, name: &QueueName) -> Option<&QueueState> {
-        self.overview().queue(name)
+        self.overview().queues.iter().find(|queue| queue.name == *name)
     }
 
     /// Returns the problems of a queue, the most urgent first.
