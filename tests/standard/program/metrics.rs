@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
-use dtq::store::{Heartbeat, Measurement, Member};
+use dtq::store::{Claim, ClaimKind, Heartbeat, Measurement, Member, Suspension, Transition};
 use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::metrics::AttemptCounts;
@@ -13,9 +13,12 @@ use dtq::{Client, NewSchedule, Recurrence};
 use dtq_core::types::HistogramInternals;
 use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
-    DEFAULT, Program, ProgramFixture, RedisServer, TIMEOUT, World, eventually, http, on_all_stores, queue, task, with,
+    DEFAULT, Program, ProgramFixture, RedisServer, TIMEOUT, World, claim_request, eventually, http, on_all_stores,
+    queue, task, with,
 };
 use serde_json::{Value, json};
+
+use crate::workflow_requests::first_advance;
 
 const ALERTS: &str = include_str!("../../../examples/deploy/alerts.yml");
 const CONFIG: &str = include_str!("../../../examples/deploy/prometheus.yml");
@@ -206,7 +209,28 @@ async fn a_series_is_returned_for_each_span(w: &World) {
     }
 }
 
+async fn a_paused_queue_wants_a_slot_for_a_cancelled_workflow(w: &World) {
+    let address = http::serve(Client::with_store(w.store())).await;
+    let wanted = async || get(&address, "/api/v1/queues/default/scale").await["desired_slots"].clone();
+    let workflow = w.enqueue(task("flow").workflow()).await;
+    let started = w.claim_one().await;
+    assert!(w.store().advance(first_advance(&started.lease, vec![])).await.unwrap());
+    let suspension = Suspension { writes: 1, waits_for: "a signal".into(), ..Suspension::default() };
+    w.settle_to(&started, Transition::Suspend(suspension), Status::Waiting).await;
+    w.enqueue(task("a")).await;
+    w.enqueue(task("a").delay(MINUTE / 2)).await;
+    w.pause(DEFAULT).await;
+    assert_eq!(wanted().await, 0);
+
+    w.cancel(&workflow).await;
+    assert_eq!(wanted().await, 1);
+    let resumed = w.claim_with(Claim { kind: ClaimKind::Resumptions, ..claim_request(1) }).await;
+    w.succeed(&resumed.deliveries[0]).await;
+    assert_eq!(wanted().await, 0);
+}
+
 on_all_stores! {
+    a_paused_queue_wants_a_slot_for_a_cancelled_workflow,
     a_sum_over_processes_counts_nothing_twice,
     invented_queues_do_not_displace_those_that_workers_serve,
     the_metrics_of_the_store_name_200_queues,

@@ -89,7 +89,20 @@ async fn a_task_may_await_a_waiting_task_of_another_group(w: &World) {
     worker.stop().await;
 }
 
+async fn a_task_from_before_ordered_may_await_its_group(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().queues([queue("deadlocks")])).await;
+    awaits_in_order::enqueue(7, None).on(&fixture.client).await.unwrap();
+    let waiting = awaits_in_order::enqueue(7, None).on(&fixture.client).await.unwrap();
+    let payload = serde_json::json!({ "account": 7, "awaited": waiting.id() }).to_string();
+    let unordered = w.enqueue(dtq_tests::task("awaits_in_order").queue("deadlocks").group("7").payload(payload)).await;
+    assert!(fixture.client.handle::<bool>(unordered).result(TIMEOUT).await.unwrap());
+    fixture.probe.open(2);
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_task_from_before_ordered_may_await_its_group,
     a_wait_that_cannot_end_is_refused,
     a_task_may_await_a_waiting_task_of_another_group,
 }

@@ -46,6 +46,8 @@ pub struct QueueStatus {
     /// postponement until it finishes, snoozes or is suspended. A successor inherits this time.
     pub failing_since: Option<Timestamp>,
     /// The time until a claim has to promote a task or to process a schedule; zero if that is overdue.
+    ///
+    /// In a paused queue, only cancelled workflows run. There it is zero if one of them needs a worker, and otherwise `None`.
     pub next_due: Option<Duration>,
 }
 

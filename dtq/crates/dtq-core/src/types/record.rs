@@ -333,6 +333,8 @@ buildable!(
         pub aliases: Vec<String>,
         /// The group, if the task has one.
         pub group: Option<String>,
+        /// True if it was enqueued as a member of an ordered group.
+        pub is_ordered: bool,
         /// The latest progress that the task reported.
         pub progress: Option<Progress>,
         /// The latest lines of the task's log, oldest first.
@@ -377,6 +379,7 @@ impl fmt::Debug for Record {
             .field("idempotency_key", &self.idempotency_key)
             .field("unique_key", &self.unique_key)
             .field("group", &self.group)
+            .field("is_ordered", &self.is_ordered)
             .field("progress", &self.progress)
             .field("log", &self.log)
             .field("checkpoint", &self.checkpoint.as_ref().map(redacted_text))
@@ -468,6 +471,7 @@ impl RecordInternals for Record {
             unique_key: None,
             aliases: Vec::new(),
             group: None,
+            is_ordered: false,
             progress: None,
             log: Vec::new(),
             checkpoint: None,

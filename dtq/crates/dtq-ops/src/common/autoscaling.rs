@@ -24,8 +24,8 @@ pub(crate) fn desired_slots(
     minutes: &[SeriesPoint],
 ) -> u64 {
     if limits.paused.is_some() {
-        // The counts do not show cancelled workflows. Without a worker, these wait until the queue is resumed.
-        return stats.running;
+        // Only a cancelled workflow can be due in a paused queue. It needs a worker to compensate.
+        return if next_due.is_some() { stats.running.max(1) } else { stats.running };
     }
     let slots = stats.running + for_ready_tasks(stats.queued, limits, groups, minutes);
     let slots = limits.concurrency.map_or(slots, |limit| slots.min(limit.into())).max(stats.running);

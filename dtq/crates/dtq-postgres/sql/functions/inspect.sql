@@ -145,7 +145,11 @@ CREATE FUNCTION queue_status(_queue queues) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN json_build_object(
         'counts', counts_with_requests(_queue),
-        'next_due_ms', millis_until(first_timer(_queue, 'infinity')),
+        'next_due_ms', millis_until(CASE
+            WHEN _queue.pause IS NULL THEN first_timer(_queue, 'infinity')
+            -- A read-only caller cannot apply requests, and one of them may cancel a workflow.
+            WHEN EXISTS (SELECT FROM committed_actions(_queue) WHERE kind = 'cancel') THEN clock()
+            ELSE next_resumption(_queue) END),
         'failing_since', (SELECT to_millis(failing_since) FROM tasks WHERE queue = _queue.id AND failing_since IS NOT NULL
                           ORDER BY failing_since LIMIT 1),
         'oldest_ready', (SELECT to_millis(least(min(waiting_since), first_commit(_queue)))

@@ -264,6 +264,7 @@ impl TaskWithReports {
             metadata: task.metadata.unwrap_or_default(),
             result,
             parent: parent.as_ref().and_then(|parent| parent.workflow.parse().ok()),
+            is_ordered: task.ordering.is_some_and(|ordering| ordering != "merge"),
             is_shared: task.is_shared,
             step_kind: parent.map(|parent| parent.kind).filter(|kind| *kind != StepKind::Run),
             on_failure: task.on_failure,

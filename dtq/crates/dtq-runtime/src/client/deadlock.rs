@@ -29,7 +29,8 @@ pub(super) async fn detect(client: &Client, awaited: &Record) -> Option<ResultEr
     if caller.status != Status::Running || !share_name(&caller, awaited) {
         return None;
     }
-    if waits_for_group && caller.group == awaited.group {
+    // A caller that was enqueued before its task became `ordered` does not block its group.
+    if waits_for_group && caller.is_ordered && caller.group == awaited.group {
         return deadlock("it comes after the current task in their ordered group");
     }
     if waits_for_key && caller.unique_key == awaited.unique_key {

@@ -10,7 +10,7 @@ use dtq_core::types::{
 use rusqlite::params;
 
 use super::reports::Reports;
-use super::{failing, reports, steps, task_keys, workers, workflows};
+use super::{failing, reports, resumptions, steps, task_keys, workers, workflows};
 use crate::database::row::Row;
 use crate::errors::JobResult;
 use crate::task_format::{
@@ -107,6 +107,7 @@ fn record(
         due_at,
         waits_for: None,
         parent: None,
+        is_ordered: head.flags.is_ordered() && !head.flags.merges_calls(),
         is_shared: head.flags.is_shared(),
         step_kind: head.flags.step_kind(),
         on_failure: columns.on_failure,
@@ -154,7 +155,11 @@ pub(super) fn queue_status(view: &View<'_>, name: &QueueName) -> JobResult<Queue
             next_due: None,
         });
     };
-    let due = queue.first_due(view.conn)?.into_iter().chain(queue.state.schedules_at).min();
+    let due = if queue.paused {
+        resumptions::next_work(view.conn, &queue)?
+    } else {
+        queue.first_due(view.conn)?.into_iter().chain(queue.state.schedules_at).min()
+    };
     Ok(QueueStatus {
         stats: queue.state.counts,
         oldest_ready: oldest_ready(view, &queue)?,

@@ -36,6 +36,7 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
             due_at: task.due_at,
             waits_for: task.waits_for,
             parent: task.parent,
+            is_ordered: task.is_ordered,
             is_shared: task.is_shared,
             step_kind: task.step_kind,
             on_failure: task.on_failure,

@@ -47,8 +47,15 @@ local function oldest_ready(q, priorities)
   return oldest
 end
 
+-- Returns whether a cancelled workflow is ready or due. In `timers`, its score is then 0 (see ../resumptions.lua).
+local function has_cancelled_workflow(q, priorities)
+  local queued = ready.count(q, string.match(priorities, tostring(ready.CANCELLED)) or '')
+  return queued > 0 or redis.call('ZCOUNT', q.root .. 'timers', '-inf', 0) > 0
+end
+
 return protocol.operation(function(q)
   local priorities, next_due = unpack(redis.call('MGET', q.root .. 'priorities', q.root .. 'next'))
+  if config.read(q).paused then next_due = has_cancelled_workflow(q, priorities or '') and q.now end
   local counts = due.count(q)
   counts.dead_letters = redis.call('XLEN', q.root .. 'dead')
   counts.queued, counts.running = ready.count(q, priorities or '')
