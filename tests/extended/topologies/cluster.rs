@@ -209,7 +209,7 @@ async fn missing_replicas_and_required_coverage_are_reported() {
         }
         let found = warnings(&store).await;
         assert!(found.contains("has no replica"), "{found}");
-        assert_eq!(found.contains(COVERAGE), setting == "yes", "{found}");
+        assert_eq!(found.contains("all queues stop"), setting == "yes", "{found}");
     }
 }
 

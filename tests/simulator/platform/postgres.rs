@@ -1,6 +1,7 @@
 //! A Postgres schema for a scenario.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dtq::clock::{Clock, ManualClock};
@@ -9,7 +10,7 @@ use dtq::{Client, PostgresOptions};
 use dtq_postgres::PostgresOptionsInternals;
 use dtq_tests::{PostgresSchema, SqlSession};
 
-use super::real_time::{PATIENCE, Server};
+use super::real_time::{Connection, PATIENCE, Server};
 use super::simulated::LASTING_TABLES;
 use super::transaction::{Database, Session};
 
@@ -54,10 +55,13 @@ impl Server for Postgres {
         self.schema.store_port()
     }
 
-    fn connect(&self, port: u16, calls: Arc<CallCounts>) -> Client {
+    fn connect(&self, port: u16) -> Connection {
+        let calls = Arc::<CallCounts>::default();
         let options =
-            PostgresOptions::default().response_timeout(PATIENCE).connect_timeout(PATIENCE).count_calls(calls);
-        Client::postgres(&self.schema.url_at(port), options.clock(Clock::Manual(self.clock.clone()))).unwrap()
+            PostgresOptions::default().response_timeout(PATIENCE).connect_timeout(PATIENCE).count_calls(calls.clone());
+        let client =
+            Client::postgres(&self.schema.url_at(port), options.clock(Clock::Manual(self.clock.clone()))).unwrap();
+        Connection { client, is_busy: Box::new(move || calls.in_flight.load(Ordering::Relaxed) > 0) }
     }
 
     /// The length of the next parameter follows the operation.

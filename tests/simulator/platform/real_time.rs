@@ -4,12 +4,10 @@
 //! through the time that a script lets pass, and the durations that workers measure are shortened.
 
 use std::cell::{Cell, RefCell};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use dtq::store::postgres::CallCounts;
 use dtq::{Client, StoreError, WorkerConfig};
 use dtq_tests::{Fault, Proxy, SimulatedDatabase};
 use futures_util::FutureExt;
@@ -32,15 +30,20 @@ const MAX_WAIT: Duration = Duration::from_millis(60);
 /// The real time of a [`LONG_WAIT`]. A worker reclaims tasks after two seconds without a change of the clock.
 const STEADY_TIME: Duration = Duration::from_secs(3);
 
+pub(crate) struct Connection {
+    pub(crate) client: Client,
+    /// Returns true while calls of the client continue on other threads, even if their caller is frozen.
+    pub(crate) is_busy: Box<dyn Fn() -> bool>,
+}
+
 /// The store of a scenario.
 pub(crate) trait Server {
     fn start() -> Self;
 
     fn port(&self) -> u16;
 
-    /// Returns a client that connects to a port: that of the server, or of a proxy. If its calls continue on other
-    /// threads while their caller is frozen, it counts them in `calls`.
-    fn connect(&self, port: u16, calls: Arc<CallCounts>) -> Client;
+    /// Returns a client that connects to a port: that of the server, or of a proxy.
+    fn connect(&self, port: u16) -> Connection;
 
     /// Returns a text by which a proxy recognizes the request of an operation.
     fn request_of(operation: &str) -> String;
@@ -77,12 +80,8 @@ pub(crate) fn run<S: Server>(scenario: &Scenario) -> Arc<Run> {
         let run = Run::real(scenario, SPEED, server.database());
         let database = SimulatedDatabase::default();
         let producer = ProxiedProcess::connect(&server).await;
-        let platform = RealTime {
-            operator: server.connect(server.port(), Arc::default()),
-            server,
-            database: database.clone(),
-            producer,
-        };
+        let platform =
+            RealTime { operator: server.connect(server.port()).client, server, database: database.clone(), producer };
         driver::drive(&platform, &database, &run).await;
         run
     })
@@ -180,7 +179,7 @@ struct ProxiedProcess {
     proxy: Proxy,
     request_of: fn(&str) -> String,
     client: Client,
-    calls: Arc<CallCounts>,
+    is_busy: Box<dyn Fn() -> bool>,
     is_connected: Cell<bool>,
     worker: Option<WorkerThread>,
     /// Dropping it lets a frozen worker continue.
@@ -196,10 +195,10 @@ struct WorkerThread {
 impl ProxiedProcess {
     async fn connect<S: Server>(server: &S) -> Self {
         let proxy = Proxy::to(server.port()).await.unwrap();
-        let calls = Arc::default();
+        let Connection { client, is_busy } = server.connect(proxy.port());
         Self {
-            client: server.connect(proxy.port(), Arc::clone(&calls)),
-            calls,
+            client,
+            is_busy,
             is_connected: Cell::new(true),
             request_of: S::request_of,
             proxy,
@@ -233,7 +232,7 @@ impl Process for ProxiedProcess {
     }
 
     fn has_calls_in_flight(&self) -> bool {
-        self.is_connected.get() && self.calls.in_flight.load(Ordering::Relaxed) > 0
+        self.is_connected.get() && (self.is_busy)()
     }
 
     fn resume(&self) {

@@ -1,13 +1,11 @@
 //! A Redis server for a scenario.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use dtq::store::postgres::CallCounts;
 use dtq::{Client, RedisOptions};
 use dtq_tests::{RedisServer, ServerConfig};
 
-use super::real_time::{PATIENCE, Server};
+use super::real_time::{Connection, PATIENCE, Server};
 
 /// The keys that describe a queue, its workers and its schedules, and its logs. See docs/internals/redis-keys.md. The index of
 /// finished tasks is emptied by the search for lost tasks, for which each run would have to wait several seconds.
@@ -28,9 +26,10 @@ impl Server for Redis {
         self.server.port()
     }
 
-    fn connect(&self, port: u16, _: Arc<CallCounts>) -> Client {
+    fn connect(&self, port: u16) -> Connection {
         let options = RedisOptions::default().response_timeout(PATIENCE).connect_timeout(PATIENCE);
-        Client::redis(&format!("redis://127.0.0.1:{port}"), options).unwrap()
+        let client = Client::redis(&format!("redis://127.0.0.1:{port}"), options).unwrap();
+        Connection { client, is_busy: Box::new(|| false) }
     }
 
     /// The name of each Lua function ends with its operation.
