@@ -255,7 +255,7 @@ oldest-dependencies() (
     rm -rf "$copy"
     mkdir -p "$copy"
     cp -Rp dtq dtq-macros README.md "$copy"
-    sed -e '/^members = \[/,/^]/c\members = ["dtq", "dtq/crates/*", "dtq-macros"]' -e '/^default-members/d' Cargo.toml >"$copy/Cargo.toml"
+    sed -e '/^members = \[/,/^]/c\members = ["dtq", "dtq/crates/*", "dtq-macros"]' -e '/^default-members = \[/,/^]/d' Cargo.toml >"$copy/Cargo.toml"
     cd "$copy"
     step "all features with the oldest version of each direct dependency"
     RUSTC_BOOTSTRAP=1 cargo generate-lockfile --quiet -Z direct-minimal-versions
