@@ -34,6 +34,17 @@ async fn a_result_is_given_to_all_who_ask_while_it_is_remembered(w: &World) {
     assert_eq!(begin(w, &second, "k").await, done("\"r\""));
 }
 
+async fn a_claim_of_no_tasks_frees_the_key_of_a_lost_attempt(w: &World) {
+    let lost = w.running(task("a")).await;
+    let waiter = w.running(task("b")).await;
+    begin(w, &lost, "k").await;
+    w.advance(2 * LEASE);
+    w.renew(&[&waiter.lease]).await;
+    assert_eq!(begin(w, &waiter, "k").await, OnceState::Busy);
+    w.claim(0).await;
+    assert_eq!(begin(w, &waiter, "k").await, OnceState::Begun);
+}
+
 async fn it_is_remembered_for_its_time_and_no_longer(w: &World) {
     let held = w.running(task("a")).await;
     begin(w, &held, "k").await;
@@ -237,6 +248,7 @@ on_all_stores! {
     an_attempt_that_lost_its_lease_ends_nothing_even_if_it_was_not_reclaimed,
     an_attempt_that_was_settled_is_at_nothing,
     a_snoozed_attempt_that_continues_is_another_owner,
+    a_claim_of_no_tasks_frees_the_key_of_a_lost_attempt,
     keys_belong_to_a_queue,
     odd_keys_and_results_are_kept_exactly,
     an_unknown_lease_is_rejected,

@@ -17,7 +17,7 @@ use completion::Completion;
 use dtq_core::store::Store;
 use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
 use dtq_core::types::{Delivery, Lease, Metadata, Priority, QueueName, TaskId, TaskIdInternals, Timestamp};
-use once::{OnceFuture, OnceResults, OnceValue};
+use once::{OnceFuture, OnceResults, OnceStore, OnceValue};
 use progress::{Reporting, SendResult};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -92,7 +92,7 @@ impl Context {
         delivery: &Delivery,
         cancellation: CancellationToken,
         states: Arc<States>,
-        store: Arc<dyn Store>,
+        store: OnceStore,
         reporting: Reporting,
         completion: Completion,
     ) -> Self {
@@ -393,7 +393,7 @@ impl Context {
 
     /// Returns the worker's store, or `None` for a detached context.
     pub(crate) fn store(&self) -> Option<Arc<dyn Store>> {
-        self.inner.once.store.clone()
+        self.inner.once.store.as_ref().map(|once| once.store.clone())
     }
 
     pub(crate) fn timeout(&self) -> Option<Duration> {

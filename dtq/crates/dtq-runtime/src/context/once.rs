@@ -14,6 +14,7 @@ use dtq_core::types::{Lease, MAX_KEY_LEN};
 use futures_util::TryFutureExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio_util::task::TaskTracker;
 
 use crate::secret::decoding::decode_in_handler;
 
@@ -60,10 +61,17 @@ impl<T: Serialize + DeserializeOwned> OnceValue for T {
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
+/// What `once` needs from a worker.
+pub(crate) struct OnceStore {
+    pub(crate) store: Arc<dyn Store>,
+    /// See `WorkerState::key_waiters`.
+    pub(crate) key_waiters: TaskTracker,
+}
+
 /// The results of `once`, as one attempt sees them.
 pub(crate) struct OnceResults {
     /// `None` for a context without a worker, which has its results in `keys`.
-    pub(crate) store: Option<Arc<dyn Store>>,
+    pub(crate) store: Option<OnceStore>,
     /// One lock per key. Two futures of one attempt share a lease, so the store cannot distinguish them.
     pub(crate) keys: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Option<Bytes>>>>>,
 }
@@ -92,7 +100,7 @@ impl OnceResults {
         let mut local_result = key_lock.lock().await;
         let request = BeginOnceRequest { lease: lease.clone(), key, run: fastrand::u64(..) };
         let found = match &self.store {
-            Some(store) => begin(&**store, &request).await?,
+            Some(store) => begin(store, &request).await?,
             None => local_result.clone(),
         };
         let BeginOnceRequest { lease, key, run } = request;
@@ -112,7 +120,7 @@ impl OnceResults {
             },
         };
 
-        let Some(store) = &self.store else {
+        let Some(OnceStore { store, .. }) = &self.store else {
             *local_result = done.map(|(result, _)| result);
             return returned;
         };
@@ -126,7 +134,10 @@ impl OnceResults {
 }
 
 /// Returns the stored result, or `None` if this attempt must run the work.
-async fn begin(store: &dyn Store, request: &BeginOnceRequest) -> Result<Option<Bytes>, ClassifiedError> {
+async fn begin(
+    OnceStore { store, key_waiters }: &OnceStore,
+    request: &BeginOnceRequest,
+) -> Result<Option<Bytes>, ClassifiedError> {
     let mut tries = 0;
     loop {
         match until_answered(|| store.begin_once(request.clone())).await.map_err(TaskError::new)? {
@@ -134,7 +145,7 @@ async fn begin(store: &dyn Store, request: &BeginOnceRequest) -> Result<Option<B
             OnceState::Done(result) => return Ok(Some(result)),
             OnceState::Lost => return Err(lost(&request.key)),
             // Another attempt runs the work. Wait until it ends or loses its lease.
-            OnceState::Busy => pause(&mut tries).await,
+            OnceState::Busy => key_waiters.track_future(pause(&mut tries)).await,
         }
     }
 }

@@ -166,6 +166,43 @@ async fn once_repeats_its_work_after_the_death_of_its_worker_but_never_after_it_
     assert_eq!(fixture.probe.notes(), ["inside 1", "inside 2", "after 2", "after 3"]);
 }
 
+async fn a_worker_whose_only_slot_waits_for_the_key_of_a_killed_worker_reclaims_it(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    works_once::enqueue().on(&fixture.client).await.unwrap();
+    let owner = fixture.process().await;
+    fixture.probe.wait_for("inside 1", 1).await;
+    owner.kill();
+
+    let waiter = works_once::enqueue().on(&fixture.client).await.unwrap();
+    fixture.process_with(WorkerFixture::defaults().concurrency(1)).await;
+    lasting(MINUTE).await;
+    assert_eq!(w.events_of(waiter.id()).await, [Queued, Started]);
+    assert_eq!(fixture.probe.notes(), ["inside 1", "inside 1"]);
+}
+
+#[dtq::task(batch(size = 2, wait = "1ms", concurrency = 1), max_attempts = 2)]
+async fn single_batch(#[state] probe: &Probe, #[each] names: Vec<String>) {
+    probe.note(names.concat());
+    probe.gate().await;
+}
+
+async fn a_last_chance_gets_the_batch_permit_of_a_killed_worker(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let enqueue = |name: &str| single_batch::enqueue(name.into()).on(&fixture.client);
+    enqueue("last chance").await.unwrap();
+    w.claim_with(dtq_tests::with!(dtq_tests::claim_request(1), lease = 10 * SECOND)).await;
+    enqueue("owner").await.unwrap();
+    let owner = fixture.process_with(WorkerFixture::defaults().lease(2 * MINUTE)).await;
+    fixture.probe.wait_for("owner", 1).await;
+    owner.kill();
+
+    fixture.process().await;
+    lasting(MINUTE).await;
+    assert_eq!((w.stats().await.running, fixture.probe.count("last chance")), (2, 0));
+    lasting(2 * MINUTE).await;
+    assert_eq!(fixture.probe.notes(), ["owner", "last chance"]);
+}
+
 /// Freezes a worker past its lease, and resumes it while a second one runs its task. Returns the second worker and the task.
 async fn fenced_off(fixture: &WorkerFixture<'_>, fails_if_cancelled: bool) -> (SimulatedProcess, Handle<u32>) {
     let (old, task) = running(fixture, fails_if_cancelled).await;
@@ -298,6 +335,8 @@ on_simulated_time! {
     a_worker_that_starts_after_the_last_one_died_reclaims_its_tasks_within_twelve_seconds,
     a_killed_workers_task_keeps_its_place_under_a_limit_and_its_end_frees_it,
     once_repeats_its_work_after_the_death_of_its_worker_but_never_after_it_completed,
+    a_worker_whose_only_slot_waits_for_the_key_of_a_killed_worker_reclaims_it,
+    a_last_chance_gets_the_batch_permit_of_a_killed_worker,
     a_paused_worker_is_cancelled_and_its_success_rejected,
     a_paused_worker_is_cancelled_and_its_failure_rejected,
     when_the_second_worker_dies_too_there_is_a_third_delivery,

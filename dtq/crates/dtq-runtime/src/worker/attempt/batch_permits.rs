@@ -48,7 +48,7 @@ impl BatchPermits {
                 Err(error) => outage.record_failure(&error),
             };
             tries = tries.saturating_add(1);
-            tokio::time::sleep(pause).await;
+            worker.key_waiters.track_future(tokio::time::sleep(pause)).await;
         }
     }
 }

@@ -35,6 +35,7 @@ use super::settle::Finished;
 use super::{policy, run_handler};
 use crate::client::ClientInternals;
 use crate::context::completion::Completion;
+use crate::context::once::OnceStore;
 use crate::context::progress::Reporting;
 #[cfg(feature = "task-log")]
 use crate::context::task_log::AttemptLogs;
@@ -422,12 +423,13 @@ impl Executor {
         token: CancellationToken,
         checkpoint: Option<Bytes>,
     ) -> Context {
-        let WorkerState { client, config, states, pending_reports, .. } = &*self.worker;
+        let WorkerState { client, config, states, pending_reports, key_waiters, .. } = &*self.worker;
         let reporting = Reporting::new(Some(pending_reports.clone()), checkpoint, delivery.metadata.clone());
         let can_complete = task.def.batch.is_none() && !task.def.workflow;
         let result_type = if can_complete { Some((task.result_type)()) } else { None };
         let completion = Completion::new(result_type, config.max_result, client.key_ring().clone());
-        Context::of(task.def.name, delivery, token, states.clone(), client.store().clone(), reporting, completion)
+        let store = OnceStore { store: client.store().clone(), key_waiters: key_waiters.clone() };
+        Context::of(task.def.name, delivery, token, states.clone(), store, reporting, completion)
     }
 
     /// Returns the outcome of an attempt that has called [`Context::complete_in`]. The attempt has succeeded if and only

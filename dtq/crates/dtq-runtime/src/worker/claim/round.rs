@@ -176,8 +176,10 @@ impl ClaimLoop {
             failpoint::reach("claim", "before");
         }
 
-        // A worker reclaims tasks only if it could start them now, because their owner may still come back.
-        let may_reclaim = max > 0 && self.claims_tasks() && !worker.isolation.owns_last_chance();
+        // A worker reclaims tasks only if it could start them now, because their owner may still come back. But a lost
+        // attempt keeps its keys until it is reclaimed, so a worker that is busy waiting for one would wait forever.
+        let could_start = max > 0 && !worker.isolation.owns_last_chance();
+        let may_reclaim = self.claims_tasks() && (could_start || !worker.key_waiters.is_empty());
         let reclaim_until = if may_reclaim { worker.contact.reclaims_until(&queue.name) } else { None };
         let claim = Claim {
             kind: self.kind,

@@ -7,7 +7,8 @@
 //! - A reclaimed task is on *probation* until it ends or has run long enough to be trusted. Meanwhile the worker claims
 //!   no suspect, because the reclaimed task could be the poison task. A subscriber's suspect message counts, too.
 //! - A [last chance](Delivery::last_chance) is a suspect that another crash would fail permanently. The worker claims one
-//!   only while it owns no suspect. Until the last chance ends, it reclaims nothing and starts no reclaimed task.
+//!   only while it owns no suspect. Until the last chance ends, it starts no reclaimed task, and reclaims only to free
+//!   a key that an attempt is waiting for.
 //! - A pending claim that accepts a suspect may return a last chance, so reclaimed tasks also wait for its reply.
 //!
 //! Each such task, message and claim has an [`IsolationGuard`], and the rules are conditions on the numbers of guards.

@@ -51,6 +51,8 @@ pub(crate) struct WorkerState {
     pub(crate) states: Arc<States>,
     pub(crate) leases: OwnedLeases,
     pub(crate) isolation: Isolation,
+    /// The attempts that wait for a key of `ctx.once` or a permit for a batch, which another lease owns.
+    pub(crate) key_waiters: TaskTracker,
     pub(crate) slots: Arc<Slots>,
     pub(crate) pending_reports: Arc<PendingReports>,
     pub(crate) unknown_tasks: UnknownTasks,
@@ -100,6 +102,7 @@ impl WorkerState {
             states: Arc::new(states),
             leases: OwnedLeases::default(),
             isolation: Isolation::default(),
+            key_waiters: TaskTracker::new(),
             slots: Slots::new(config.concurrency, config.threads)?,
             pending_reports: Arc::default(),
             unknown_tasks,
