@@ -15,12 +15,14 @@ IF to_regtype('priority') IS NULL THEN
     CREATE DOMAIN counter AS bigint CHECK (VALUE BETWEEN 0 AND 4294967295);
     CREATE DOMAIN metadata AS jsonb CHECK (jsonb_typeof(VALUE) = 'object' AND NOT VALUE @? 'strict $.* ? (@.type() != "string")');
     CREATE DOMAIN failures AS jsonb[] CHECK (cardinality(VALUE) = jsonb_array_length(jsonb_path_query_array(to_jsonb(VALUE), 'strict $[*] ? (
-        @.number.type() == "number" && @.started_at.type() == "number" && @.ended_at.type() == "number"
+        @.number % 1 == 0 && @.number >= 0 && @.number <= 4294967295 && @.started_at % 1 == 0 && @.ended_at % 1 == 0
         && @.kind.type() == "string" && @.message.type() == "string" && (@.worker.type() == "string" || @.worker == null))')));
     CREATE DOMAIN failure_handler AS jsonb CHECK (VALUE @? 'strict $ ? (
         @.name.type() == "string" && @.argument.type() == "string" && @.priority >= 0 && @.priority <= 9 && @.max_crashes >= 0
         && @.retention_ms >= 0 && @.dead_letter.type() == "boolean" && @.workflow.type() == "boolean"
-        && !exists(@.keyvalue() ? ((@.key like_regex "^max_|_ms$") && @.value.type() != "number" && @.value != null)))');
+        && !exists(@.keyvalue() ? ((@.key like_regex "^max_|_ms$") && @.value.type() != "number" && @.value != null))
+        && !exists(@.keyvalue() ? (@.value < 0 || @.value % 1 != 0 || @.value > 18446744073709551615
+                                   || @.key starts with "max_" && @.value > 4294967295)))');
 END IF;
 
 -- Ids, positions and fencing tokens. Only their order matters.
