@@ -64,6 +64,7 @@ pub(crate) struct CallEntry {
     pub(crate) reply: Option<(Tick, Reply)>,
     /// False if its label is only in its metadata, so that other calls can have equal arguments.
     pub(crate) has_own_arguments: bool,
+    pub(crate) has_delay: bool,
     pub(crate) has_dropped_itself: bool,
     /// True if it has run with arguments that make it return a permanent error.
     pub(crate) may_have_refused: bool,
@@ -147,7 +148,8 @@ pub(crate) struct TaskEntry {
     pub(crate) revivals: usize,
     /// True if an operator or such a call may have made it run again from its beginning.
     pub(crate) was_restarted: bool,
-    pub(crate) has_checkpoint: bool,
+    /// The call whose arguments it had when it last saved a checkpoint.
+    pub(crate) checkpointed_call: Option<Label>,
     /// If it has called `complete_in`: how many of these transactions have committed.
     pub(crate) completions: Option<usize>,
     /// True if a version of its function has run that does not call `complete_in`.

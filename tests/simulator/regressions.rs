@@ -474,3 +474,17 @@ fn a_dry_run_leaves_out_a_workflow_that_has_passed_its_pivot() {
         ],
     ));
 }
+
+#[test]
+fn a_renamed_task_that_is_due_after_a_rollback_runs() {
+    let script = [Start(0, V2, vec![]), Enqueue(Call(0, vec![Delay(3600)])), Start(0, V1, vec![])];
+    check(&Scenario::new([task(0, [])], script).with(Rename { function: 0, with_alias: true }));
+}
+
+#[test]
+fn the_limit_of_a_group_counts_batches() {
+    check(&Scenario::new(
+        [Function { kind: Batch, ..task(0, [Grouped]) }],
+        [Operate(LimitGroup(Low, 1, Some(1), None)), Enqueue(Call(0, vec![Many(8), Group(1)]))],
+    ));
+}

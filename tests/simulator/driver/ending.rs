@@ -1,10 +1,11 @@
 //! What happens after every script: the deployment is completed, the remaining work is finished with the help of `doctor`, and
 //! all retentions pass.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dtq::store::KeptStep;
-use dtq::types::{Status, TaskId, TaskSummary};
+use dtq::types::{ErrorKind, Status, TaskId, TaskSummary};
 use tokio::time::Instant;
 
 use super::Driver;
@@ -35,6 +36,7 @@ const RUNNING_ROUNDS: u32 = 6;
 pub(super) struct Check {
     has_passed: bool,
     at: Tick,
+    finished: BTreeSet<TaskId>,
 }
 
 impl Driver<'_> {
@@ -75,7 +77,8 @@ impl Driver<'_> {
                 ledger.report(Promise::SafeCodeIsNeverBlocked, format!("tasks --check: {reason}"));
             }
         }
-        Ok(Check { has_passed: found.is_empty(), at })
+        let finished = self.listing.iter().filter(|task| task.status.is_terminal()).map(|task| task.id.clone());
+        Ok(Check { has_passed: found.is_empty(), at, finished: finished.collect() })
     }
 
     /// Runs one worker until no task is left. Skips time and sends signals as needed, and follows `doctor` if that does not help.
@@ -113,12 +116,12 @@ impl Driver<'_> {
             }
             if self.has_running_tasks() {
                 if idle_rounds > RUNNING_ROUNDS {
-                    self.follow_doctor(&unfinished).await?;
+                    self.follow_doctor(&unfinished, check).await?;
                 }
                 continue;
             }
             self.send_awaited_signals(&unfinished).await?;
-            if idle_rounds < 2 || !self.follow_doctor(&unfinished).await? {
+            if idle_rounds < 2 || !self.follow_doctor(&unfinished, check).await? {
                 self.platform.skip(LONG).await;
             }
         }
@@ -190,9 +193,16 @@ impl Driver<'_> {
         if !check.has_passed {
             return;
         }
-        let program = self.run.program(self.version);
+        // After a rollback, a renamed task keeps its new name until it is claimed. It must neither fail as unknown nor get stuck.
+        let is_unknown = |task: &&TaskSummary| {
+            if !task.status.is_terminal() {
+                return !self.run.can_run(self.version, &task.task);
+            }
+            let has_failed_since = task.status == Status::DeadLettered && !check.finished.contains(&task.id);
+            has_failed_since && task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::UnknownTask)
+        };
         let mut ledger = self.run.ledger();
-        let unknown = self.listing.iter().filter(|task| !task.status.is_terminal() && !program.knows(&task.task));
+        let unknown = self.listing.iter().filter(is_unknown);
         let unknown = unknown.map(|task| (task.id.clone(), format!("no worker knows {}", task.task)));
         let mismatches = ledger.mismatches.iter().filter(|mismatch| mismatch.at > check.at);
         let stuck: Vec<_> =
@@ -203,7 +213,7 @@ impl Driver<'_> {
     }
 
     /// Removes the obstacles that `doctor` names. Returns false if it names none.
-    async fn follow_doctor(&mut self, unfinished: &[TaskSummary]) -> Checked<bool> {
+    async fn follow_doctor(&mut self, unfinished: &[TaskSummary], check: &Check) -> Checked<bool> {
         let mut has_followed = false;
         for finding in self.command("doctor").await?.iter().filter(|finding| finding["level"] == "problem") {
             let message = finding["message"].as_str().unwrap_or_default();
@@ -236,6 +246,9 @@ impl Driver<'_> {
                 _ if says("to abandon a task") => {
                     let is_named = |task: &&TaskSummary| message.split([' ', '.', ',']).any(|word| word == task.task);
                     for task in unfinished.iter().filter(is_named) {
+                        if check.has_passed && !self.run.program(self.version).knows(&task.task) {
+                            self.report(Promise::CheckedDeploymentRuns, format!("{}: {message}", task.id));
+                        }
                         self.mark(&task.id, true);
                         self.client.force_cancel(&task.id, remedy).await?;
                     }

@@ -48,7 +48,7 @@ pub(crate) async fn asynchronous(
     let _ = (group, added);
     let is_first_run = process.record_run(&input, ctx.metadata());
     let transaction = process.begin_completion(ctx, input.behaviour).await?;
-    process.work(ctx, key, input.behaviour, is_first_run).await?;
+    process.work(ctx, key, &input, is_first_run).await?;
     let returned = process.outcome(input.behaviour, is_first_run, ctx.task_id().to_string());
     if process.exit.is_cancelled() {
         return std::future::pending().await;
@@ -59,7 +59,7 @@ pub(crate) async fn asynchronous(
             transaction.commit()?;
             process.run.ledger().note_completion(ctx.task_id());
             // Whatever happens to the attempt from here on, the task has succeeded.
-            process.work(ctx, key, input.behaviour, false).await?;
+            process.work(ctx, key, &input, false).await?;
         }
     }
     returned
@@ -131,15 +131,9 @@ impl Process {
     }
 
     /// Does the part of a behaviour that takes time or uses the context.
-    async fn work(
-        &self,
-        ctx: &Context,
-        key: u8,
-        behaviour: Option<Behaviour>,
-        is_first_run: bool,
-    ) -> Result<(), TaskError> {
+    async fn work(&self, ctx: &Context, key: u8, input: &Input, is_first_run: bool) -> Result<(), TaskError> {
         let sleep = |millis| tokio::time::sleep(Duration::from_millis(millis) / self.run.speed);
-        match behaviour {
+        match input.behaviour {
             Some(Behaviour::Work(millis)) => tokio::select! {
                 biased;
                 () = ctx.cancelled() => return Err("stopped early".into()),
@@ -156,7 +150,7 @@ impl Process {
                 ctx.progress(0.5, "half");
                 ctx.log("half");
                 ctx.checkpoint(&id)?;
-                self.run.ledger().task(ctx.task_id()).has_checkpoint = true;
+                self.run.ledger().task(ctx.task_id()).checkpointed_call = input.label(ctx.metadata());
                 ctx.flush().await?;
                 if is_first_run {
                     return Err("interrupted".into());

@@ -150,7 +150,10 @@ impl LimitMonitor {
                 replace(bounds, !run.scenario.renames(function_named(key.1)));
             }
         } else if let Some(bounds) = self.overrides.get(&Scope { function: None, ..*scope }) {
-            replace(bounds, !run.scenario.renames(scope.function));
+            // An operator's limit for a group counts whole batches.
+            let batch_size = scope.function.and_then(|function| run.batch_size_of(function)).unwrap_or(1);
+            let concurrency = bounds.concurrency.map(|limit| limit * batch_size);
+            replace(&Bounds { concurrency, ..*bounds }, !run.scenario.renames(scope.function));
         }
         [declared, set].concat()
     }

@@ -62,10 +62,11 @@ fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> 
     violations
 }
 
-/// Returns true if two tasks have the arguments of one call, and the earlier one has a checkpoint.
+/// Returns true if the earlier task has saved a checkpoint with the same arguments as the later one has.
 fn continues_first(ledger: &Ledger, one: Unfinished<'_>, other: Unfinished<'_>) -> bool {
-    let earlier = if one.0.enqueued_at < other.0.enqueued_at { one.0 } else { other.0 };
-    std::ptr::eq(one.1, other.1) && ledger.tasks[&earlier.id].has_checkpoint
+    let (earlier, later) = if one.0.enqueued_at < other.0.enqueued_at { (one.0, other.0) } else { (other.0, one.0) };
+    let checkpointed_call = &ledger.tasks[&earlier.id].checkpointed_call;
+    checkpointed_call.is_some() && *checkpointed_call == ledger.tasks[&later.id].label
 }
 
 /// Returns true if two tasks are in one queue, and share a name or an alias.

@@ -101,6 +101,10 @@ impl Saga<'_> {
             end.kind != EventKind::Succeeded && !is_held_back && !self.may_have_passed_pivot(round, end.seen);
 
         let is_missing = |(label, call): &(&Label, &CallEntry)| {
+            // An ordered task cannot be delayed. Declaring such a cleanup fails the workflow, which must say so.
+            if call.has_delay && report.contains("delay is invalid") {
+                return false;
+            }
             let is_due = match &call.role {
                 Role::Final => !admits_rest || report.contains(CLEANUP_FAILED),
                 role => role.is_compensation() && is_undone && round_of(label) == round && !admits_rest,
