@@ -226,6 +226,8 @@ impl Driver<'_> {
             match (queue, named) {
                 // A depth limit does not keep accepted tasks from finishing.
                 _ if says("--max-depth") => continue,
+                // The operator cannot fix the cause of a failure, and lets the tasks use up their attempts.
+                _ if says("to pause them until then") => continue,
                 (Some(queue), _) if says("queue resume") && says("--group") => {
                     let group = u8::from(says("--group 1"));
                     self.operate(&Operation::ResumeGroup(queue, group)).await?;
