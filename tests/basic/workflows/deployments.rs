@@ -152,6 +152,31 @@ async fn an_unguarded_change_blocks_until_it_is_rolled_back(w: &World) {
     worker.stop().await;
 }
 
+async fn a_new_worker_retries_blocked_workflows_unless_they_were_postponed(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<Original>(&fixture).await;
+    let [postponed, regular] = [charged(&fixture).await, charged(&fixture).await];
+    worker.stop().await;
+
+    let worker = deploy::<Unguarded>(&fixture).await;
+    for handle in [&postponed, &regular] {
+        handle.signal(DELIVERED, ()).await.unwrap();
+        // After that, the next retry is several minutes away.
+        while fixture.reaches(handle, Status::Retrying).await.attempt < 14 {
+            fixture.client.run_now(handle.id(), "").await.unwrap();
+        }
+    }
+    worker.stop().await;
+    let later = dtq::admin::TaskChanges::new().delay(HOUR);
+    fixture.client.change(postponed.id(), later, "after the sale").await.unwrap();
+    let due_at = w.record(postponed.id()).await.due_at.unwrap();
+
+    let worker = deploy::<Original>(&fixture).await;
+    regular.result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+    assert_eq!(w.record(postponed.id()).await.due_at, Some(due_at));
+}
+
 async fn a_patch_applies_to_workflows_that_have_not_passed_it(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = deploy::<Original>(&fixture).await;
@@ -397,6 +422,7 @@ on_all_stores! {
     a_blocked_workflow_is_not_cancelled_while_it_may_have_to_compensate,
     a_decided_race_stays_decided_when_the_deadline_changes,
     an_unguarded_change_blocks_until_it_is_rolled_back,
+    a_new_worker_retries_blocked_workflows_unless_they_were_postponed,
     a_patch_applies_to_workflows_that_have_not_passed_it,
     code_beyond_the_end_of_the_history_needs_no_patch,
     a_new_optional_field_in_an_argument_does_not_block,

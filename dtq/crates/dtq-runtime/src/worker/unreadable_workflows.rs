@@ -1,8 +1,12 @@
 //! Offers a new worker the workflows whose history or signals other workers could not read. It may have the version or the
 //! encryption key that they need, and their next retry can be ten minutes away.
 
+use std::time::Duration;
+
 use dtq_core::store::{ActionRequest, Result, Store, TaskQuery};
-use dtq_core::types::{ErrorKind, QueueName, Status};
+use dtq_core::types::{ErrorKind, QueueName, Status, TaskSummary};
+
+use crate::workflow::attempt::blocked_delay;
 
 /// The number of workflows with unreadable signals, and of retrying tasks, that are read in a queue. The others wait for their retry.
 const LIMIT: usize = 1000;
@@ -21,11 +25,21 @@ async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
     if retrying > 0 {
         let limit = usize::try_from(retrying).unwrap_or(LIMIT).min(LIMIT);
         let mut tasks = store.list(TaskQuery::new(queue.clone(), Status::Retrying, limit)).await?.tasks;
-        tasks.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked));
+        tasks.retain(awaits_regular_retry);
         ids.extend(tasks.into_iter().map(|task| task.id));
     }
     if ids.is_empty() {
         return Ok(());
     }
     store.act(ActionRequest::run_now(queue.clone(), ids)).await.map(drop)
+}
+
+/// Returns true for a blocked workflow, unless an operator has chosen another time for its retry.
+fn awaits_regular_retry(task: &TaskSummary) -> bool {
+    // Postgres reads its clock separately for the two times.
+    const TOLERANCE: Duration = Duration::from_secs(1);
+    let (Some(failure), Some(failed_at), Some(due_at)) = (&task.last_failure, task.status_since, task.due_at) else {
+        return false;
+    };
+    failure.kind == ErrorKind::Blocked && due_at.since(failed_at).abs_diff(blocked_delay(task.attempt)) < TOLERANCE
 }

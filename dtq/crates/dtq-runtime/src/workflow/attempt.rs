@@ -537,7 +537,7 @@ fn complete_metadata(tasks: &mut [NewTask]) -> Result<(), Abort> {
 }
 
 /// Returns the time until the next attempt of a blocked workflow.
-fn blocked_delay(attempt: u32) -> Duration {
+pub(crate) fn blocked_delay(attempt: u32) -> Duration {
     match attempt.checked_sub(QUICK_RETRIES + 1) {
         Some(doublings) => Duration::from_secs(2_u64.saturating_pow(doublings)).min(MAX_RETRY_DELAY),
         None => QUICK_RETRY_DELAY,
