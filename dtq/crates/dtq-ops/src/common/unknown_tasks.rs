@@ -1,11 +1,12 @@
 //! Finds queued tasks that no live worker of their queue has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{QueueName, QueueStats, Status, TaskSummary, Timestamp, WorkerInfo, WorkerInfoInternals};
-use dtq_runtime::client::Client;
+use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::registry::definition::{Definition, aliases_of};
 
 use crate::text::phrases::count;
 use crate::text::times::span;
@@ -34,14 +35,19 @@ impl UnknownTasks {
 }
 
 /// Returns true when live workers read the queue and none of them has a task with this name.
-pub(crate) fn is_unknown(workers: &[WorkerInfo], queue: &QueueName, task: &str) -> bool {
+fn is_unknown(workers: &[WorkerInfo], queue: &QueueName, task: &str) -> bool {
     let mut readers = workers.iter().filter(|worker| worker.queues.contains(queue)).peekable();
     readers.peek().is_some() && readers.all(|worker| !worker.may_have_task(task))
 }
 
 /// Returns true when an unfinished task needs another worker than the live ones of its queue.
 pub(crate) fn waits_for_worker(workers: &[WorkerInfo], task: &TaskSummary) -> bool {
-    !task.status.is_terminal() && is_unknown(workers, task.id.queue(), &task.task)
+    !task.status.is_terminal() && has_no_known_name(workers, task, None)
+}
+
+/// After a rollback, workers run a renamed task under one of its aliases.
+fn has_no_known_name(workers: &[WorkerInfo], task: &TaskSummary, stored: Option<&Definition>) -> bool {
+    aliases_of(task, stored).iter().chain([&task.task]).all(|name| is_unknown(workers, task.id.queue(), name))
 }
 
 /// Returns the unknown tasks among the next `limit` tasks of a queue, by name.
@@ -57,8 +63,14 @@ pub(crate) async fn find(
     if stats.unfinished() == stats.running || !is_unknown(workers, queue, "") {
         return Ok(Vec::new());
     }
-    let backlog = client.queue(queue).tasks().status(Status::Queued).backlog().list(limit).await?;
-    Ok(by_name(backlog.into_iter().filter(|task| is_unknown(workers, queue, &task.task))))
+    let mut backlog = client.queue(queue).tasks().status(Status::Queued).backlog().list(limit).await?;
+    backlog.retain(|task| waits_for_worker(workers, task));
+    let names: BTreeSet<_> = backlog.iter().map(|task| task.task.clone()).collect();
+    for name in names {
+        let stored = Definition::stored_if_readable(client.store().as_ref(), &name).await?;
+        backlog.retain(|task| task.task != name || has_no_known_name(workers, task, stored.as_ref()));
+    }
+    Ok(by_name(backlog.into_iter()))
 }
 
 fn by_name(tasks: impl Iterator<Item = TaskSummary>) -> Vec<UnknownTasks> {

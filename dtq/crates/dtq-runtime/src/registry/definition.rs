@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use dtq_core::internal::boxed;
 use dtq_core::store::{Store, StoreError, StoreErrorInternals};
-use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, UniqueMode, millis};
+use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, TaskSummary, UniqueMode, millis};
 use futures_util::future::BoxFuture;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -113,7 +113,7 @@ impl Definition {
     }
 
     /// Returns the definition that a worker has stored. Unlike [`Self::find`], this ignores one that cannot be parsed.
-    pub(crate) async fn stored_if_readable(store: &dyn Store, task: &str) -> Result<Option<Self>, StoreError> {
+    pub async fn stored_if_readable(store: &dyn Store, task: &str) -> Result<Option<Self>, StoreError> {
         let Some(json) = stored_json(store, task).await? else { return Ok(None) };
         Ok(serde_json::from_str(&json).ok())
     }
@@ -239,6 +239,16 @@ impl Definition {
             )),
             None => Ok(()),
         }
+    }
+}
+
+/// Returns the other names under which a task can run. The aliases of its `stored` definition apply to the tasks that have none of
+/// their own, such as `on_failure` tasks and the runs of a schedule.
+pub fn aliases_of<'a>(task: &'a TaskSummary, stored: Option<&'a Definition>) -> &'a [String] {
+    match stored {
+        // A key or a position in an ordered group exists only under the names that the task was enqueued with.
+        Some(stored) if task.aliases.is_empty() && task.key().is_none() && stored.ordered.is_none() => &stored.aliases,
+        _ => &task.aliases,
     }
 }
 

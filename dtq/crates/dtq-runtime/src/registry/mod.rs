@@ -210,19 +210,9 @@ impl Registry {
     }
 
     /// Returns an alias under which this program can run a task that another version has renamed. `stored` is the
-    /// definition of that version. Its aliases apply to the tasks that are stored without aliases, such as `on_failure`
-    /// tasks and the runs of a schedule.
+    /// definition of that version.
     pub fn known_alias(&self, task: &TaskSummary, stored: Option<&Definition>) -> Option<String> {
-        let mut aliases = &task.aliases;
-        // A key or a position in an ordered group exists only under the names that the task was enqueued with.
-        if aliases.is_empty()
-            && task.key().is_none()
-            && let Some(stored) = stored
-            && stored.ordered.is_none()
-        {
-            aliases = &stored.aliases;
-        }
-        aliases.iter().find(|alias| self.get(alias).is_some()).cloned()
+        definition::aliases_of(task, stored).iter().find(|alias| self.get(alias).is_some()).cloned()
     }
 
     /// Returns all tasks, ordered by name.
