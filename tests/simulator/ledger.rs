@@ -64,7 +64,8 @@ pub(crate) struct CallEntry {
     pub(crate) reply: Option<(Tick, Reply)>,
     /// False if its label is only in its metadata, so that other calls can have equal arguments.
     pub(crate) has_own_arguments: bool,
-    pub(crate) has_delay: bool,
+    /// True if it has a delay, or overrides an option of its task.
+    pub(crate) has_overrides: bool,
     pub(crate) has_dropped_itself: bool,
     /// True if it has run with arguments that make it return a permanent error.
     pub(crate) may_have_refused: bool,

@@ -488,3 +488,9 @@ fn the_limit_of_a_group_counts_batches() {
         [Operate(LimitGroup(Low, 1, Some(1), None)), Enqueue(Call(0, vec![Many(8), Group(1)]))],
     ));
 }
+
+#[test]
+fn doctor_does_not_call_a_renamed_task_unknown_after_a_rollback() {
+    let script = [Start(0, V2, vec![]), Operate(PauseQueue(Low)), Enqueue(call(0)), Start(0, V1, vec![])];
+    check(&Scenario::new([task(0, [])], script).with(Rename { function: 0, with_alias: true }));
+}

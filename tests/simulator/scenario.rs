@@ -461,7 +461,35 @@ impl Function {
     }
 }
 
+impl Command {
+    fn calls(&self) -> Vec<&Call> {
+        match self {
+            Self::Step(call)
+            | Self::Pivot(call)
+            | Self::Compensate(call)
+            | Self::Finally(call)
+            | Self::Detach(call) => vec![call],
+            Self::Compensated(step, undo) | Self::CompensatedWith(step, undo) => vec![step, undo],
+            _ => Vec::new(),
+        }
+    }
+}
+
 impl Call {
+    /// Returns true if the call names another queue than the one that counts the limits of a task. Such a call is invalid.
+    fn leaves_limits_of(&self, task: &[TaskOption]) -> bool {
+        use TaskOption::*;
+        let own_queue = find!(task, InQueue(queue) => queue).unwrap_or(Queue::Low);
+        let is_limit = |option: &TaskOption| {
+            matches!(
+                option,
+                Concurrency(_) | RatePerMinute(_) | GroupConcurrency(_) | GroupRatePerMinute(_) | SingleBatch
+            )
+        };
+        task.iter().any(is_limit)
+            && find!(self.1, CallOption::With(InQueue(queue)) => queue).is_some_and(|queue| queue != own_queue)
+    }
+
     /// Returns the same call with `enqueue_many` and this number of tasks, or else with `enqueue`.
     pub(crate) fn with_count(&self, count: Option<u8>) -> Self {
         let others = self.1.iter().copied().filter(|option| !matches!(option, CallOption::Many(_)));
@@ -527,8 +555,10 @@ impl Scenario {
             Change::Rename { with_alias, .. } => *with_alias,
             Change::Add(_) | Change::Remove(_) | Change::AddArgument(_) => false,
             // A recorded call that is not enqueued yet may have a delay, which an ordered task refuses.
-            Change::NewOptions(_, options) => {
-                !options.iter().any(|option| matches!(option, TaskOption::Ordered { .. }))
+            Change::NewOptions(id, options) => {
+                let is_ordered = options.iter().any(|option| matches!(option, TaskOption::Ordered { .. }));
+                let mut calls = self.functions.iter().flat_map(Function::commands).flat_map(Command::calls);
+                !is_ordered && !calls.any(|call| call.0 == *id && call.leaves_limits_of(options))
             }
             Change::RenameFailureHandlers | Change::DoubleTimers => true,
         };
@@ -540,10 +570,13 @@ impl Scenario {
         self.changes.iter().all(is_safe) && !commands.any(is_unsafe)
     }
 
-    /// Returns true for a step that delays an ordered task or overrides its options. A patch that adds an invalid call blocks the
+    /// Returns true for a step with an option that its task may refuse. A patch that adds an invalid call blocks the
     /// workflows that the previous version has started.
     fn may_be_invalid(&self, command: &Command) -> bool {
-        let Command::Step(Call(id, options)) = command else { return false };
+        let Command::Step(call @ Call(id, options)) = command else { return false };
+        if self.functions.iter().any(|function| function.id == *id && call.leaves_limits_of(&function.options)) {
+            return true;
+        }
         let mut of_task =
             self.functions.iter().filter(|function| function.id == *id).flat_map(|function| &function.options);
         of_task.any(|option| matches!(option, TaskOption::Ordered { .. }))

@@ -152,15 +152,17 @@ async fn an_unguarded_change_blocks_until_it_is_rolled_back(w: &World) {
     worker.stop().await;
 }
 
+version!(Panicking, |flow| {
+    assert!(flow.id().to_string().is_empty(), "this version is broken");
+});
+version!(Repaired, |_flow| {});
+
 async fn a_new_worker_retries_blocked_workflows_unless_they_were_postponed(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let worker = deploy::<Original>(&fixture).await;
-    let [postponed, regular] = [charged(&fixture).await, charged(&fixture).await];
-    worker.stop().await;
-
-    let worker = deploy::<Unguarded>(&fixture).await;
+    let postponed = Call::new(Panicking).on(&fixture.client).await.unwrap();
+    let regular = Call::new(Panicking).on(&fixture.client).await.unwrap();
+    let worker = deploy::<Panicking>(&fixture).await;
     for handle in [&postponed, &regular] {
-        handle.signal(DELIVERED, ()).await.unwrap();
         // After that, the next retry is several minutes away.
         while fixture.reaches(handle, Status::Retrying).await.attempt < 14 {
             fixture.client.run_now(handle.id(), "").await.unwrap();
@@ -171,7 +173,7 @@ async fn a_new_worker_retries_blocked_workflows_unless_they_were_postponed(w: &W
     fixture.client.change(postponed.id(), later, "after the sale").await.unwrap();
     let due_at = w.record(postponed.id()).await.due_at.unwrap();
 
-    let worker = deploy::<Original>(&fixture).await;
+    let worker = deploy::<Repaired>(&fixture).await;
     regular.result(TIMEOUT).await.unwrap();
     worker.stop().await;
     assert_eq!(w.record(postponed.id()).await.due_at, Some(due_at));

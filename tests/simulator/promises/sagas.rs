@@ -101,8 +101,8 @@ impl Saga<'_> {
             end.kind != EventKind::Succeeded && !is_held_back && !self.may_have_passed_pivot(round, end.seen);
 
         let is_missing = |(label, call): &(&Label, &CallEntry)| {
-            // An ordered task cannot be delayed. Declaring such a cleanup fails the workflow, which must say so.
-            if call.has_delay && report.contains("delay is invalid") {
+            // Declaring a cleanup with an option that its task refuses fails the workflow, which must say so.
+            if call.has_overrides && report.contains(" is invalid: ") {
                 return false;
             }
             let is_due = match &call.role {
@@ -161,8 +161,10 @@ impl Saga<'_> {
         if !other.call.role.is_cleanup() {
             return is_unfinished && self.owns(other);
         }
+        // A batch shows only the metadata that its tasks share, so a task without retention may have no known position.
+        let (Some(position), Some(other_position)) = (cleanup.task.position, other.task.position) else { return false };
         // The positions of two declarations in such a race differ from replay to replay.
-        if other.task.position <= cleanup.task.position || self.ledger.in_unbiased_race.contains(self.id) {
+        if other_position <= position || self.ledger.in_unbiased_race.contains(self.id) {
             return false;
         }
         let needs_success = cleanup.call.role.is_compensation() && other.call.role.is_compensation();
@@ -213,7 +215,10 @@ impl Saga<'_> {
     fn guess_about(&self, step: &Member<'_>) -> Option<String> {
         let end = self.ends().find(|end| step.enqueued.seen < end.seen)?;
         let round = round_of(step.label);
+        // If only a final step has failed, nothing has to be undone.
+        let has_returned = self.workflow.has_returned && self.report_of(end)?.starts_with(CLEANUPS_LEFT);
         if end.kind == EventKind::Succeeded
+            || has_returned
             || self.round_at(end.seen) != round
             || self.may_have_passed_pivot(round, end.seen)
         {

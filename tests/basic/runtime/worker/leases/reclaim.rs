@@ -8,6 +8,7 @@ use dtq::types::limits::LimitChanges;
 use dtq::types::{ErrorKind, Status};
 use dtq_tests::{
     CapturedLog, DEFAULT, Probe, SimulatedProcess, TIMEOUT, WorkerFixture, World, failures, lasting, on_simulated_time,
+    queue,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -180,7 +181,7 @@ async fn a_worker_whose_only_slot_waits_for_the_key_of_a_killed_worker_reclaims_
     assert_eq!(fixture.probe.notes(), ["inside 1", "inside 1"]);
 }
 
-#[dtq::task(batch(size = 2, wait = "1ms", concurrency = 1), max_attempts = 2)]
+#[dtq::task(batch(size = 2, wait = "1ms", concurrency = 1), max_attempts = 2, queue = "batches")]
 async fn single_batch(#[state] probe: &Probe, #[each] names: Vec<String>) {
     probe.note(names.concat());
     probe.gate().await;
@@ -189,16 +190,17 @@ async fn single_batch(#[state] probe: &Probe, #[each] names: Vec<String>) {
 async fn a_last_chance_gets_the_batch_permit_of_a_killed_worker(w: &World) {
     let fixture = WorkerFixture::new(w);
     let enqueue = |name: &str| single_batch::enqueue(name.into()).on(&fixture.client);
+    let config = || WorkerFixture::defaults().queues([queue("batches")]);
     enqueue("last chance").await.unwrap();
-    w.claim_with(dtq_tests::with!(dtq_tests::claim_request(1), lease = 10 * SECOND)).await;
+    w.claim_with(dtq_tests::with!(dtq_tests::claim_request(1), lease = 10 * SECOND, queue = queue("batches"))).await;
     enqueue("owner").await.unwrap();
-    let owner = fixture.process_with(WorkerFixture::defaults().lease(2 * MINUTE)).await;
+    let owner = fixture.process_with(config().lease(2 * MINUTE)).await;
     fixture.probe.wait_for("owner", 1).await;
     owner.kill();
 
-    fixture.process().await;
+    fixture.process_with(config()).await;
     lasting(MINUTE).await;
-    assert_eq!((w.stats().await.running, fixture.probe.count("last chance")), (2, 0));
+    assert_eq!((w.stats_of("batches").await.running, fixture.probe.count("last chance")), (2, 0));
     lasting(2 * MINUTE).await;
     assert_eq!(fixture.probe.notes(), ["owner", "last chance"]);
 }
