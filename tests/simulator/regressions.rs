@@ -494,3 +494,11 @@ fn doctor_does_not_call_a_renamed_task_unknown_after_a_rollback() {
     let script = [Start(0, V2, vec![]), Operate(PauseQueue(Low)), Enqueue(call(0)), Start(0, V1, vec![])];
     check(&Scenario::new([task(0, [])], script).with(Rename { function: 0, with_alias: true }));
 }
+
+#[test]
+fn a_late_outbox_row_does_not_replace_a_newer_call_of_a_workflow() {
+    check(&Scenario::new(
+        [workflow(0, [Detach(call(1))]), task(1, [Unique(Latest)])],
+        [Commit(vec![call(1)]), Wait(30), Enqueue(call(0)), Start(0, V1, vec![NoRelay]), Wait(1200), Pause(3600)],
+    ));
+}

@@ -25,7 +25,7 @@ mod queue;
 mod replies;
 mod request;
 mod schedules;
-mod stamps;
+pub(crate) mod stamps;
 pub mod validation;
 
 use std::fmt;

@@ -21,6 +21,12 @@ struct Sender {
     outbox_names: BTreeSet<String>,
 }
 
+impl Sender {
+    fn uses_outbox_for(&self, task: &NewTask) -> bool {
+        std::iter::once(&task.task).chain(&task.aliases).any(|name| self.outbox_names.contains(name))
+    }
+}
+
 // All clients of a process share it, because a call through an outbox may have none.
 static SENDER: LazyLock<Mutex<Sender>> = LazyLock::new(|| {
     // The id must fit into an `f64`, so that it survives any JSON tool. It comes from a hasher, so that it does not use
@@ -37,8 +43,15 @@ pub(super) fn stamp(tasks: &mut [NewTask], route: Route) {
         if route == Route::Outbox {
             sender.outbox_names.insert(task.task.clone());
         }
-        let uses_outbox =
-            std::iter::once(&task.task).chain(&task.aliases).any(|name| sender.outbox_names.contains(name));
+        let uses_outbox = sender.uses_outbox_for(task);
         *task.origin_mut() = CallOrigin { stamp: Some(sender.latest), row: None, uses_outbox };
+    }
+}
+
+/// Sets only [`CallOrigin::uses_outbox`]. The calls of a workflow have no stamp, because any worker may send them again.
+pub(crate) fn note_outbox_use(tasks: &mut [NewTask]) {
+    for task in tasks.iter_mut().filter(|task| task.merge_key().is_some()) {
+        let uses_outbox = lock(&SENDER).uses_outbox_for(task);
+        task.origin_mut().uses_outbox = uses_outbox;
     }
 }

@@ -26,6 +26,7 @@ use super::relay_progress::Watermark;
 use super::runtime::Runtime;
 use super::saga::Ending;
 use super::{effects, requeue};
+use crate::client::stamps::note_outbox_use;
 use crate::client::{Client, ClientMetadataInternals};
 use crate::context::Context;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
@@ -288,6 +289,7 @@ impl Attempt<'_> {
     /// Completes and checks the tasks to enqueue, before anything is written.
     async fn prepare_calls(&self, execution: &mut Execution) -> Result<(), Abort> {
         execution.tasks_to_enqueue().try_for_each(complete_metadata)?;
+        execution.tasks_to_enqueue().for_each(note_outbox_use);
         let keyed = execution.keyed_workflow_calls();
         self.check_keys(keyed).await
     }
