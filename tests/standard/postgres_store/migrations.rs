@@ -115,7 +115,7 @@ async fn events_get_new_numbers_after_their_total_was_lost() {
     let w = World::postgres().await;
     let add_event = async || {
         w.enqueue(task("a")).await;
-        w.tables().execute("SELECT sum_up_changes(id, 100) FROM queues");
+        w.tables().execute("SELECT clean_up(id, 100) FROM queues");
     };
     add_event().await;
     for accident in ["DELETE FROM totals", "UPDATE totals SET events = 0"] {

@@ -86,7 +86,7 @@ BEGIN
         _is_done := restart_waits(_queue) AND _is_done;
     END IF;
     -- If the row is locked, a reader of events is already summing up the changes.
-    IF EXISTS (SELECT FROM totals WHERE queue = _queue FOR UPDATE SKIP LOCKED) THEN
+    IF EXISTS (SELECT FROM totals WHERE queue = _queue FOR UPDATE SKIP LOCKED) OR NOT EXISTS (SELECT FROM totals WHERE queue = _queue) THEN
         _is_done := sum_up_changes(_queue, _events_to_keep) AND _is_done;
     END IF;
     UPDATE cleanups SET cleaned_at = _now, cleaned_number = pg_sequence_last_value('numbers') WHERE queue = _queue AND _is_done;
