@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dtq_core::store::{ActionRequest, Result, Store, TaskQuery};
-use dtq_core::types::{ErrorKind, QueueName, Status, TaskSummary};
+use dtq_core::types::{ErrorKind, QueueName, Record, Status};
 
 use crate::workflow::attempt::blocked_delay;
 
@@ -25,8 +25,12 @@ async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
     if retrying > 0 {
         let limit = usize::try_from(retrying).unwrap_or(LIMIT).min(LIMIT);
         let mut tasks = store.list(TaskQuery::new(queue.clone(), Status::Retrying, limit)).await?.tasks;
-        tasks.retain(awaits_regular_retry);
-        ids.extend(tasks.into_iter().map(|task| task.id));
+        tasks.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked));
+        for task in tasks {
+            if store.get(&task.id).await?.is_some_and(|task| awaits_regular_retry(&task)) {
+                ids.push(task.id);
+            }
+        }
     }
     if ids.is_empty() {
         return Ok(());
@@ -34,12 +38,10 @@ async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
     store.act(ActionRequest::run_now(queue.clone(), ids)).await.map(drop)
 }
 
-/// Returns true for a blocked workflow, unless an operator has chosen another time for its retry.
-fn awaits_regular_retry(task: &TaskSummary) -> bool {
+/// Returns false if an operator has chosen another time for the retry of a blocked workflow.
+fn awaits_regular_retry(task: &Record) -> bool {
     // Postgres reads its clock separately for the two times.
     const TOLERANCE: Duration = Duration::from_secs(1);
-    let (Some(failure), Some(failed_at), Some(due_at)) = (&task.last_failure, task.status_since, task.due_at) else {
-        return false;
-    };
-    failure.kind == ErrorKind::Blocked && due_at.since(failed_at).abs_diff(blocked_delay(task.attempt)) < TOLERANCE
+    let (Some(failed), Some(due_at)) = (task.attempts.last(), task.due_at) else { return false };
+    due_at.since(failed.ended_at).abs_diff(blocked_delay(failed.number)) < TOLERANCE
 }
