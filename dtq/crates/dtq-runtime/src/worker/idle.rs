@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtq_core::store::{BATCH, Result};
-use dtq_core::types::{GroupLimits, GroupOverrideInternals, QueueLimits, QueueName, QueueStats, Status, TaskSummary};
+use dtq_core::types::{QueueLimits, QueueName, QueueStats, Status};
 use tokio::time::Instant;
 
 use super::state::WorkerState;
-use super::state::unknown_tasks::OtherVersions;
+use super::state::unknown_tasks::{OtherVersions, is_stopped};
 use crate::admin::scan::Scan;
 use crate::workflow::relay_progress::RelayProgress;
 
@@ -104,7 +104,7 @@ impl IdleCheck {
                     continue;
                 };
                 let is_first_of_lane = checked_lanes.insert((task.task.clone(), task.group.clone()));
-                if is_first_of_lane && !self.is_stopped(&task, &names, limits).await? {
+                if is_first_of_lane && !is_stopped(&worker.client, &task, &names, limits).await? {
                     // After a rollback, claims may still be skipping the name.
                     worker.unknown_tasks.make_way_for(&task);
                     return Ok(true);
@@ -112,16 +112,5 @@ impl IdleCheck {
             }
         }
         Ok(false)
-    }
-
-    /// Returns true if the task's group is paused, or if a concurrency limit of zero applies to it under one of these names.
-    async fn is_stopped(&self, task: &TaskSummary, names: &[String], limits: &QueueLimits) -> Result<bool> {
-        if limits.tasks.iter().any(|own| names.contains(&own.task) && own.concurrency().bound() == Some(0)) {
-            return Ok(true);
-        }
-        let Some(group) = &task.group else { return Ok(false) };
-        let queue = self.worker.client.queue(task.id.queue());
-        let Some(overrides) = queue.group(group).overrides().await? else { return Ok(false) };
-        Ok(overrides.limits_of_any(&names.iter().map(String::as_str), GroupLimits::default()).concurrency == Some(0))
     }
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use dtq_core::internal::lock;
 use dtq_core::store::{BATCH, Result, Store, Transition};
 use dtq_core::types::{
-    Delivery, ErrorKind, Failure, MetadataInternals, QueueName, Status, TaskId, TaskSummary, WorkerInfo,
-    WorkerInfoInternals,
+    Delivery, ErrorKind, Failure, GroupLimits, GroupOverrideInternals, MetadataInternals, QueueLimits, QueueName,
+    Status, TaskId, TaskSummary, WorkerInfo, WorkerInfoInternals,
 };
 use tokio::time::Instant;
 
@@ -128,7 +128,9 @@ impl UnknownTasks {
         let names = lock(&self.names).clone();
         let mut versions = OtherVersions::new(client.store().as_ref(), registry);
         for (name, seen) in &names {
-            if !seen.is_skipped || versions.any_knows(&seen.queue, name).await? {
+            // The task of the last check may have been paused since. Its siblings must not be snoozed for as long as that lasts.
+            let was_making_way = lock(&self.names).get_mut(name).and_then(|seen| seen.renamable.take()).is_some();
+            if !(seen.is_skipped || was_making_way) || versions.any_knows(&seen.queue, name).await? {
                 continue;
             }
             if let Some(stored) = Definition::stored_if_readable(client.store().as_ref(), name).await?
@@ -145,9 +147,13 @@ impl UnknownTasks {
                 .status(Status::Queued)
                 .page(cursor.as_deref(), BATCH)
                 .await?;
+            let limits = client.store().limits(&seen.queue).await?;
             for task in &page.tasks {
-                if versions.name_after_rollback(task).await?.is_some() {
+                if let Some(alias) = versions.name_after_rollback(task).await?
+                    && !is_stopped(client, task, &[name.clone(), alias], &limits).await?
+                {
                     self.make_way_for(task);
+                    break;
                 }
             }
             if let Some(seen) = lock(&self.names).get_mut(name) {
@@ -249,4 +255,20 @@ impl<'a> OtherVersions<'a> {
         }
         Ok(self.registry.known_alias(task, self.definitions.get(name).and_then(Option::as_ref)))
     }
+}
+
+/// Returns true if the task's group is paused, or if a concurrency limit of zero applies to it under one of these names.
+pub(crate) async fn is_stopped(
+    client: &Client,
+    task: &TaskSummary,
+    names: &[String],
+    limits: &QueueLimits,
+) -> Result<bool> {
+    if limits.tasks.iter().any(|own| names.contains(&own.task) && own.concurrency().bound() == Some(0)) {
+        return Ok(true);
+    }
+    let Some(group) = &task.group else { return Ok(false) };
+    let queue = client.queue(task.id.queue());
+    let Some(overrides) = queue.group(group).overrides().await? else { return Ok(false) };
+    Ok(overrides.limits_of_any(&names.iter().map(String::as_str), GroupLimits::default()).concurrency == Some(0))
 }
