@@ -102,7 +102,8 @@ impl Saga<'_> {
 
         let is_missing = |(label, call): &(&Label, &CallEntry)| {
             // Declaring a cleanup with an option that its task refuses fails the workflow, which must say so.
-            if call.has_overrides && report.contains(" is invalid: ") {
+            let is_named = || call.names.iter().any(|name| report.contains(&format!("task {name:?}: ")));
+            if call.has_overrides && report.contains(" is invalid: ") && is_named() {
                 return false;
             }
             let is_due = match &call.role {
@@ -216,7 +217,9 @@ impl Saga<'_> {
         let end = self.ends().find(|end| step.enqueued.seen < end.seen)?;
         let round = round_of(step.label);
         // If only a final step has failed, nothing has to be undone.
-        let has_returned = self.workflow.has_returned && self.report_of(end)?.starts_with(CLEANUPS_LEFT);
+        let has_returned = self.workflow.has_returned
+            && self.compensations().next().is_none()
+            && self.report_of(end)?.contains(CLEANUP_FAILED);
         if end.kind == EventKind::Succeeded
             || has_returned
             || self.round_at(end.seen) != round
