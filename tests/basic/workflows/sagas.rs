@@ -708,6 +708,7 @@ async fn a_child_whose_final_step_fails_is_in_doubt(w: &World) {
     let parent = saga_with_undoable_child::enqueue().on(&fixture.client).await.unwrap();
     assert!(dead_letter(&fixture, &parent).await.contains("may have had an effect"));
     let child: Handle<u32> = fixture.client.handle(task_of_step(&fixture, parent.id(), 0).await);
+    assert_eq!(outcome(requeue_of(&fixture, &child).cancel()).await, ActionOutcome::TooLate);
     assert_eq!(outcome(requeue_of(&fixture, &child).skip_failed()).await, ActionOutcome::Done);
     child.result(TIMEOUT).await.unwrap();
     requeue(&fixture).await;

@@ -225,6 +225,14 @@ impl Review<'_> {
         if cancels && survey.has_passed_pivot && !survey.continues_cleanups {
             return Ok(Some(ActionOutcome::TooLate));
         }
+        // A cancellation would change nothing here, but for a superseded workflow it is the only way to repeat a final step.
+        if cancels
+            && survey.continues_cleanups
+            && survey.has_result
+            && self.dry_run(target, TaskAction::requeue(RequeueFrom::Unsuccessful)).await?.is_none()
+        {
+            return Ok(Some(ActionOutcome::TooLate));
+        }
         let runs_cleanups = survey.continues_cleanups || (cancels && task.policy.workflow);
         if runs_cleanups && self.new_arguments(task).is_some() {
             return Ok(Some(cannot_continue(UNDOES_OTHER_WORK)));

@@ -40,6 +40,8 @@ pub(crate) struct Survey {
     pub(crate) continues_cleanups: bool,
     /// True if the workflow continues as new after them.
     pub(crate) has_next_round: bool,
+    /// True if its function has returned a result, so that it succeeds after them.
+    pub(crate) has_result: bool,
     pub(crate) has_passed_pivot: bool,
 }
 
@@ -77,6 +79,7 @@ impl Survey {
             saga_conflict,
             continues_cleanups: only_cleans_up,
             has_next_round,
+            has_result: matches!(journal.saga.ending, Some(Ending::Succeeded(_))),
             has_passed_pivot,
             ..reader.survey
         })
