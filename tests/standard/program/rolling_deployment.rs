@@ -9,7 +9,8 @@ use dtq::types::{ErrorKind, NewTask, Status};
 use dtq::{RunningWorker, Worker, WorkerConfig};
 use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
-    DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, eventually, on_all_stores, queue, run, task,
+    DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, eventually, info, on_all_stores, queue, run, task,
+    with,
 };
 use serde_json::{Value, json};
 
@@ -122,6 +123,26 @@ async fn tasks_that_no_live_worker_knows_are_shown_with_their_age(w: &World) {
     handle.result(TIMEOUT).await.unwrap();
     for command in ["doctor", "status", "list"] {
         assert!(!shown(command).contains("no live worker"), "{}", shown(command));
+    }
+}
+
+async fn a_listing_applies_stored_aliases_only_to_tasks_without_keys(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let new = start_version(&fixture, NEW, &[]).await;
+    let is_stored = || async { w.store().definitions(Some("new_name")).await.unwrap().pop_first() };
+    eventually("the definition is stored", is_stored).await;
+    new.signal("TERM");
+    let has_stopped = || async { fixture.client.workers().await.unwrap().is_empty().then_some(()) };
+    eventually("the new worker has stopped", has_stopped).await;
+
+    // A real worker would rename the task before it is listed.
+    w.heartbeat(with!(info("old"), tasks = vec!["old_name".into()]), Duration::from_secs(3600)).await;
+    let plain = w.enqueue(task("new_name")).await.to_string();
+    let with_key = w.enqueue(task("new_name").key("k")).await.to_string();
+    let listed = run_command(&fixture, OLD, &["list"]).out;
+    for (id, lacks_worker) in [(plain, false), (with_key, true)] {
+        let line = listed.lines().find(|line| line.split_whitespace().any(|word| word == id)).expect(&listed);
+        assert_eq!(line.contains("no live worker can run it"), lacks_worker, "{id}: {listed}");
     }
 }
 
@@ -473,6 +494,7 @@ on_all_stores! {
     an_old_worker_reclaims_a_new_task_without_using_its_last_attempt,
     after_a_timeout_an_unknown_task_becomes_a_dead_letter,
     tasks_that_no_live_worker_knows_are_shown_with_their_age,
+    a_listing_applies_stored_aliases_only_to_tasks_without_keys,
     a_new_program_lists_stored_tasks_that_it_could_not_run,
     each_change_of_the_recipe_works_while_both_versions_run,
     workflows_go_on_in_either_version_and_call_no_step_twice,

@@ -1,10 +1,10 @@
 //! Finds queued tasks that no live worker of their queue has.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{QueueName, QueueStats, Status, TaskSummary, Timestamp, WorkerInfo, WorkerInfoInternals};
+use dtq_core::types::{QueueName, QueueStats, Status, TaskId, TaskSummary, Timestamp, WorkerInfo, WorkerInfoInternals};
 use dtq_runtime::client::{Client, ClientInternals};
 use dtq_runtime::registry::definition::{Definition, aliases_of};
 
@@ -40,9 +40,20 @@ fn is_unknown(workers: &[WorkerInfo], queue: &QueueName, task: &str) -> bool {
     readers.peek().is_some() && readers.all(|worker| !worker.may_have_task(task))
 }
 
-/// Returns true when an unfinished task needs another worker than the live ones of its queue.
-pub(crate) fn waits_for_worker(workers: &[WorkerInfo], task: &TaskSummary) -> bool {
-    !task.status.is_terminal() && has_no_known_name(workers, task, None)
+/// Returns the unfinished tasks that need another worker than the live ones of their queue.
+pub(crate) async fn without_worker(
+    client: &Client,
+    workers: &[WorkerInfo],
+    tasks: &[TaskSummary],
+) -> Result<HashSet<TaskId>, StoreError> {
+    let mut unknown: Vec<_> =
+        tasks.iter().filter(|task| !task.status.is_terminal() && has_no_known_name(workers, task, None)).collect();
+    let names: BTreeSet<_> = unknown.iter().map(|task| &task.task).collect();
+    for name in names {
+        let stored = Definition::stored_if_readable(client.store().as_ref(), name).await?;
+        unknown.retain(|task| task.task != *name || has_no_known_name(workers, task, stored.as_ref()));
+    }
+    Ok(unknown.into_iter().map(|task| task.id.clone()).collect())
 }
 
 /// After a rollback, workers run a renamed task under one of its aliases.
@@ -63,14 +74,9 @@ pub(crate) async fn find(
     if stats.unfinished() == stats.running || !is_unknown(workers, queue, "") {
         return Ok(Vec::new());
     }
-    let mut backlog = client.queue(queue).tasks().status(Status::Queued).backlog().list(limit).await?;
-    backlog.retain(|task| waits_for_worker(workers, task));
-    let names: BTreeSet<_> = backlog.iter().map(|task| task.task.clone()).collect();
-    for name in names {
-        let stored = Definition::stored_if_readable(client.store().as_ref(), &name).await?;
-        backlog.retain(|task| task.task != name || has_no_known_name(workers, task, stored.as_ref()));
-    }
-    Ok(by_name(backlog.into_iter()))
+    let backlog = client.queue(queue).tasks().status(Status::Queued).backlog().list(limit).await?;
+    let unknown = without_worker(client, workers, &backlog).await?;
+    Ok(by_name(backlog.into_iter().filter(|task| unknown.contains(&task.id))))
 }
 
 fn by_name(tasks: impl Iterator<Item = TaskSummary>) -> Vec<UnknownTasks> {
