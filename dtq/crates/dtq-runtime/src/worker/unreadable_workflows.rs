@@ -4,12 +4,16 @@
 use std::time::Duration;
 
 use dtq_core::store::{ActionRequest, Result, Store, TaskQuery};
-use dtq_core::types::{ErrorKind, QueueName, Record, Status};
+use dtq_core::types::{ErrorKind, QueueName, Record, Status, TaskId};
+use futures_util::future::join_all;
 
 use crate::workflow::attempt::blocked_delay;
 
 /// The number of workflows with unreadable signals, and of retrying tasks, that are read in a queue. The others wait for their retry.
 const LIMIT: usize = 1000;
+
+/// The reads share their connections with lease renewals, which must not wait for long.
+const CONCURRENT_READS: usize = 8;
 
 pub(super) async fn resume(store: &dyn Store, queues: &[QueueName]) {
     for queue in queues {
@@ -20,18 +24,26 @@ pub(super) async fn resume(store: &dyn Store, queues: &[QueueName]) {
 }
 
 async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
-    let mut ids = store.with_unreadable_signals(queue, LIMIT).await?;
+    run_now(store, queue, store.with_unreadable_signals(queue, LIMIT).await?).await?;
+
     let retrying = store.queue_status(queue).await?.stats.retrying;
-    if retrying > 0 {
-        let limit = usize::try_from(retrying).unwrap_or(LIMIT).min(LIMIT);
-        let mut tasks = store.list(TaskQuery::new(queue.clone(), Status::Retrying, limit)).await?.tasks;
-        tasks.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked));
-        for task in tasks {
-            if store.get(&task.id).await?.is_some_and(|task| awaits_regular_retry(&task)) {
-                ids.push(task.id);
-            }
-        }
+    if retrying == 0 {
+        return Ok(());
     }
+    let limit = usize::try_from(retrying).unwrap_or(LIMIT).min(LIMIT);
+    let mut blocked = store.list(TaskQuery::new(queue.clone(), Status::Retrying, limit)).await?.tasks;
+    blocked.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked));
+    for tasks in blocked.chunks(CONCURRENT_READS) {
+        let replies = join_all(tasks.iter().map(|task| store.get(&task.id))).await;
+        // A workflow whose record cannot be read waits for its retry.
+        let records = replies.into_iter().filter_map(|reply| reply.ok().flatten());
+        let ids = records.filter(awaits_regular_retry).map(|task| task.id).collect();
+        run_now(store, queue, ids).await?;
+    }
+    Ok(())
+}
+
+async fn run_now(store: &dyn Store, queue: &QueueName, ids: Vec<TaskId>) -> Result<()> {
     if ids.is_empty() {
         return Ok(());
     }
