@@ -376,11 +376,30 @@ impl Queue {
             Self::High => "high",
         }
     }
+
+    /// Returns the queue of a task with these options.
+    fn declared_in(task: &[TaskOption]) -> Self {
+        find!(task, TaskOption::InQueue(queue) => queue).unwrap_or(Self::Low)
+    }
+}
+
+impl TaskOption {
+    pub(crate) const fn is_limit(&self) -> bool {
+        use TaskOption::*;
+        matches!(self, Concurrency(_) | RatePerMinute(_) | GroupConcurrency(_) | GroupRatePerMinute(_) | SingleBatch)
+    }
+}
+
+impl CallOption {
+    /// Returns true if it delays a call, or overrides an option of its task.
+    pub(crate) const fn is_override(&self) -> bool {
+        matches!(self, Self::Delay(_) | Self::At(_) | Self::With(_))
+    }
 }
 
 impl Function {
     pub(crate) fn queue(&self) -> Queue {
-        find!(self.options, TaskOption::InQueue(queue) => queue).unwrap_or(Queue::Low)
+        Queue::declared_in(&self.options)
     }
 
     pub(crate) const fn is_workflow(&self) -> bool {
@@ -478,16 +497,9 @@ impl Command {
 impl Call {
     /// Returns true if the call names another queue than the one that counts the limits of a task. Such a call is invalid.
     fn leaves_limits_of(&self, task: &[TaskOption]) -> bool {
-        use TaskOption::*;
-        let own_queue = find!(task, InQueue(queue) => queue).unwrap_or(Queue::Low);
-        let is_limit = |option: &TaskOption| {
-            matches!(
-                option,
-                Concurrency(_) | RatePerMinute(_) | GroupConcurrency(_) | GroupRatePerMinute(_) | SingleBatch
-            )
-        };
-        task.iter().any(is_limit)
-            && find!(self.1, CallOption::With(InQueue(queue)) => queue).is_some_and(|queue| queue != own_queue)
+        task.iter().any(TaskOption::is_limit)
+            && find!(self.1, CallOption::With(TaskOption::InQueue(queue)) => queue)
+                .is_some_and(|queue| queue != Queue::declared_in(task))
     }
 
     /// Returns the same call with `enqueue_many` and this number of tasks, or else with `enqueue`.
@@ -580,9 +592,7 @@ impl Scenario {
         let mut of_task =
             self.functions.iter().filter(|function| function.id == *id).flat_map(|function| &function.options);
         of_task.any(|option| matches!(option, TaskOption::Ordered { .. }))
-            && options
-                .iter()
-                .any(|option| matches!(option, CallOption::Delay(_) | CallOption::At(_) | CallOption::With(_)))
+            && options.iter().any(CallOption::is_override)
     }
 
     /// Returns true if a branch of an unbiased race may end without waiting. Such a race is a random number, which no workflow may

@@ -207,9 +207,9 @@ async fn missing_replicas_and_required_coverage_are_reported() {
         for node in cluster.nodes() {
             node.command::<()>(&["CONFIG", "SET", COVERAGE, setting]);
         }
-        let found = warnings(&store).await;
-        assert!(found.contains("has no replica"), "{found}");
-        assert_eq!(found.contains("all queues stop"), setting == "yes", "{found}");
+        let found = store.probe().await.unwrap();
+        assert!(found.iter().any(|warning| warning.message.contains("has no replica")), "{found:?}");
+        assert_eq!(found.iter().any(|warning| warning.remedy.contains(COVERAGE)), setting == "yes", "{found:?}");
     }
 }
 

@@ -161,10 +161,7 @@ impl Prepared<'_> {
                 index,
                 is_ambiguous: false,
                 has_own_arguments: self.has_own_arguments(),
-                has_overrides: self
-                    .options
-                    .iter()
-                    .any(|option| matches!(option, CallOption::Delay(_) | CallOption::At(_) | CallOption::With(_))),
+                has_overrides: self.options.iter().any(CallOption::is_override),
                 has_dropped_itself: false,
                 may_have_refused: false,
                 reply: None,

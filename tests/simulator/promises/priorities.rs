@@ -43,15 +43,12 @@ fn awaits_its_turn(run: &Run, ledger: &Ledger, task: &TaskSummary) -> bool {
 
 /// Returns true if every worker can start a task whenever it can start any other.
 fn is_unlimited(run: &Run, ledger: &Ledger, limits: &LimitMonitor, task: &TaskSummary) -> bool {
-    use TaskOption::*;
-    let is_limit = |option: &TaskOption| {
-        matches!(option, Concurrency(_) | RatePerMinute(_) | GroupConcurrency(_) | GroupRatePerMinute(_) | SingleBatch)
-    };
     let function = function_named(&task.task);
     let may_be_overridden = limits.named_overrides.keys().any(|(_, name)| function_named(name) == function)
         || task.group.is_some() && (!limits.paused_groups.is_empty() || !limits.overrides.is_empty());
     [Version::V1, Version::V2].into_iter().all(|version| run.program(version).knows(&task.task))
-        && !versions(run, task).any(|function| function.kind == Kind::Plain || function.options.iter().any(is_limit))
+        && !versions(run, task)
+            .any(|function| function.kind == Kind::Plain || function.options.iter().any(TaskOption::is_limit))
         && !may_be_overridden
         && !function.is_some_and(|function| ledger.rate_limited.contains(&function))
 }

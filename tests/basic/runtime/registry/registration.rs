@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use dtq::__private::{AttemptOutcome, Fields, Payload, Read, Written};
 use dtq::prelude::*;
-use dtq::store::TaskAction;
+use dtq::store::{BATCH, TaskAction};
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::{ErrorKind, Status};
 use dtq::{TaskDef, Worker, WorkerConfig, WorkerError};
-use dtq_tests::{TIMEOUT, WorkerFixture, World, failures, info, on_all_stores, task};
+use dtq_tests::{TIMEOUT, WorkerFixture, World, failures, info, lasting, on_all_stores, on_simulated_time, task};
 
 #[dtq::task]
 pub(crate) async fn takes_a_number(n: u8) -> u8 {
@@ -137,7 +137,7 @@ async fn after_a_rollback_a_task_without_aliases_hides_no_later_one_of_its_prior
     tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
     worker.stop().await;
     assert_eq!(w.status(&renamed).await, Status::Succeeded);
-    assert!(!w.status(&without_aliases).await.is_terminal());
+    assert!(matches!(w.status(&without_aliases).await, Status::Queued | Status::Delayed));
 }
 
 async fn after_a_rollback_tasks_without_aliases_hide_none_of_a_lower_priority(w: &World) {
@@ -160,6 +160,27 @@ async fn after_a_rollback_tasks_without_aliases_hide_none_of_a_lower_priority(w:
         let record = w.record(id).await;
         assert_eq!((record.task.as_str(), record.status), ("takes_an_integer", Status::Queued));
     }
+}
+
+async fn after_a_rollback_a_renamed_task_is_found_behind_a_full_page_and_a_paused_group(w: &World) {
+    // The worker reads one page every 10 seconds.
+    const THREE_CHECKS: Duration = Duration::from_secs(35);
+    let fixture = WorkerFixture::new(w);
+    fixture.client.queue("default").group("paused").pause("").await.unwrap();
+    let without_aliases = w.enqueue_many(BATCH + 10, || task("takes_an_integer").priority(9)).await;
+    let paused = w.enqueue(task("takes_an_integer").alias("takes_a_number").priority(8).group("paused")).await;
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    lasting(THREE_CHECKS).await;
+    for id in &without_aliases {
+        assert_eq!(w.status(id).await, Status::Queued, "no task is snoozed to reach a paused one");
+    }
+
+    // `worker.idle()` would find this task without the periodic check.
+    let renamed = w.enqueue(task("takes_an_integer").alias("takes_a_number")).await;
+    fixture.client.handle::<u8>(renamed).result(THREE_CHECKS + TIMEOUT).await.unwrap();
+    worker.stop().await;
+    let record = w.record(&paused).await;
+    assert_eq!((record.task.as_str(), record.status), ("takes_an_integer", Status::Queued));
 }
 
 async fn undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate(w: &World) {
@@ -195,4 +216,8 @@ on_all_stores! {
     an_unregistered_task_is_a_permanent_failure,
     a_worker_does_not_start_with_missing_state_or_two_tasks_of_one_name,
     a_task_stored_under_an_old_name_is_run_by_the_new_one,
+}
+
+on_simulated_time! {
+    after_a_rollback_a_renamed_task_is_found_behind_a_full_page_and_a_paused_group,
 }

@@ -267,16 +267,19 @@ fn are_separate(points: &[SeriesPoint], interval: Duration, deployments: &[Times
 
 /// Returns the most frequent error. `failed` has the latest task first.
 fn cause(failed: &[TaskSummary], group: Option<String>) -> Option<Cause> {
-    let pattern = |task: &TaskSummary| Some(ErrorGroup::pattern_of(&task.last_failure.as_ref()?.message));
-    let (error, with_error) = by_frequency(failed.iter().filter_map(pattern)).into_iter().next()?;
-    let alike: Vec<_> = failed.iter().filter(|task| pattern(task).as_ref() == Some(&error)).collect();
+    let mut by_pattern = BTreeMap::<_, Vec<_>>::new();
+    for task in failed {
+        let Some(failure) = &task.last_failure else { continue };
+        by_pattern.entry(ErrorGroup::pattern_of(&failure.message)).or_default().push(task);
+    }
+    let (error, alike) = by_pattern.into_iter().min_by_key(|(_, tasks)| Reverse(tasks.len()))?;
     let names = by_frequency(alike.iter().map(|task| &task.task));
     let mut cause = Cause::new(error, describe_tasks(&names, failed.len()), alike.first()?.id.clone());
     cause.examples = alike.iter().take(EXAMPLES).chain(alike.last()).map(|task| task.id.clone()).collect();
     cause.group = group;
 
     let mut kinds = by_frequency(failed.iter().filter_map(error_kind).filter_map(plural));
-    kinds.push(("with the same error", with_error));
+    kinds.push(("with the same error", alike.len() as u64));
     let mut shares = kinds.into_iter().map(|(kind, tasks)| (kind, percent(tasks, failed.len() as u64)));
     cause.main_kind = shares.find(|(_, share)| *share > 50).map(|(kind, share)| format!("{share}% {kind}"));
     Some(cause)

@@ -91,9 +91,12 @@ pub(in crate::diagnostics) async fn blamed_group(
     if (total as u64) < MIN_FAILURES || percent(tasks.len() as u64, total as u64) < DOMINANT_PERCENT {
         return Ok(None);
     }
+    if tasks.len() == total {
+        return Ok(Some(group.to_owned()));
+    }
     let mut successes = RecentSuccesses::default();
     successes.read_for(client, queue, tasks).await?;
-    let is_to_blame = tasks.len() == total || fails_alone(group, &by_group, total, &successes.tasks);
+    let is_to_blame = fails_alone(group, &by_group, total, &successes.tasks);
     Ok(if is_to_blame { Some(group.to_owned()) } else { None })
 }
 

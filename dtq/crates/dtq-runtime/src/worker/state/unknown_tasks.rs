@@ -4,7 +4,7 @@
 //! After a rollback, no worker knows the new name of a renamed task, and its keys would block the calls of this version. So the
 //! worker gives such a task its old name back.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -133,7 +133,7 @@ impl UnknownTasks {
             if !(seen.is_skipped || was_making_way) || versions.any_knows(&seen.queue, name).await? {
                 continue;
             }
-            if let Some(stored) = Definition::stored_if_readable(client.store().as_ref(), name).await?
+            if let Some(stored) = versions.definition(name).await?
                 && !stored.aliases.iter().any(|alias| registry.get(alias).is_some())
             {
                 continue;
@@ -148,8 +148,10 @@ impl UnknownTasks {
                 .page(cursor.as_deref(), BATCH)
                 .await?;
             let limits = client.store().limits(&seen.queue).await?;
+            let mut checked_groups = HashSet::new();
             for task in &page.tasks {
                 if let Some(alias) = versions.name_after_rollback(task).await?
+                    && checked_groups.insert(&task.group)
                     && !is_stopped(client, task, &[name.clone(), alias], &limits).await?
                 {
                     self.make_way_for(task);
@@ -249,11 +251,17 @@ impl<'a> OtherVersions<'a> {
         if self.any_knows(task.id.queue(), name).await? {
             return Ok(None);
         }
-        if task.aliases.is_empty() && !self.definitions.contains_key(name) {
+        let registry = self.registry;
+        let stored = if task.aliases.is_empty() { self.definition(name).await? } else { None };
+        Ok(registry.known_alias(task, stored))
+    }
+
+    async fn definition(&mut self, name: &str) -> Result<Option<&Definition>> {
+        if !self.definitions.contains_key(name) {
             let stored = Definition::stored_if_readable(self.store, name).await?;
-            self.definitions.insert(name.clone(), stored);
+            self.definitions.insert(name.to_owned(), stored);
         }
-        Ok(self.registry.known_alias(task, self.definitions.get(name).and_then(Option::as_ref)))
+        Ok(self.definitions.get(name).and_then(Option::as_ref))
     }
 }
 
