@@ -502,3 +502,11 @@ fn a_late_outbox_row_does_not_replace_a_newer_call_of_a_workflow() {
         [Commit(vec![call(1)]), Wait(30), Enqueue(call(0)), Start(0, V1, vec![NoRelay]), Wait(1200), Pause(3600)],
     ));
 }
+
+#[test]
+fn a_requeued_workflow_that_repeats_its_invalid_call_is_not_blocked() {
+    check(&Scenario::new(
+        [workflow(0, [Finally(call(1)), Step(Call(1, vec![Delay(10)]))]), task(1, [Grouped, Ordered { holds: false }])],
+        [Enqueue(call(0)), Start(0, V1, vec![]), Wait(200), Insist(Bulk(Requeue, Everything))],
+    ));
+}

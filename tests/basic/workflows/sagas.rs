@@ -531,6 +531,16 @@ async fn cleanups_run_despite_invalid_calls_and_results(w: &World) {
     }
 }
 
+async fn a_requeue_that_would_repeat_an_invalid_call_is_refused(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_child::enqueue(Plot::MakesAnInvalidCall).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    let refusal = outcome(requeue_of(&fixture, &handle).confirm(["ran:step_note"])).await.to_string();
+    assert!(refusal.contains("would fail again"), "{refusal}");
+    worker.stop().await;
+}
+
 async fn a_compensation_does_not_share_a_success_from_before_its_declaration(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
@@ -842,6 +852,7 @@ on_all_stores! {
     after_force_the_child_must_be_undone_before_its_parent,
     no_requeue_abandons_a_failed_compensation,
     cleanups_run_despite_invalid_calls_and_results,
+    a_requeue_that_would_repeat_an_invalid_call_is_refused,
     a_compensation_does_not_share_a_success_from_before_its_declaration,
     a_cancellation_spares_the_steps_of_a_cleanup,
     a_late_success_is_undone_and_the_workflow_never_resumes,

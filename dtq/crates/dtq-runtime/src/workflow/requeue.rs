@@ -20,6 +20,7 @@ use super::errors::Stop;
 use super::execution::Execution;
 use super::function::Program;
 use super::journal::{Activation, CommandTasks, Entry, Journal, Number, Recorded, Reopening, Requeue};
+use super::saga::Ending;
 
 /// The failures that a requeue takes back in a whole journal.
 pub(super) struct Rewind<'a> {
@@ -144,7 +145,7 @@ fn taken_back(journal: &Journal, failures: &[Failure]) -> BTreeSet<usize> {
 }
 
 /// Returns the entry that carries out a requeue in a whole journal. Blocks the workflow if the function does not reproduce the
-/// history.
+/// history. If the function repeats the invalid call that has ended the workflow, with the same error, the workflow fails again.
 pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Stop> {
     if journal.requeue == Some(Requeue::SkipFailed) {
         return Ok(Entry::SkipFailed);
@@ -152,8 +153,16 @@ pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Sto
     if !journal.can_resume() || journal.cancellation.is_some() {
         return Ok(Entry::ContinueEnding);
     }
+    let invalid_call = match &journal.saga.ending {
+        // A step in doubt has to run again, so that requeue waits for a version without the invalid call.
+        Some(Ending::Aborted(reason)) if !journal.has_steps_in_doubt() => Some(reason.clone()),
+        _ => None,
+    };
     journal.saga.ending = None;
-    reopening(program, &journal).map(Entry::Reopen)
+    match reopening(program, &journal) {
+        Err(Stop::Blocked(reason)) if Some(&reason) == invalid_call.as_ref() => Ok(Entry::ContinueEnding),
+        planned => planned.map(Entry::Reopen),
+    }
 }
 
 /// Replays the function twice: on the whole history, to check that it still matches, and then without the failures, to
