@@ -34,10 +34,17 @@ async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
     let mut blocked = store.list(TaskQuery::new(queue.clone(), Status::Retrying, limit)).await?.tasks;
     blocked.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked));
     for tasks in blocked.chunks(CONCURRENT_READS) {
-        let replies = join_all(tasks.iter().map(|task| store.get(&task.id))).await;
-        // A workflow whose record cannot be read waits for its retry.
-        let records = replies.into_iter().filter_map(|reply| reply.ok().flatten());
-        let ids = records.filter(awaits_regular_retry).map(|task| task.id).collect();
+        let mut ids = Vec::new();
+        for reply in join_all(tasks.iter().map(|task| store.get(&task.id))).await {
+            match reply {
+                Ok(Some(task)) if awaits_regular_retry(&task) => ids.push(task.id),
+                Ok(_) => {}
+                Err(error) if error.is_transient() => return Err(error),
+                Err(error) => {
+                    tracing::debug!(%queue, %error, "blocked workflow could not be read; it waits for its retry");
+                }
+            }
+        }
         run_now(store, queue, ids).await?;
     }
     Ok(())

@@ -148,10 +148,10 @@ impl UnknownTasks {
                 .page(cursor.as_deref(), BATCH)
                 .await?;
             let limits = client.store().limits(&seen.queue).await?;
-            let mut checked_groups = HashSet::new();
+            let mut checked_lanes = HashSet::new();
             for task in &page.tasks {
                 if let Some(alias) = versions.name_after_rollback(task).await?
-                    && checked_groups.insert(&task.group)
+                    && checked_lanes.insert((alias.clone(), &task.group))
                     && !is_stopped(client, task, &[name.clone(), alias], &limits).await?
                 {
                     self.make_way_for(task);
