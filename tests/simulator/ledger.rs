@@ -37,6 +37,8 @@ pub(crate) struct Ledger {
     /// The attempts that failed because their worker has the wrong code.
     pub(crate) mismatches: Vec<Mismatch>,
     pub(crate) started_versions: BTreeSet<Version>,
+    /// When a worker was first frozen while the others ran.
+    pub(crate) first_freeze: Option<Tick>,
     /// True while the service that all tasks need is down.
     pub(crate) is_service_down: bool,
     /// The functions that a service has rate-limited.
@@ -234,6 +236,11 @@ impl Ledger {
         self.task(id).cancellations.push((now, cancellation));
     }
 
+    pub(crate) fn note_freeze(&mut self) {
+        let now = self.note("a worker is frozen".to_owned());
+        self.first_freeze.get_or_insert(now);
+    }
+
     pub(crate) fn note_completion(&mut self, id: &TaskId) {
         self.note(format!("{id} has committed its completion"));
         *self.task(id).completions.get_or_insert(0) += 1;
@@ -270,6 +277,14 @@ impl Ledger {
     /// Returns the tasks that a call is known to have created.
     pub(crate) fn tasks_of<'a>(&'a self, label: &'a str) -> impl Iterator<Item = (&'a TaskId, &'a TaskEntry)> {
         self.tasks.iter().filter(move |(_, task)| task.label.as_deref() == Some(label))
+    }
+
+    /// Returns true if an outbox row with the key of a merging call was written before it. If that row is relayed late, it
+    /// repeats the latest call instead of replacing it.
+    pub(crate) fn follows_outbox_row(&self, call: &CallEntry) -> bool {
+        let key = |call: &CallEntry| (call.function.id, call.queue, call.key);
+        let mut rows = self.calls.values().filter(|row| row.origin == Origin::Outbox);
+        call.function.merges_calls() && rows.any(|row| key(row) == key(call) && row.began < call.began)
     }
 
     /// Returns true if a call belongs to a workflow that was requeued, and may therefore have been made again.

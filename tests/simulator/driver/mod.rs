@@ -137,6 +137,7 @@ impl Driver<'_> {
             Action::Freeze(slot) => {
                 self.fleet.lose_contact(Some(*slot));
                 self.fleet.freeze(*slot);
+                self.run.ledger().note_freeze();
             }
             Action::Disconnect { slot, refuses } => {
                 self.fleet.lose_contact(Some(*slot));

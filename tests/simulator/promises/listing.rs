@@ -62,11 +62,14 @@ fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> 
     violations
 }
 
-/// Returns true if the earlier task has saved a checkpoint with the same arguments as the later one has.
+/// Returns true if the earlier task has saved a checkpoint with the arguments that the later one was created with.
 fn continues_first(ledger: &Ledger, one: Unfinished<'_>, other: Unfinished<'_>) -> bool {
-    let (earlier, later) = if one.0.enqueued_at < other.0.enqueued_at { (one.0, other.0) } else { (other.0, one.0) };
-    let checkpointed_call = &ledger.tasks[&earlier.id].checkpointed_call;
-    checkpointed_call.is_some() && *checkpointed_call == ledger.tasks[&later.id].label
+    let (earlier, later) = if one.0.enqueued_at < other.0.enqueued_at { (one, other) } else { (other, one) };
+    let Some(checkpointed_call) = &ledger.tasks[&earlier.0.id].checkpointed_call else { return false };
+    // If a row has repeated the checkpointed call, a further call gives its own arguments to both tasks.
+    let were_both_replaced = ledger.follows_outbox_row(&ledger.calls[checkpointed_call])
+        && earlier.0.payload_preview == later.0.payload_preview;
+    ledger.tasks[&later.0.id].label.as_ref() == Some(checkpointed_call) || were_both_replaced
 }
 
 /// Returns true if two tasks are in one queue, and share a name or an alias.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::types::event::EventKind;
 
 use super::{Promise, Violation};
-use crate::ledger::{CallEntry, Ledger, Origin, TaskEntry};
+use crate::ledger::{CallEntry, Ledger, Origin, Reply, TaskEntry, Tick};
 use crate::program::Run;
 use crate::scenario::Function;
 
@@ -50,6 +50,16 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
+/// Returns true for the run of a worker that was frozen between its claim and the call of the function, until the task had ended.
+fn ran_after_task_ended(ledger: &Ledger, label: &str, ran_at: Tick) -> bool {
+    let task = match &ledger.calls[label].reply {
+        Some((_, Reply::Joined(id))) => ledger.tasks.get(id),
+        _ => ledger.tasks_of(label).last().map(|(_, task)| task),
+    };
+    let (Some(task), Some(frozen_at)) = (task, ledger.first_freeze) else { return false };
+    !task.was_requeued() && task.ends().any(|end| (frozen_at..ran_at).contains(&end.seen))
+}
+
 /// Checks the order of calls that replace each other.
 pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
     let replaces = |call: &CallEntry| call.function.merges_calls() && !call.is_ambiguous && !ledger.may_repeat(call);
@@ -61,7 +71,8 @@ pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
                 && ledger.precedes(label, call)
                 && !is_relayed_too_late(ledger, label, call)
         };
-        let ran_earlier = |call: &CallEntry| call.runs.first().is_some_and(|first| older.runs.last() > Some(first));
+        let last_run = older.runs.iter().rfind(|&&at| !ran_after_task_ended(ledger, label, at));
+        let ran_earlier = |call: &CallEntry| call.runs.first().is_some_and(|first| last_run > Some(first));
         if let Some((newer, _)) = calls.clone().find(|(_, call)| is_newer(call) && ran_earlier(call)) {
             violations.push(Violation::new(Promise::NewestArgumentsRunLast, format!("{label} ran after {newer}")));
         }

@@ -51,8 +51,7 @@ fn refund_before<'a>(ledger: &'a Ledger, shipment: &TaskId) -> Option<&'a TaskId
     }
 
     let is_unconfirmed = |at: &Tick| ledger.first_confirmation.is_none_or(|confirmed| *at < confirmed);
-    let enqueued =
-        ticks(chain[0], EventKind::Queued).chain(ticks(chain[0], EventKind::Requeued)).filter(is_unconfirmed).max()?;
+    let enqueued = ticks(chain[0], EventKind::Queued).chain(requeues_to_run(chain[0])).filter(is_unconfirmed).max()?;
     let requeued = chain.iter().flat_map(|task| ticks(task, EventKind::Requeued)).filter(|&at| at <= enqueued).max()?;
 
     let mut refund_paths = Vec::new();
@@ -65,6 +64,13 @@ fn refund_before<'a>(ledger: &'a Ledger, shipment: &TaskId) -> Option<&'a TaskId
     };
     let mut earlier = ledger.tasks.iter().filter(|(_, task)| ticks(task, EventKind::Queued).any(|at| at < requeued));
     earlier.find(|(id, task)| is_refund(id, task)).map(|(id, _)| id)
+}
+
+/// Leaves out `requeue --cancel`, which ends a task in the same transition.
+fn requeues_to_run(task: &TaskEntry) -> impl Iterator<Item = Tick> {
+    let is_cancelled_at = |at| task.ends().any(|end| end.kind == EventKind::Cancelled && end.at == at);
+    let requeues = task.events.iter().filter(|event| event.kind == EventKind::Requeued);
+    requeues.filter(move |requeue| !is_cancelled_at(requeue.at)).map(|requeue| requeue.seen)
 }
 
 fn ticks(task: &TaskEntry, kind: EventKind) -> impl Iterator<Item = Tick> {
