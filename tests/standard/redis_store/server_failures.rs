@@ -11,8 +11,8 @@ use dtq::store::{
 use dtq::types::Status;
 use dtq::{Context, TaskError};
 use dtq_tests::{
-    LEASE, NIGHTLY, Probe, RedisServer, TIMEOUT, WorkerFixture, World, claim_request, due_run, eventually, every,
-    failure, promptly, queue, task, worker,
+    LEASE, NIGHTLY, Probe, RedisServer, TIMEOUT, WorkerFixture, World, claim_request, commands_sent, due_run,
+    eventually, every, failure, promptly, queue, task, worker,
 };
 
 use crate::workflow_requests::first_advance;
@@ -121,6 +121,24 @@ async fn raw_keys_work_continues_after_function_flush() {
         let _: () = w.server().command(&["FUNCTION", "FLUSH"]);
         assert_works(&w).await;
     }
+}
+
+#[tokio::test]
+async fn raw_keys_concurrent_calls_do_not_each_send_the_missing_code() {
+    let w = World::redis().await;
+    let id = w.enqueue(task("a")).await;
+    let uploads = async |command| {
+        let before = commands_sent(&w, command);
+        futures_util::future::join_all((0..100).map(|_| w.record(&id))).await;
+        commands_sent(&w, command) - before
+    };
+
+    let _: () = w.server().command(&["FUNCTION", "FLUSH"]);
+    assert_eq!(uploads("function|load").await, 1);
+
+    let _: () = w.server().command(&["SCRIPT", "FLUSH"]);
+    let _: () = w.server().command(&["ACL", "SETUSER", "dtq", "-fcall", "-fcall_ro"]);
+    assert_eq!(uploads("eval").await, 1);
 }
 
 #[tokio::test]

@@ -13,6 +13,7 @@ mod slots;
 pub(super) mod socket;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
+mod uploads;
 pub(super) mod url;
 
 use redis::{ErrorKind, RedisError};

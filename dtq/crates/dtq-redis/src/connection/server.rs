@@ -16,7 +16,7 @@ use dtq_core::store::{Result, StoreError, StoreErrorInternals};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
 use redis::aio::AsyncPushSender;
-use redis::{Cmd, ErrorKind, Pipeline, RedisError, RedisResult, ServerErrorKind, Value};
+use redis::{Cmd, ErrorKind, Pipeline, RedisError, RedisResult, Value};
 use tokio::runtime::{self, Handle};
 use tokio::time::Instant;
 
@@ -24,6 +24,7 @@ use super::address::Address;
 use super::errors;
 use super::sentinels::Sentinels;
 use super::socket::{Connection, Purpose};
+use super::uploads::{Uploads, lacks_code};
 use crate::library::{Function, LIBRARY};
 use crate::options::RedisOptions;
 use crate::script::Script;
@@ -54,16 +55,11 @@ pub(crate) struct Connections {
     shared: Arc<Mutex<SharedConnection>>,
     /// Idle connections for commands that block, each with the runtime that runs it.
     idle_blocking: Mutex<Vec<(runtime::Id, Connection)>>,
+    uploads: Uploads,
     /// True if the server cannot load functions: it is older than version 7, or the user has no permission.
     without_functions: AtomicBool,
     /// True if CONFIG is disabled, or denied to the user.
     without_config: AtomicBool,
-}
-
-/// Returns true if the server does not know the function.
-fn lacks_function(error: &RedisError) -> bool {
-    // Without the first letter, this matches in either case.
-    error.detail().is_some_and(|detail| detail.contains("unction not found"))
 }
 
 /// Returns true if the library was already loaded.
@@ -122,6 +118,7 @@ impl Connections {
             settings,
             shared: Arc::default(),
             idle_blocking: Mutex::default(),
+            uploads: Uploads::default(),
             without_functions: AtomicBool::new(false),
             without_config: AtomicBool::new(false),
         }
@@ -182,8 +179,8 @@ impl Connections {
         call: &Cmd,
         mut connection: Connection,
     ) -> RedisResult<Option<Value>> {
-        match call.query_async(&mut connection).await {
-            Err(error) if lacks_function(&error) => {}
+        match self.uploads.call("library", call, &mut connection).await {
+            Err(error) if lacks_code(&error) => {}
             Err(error) if has_no_functions(&error) => {
                 self.without_functions.store(true, Ordering::Relaxed);
                 return Ok(None);
@@ -205,7 +202,7 @@ impl Connections {
             return Ok(None);
         }
         match call.query_async(&mut connection).await {
-            Err(error) if lacks_function(&error) => Ok(None),
+            Err(error) if lacks_code(&error) => Ok(None),
             answer => self.applied(operation, answer?, connection).await.map(Some),
         }
     }
@@ -232,10 +229,8 @@ impl Connections {
     ) -> BoxFuture<'a, Result<Value>> {
         boxed(async move {
             self.on_shared(operation, async |mut connection| {
-                let answer = match call.query_async(&mut connection).await {
-                    Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
-                        script.with_text(call).query_async(&mut connection).await?
-                    }
+                let answer = match self.uploads.call(script.hash(), call, &mut connection).await {
+                    Err(error) if lacks_code(&error) => script.with_text(call).query_async(&mut connection).await?,
                     outcome => outcome?,
                 };
                 self.applied(operation, answer, connection).await
