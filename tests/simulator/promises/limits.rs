@@ -1,9 +1,7 @@
 //! Concurrency, rate and depth limits hold at every event.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use dtq::TaskDef;
 use dtq::types::TaskId;
 use dtq::types::event::EventKind;
 use dtq::types::limits::Rate;
@@ -65,9 +63,7 @@ impl LimitMonitor {
                 self.running.insert(id.clone(), scopes.clone());
                 for scope in scopes {
                     let bounds = self.bounds(run, &ledger, witnesses, id, &scope);
-                    // A raised rate can begin with a full burst, and no event tells when a dead worker's rate stops applying.
-                    let bursts = if may_have_slower_rate(run, &ledger, &scope, &bounds) { 2 } else { 1 };
-                    problems.extend(self.check_start(scope, &bounds, bursts, event.at.as_millis()));
+                    problems.extend(self.check_start(scope, &bounds, event.at.as_millis()));
                 }
             }
             _ if event.is_end() => {
@@ -84,7 +80,7 @@ impl LimitMonitor {
         ledger.violations.extend(violations);
     }
 
-    fn check_start(&mut self, scope: Scope, bounds: &[Bounds], bursts: i64, now: i64) -> Option<String> {
+    fn check_start(&mut self, scope: Scope, bounds: &[Bounds], now: i64) -> Option<String> {
         if scope.group.is_some_and(|group| self.paused_groups.contains(&(scope.queue, group))) {
             return Some(format!("{scope:?} is paused"));
         }
@@ -98,7 +94,7 @@ impl LimitMonitor {
             (*earlier_rates, *times) = (rates.clone(), Vec::new());
         }
         times.push(now);
-        let exceeded = rates.into_iter().find(|rate| exceeds(*rate, bursts, times))?;
+        let exceeded = rates.into_iter().find(|rate| exceeds(*rate, times))?;
         Some(format!("the starts in {scope:?} exceed {exceeded}"))
     }
 
@@ -196,36 +192,17 @@ fn declared(run: &Run, (version, queue, name): &Witness, scope: &Scope) -> Optio
     if !knows_all_names || def.queue != queue.name() && function_named(name) != Some(function) {
         return None;
     }
-    let concurrency = if scope.group.is_some() { def.group_concurrency } else { def.concurrency };
+    let (concurrency, rate) =
+        if scope.group.is_some() { (def.group_concurrency, def.group_rate) } else { (def.concurrency, def.rate) };
     // A worker collects the next batch while one is running.
     let in_batches = def.batch.and_then(|batch| Some((batch.concurrency? + 1) * batch.size));
     let concurrency = concurrency.or(in_batches.filter(|_| scope.group.is_none()));
-    Some(Bounds { concurrency, rate: declared_rate(def, scope), depth: None })
+    Some(Bounds { concurrency, rate: rate.map(|rate| def.burst.map_or(rate, |burst| rate.burst(burst))), depth: None })
 }
 
-fn declared_rate(def: &TaskDef, scope: &Scope) -> Option<Rate> {
-    let rate = if scope.group.is_some() { def.group_rate } else { def.rate }?;
-    Some(def.burst.map_or(rate, |burst| rate.burst(burst)))
-}
-
-/// Returns true if a version that may no longer be live declares a slower rate than one that is known to apply.
-fn may_have_slower_rate(run: &Run, ledger: &Ledger, scope: &Scope, known: &[Bounds]) -> bool {
-    let rate_of = |&version| declared_rate(run.program(version).task(scope.function?)?.def, scope);
-    let rates = ledger.started_versions.iter().filter_map(rate_of);
-    let (certain, uncertain): (Vec<_>, Vec<_>) =
-        rates.partition(|rate| known.iter().any(|bounds| bounds.rate == Some(*rate)));
-    let interval = |rate: &Rate| {
-        let [starts, seconds, _] = rate.parts();
-        Duration::from_secs(seconds.into()) / starts
-    };
-    uncertain.iter().any(|slow| certain.iter().any(|fast| interval(slow) > interval(fast)))
-}
-
-/// Returns true if a period that ends with the last start has more starts than its length and this many bursts permit.
-fn exceeds(rate: Rate, bursts: i64, times: &[i64]) -> bool {
+/// Returns true if a period that ends with the last start has more starts than its length and the burst permit.
+fn exceeds(rate: Rate, times: &[i64]) -> bool {
     let [starts, seconds, burst] = rate.parts().map(i64::from);
     let now = times[times.len() - 1];
-    (1..)
-        .zip(times.iter().rev())
-        .any(|(count, since)| (count - bursts * burst) * seconds * 1000 > (now - since + 1) * starts)
+    (1..).zip(times.iter().rev()).any(|(count, since)| (count - burst) * seconds * 1000 > (now - since + 1) * starts)
 }

@@ -36,6 +36,7 @@ CREATE TABLE queue_states (
     retries       INTEGER NOT NULL DEFAULT 0,
     resuming      INTEGER NOT NULL DEFAULT 0, -- how many of the running tasks are resumptions
     tat           INTEGER NOT NULL DEFAULT 0, -- the theoretical arrival time of the rate (GCRA), in microseconds
+    rate_used_at  INTEGER NOT NULL DEFAULT 0, -- the last start that counted towards the rate
     by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
     groups_first  INTEGER NOT NULL DEFAULT 1023, -- a bit for each priority whose groups go first in the next claim: selection.rs
     schedules_at  INTEGER,                    -- the earliest check_at of its schedules
@@ -317,6 +318,7 @@ CREATE TABLE limits (
     declared_rate  TEXT,             -- the same for the rate: starts, seconds and burst
     rate           TEXT,             -- the same; '-1': no limit
     tat            INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
+    rate_used_at   INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
     groups         TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
     batch_size     INTEGER,          -- these two: see `DeclaredLimits` in store/manifest.rs
     counted_as     TEXT,
@@ -357,10 +359,11 @@ CREATE INDEX round_robin_open ON round_robin (queue, name, priority, turn_worker
 
 -- The groups whose recent starts still count towards their rate.
 CREATE TABLE group_rates (
-    queue INTEGER NOT NULL, -- queues.id
-    name  TEXT    NOT NULL,
-    grp   TEXT    NOT NULL,
-    tat   INTEGER NOT NULL, -- as in `queue_states`
+    queue        INTEGER NOT NULL, -- queues.id
+    name         TEXT    NOT NULL,
+    grp          TEXT    NOT NULL,
+    tat          INTEGER NOT NULL, -- as in `queue_states`
+    rate_used_at INTEGER NOT NULL, -- the last start, or the end of a cooldown if that is later
     PRIMARY KEY (queue, name, grp)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX group_rates_by_tat ON group_rates (queue, tat);

@@ -8,6 +8,7 @@ use dtq::types::{AuditAction, ErrorKind, Failure, Status};
 use dtq_tests::{DEFAULT, World, claim_request, on_all_stores, queue, task};
 
 const HOURLY: Rate = Rate::per_hour(1);
+const MINUTE: Duration = Duration::from_secs(60);
 const BACKLOG: usize = 10;
 
 /// What a limit applies to.
@@ -63,6 +64,15 @@ async fn started(w: &World) -> usize {
     w.drain(claim_request(100)).await.len()
 }
 
+/// Returns the number of tasks that start now. They succeed at once.
+async fn completed(w: &World) -> usize {
+    let deliveries = w.drain(claim_request(100)).await;
+    for delivery in &deliveries {
+        w.succeed(delivery).await;
+    }
+    deliveries.len()
+}
+
 /// Enqueues a backlog, of which the limits let one task start.
 async fn start_one(w: &World) {
     w.enqueue_many(BACKLOG, || task("a").group("A")).await;
@@ -82,7 +92,7 @@ async fn reset(w: &World, scope: Scope) {
 
 async fn a_changed_rate_applies_at_once(w: &World) {
     let changes =
-        [(None, BACKLOG - 1), (Some(Rate::per_hour(6)), 1), (Some(HOURLY.burst(3)), 2), (Some(Rate::per_day(1)), 0)];
+        [(None, BACKLOG - 1), (Some(Rate::per_hour(6)), 0), (Some(HOURLY.burst(3)), 2), (Some(Rate::per_day(1)), 0)];
     for scope in Scope::ALL {
         for (rate, expected) in changes {
             scope.set(w, None, Some(HOURLY)).await;
@@ -91,6 +101,38 @@ async fn a_changed_rate_applies_at_once(w: &World) {
             assert_eq!(started(w).await, expected, "{scope:?} with {rate:?}");
             reset(w, scope).await;
         }
+    }
+}
+
+async fn a_raised_rate_gives_no_extra_burst(w: &World) {
+    for scope in Scope::ALL {
+        scope.set(w, None, Some(HOURLY.burst(3))).await;
+        w.enqueue_many(BACKLOG, || task("a").group("A")).await;
+        assert_eq!(completed(w).await, 3);
+
+        scope.set(w, None, Some(Rate::per_hour(6).burst(3))).await;
+        for (minutes, expected) in [(0, 0), (11, 1), (11, 1), (60, 3)] {
+            w.advance(MINUTE * minutes);
+            assert_eq!(completed(w).await, expected, "{scope:?} after {minutes} more minutes");
+        }
+        reset(w, scope).await;
+    }
+}
+
+async fn a_rate_that_is_raised_during_a_cooldown_gives_no_burst_after_it(w: &World) {
+    Scope::Group.set(w, None, Some(HOURLY.burst(3))).await;
+    let delivery = w.running(task("a").group("A")).await;
+    let second = w.running(task("a").group("A")).await;
+    let rate_limited = |delay| Transition::RateLimited { delay, failure: Failure::new(ErrorKind::RateLimited, "429") };
+    w.settle_to(&delivery, rate_limited(30 * MINUTE), Status::Queued).await;
+    w.enqueue_many(BACKLOG, || task("a").group("A")).await;
+
+    Scope::Group.set(w, None, Some(Rate::per_hour(6).burst(3))).await;
+    // A shorter cooldown changes nothing.
+    w.settle_to(&second, rate_limited(MINUTE), Status::Queued).await;
+    for (minutes, expected) in [(0, 0), (31, 0), (10, 1), (10, 1)] {
+        w.advance(MINUTE * minutes);
+        assert_eq!(completed(w).await, expected, "after {minutes} more minutes");
     }
 }
 
@@ -175,6 +217,8 @@ async fn a_queue_that_is_not_there_yet_can_be_limited(w: &World) {
 
 on_all_stores! {
     a_changed_rate_applies_at_once,
+    a_raised_rate_gives_no_extra_burst,
+    a_rate_that_is_raised_during_a_cooldown_gives_no_burst_after_it,
     a_changed_concurrency_limit_applies_at_once,
     earlier_starts_count_when_a_rate_is_removed_and_set_again,
     removing_the_groups_releases_their_backlog,

@@ -57,7 +57,7 @@ pub use options::{Backoff, Delay, DelayInternals, NewTask, NewTaskInternals, OnD
 pub use outbox::*;
 pub use policy::{Policy, PolicyInternals, UNLIMITED_ATTEMPTS, attempt_limit};
 pub use progress::{Fraction, FractionInternals, LogLine, Progress};
-pub use rate::RateInternals;
+pub use rate::{RateInternals, RateUsage};
 pub use record::{
     Attempt, ErrorKind, ErrorKindInternals, Failure, FailureInternals, QueueStats, QueueStatsInternals, Record,
     RecordInternals, RequeueInfo, cut,

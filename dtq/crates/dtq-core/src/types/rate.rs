@@ -1,8 +1,8 @@
 //! Rate limits, with the generic cell rate algorithm (GCRA).
 //!
-//! A store keeps one number for each limit, `used_until`: the theoretical arrival time of GCRA, in microseconds since
-//! the Unix epoch. Each start moves it one *interval* (the period divided by its starts) further into the future. A task
-//! may start while `used_until` is at most the *burst tolerance* ahead of the clock.
+//! A store keeps a [`RateUsage`] for each limit, with the theoretical arrival time (TAT) of GCRA. Each start moves the TAT
+//! one *interval* (the period divided by its starts) further into the future. A task may start while the TAT is at most the
+//! *burst tolerance* ahead of the clock.
 
 use std::fmt;
 use std::str::FromStr;
@@ -70,11 +70,9 @@ impl Rate {
         self
     }
 
-    /// Returns `used_until`, or zero if it is further ahead than this rate could have moved it. That happens if the
-    /// rate was slower before, or the clock was set back, and must not block the tasks.
-    fn unless_stale(self, used_until: i64, now: Timestamp) -> i64 {
-        let latest = self.used_until_for(now).saturating_add(self.interval());
-        if used_until > latest { 0 } else { used_until }
+    /// Returns the TAT after a full burst at `time`. Starts up to that time cannot move it any further.
+    fn tat_after_burst(self, time: Timestamp) -> i64 {
+        micros(time).saturating_add(self.burst_tolerance()).saturating_add(self.interval())
     }
 
     /// Returns how many microseconds earlier than at the even rate the last task of a burst starts.
@@ -88,6 +86,27 @@ impl Rate {
     }
 }
 
+fn micros(time: Timestamp) -> i64 {
+    time.as_millis().saturating_mul(1000)
+}
+
+/// What a store remembers of the starts under one rate limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RateUsage {
+    /// The TAT under the rate that applied when it was written, in microseconds since the Unix epoch.
+    pub tat: i64,
+    /// The time of the last start, or the end of a cooldown if that is later.
+    pub used_at: Timestamp,
+}
+
+impl RateUsage {
+    /// Combines the usage under two names of one task.
+    #[must_use]
+    pub fn merge(self, other: Self) -> Self {
+        Self { tat: self.tat.max(other.tat), used_at: self.used_at.max(other.used_at) }
+    }
+}
+
 /// The members of [`Rate`] that `dtq` does not export.
 #[doc(hidden)]
 pub trait RateInternals {
@@ -97,18 +116,20 @@ pub trait RateInternals {
     /// Formats the rate for a store.
     fn write(self) -> String;
 
-    /// Returns when the next task may start. The time is rounded up to a millisecond.
-    fn next_start(self, used_until: i64, now: Timestamp) -> Timestamp;
+    /// Returns the TAT under this rate, which may differ from the rate that wrote `usage`.
+    fn tat(self, usage: RateUsage, now: Timestamp) -> i64;
 
-    /// Returns the value of `used_until` for which the next task may start at a time, and the following ones at the
-    /// even rate.
-    fn used_until_for(self, time: Timestamp) -> i64;
+    /// Returns when the next task may start. The time is rounded up to a millisecond.
+    fn next_start(self, usage: RateUsage, now: Timestamp) -> Timestamp;
 
     /// Returns how many tasks may start now.
-    fn permitted(self, used_until: i64, now: Timestamp) -> u64;
+    fn permitted(self, usage: RateUsage, now: Timestamp) -> u64;
 
-    /// Counts starts: returns the new value of `used_until`.
-    fn start(self, used_until: i64, now: Timestamp, count: u64) -> i64;
+    /// Returns the usage after `count` more starts.
+    fn start(self, usage: RateUsage, now: Timestamp, count: u64) -> RateUsage;
+
+    /// Returns a usage with which no burst follows a cooldown that ends at `until`.
+    fn defer(self, usage: RateUsage, now: Timestamp, until: Timestamp) -> RateUsage;
 
     /// Creates a rate from the result of `parts`.
     fn of_parts(parts: [u32; 3]) -> Self;
@@ -123,25 +144,32 @@ impl RateInternals for Rate {
         self.parts().map(|part| part.to_string()).join(" ")
     }
 
-    fn next_start(self, used_until: i64, now: Timestamp) -> Timestamp {
-        let used_until = self.unless_stale(used_until, now);
-        Timestamp::from_millis(used_until.saturating_sub(self.burst_tolerance()).saturating_add(999).div_euclid(1000))
+    fn tat(self, usage: RateUsage, now: Timestamp) -> i64 {
+        // The starts under a slower rate count as one full burst at most, so that a raised rate applies at once.
+        let tat = usage.tat.min(self.tat_after_burst(usage.used_at));
+        // Ignore a time that is still too far ahead: the clock was set back, or a cooldown was ended early.
+        if tat > self.tat_after_burst(now) { 0 } else { tat }
     }
 
-    fn used_until_for(self, time: Timestamp) -> i64 {
-        time.as_millis().saturating_mul(1000).saturating_add(self.burst_tolerance())
+    fn next_start(self, usage: RateUsage, now: Timestamp) -> Timestamp {
+        let earliest = self.tat(usage, now).saturating_sub(self.burst_tolerance());
+        Timestamp::from_millis(earliest.saturating_add(999).div_euclid(1000))
     }
 
-    fn permitted(self, used_until: i64, now: Timestamp) -> u64 {
-        let used_until = self.unless_stale(used_until, now);
-        let now = now.as_millis().saturating_mul(1000);
-        let left = now.saturating_add(self.burst_tolerance()).saturating_sub(used_until.max(now));
+    fn permitted(self, usage: RateUsage, now: Timestamp) -> u64 {
+        let tat = self.tat(usage, now).max(micros(now));
+        let left = micros(now).saturating_add(self.burst_tolerance()).saturating_sub(tat);
         u64::try_from(left.div_euclid(self.interval()).saturating_add(1)).unwrap_or(0)
     }
 
-    fn start(self, used_until: i64, now: Timestamp, count: u64) -> i64 {
+    fn start(self, usage: RateUsage, now: Timestamp, count: u64) -> RateUsage {
         let time = i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(self.interval());
-        self.unless_stale(used_until, now).max(now.as_millis().saturating_mul(1000)).saturating_add(time)
+        RateUsage { tat: self.tat(usage, now).max(micros(now)).saturating_add(time), used_at: now }
+    }
+
+    fn defer(self, usage: RateUsage, now: Timestamp, until: Timestamp) -> RateUsage {
+        let without_burst = micros(until).saturating_add(self.burst_tolerance());
+        RateUsage { tat: self.tat(usage, now).max(without_burst), used_at: until }
     }
 
     fn of_parts([starts, seconds, burst]: [u32; 3]) -> Self {

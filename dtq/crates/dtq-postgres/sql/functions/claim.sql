@@ -161,7 +161,8 @@ BEGIN
     END IF;
     _claim := start_in_order(_claim, _queue);
     IF _gate.rate IS NOT NULL AND cardinality(_claim.started) > _redelivered THEN
-        UPDATE claim_states SET rate_used_to = _gate.rate_used_to + time_of_starts(_gate.rate, cardinality(_claim.started) - _redelivered)
+        UPDATE claim_states
+        SET rate_used_at = clock(), rate_used_to = _gate.rate_used_to + time_of_starts(_gate.rate, cardinality(_claim.started) - _redelivered)
         WHERE queue = _queue.id;
     END IF;
 

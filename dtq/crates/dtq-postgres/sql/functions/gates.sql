@@ -5,7 +5,8 @@
 -- lower a count.
 --
 -- Rates use the generic cell rate algorithm (ITU-T Recommendation I.371), like `Rate` in dtq-core. `rate_used_to` is its theoretical
--- arrival time: when the next task would start if all starts were evenly spaced.
+-- arrival time: when the next task would start if all starts were evenly spaced. `rate_used_at` is the time of the last start, or the
+-- end of a cooldown if that is later.
 
 CREATE TYPE gate AS (
     capacity     bigint,       -- how many tasks may start now; NULL for any number
@@ -26,11 +27,12 @@ RETURN float8smaller(micros_per_start(_rate)::float8 * _count, 1e17) * interval 
 
 CREATE FUNCTION time_of_burst(_rate jsonb) RETURNS interval IMMUTABLE RETURN time_of_starts(_rate, (_rate -> 'burst')::bigint - 1);
 
-CREATE FUNCTION gate_of(_concurrency bigint, _running bigint, _rate jsonb, _rate_used_to timestamptz, _cooldown_until timestamptz,
-                        OUT _gate gate) LANGUAGE plpgsql AS $$
+CREATE FUNCTION gate_of(_concurrency bigint, _running bigint, _rate jsonb, _rate_used_to timestamptz, _rate_used_at timestamptz,
+                        _cooldown_until timestamptz, OUT _gate gate) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _burst_time interval;
+    _full_burst interval;
 BEGIN
     _gate.running := _running;
     _gate.capacity := int8larger(_concurrency - _running, 0);
@@ -41,9 +43,13 @@ BEGIN
     IF _rate IS NOT NULL THEN
         _burst_time := time_of_burst(_rate);
         _gate.rate := _rate;
-        -- A later time than this rate can cause is from a slower one, or from before the clock was set back.
-        _gate.rate_used_to := CASE WHEN _rate_used_to BETWEEN _now AND _now + _burst_time + time_of_starts(_rate, 1)
-                                   THEN _rate_used_to ELSE _now END;
+        _full_burst := _burst_time + time_of_starts(_rate, 1);
+        -- The starts under a slower rate count as one full burst at most, so that a raised rate applies at once.
+        IF _rate_used_to > _rate_used_at + _full_burst THEN
+            _rate_used_to := _rate_used_at + _full_burst;
+        END IF;
+        -- Ignore a time that is still too far ahead: the clock was set back, or a cooldown was ended early.
+        _gate.rate_used_to := CASE WHEN _rate_used_to BETWEEN _now AND _now + _full_burst THEN _rate_used_to ELSE _now END;
         -- Adding 999 microseconds rounds up to a whole millisecond.
         _gate.start_at := greatest(_gate.start_at, date_bin('1 ms', _gate.rate_used_to - _burst_time + interval '999 us', 'epoch'));
         _gate.capacity := least(_gate.capacity, floor(extract(epoch FROM _now + _burst_time - _gate.rate_used_to) * 1e6 / micros_per_start(_rate)) + 1);
@@ -61,14 +67,15 @@ CREATE FUNCTION queue_gate(_queue queues) RETURNS gate LANGUAGE plpgsql AS $$
 DECLARE
     _running bigint;
     _rate_used_to timestamptz;
+    _rate_used_at timestamptz;
 BEGIN
     IF _queue.concurrency IS NOT NULL THEN
         SELECT count(*) INTO _running FROM running_tasks(_queue) WHERE NOT is_resumption;
     END IF;
     IF _queue.rate IS NOT NULL THEN
-        SELECT rate_used_to INTO _rate_used_to FROM claim_states WHERE queue = _queue.id;
+        SELECT rate_used_to, rate_used_at INTO _rate_used_to, _rate_used_at FROM claim_states WHERE queue = _queue.id;
     END IF;
-    RETURN gate_of(_queue.concurrency, _running, _queue.rate, _rate_used_to, NULL);
+    RETURN gate_of(_queue.concurrency, _running, _queue.rate, _rate_used_to, _rate_used_at, NULL);
 END $$;
 
 -- Returns the limits of a task name, or empty limits if it has no row.
@@ -91,7 +98,7 @@ BEGIN
         SELECT count(*) INTO _running FROM unnest(_limits.names) AS own, LATERAL (
             SELECT FROM running_tasks(_queue) WHERE name = own AND NOT is_resumption OFFSET 0) AS running;
     END IF;
-    RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.cooldown_until);
+    RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.rate_used_at, _limits.cooldown_until);
 END $$;
 
 -- Returns the override for the first of a task's names that has one, or else the override for all tasks, whose name is empty.
@@ -122,19 +129,22 @@ BEGIN
         WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group AND name = ANY (_limits.names)
           AND coalesce(lease_until, 'infinity') >= _queue.min_time;
     END IF;
-    SELECT max(rate_used_to) AS rate_used_to, max(cooldown_until) AS cooldown_until INTO _state
+    SELECT max(rate_used_to) AS rate_used_to, max(rate_used_at) AS rate_used_at, max(cooldown_until) AS cooldown_until INTO _state
     FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names);
-    RETURN gate_of(_concurrency, _running, _rate, _state.rate_used_to, _state.cooldown_until);
+    RETURN gate_of(_concurrency, _running, _rate, _state.rate_used_to, _state.rate_used_at, _state.cooldown_until);
 END $$;
 
 -- Starts and cooldowns are written under all names of a task, so that they outlast the removal of an alias.
 CREATE FUNCTION set_group_state(_limits limits, _group text, _rate_used_to timestamptz, _cooldown_until timestamptz) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO group_states AS old (queue, group_name, name, rate_used_to, cooldown_until, cooldown_length)
-    SELECT _limits.queue, _group, unnest(_limits.names), _rate_used_to, _cooldown_until, _cooldown_until - clock()
+    INSERT INTO group_states AS old (queue, group_name, name, rate_used_to, rate_used_at, cooldown_until, cooldown_length)
+    SELECT _limits.queue, _group, unnest(_limits.names), _rate_used_to, greatest(clock(), _cooldown_until),
+           _cooldown_until, _cooldown_until - clock()
     ON CONFLICT (queue, group_name, name) DO UPDATE
-    SET rate_used_to = coalesce(_rate_used_to, old.rate_used_to), cooldown_until = greatest(_cooldown_until, old.cooldown_until),
+    SET rate_used_to = coalesce(_rate_used_to, old.rate_used_to),
+        rate_used_at = CASE WHEN _rate_used_to IS NULL THEN old.rate_used_at ELSE excluded.rate_used_at END,
+        cooldown_until = greatest(_cooldown_until, old.cooldown_until),
         cooldown_length = greatest(_cooldown_until, old.cooldown_until) - clock();
 END $$;
 
@@ -150,7 +160,8 @@ BEGIN
         ON CONFLICT (queue, name) DO UPDATE SET cooldown_until = _until, cooldown_length = excluded.cooldown_length
         WHERE (old.cooldown_until < _until) IS NOT FALSE;
         PERFORM rules_changed(_task.queue);
-    ELSE
+    ELSIF NOT EXISTS (SELECT FROM group_states WHERE queue = _task.queue AND group_name = _task.group_name
+                                                 AND name = ANY (_limits.names) AND cooldown_until >= _until) THEN
         -- Use up the burst, so that the group's tasks start at the even rate after the cooldown.
         _gate := group_gate(read_queue(_task.queue), _limits, _task.group_name);
         PERFORM set_group_state(_limits, _task.group_name, greatest(_until, nullif(_gate.start_at, 'infinity')) + time_of_burst(_gate.rate), _until);

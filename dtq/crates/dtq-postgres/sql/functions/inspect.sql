@@ -169,7 +169,7 @@ DECLARE
     _now timestamptz := clock();
     _gate gate := name_gate(_queue, _limits);
     -- An unused rate delays no task.
-    _capacity bigint := CASE WHEN _gate.is_stopped OR _limits.rate_used_to >= _now + interval '1 ms' THEN _gate.capacity
+    _capacity bigint := CASE WHEN _gate.is_stopped OR _gate.rate_used_to >= _now + interval '1 ms' THEN _gate.capacity
                              ELSE int8larger(_limits.concurrency - _gate.running, 0) END;
 BEGIN
     RETURN (

@@ -164,7 +164,7 @@ DECLARE
 BEGIN
     IF _limits.rate IS NOT NULL THEN
         _gate := name_gate(_queue, _limits);
-        UPDATE limits SET rate_used_to = _gate.rate_used_to + time_of_starts(_gate.rate, _starts)
+        UPDATE limits SET rate_used_at = clock(), rate_used_to = _gate.rate_used_to + time_of_starts(_gate.rate, _starts)
         WHERE queue = _limits.queue AND name = ANY (_limits.names);
     END IF;
     IF _group = '' THEN

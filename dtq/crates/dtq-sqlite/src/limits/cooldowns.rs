@@ -37,7 +37,7 @@ impl QueueTxn<'_> {
         }
         if let Some(rate) = state.limits.rate {
             // Use up the burst, so that the group's tasks start at the even rate after the cooldown.
-            self.set_group_tat(&rules, &group, state.tat.max(rate.used_until_for(until)))?;
+            self.set_group_usage(&rules, &group, rate.defer(state.usage, self.now, until))?;
         }
         self.rescore(&rules, &group)
     }

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use dtq_core::types::{Priority, RateInternals, Timestamp, WorkerId};
+use dtq_core::types::{Priority, RateInternals, RateUsage, Timestamp, WorkerId};
 
 use super::config::{Rules, priorities};
 use super::lane;
@@ -32,7 +32,7 @@ struct NameState {
 /// A row that [`TaskLimits::load`] reads.
 struct NameRow {
     state: NameState,
-    tat: i64,
+    usage: RateUsage,
     queue_has_overrides: bool,
 }
 
@@ -60,9 +60,9 @@ pub(crate) struct TaskLimits {
     now: Timestamp,
     names: Vec<NameState>,
     permits: Permits,
-    /// The theoretical arrival times (see `rate.rs`) of all names, and of the groups that this claim has served. The key is the lane
+    /// The rate usage of all names, and of the groups that this claim has served. The key is the lane
     /// under the name `counted_as`.
-    tats: HashMap<String, i64>,
+    usages: HashMap<String, RateUsage>,
     /// The turns of the current round, by lane.
     turns: HashMap<String, Turn>,
 }
@@ -72,7 +72,7 @@ impl TaskLimits {
     pub(crate) fn load(conn: &Connection, now: Timestamp, queue: &Queue) -> JobResult<Self> {
         let mut limits = Self::without_names(now, queue);
         let sql = format!(
-            "SELECT {}, EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name), rescore_after, tat,
+            "SELECT {}, EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name), rescore_after, tat, rate_used_at,
                  EXISTS (SELECT 1 FROM group_overrides WHERE queue = ?1)
              FROM limits WHERE queue = ?1 ORDER BY name",
             Rules::COLUMNS
@@ -81,16 +81,17 @@ impl TaskLimits {
             let first = Rules::COLUMN_COUNT;
             let state =
                 NameState { rules: Rules::read(row)?, has_parked: row.get(first)?, rescore_after: row.get(first + 1)? };
-            Ok(NameRow { state, tat: row.get(first + 2)?, queue_has_overrides: row.get(first + 3)? })
+            let usage = RateUsage { tat: row.get(first + 2)?, used_at: Timestamp::from_millis(row.get(first + 3)?) };
+            Ok(NameRow { state, usage, queue_has_overrides: row.get(first + 4)? })
         };
         // Counting permits reads all running tasks, so it is skipped unless a concurrency limit may apply.
         let mut needs_permits = false;
-        for NameRow { state, tat, queue_has_overrides } in conn.query_all(&sql, [queue.id], read)? {
+        for NameRow { state, usage, queue_has_overrides } in conn.query_all(&sql, [queue.id], read)? {
             let Rules { counted_as, concurrency, groups, .. } = &state.rules;
             needs_permits |=
                 queue_has_overrides || concurrency.is_some() || groups.unwrap_or_default().concurrency.is_some();
-            let latest = limits.tats.entry(counted_as.clone()).or_default();
-            *latest = tat.max(*latest);
+            let latest = limits.usages.entry(counted_as.clone()).or_default();
+            *latest = usage.merge(*latest);
             limits.names.push(state);
         }
         if needs_permits {
@@ -125,13 +126,13 @@ impl TaskLimits {
         self.all_rules().find(|rules| rules.name == name)
     }
 
-    fn tat(&self, rules: &Rules) -> i64 {
-        self.tats.get(&rules.counted_as).copied().unwrap_or(0)
+    fn usage(&self, rules: &Rules) -> RateUsage {
+        self.usages.get(&rules.counted_as).copied().unwrap_or_default()
     }
 
     /// Returns from when the limits of a name permit a start; `None` if it needs a permit first.
     fn name_start_time(&self, rules: &Rules) -> Option<Timestamp> {
-        let by_rate = rules.rate.map(|rate| rate.next_start(self.tat(rules), self.now)).unwrap_or_default();
+        let by_rate = rules.rate.map(|rate| rate.next_start(self.usage(rules), self.now)).unwrap_or_default();
         if !self.permits.is_available(&rules.counted_as, rules.concurrency) {
             return None;
         }
@@ -143,7 +144,7 @@ impl TaskLimits {
         if self.name_start_time(rules).is_none_or(|time| time > self.now) {
             return 0;
         }
-        let by_rate = rules.rate.map(|rate| rate.permitted(self.tat(rules), self.now).max(1));
+        let by_rate = rules.rate.map(|rate| rate.permitted(self.usage(rules), self.now).max(1));
         at_most(at_most(wanted, by_rate), self.permits.free(&rules.counted_as, rules.concurrency))
     }
 
@@ -151,8 +152,8 @@ impl TaskLimits {
     /// instead of a worker. An unused rate delays none.
     pub(crate) fn running_and_throttled(&self, name: &str, parked: u64) -> (u64, u64) {
         let Some(rules) = self.rules(name) else { return (0, 0) };
-        let tat_millis = self.tat(rules) / 1000;
-        let has_used_rate = rules.rate.is_some() && tat_millis > self.now.as_millis();
+        let tat_millis = rules.rate.map_or(0, |rate| rate.tat(self.usage(rules), self.now) / 1000);
+        let has_used_rate = tat_millis > self.now.as_millis();
         let is_slowed = rules.cooldown_until > self.now || has_used_rate;
         let may_start = if is_slowed {
             self.allowance(rules, usize::MAX) as u64
@@ -169,7 +170,8 @@ impl TaskLimits {
             Some(turn) => turn.state,
             None => GroupState::load(conn, self.queue, rules, group)?,
         };
-        Ok(GroupState { tat: self.tats.get(&lane(&rules.counted_as, group)).copied().unwrap_or(state.tat), ..state })
+        let usage = self.usages.get(&lane(&rules.counted_as, group)).copied().unwrap_or(state.usage);
+        Ok(GroupState { usage, ..state })
     }
 
     fn has_permit(&self, rules: &Rules, group: &str, state: &GroupState) -> bool {
@@ -373,16 +375,16 @@ impl TaskLimits {
         };
         self.permits.acquire(&rules.counted_as, task.group.as_deref(), 1);
         if let Some(rate) = rules.rate {
-            let tat = txn.count_name_start(rules, rate, self.tat(rules))?;
-            self.tats.insert(rules.counted_as.clone(), tat);
+            let usage = txn.count_name_start(rules, rate, self.usage(rules))?;
+            self.usages.insert(rules.counted_as.clone(), usage);
         }
         let Some(group) = &task.group else { return Ok(()) };
 
         let mut state = self.group_state(txn.conn, rules, group)?;
         if let Some(rate) = state.limits.rate {
-            state.tat = rate.start(state.tat, self.now, 1);
-            txn.set_group_tat(rules, group, state.tat)?;
-            self.tats.insert(lane(&rules.counted_as, group), state.tat);
+            state.usage = rate.start(state.usage, self.now, 1);
+            txn.set_group_usage(rules, group, state.usage)?;
+            self.usages.insert(lane(&rules.counted_as, group), state.usage);
         }
 
         let next_start = state.start_time(self.now);

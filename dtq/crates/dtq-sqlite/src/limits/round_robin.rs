@@ -9,7 +9,7 @@
 
 use dtq_core::store::{BATCH, override_text};
 use dtq_core::types::{
-    GroupLimits, GroupOverrideInternals, Priority, RateInternals, Timestamp, TimestampInternals, WorkerId,
+    GroupLimits, GroupOverrideInternals, Priority, RateInternals, RateUsage, Timestamp, TimestampInternals, WorkerId,
 };
 use rusqlite::params;
 
@@ -31,6 +31,9 @@ macro_rules! group_state {
              (SELECT tat FROM group_rates WHERE queue = ?1 AND name = ?2 AND grp = ",
             $group,
             ") AS group_tat,
+             (SELECT rate_used_at FROM group_rates WHERE queue = ?1 AND name = ?2 AND grp = ",
+            $group,
+            ") AS group_used_at,
              (SELECT cooldown_until FROM group_cooldowns WHERE queue = ?1 AND name = ?2 AND grp = ",
             $group,
             ") AS cooldown_end"
@@ -67,8 +70,7 @@ macro_rules! turns {
 #[derive(Clone, Copy)]
 pub(super) struct GroupState {
     pub(super) limits: GroupLimits,
-    /// The theoretical arrival time, see `rate.rs`.
-    pub(super) tat: i64,
+    pub(super) usage: RateUsage,
     pub(super) cooldown_until: Timestamp,
 }
 
@@ -87,7 +89,7 @@ impl GroupState {
     fn with_aliases(mut self, conn: &Connection, queue: i64, rules: &Rules, group: &str) -> JobResult<Self> {
         for alias in &rules.aliases {
             let other = Self::under_name(conn, queue, rules, alias, group)?;
-            self.tat = self.tat.max(other.tat);
+            self.usage = self.usage.merge(other.usage);
             self.cooldown_until = self.cooldown_until.max(other.cooldown_until);
         }
         Ok(self)
@@ -102,7 +104,10 @@ impl GroupState {
                 // An operator's limit counts whole batches.
                 GroupLimits::new(concurrency.map(|max| max.saturating_mul(rules.batch_size.unwrap_or(1))), rate)
             }),
-            tat: row.get::<Option<i64>>(col!("group_tat"))?.unwrap_or(0),
+            usage: RateUsage {
+                tat: row.get::<Option<i64>>(col!("group_tat"))?.unwrap_or(0),
+                used_at: Timestamp::from_millis(row.get::<Option<i64>>(col!("group_used_at"))?.unwrap_or(0)),
+            },
             cooldown_until: Timestamp::from_millis(row.get::<Option<i64>>(col!("cooldown_end"))?.unwrap_or(0)),
         })
     }
@@ -112,7 +117,7 @@ impl GroupState {
         if self.limits.concurrency == Some(0) {
             return Timestamp::NEVER;
         }
-        self.limits.rate.map_or(now, |rate| rate.next_start(self.tat, now)).max(self.cooldown_until).max(now)
+        self.limits.rate.map_or(now, |rate| rate.next_start(self.usage, now)).max(self.cooldown_until).max(now)
     }
 }
 

@@ -113,7 +113,7 @@ fn next_start(view: &View<'_>, queue: &Queue, unknown: &[String]) -> JobResult<O
     if queue.state.counts.queued == 0 || queue.free_permits() == Some(0) {
         return Ok(None);
     }
-    let by_rate = queue.rate.map(|rate| rate.next_start(queue.state.tat, view.now)).unwrap_or_default();
+    let by_rate = queue.rate.map(|rate| rate.next_start(queue.state.rate_usage, view.now)).unwrap_or_default();
     if queue.has_queued(view.conn, 0..=PARKED - 1)? {
         return Ok(Some(by_rate.as_millis()));
     }

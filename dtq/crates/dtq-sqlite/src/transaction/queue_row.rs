@@ -4,7 +4,7 @@ use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use dtq_core::build;
-use dtq_core::types::{EventKind, QueueName, QueueStats, Rate, Status, Timestamp};
+use dtq_core::types::{EventKind, QueueName, QueueStats, Rate, RateUsage, Status, Timestamp};
 use rusqlite::params;
 
 use super::notifications::Notifications;
@@ -31,7 +31,7 @@ pub(crate) struct QueueState {
     last_dead: i64,
     events: i64,
     resuming: u64,
-    pub(crate) tat: i64,
+    pub(crate) rate_usage: RateUsage,
     /// True if a task name has a limit, a cooldown or parked tasks, so that claims must read the table `limits`.
     pub(crate) by_name: bool,
     pub(crate) groups_first: i64,
@@ -48,7 +48,7 @@ pub(crate) struct QueueState {
 /// The columns of a [`Queue`] and its [`QueueState`].
 macro_rules! queue_columns {
     () => {
-        "sequence, last_dead, events, resuming, tat, by_name, groups_first, schedules_at, retained, prune_from, written_at,
+        "sequence, last_dead, events, resuming, tat, rate_used_at, by_name, groups_first, schedules_at, retained, prune_from, written_at,
          delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired, retries, dead_letters,
          suspects_from, restart_after, id, paused_at IS NOT NULL AS paused, max_depth, concurrency, rate"
     };
@@ -68,7 +68,10 @@ impl QueueState {
             last_dead: row.get(col!("last_dead"))?,
             events: row.get(col!("events"))?,
             resuming: row.get(col!("resuming"))?,
-            tat: row.get(col!("tat"))?,
+            rate_usage: RateUsage {
+                tat: row.get(col!("tat"))?,
+                used_at: Timestamp::from_millis(row.get(col!("rate_used_at"))?),
+            },
             by_name: row.get(col!("by_name"))?,
             groups_first: row.get(col!("groups_first"))?,
             schedules_at: row.get(col!("schedules_at"))?,
@@ -101,7 +104,8 @@ impl QueueState {
             last_dead: self.last_dead,
             events: self.events,
             resuming: sql_int(self.resuming),
-            tat: self.tat,
+            tat: self.rate_usage.tat,
+            rate_used_at: self.rate_usage.used_at.as_millis(),
             by_name: self.by_name,
             groups_first: self.groups_first,
             schedules_at: self.schedules_at,

@@ -1,10 +1,11 @@
 -- limits/rate.lua: rate limits, with the generic cell rate algorithm (GCRA).
 --
--- A rate is `[starts, seconds, burst]`. GCRA stores one number for each lane, its theoretical arrival time (TAT): when the
+-- A rate is `[starts, seconds, burst]`. GCRA gives each lane a theoretical arrival time (TAT): when the
 -- next task would start if all starts were evenly spaced. Each start moves it by one interval. A task may start earlier than
 -- the TAT by the burst tolerance, which is `burst - 1` intervals.
 --
---   rate:<lane>   string: the TAT in ms. It expires when that time has passed. The whole queue uses `rate:`.
+--   rate:<lane>   string: `<TAT> <used at>`, both in ms. `used at` is the time of the last start, or the end of a cooldown
+--                 if that is later. The key expires when the TAT has passed. The whole queue uses `rate:`.
 --
 -- A call keeps no state. `lanes` is a result of `config.lanes`, and `limit` is their rate, or nil if they have none.
 
@@ -24,18 +25,30 @@ local function tolerance(limit)
   return (limit[3] - 1) * interval(limit)
 end
 
--- Returns the TAT. A stored TAT that is further ahead than a full burst is ignored: the rate was lower when it was written, or
--- the clock was set back.
+-- Returns the TAT under `limit`, which may differ from the rate that wrote it.
 local function read_tat(q, lanes, limit)
-  local tat = 0
-  for i = 1, #lanes do tat = math.max(tat, redis.call('GET', key(q, lanes[i])) or 0) end
-  if tat > q.now + tolerance(limit) + interval(limit) + 1 then return 0 end
+  local tat, used_at = 0, 0
+  for i = 1, #lanes do
+    local text = redis.call('GET', key(q, lanes[i]))
+    if text then
+      local lane_tat, lane_used_at = string.match(text, '(%S+) (%S+)')
+      tat = math.max(tat, lane_tat)
+      used_at = math.max(used_at, lane_used_at)
+    end
+  end
+
+  -- The starts under a slower rate count as one full burst at most, so that a raised rate applies at once.
+  local full_burst = tolerance(limit) + interval(limit)
+  tat = math.min(tat, used_at + full_burst)
+  -- Ignore a time that is still too far ahead: the clock was set back, or a cooldown was ended early.
+  if tat > q.now + full_burst + 1 then return 0 end
   return tat
 end
 
-local function write_tat(q, lanes, tat)
+local function write_tat(q, lanes, tat, used_at)
   local ttl = math.min(math.max(0, math.ceil(tat - q.now)) + 1, queue.MAX_TTL)
-  for i = 1, #lanes do redis.call('SET', key(q, lanes[i]), string.format('%.3f', tat), 'PX', queue.digits(ttl)) end
+  local text = string.format('%.3f %s', tat, queue.digits(used_at))
+  for i = 1, #lanes do redis.call('SET', key(q, lanes[i]), text, 'PX', queue.digits(ttl)) end
 end
 
 -- Returns the time from which the next task may start.
@@ -54,12 +67,12 @@ end
 -- Counts tasks that start now.
 function rate.count_starts(q, lanes, limit, count)
   if not limit or count == 0 then return end
-  write_tat(q, lanes, math.max(q.now, read_tat(q, lanes, limit)) + count * interval(limit))
+  write_tat(q, lanes, math.max(q.now, read_tat(q, lanes, limit)) + count * interval(limit), q.now)
 end
 
 -- Lets no task start before a time, and no burst follow it.
 function rate.defer(q, lanes, limit, time)
-  if limit then write_tat(q, lanes, math.max(read_tat(q, lanes, limit), time + tolerance(limit))) end
+  if limit then write_tat(q, lanes, math.max(read_tat(q, lanes, limit), time + tolerance(limit)), time) end
 end
 
 -- Returns whether recent starts still count.
