@@ -367,6 +367,7 @@ enum Plot {
     CannotRefund,
     CannotClose,
     MakesAnInvalidCall,
+    MakesAnotherInvalidCall,
     HasAnInvalidRefund,
     ReturnsTooMuch,
     RefundsByKey,
@@ -394,6 +395,11 @@ async fn saga_child(flow: &Flow, plot: Plot) -> Result<String, TaskError> {
             flow.run(note("charge")).await?;
             flow.finally(note("close"));
             flow.run(invalid()).await?;
+        }
+        Plot::MakesAnotherInvalidCall => {
+            flow.run(note("charge")).await?;
+            flow.finally(note("close"));
+            flow.run(note("never").queue("another bad queue")).await?;
         }
         Plot::HasAnInvalidRefund => {
             flow.finally(note("close"));
@@ -537,7 +543,11 @@ async fn a_requeue_that_would_repeat_an_invalid_call_is_refused(w: &World) {
     let handle = saga_child::enqueue(Plot::MakesAnInvalidCall).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
     let refusal = outcome(requeue_of(&fixture, &handle).confirm(["ran:step_note"])).await.to_string();
-    assert!(refusal.contains("would fail again"), "{refusal}");
+    assert!(refusal.contains("would fail again") && refusal.contains("no such queue"), "{refusal}");
+
+    let corrected = requeue_of(&fixture, &handle).arguments(r#"{"plot":"MakesAnotherInvalidCall"}"#);
+    let refusal = outcome(corrected.confirm(["ran:step_note"])).await.to_string();
+    assert!(refusal.contains("would fail again") && refusal.contains("another bad queue"), "{refusal}");
     worker.stop().await;
 }
 

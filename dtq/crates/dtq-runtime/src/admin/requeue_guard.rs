@@ -41,9 +41,6 @@ const UNDOES_OTHER_WORK: &str =
 const NEEDS_FUNCTION: &str =
     "only a program with the workflow's function can check new arguments against its history; requeue it there";
 
-const FAILS_AGAIN: &str = "its function would fail again before running any step; correct its arguments, requeue it with a version of the \
-                           program that fixes the cause, or restart it";
-
 /// What the checks of a requeue know about its caller.
 #[derive(Debug, Clone, Default)]
 pub struct RequeueGuard {
@@ -282,7 +279,13 @@ impl Review<'_> {
         let cache_size = 0;
         let problem = match self.runtime.get_or_init(|| Runtime::new(cache_size, Host::Check)) {
             Ok(runtime) => match self.client.scope(function.replay(history, runtime)).await {
-                Ok(forecast) if forecast.fails => return Ok(Some(cannot_continue(FAILS_AGAIN))),
+                Ok(forecast) if forecast.fails => {
+                    let cause = forecast.cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+                    return Ok(Some(cannot_continue(format!(
+                        "its function would fail again before running any step{cause}; correct its arguments, requeue it \
+                         with a version of the program that fixes the cause, or restart it"
+                    ))));
+                }
                 Ok(_) => return Ok(None),
                 Err(error) => format!("the new arguments do not fit its history: {error}"),
             },

@@ -115,12 +115,12 @@ struct Attempt<'a> {
 impl Attempt<'_> {
     async fn outcome(&self) -> AttemptOutcome {
         let outcome = match self.run().await {
-            Err(Abort::Stop(Stop::Blocked(reason))) => self.blocked(reason).await,
+            Err(Abort::Stop(Stop::Blocked(reason) | Stop::InvalidCallInReplay(reason))) => self.blocked(reason).await,
             Err(Abort::Stop(Stop::Failed(reason))) => self.abort(reason).await,
             other => other,
         };
         outcome.unwrap_or_else(|abort| match abort {
-            Abort::Stop(Stop::Blocked(reason)) => {
+            Abort::Stop(Stop::Blocked(reason) | Stop::InvalidCallInReplay(reason)) => {
                 retry(ErrorKind::Blocked, reason, Some(blocked_delay(self.ctx.attempt())))
             }
             Abort::Stop(Stop::Failed(reason)) => AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, reason)),

@@ -107,13 +107,16 @@ pub struct ReplayError {
 pub(super) enum Stop {
     /// Another version of the program may be able to continue, so workers retry.
     Blocked(String),
+    /// The function has made an invalid call while it replayed the last activation. This blocks the workflow too, except
+    /// in the requeue of an aborted one.
+    InvalidCallInReplay(String),
     /// A retry cannot help, for example because the function made an invalid call. The workflow fails.
     Failed(String),
 }
 
 impl Stop {
     pub(super) fn into_message(self) -> String {
-        let (Self::Blocked(message) | Self::Failed(message)) = self;
+        let (Self::Blocked(message) | Self::InvalidCallInReplay(message) | Self::Failed(message)) = self;
         message
     }
 }

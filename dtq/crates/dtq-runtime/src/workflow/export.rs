@@ -84,6 +84,8 @@ impl HistoryExport {
 pub struct Forecast {
     /// True if it would fail without starting anything.
     pub(crate) fails: bool,
+    /// Why the worker would fail it, such as an invalid call. Never the function's own error, which may have to be redacted.
+    pub(crate) cause: Option<String>,
     /// Why it could not read a step result or a signal that it has yet to receive.
     pub unreadable: Option<String>,
 }
@@ -92,19 +94,27 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     let _muted = function::mute();
     let unreadable_secret = first_unreadable_secret(&journal);
     match journal.requeue {
-        Some(Requeue::Restart) => return Ok(Forecast { fails: false, unreadable: unreadable_secret }),
-        Some(Requeue::Reopen | Requeue::SkipFailed) => {
-            journal.apply(journal.now, requeue::plan(program, journal.clone())?);
-        }
+        Some(Requeue::Restart) => return Ok(Forecast { fails: false, cause: None, unreadable: unreadable_secret }),
+        Some(Requeue::Reopen | Requeue::SkipFailed) => match requeue::plan(program, journal.clone()) {
+            Ok(entry) => journal.apply(journal.now, entry),
+            Err(Stop::Failed(reason)) => {
+                return Ok(Forecast { fails: true, cause: Some(reason), unreadable: unreadable_secret });
+            }
+            Err(stop) => return Err(stop),
+        },
         None => {}
     }
 
     let mut execution = Execution::new(program.clone(), journal.clone());
+    let mut cause = None;
     let fails = match execution.run() {
         // It would become a dead letter again, but a useful one, which tells the operator what to decide.
         Ok(_) if execution.journal.is_stopped_by_doubt() => false,
         Ok(next) => matches!(next, Next::End(outcome) if outcome.failure().is_some()) && !execution.has_pending_tasks(),
-        Err(Stop::Failed(_)) => true,
+        Err(Stop::Failed(reason)) => {
+            cause = Some(reason);
+            true
+        }
         Err(blocked) => return Err(blocked),
     };
     let is_check = true;
@@ -118,7 +128,7 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
             signal.name
         )
     });
-    Ok(Forecast { fails, unreadable: unreadable_secret.or(skipped) })
+    Ok(Forecast { fails, cause, unreadable: unreadable_secret.or(skipped) })
 }
 
 /// Returns the error for the first secret that this program cannot decrypt, among the unread signals and the results of

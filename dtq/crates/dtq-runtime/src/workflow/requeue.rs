@@ -145,7 +145,7 @@ fn taken_back(journal: &Journal, failures: &[Failure]) -> BTreeSet<usize> {
 }
 
 /// Returns the entry that carries out a requeue in a whole journal. Blocks the workflow if the function does not reproduce the
-/// history. If the function repeats the invalid call that has ended the workflow, with the same error, the workflow fails again.
+/// history. An aborted workflow whose next call is invalid fails again, with the error of that call.
 pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Stop> {
     if journal.requeue == Some(Requeue::SkipFailed) {
         return Ok(Entry::SkipFailed);
@@ -153,14 +153,11 @@ pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Sto
     if !journal.can_resume() || journal.cancellation.is_some() {
         return Ok(Entry::ContinueEnding);
     }
-    let invalid_call = match &journal.saga.ending {
-        // A step in doubt has to run again, so that requeue waits for a version without the invalid call.
-        Some(Ending::Aborted(reason)) if !journal.has_steps_in_doubt() => Some(reason.clone()),
-        _ => None,
-    };
+    // A step in doubt has to run again, so that requeue waits for a version without the invalid call.
+    let may_fail_again = matches!(journal.saga.ending, Some(Ending::Aborted(_))) && !journal.has_steps_in_doubt();
     journal.saga.ending = None;
     match reopening(program, &journal) {
-        Err(Stop::Blocked(reason)) if Some(&reason) == invalid_call.as_ref() => Ok(Entry::ContinueEnding),
+        Err(Stop::InvalidCallInReplay(reason)) if may_fail_again => Err(Stop::Failed(reason)),
         planned => planned.map(Entry::Reopen),
     }
 }

@@ -71,8 +71,11 @@ impl Execution {
                 self.observe();
             } else {
                 self.function.flow.shared().trace.difference_accepted();
-                differences.extra.iter().try_for_each(Issued::check).map_err(Stop::Blocked)?;
-                self.record(None, differences.extra).map_err(|stop| Stop::Blocked(stop.into_message()))?;
+                differences.extra.iter().try_for_each(Issued::check).map_err(Stop::InvalidCallInReplay)?;
+                self.record(None, differences.extra).map_err(|stop| match stop {
+                    Stop::Failed(reason) => Stop::InvalidCallInReplay(reason),
+                    other => other,
+                })?;
             }
         }
         Ok(())
@@ -106,6 +109,7 @@ impl Execution {
             OfferOutcome::Received => {}
             // The workflow is already ending, perhaps because of this very call.
             OfferOutcome::InvalidCall(_) if is_last && self.journal.saga.ending.is_some() => {}
+            OfferOutcome::InvalidCall(reason) if is_last => return Err(Stop::InvalidCallInReplay(reason)),
             OfferOutcome::InvalidCall(reason) => return Err(Stop::Blocked(reason)),
             OfferOutcome::Ignored => return Ok(Differences { has_ignored_result: true, ..Differences::default() }),
             OfferOutcome::Unreadable(error) => return Err(self.unreadable(activation.received, &error)),
