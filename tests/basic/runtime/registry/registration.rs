@@ -129,6 +129,24 @@ async fn after_a_rollback_a_worker_is_not_idle_until_it_has_run_the_renamed_task
     worker.stop().await;
 }
 
+async fn after_a_rollback_a_task_with_a_stopped_alias_hides_none_with_another_alias(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let mut newer = info("newer");
+    newer.tasks = vec!["takes_an_integer".into()];
+    w.heartbeat(newer, Duration::from_secs(3600)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("renamed_task", 0)).await;
+    let stopped = w.enqueue(task("takes_an_integer").alias("renamed_task").priority(9)).await;
+    let startable = w.enqueue(task("takes_an_integer").alias("takes_a_number")).await;
+    let worker = fixture.worker().await;
+    tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
+
+    w.store().deregister("newer").await.unwrap();
+    tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
+    assert_eq!(w.status(&startable).await, Status::Succeeded);
+    assert_eq!(w.status(&stopped).await, Status::Queued);
+    worker.stop().await;
+}
+
 async fn after_a_rollback_a_task_without_aliases_hides_no_later_one_of_its_priority(w: &World) {
     let fixture = WorkerFixture::new(w);
     let without_aliases = w.enqueue(task("takes_an_integer")).await;
@@ -209,6 +227,7 @@ async fn undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate(w: &World)
 on_all_stores! {
     a_call_without_keys_stores_its_aliases,
     after_a_rollback_a_worker_is_not_idle_until_it_has_run_the_renamed_tasks,
+    after_a_rollback_a_task_with_a_stopped_alias_hides_none_with_another_alias,
     after_a_rollback_a_task_without_aliases_hides_no_later_one_of_its_priority,
     after_a_rollback_tasks_without_aliases_hide_none_of_a_lower_priority,
     undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate,

@@ -10,7 +10,7 @@ use dtq_core::types::{QueueLimits, QueueName, QueueStats, Status};
 use tokio::time::Instant;
 
 use super::state::WorkerState;
-use super::state::unknown_tasks::{OtherVersions, is_stopped};
+use super::state::unknown_tasks::OtherVersions;
 use crate::admin::scan::Scan;
 use crate::workflow::relay_progress::RelayProgress;
 
@@ -88,27 +88,16 @@ impl IdleCheck {
             return Ok(false);
         }
         let worker = &*self.worker;
+        let unknown = &worker.unknown_tasks;
         let ready = worker.client.queue(name).tasks().status(Status::Queued);
         let mut scan = Scan::start(&ready, None).await?;
         let mut versions = OtherVersions::new(worker.store(), &worker.registry);
-        let mut checked_lanes = HashSet::new();
+        let mut stopped_lanes = HashSet::new();
         while let Some(tasks) = scan.next(BATCH).await? {
-            for task in tasks {
-                let names: Vec<String> = if let Some(function) = worker.registry.get(&task.task) {
-                    function.def.names().map(str::to_owned).collect()
-                } else if !worker.unknown_tasks.is_unimplemented(&task.task)
-                    && let Some(alias) = versions.name_after_rollback(&task).await?
-                {
-                    vec![task.task.clone(), alias]
-                } else {
-                    continue;
-                };
-                let is_first_of_lane = checked_lanes.insert((task.task.clone(), task.group.clone()));
-                if is_first_of_lane && !is_stopped(&worker.client, &task, &names, limits).await? {
-                    // After a rollback, claims may still be skipping the name.
-                    worker.unknown_tasks.make_way_for(&task);
-                    return Ok(true);
-                }
+            // After a rollback, claims may still be skipping the task's name.
+            if unknown.make_way_for_startable(&worker.client, &mut versions, &tasks, limits, &mut stopped_lanes).await?
+            {
+                return Ok(true);
             }
         }
         Ok(false)

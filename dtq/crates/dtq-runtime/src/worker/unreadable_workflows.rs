@@ -33,8 +33,8 @@ async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
     let limit = usize::try_from(retrying).unwrap_or(LIMIT).min(LIMIT);
     let mut blocked = store.list(TaskQuery::new(queue.clone(), Status::Retrying, limit)).await?.tasks;
     blocked.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked));
+    let mut ids = Vec::new();
     for tasks in blocked.chunks(CONCURRENT_READS) {
-        let mut ids = Vec::new();
         for reply in join_all(tasks.iter().map(|task| store.get(&task.id))).await {
             match reply {
                 Ok(Some(task)) if awaits_regular_retry(&task) => ids.push(task.id),
@@ -45,9 +45,8 @@ async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
                 }
             }
         }
-        run_now(store, queue, ids).await?;
     }
-    Ok(())
+    run_now(store, queue, ids).await
 }
 
 async fn run_now(store: &dyn Store, queue: &QueueName, ids: Vec<TaskId>) -> Result<()> {

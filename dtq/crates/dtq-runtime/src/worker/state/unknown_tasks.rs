@@ -148,16 +148,7 @@ impl UnknownTasks {
                 .page(cursor.as_deref(), BATCH)
                 .await?;
             let limits = client.store().limits(&seen.queue).await?;
-            let mut checked_lanes = HashSet::new();
-            for task in &page.tasks {
-                if let Some(alias) = versions.name_after_rollback(task).await?
-                    && checked_lanes.insert((alias.clone(), &task.group))
-                    && !is_stopped(client, task, &[name.clone(), alias], &limits).await?
-                {
-                    self.make_way_for(task);
-                    break;
-                }
-            }
+            self.make_way_for_startable(client, &mut versions, &page.tasks, &limits, &mut HashSet::new()).await?;
             if let Some(seen) = lock(&self.names).get_mut(name) {
                 seen.cursor = page.next;
             }
@@ -165,9 +156,40 @@ impl UnknownTasks {
         Ok(())
     }
 
+    /// Lets claims reach the first of these ready tasks that needs neither another program nor an operator to start.
+    /// Returns false if there is none. `stopped_lanes` saves repeated reads in a search of several pages.
+    pub(crate) async fn make_way_for_startable(
+        &self,
+        client: &Client,
+        versions: &mut OtherVersions<'_>,
+        tasks: &[TaskSummary],
+        limits: &QueueLimits,
+        stopped_lanes: &mut HashSet<Lane>,
+    ) -> Result<bool> {
+        let registry = versions.registry;
+        for task in tasks {
+            let names: Vec<String> = if let Some(function) = registry.get(&task.task) {
+                function.def.names().map(str::to_owned).collect()
+            } else if !self.is_unimplemented(&task.task)
+                && let Some(alias) = versions.name_after_rollback(task).await?
+            {
+                vec![task.task.clone(), alias]
+            } else {
+                continue;
+            };
+            let lane = Lane { names, group: task.group.clone() };
+            if !stopped_lanes.contains(&lane) && !is_stopped(client, task.id.queue(), &lane, limits).await? {
+                self.make_way_for(task);
+                return Ok(true);
+            }
+            stopped_lanes.insert(lane);
+        }
+        Ok(false)
+    }
+
     /// Lets claims reach a ready task that this worker can rename. They stop skipping its name, and the tasks before it
     /// that cannot be renamed are snoozed.
-    pub(crate) fn make_way_for(&self, task: &TaskSummary) {
+    fn make_way_for(&self, task: &TaskSummary) {
         if let Some(seen) = lock(&self.names).get_mut(&task.task) {
             seen.is_skipped = false;
             seen.renamable = Some(task.id.clone());
@@ -175,7 +197,7 @@ impl UnknownTasks {
     }
 
     /// Returns true if the program declares a task without implementing it. Such a task is never claimed.
-    pub(crate) fn is_unimplemented(&self, name: &str) -> bool {
+    fn is_unimplemented(&self, name: &str) -> bool {
         self.unimplemented.iter().any(|other| other == name)
     }
 
@@ -246,7 +268,7 @@ impl<'a> OtherVersions<'a> {
     }
 
     /// Returns the name that this worker gives an unknown task when it claims it, if any.
-    pub(crate) async fn name_after_rollback(&mut self, task: &TaskSummary) -> Result<Option<String>> {
+    async fn name_after_rollback(&mut self, task: &TaskSummary) -> Result<Option<String>> {
         let name = &task.task;
         if self.any_knows(task.id.queue(), name).await? {
             return Ok(None);
@@ -265,18 +287,22 @@ impl<'a> OtherVersions<'a> {
     }
 }
 
-/// Returns true if the task's group is paused, or if a concurrency limit of zero applies to it under one of these names.
-pub(crate) async fn is_stopped(
-    client: &Client,
-    task: &TaskSummary,
-    names: &[String],
-    limits: &QueueLimits,
-) -> Result<bool> {
+/// The tasks of a queue to which the same limits apply.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Lane {
+    /// Their name, and the aliases under which this worker runs them.
+    names: Vec<String>,
+    group: Option<String>,
+}
+
+/// Returns true if the lane's group is paused, or if a concurrency limit of zero applies under one of its names.
+async fn is_stopped(client: &Client, queue: &QueueName, lane: &Lane, limits: &QueueLimits) -> Result<bool> {
+    let Lane { names, group } = lane;
     if limits.tasks.iter().any(|own| names.contains(&own.task) && own.concurrency().bound() == Some(0)) {
         return Ok(true);
     }
-    let Some(group) = &task.group else { return Ok(false) };
-    let queue = client.queue(task.id.queue());
+    let Some(group) = group else { return Ok(false) };
+    let queue = client.queue(queue);
     let Some(overrides) = queue.group(group).overrides().await? else { return Ok(false) };
     Ok(overrides.limits_of_any(&names.iter().map(String::as_str), GroupLimits::default()).concurrency == Some(0))
 }
