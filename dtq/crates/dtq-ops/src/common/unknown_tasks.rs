@@ -8,6 +8,7 @@ use dtq_core::types::{QueueName, QueueStats, Status, TaskId, TaskSummary, Timest
 use dtq_runtime::client::{Client, ClientInternals};
 use dtq_runtime::registry::definition::{Definition, aliases_of};
 
+use super::overview::read_each;
 use crate::text::phrases::count;
 use crate::text::times::span;
 
@@ -40,17 +41,32 @@ fn is_unknown(workers: &[WorkerInfo], queue: &QueueName, task: &str) -> bool {
     readers.peek().is_some() && readers.all(|worker| !worker.may_have_task(task))
 }
 
+/// Like [`without_worker`], but returns no tasks if the store fails. A listing is useful without this detail.
+pub(crate) async fn without_worker_if_available(
+    client: &Client,
+    workers: &[WorkerInfo],
+    tasks: &[TaskSummary],
+) -> HashSet<TaskId> {
+    without_worker(client, workers, tasks).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "task definitions could not be read; tasks that lack a worker are not marked");
+        HashSet::new()
+    })
+}
+
 /// Returns the unfinished tasks that need another worker than the live ones of their queue.
-pub(crate) async fn without_worker(
+async fn without_worker(
     client: &Client,
     workers: &[WorkerInfo],
     tasks: &[TaskSummary],
 ) -> Result<HashSet<TaskId>, StoreError> {
     let mut unknown: Vec<_> =
         tasks.iter().filter(|task| !task.status.is_terminal() && has_no_known_name(workers, task, None)).collect();
-    let names: BTreeSet<_> = unknown.iter().map(|task| &task.task).collect();
-    for name in names {
-        let stored = Definition::stored_if_readable(client.store().as_ref(), name).await?;
+    let names: BTreeSet<_> = unknown.iter().map(|task| task.task.clone()).collect();
+    let names = Vec::from_iter(names);
+    let store = client.store().as_ref();
+    let definitions = read_each(&names, |name| Definition::stored_if_readable(store, name)).await;
+    for (name, stored) in names.iter().zip(definitions) {
+        let stored = stored?;
         unknown.retain(|task| task.task != *name || has_no_known_name(workers, task, stored.as_ref()));
     }
     Ok(unknown.into_iter().map(|task| task.id.clone()).collect())

@@ -12,11 +12,10 @@ use std::time::Duration;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{AttemptCounts, ErrorKind, SeriesPoint, SeriesSpan, Status, TaskId, TaskSummary, Timestamp};
-use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals};
 use dtq_runtime::client::{Client, Queue};
 
 use super::change::{self, Change};
-use super::failures::grouping::blamed_group;
+use super::failures::grouping::{blamed_group, by_pattern};
 use super::recovery::has_recovered;
 use super::workflows::FailedWorkflows;
 use crate::common::overview::{Overview, QueueState};
@@ -267,12 +266,9 @@ fn are_separate(points: &[SeriesPoint], interval: Duration, deployments: &[Times
 
 /// Returns the most frequent error. `failed` has the latest task first.
 fn cause(failed: &[TaskSummary], group: Option<String>) -> Option<Cause> {
-    let mut by_pattern = BTreeMap::<_, Vec<_>>::new();
-    for task in failed {
-        let Some(failure) = &task.last_failure else { continue };
-        by_pattern.entry(ErrorGroup::pattern_of(&failure.message)).or_default().push(task);
-    }
-    let (error, alike) = by_pattern.into_iter().min_by_key(|(_, tasks)| Reverse(tasks.len()))?;
+    let most_frequent = by_pattern(failed).into_iter().min_by_key(|alike| Reverse(alike.tasks.len()))?;
+    let error = most_frequent.pattern?;
+    let alike = most_frequent.tasks;
     let names = by_frequency(alike.iter().map(|task| &task.task));
     let mut cause = Cause::new(error, describe_tasks(&names, failed.len()), alike.first()?.id.clone());
     cause.examples = alike.iter().take(EXAMPLES).chain(alike.last()).map(|task| task.id.clone()).collect();

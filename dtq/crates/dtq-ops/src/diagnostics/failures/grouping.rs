@@ -20,11 +20,11 @@ const DOMINANT_PERCENT: u64 = 90;
 const MAX_FAILING_GROUPS: usize = 5;
 
 /// Tasks whose errors are alike.
-pub(super) struct Alike<'a> {
+pub(in crate::diagnostics) struct Alike<'a> {
     pub(super) kind: ErrorKind,
     /// `None` for the tasks of one name whose messages all differ.
-    pub(super) pattern: Option<String>,
-    pub(super) tasks: Vec<&'a TaskSummary>,
+    pub(in crate::diagnostics) pattern: Option<String>,
+    pub(in crate::diagnostics) tasks: Vec<&'a TaskSummary>,
 }
 
 impl Alike<'_> {
@@ -119,21 +119,25 @@ fn fails_alone(group: &str, failing: &ByGroup<'_>, total: usize, successes: &[Ta
     others_work && (own_successes == 0 || (is_dominant && 2 * own_successes < working.len()))
 }
 
-/// Groups tasks by the kind and the pattern of their error. Returns the largest group first.
-pub(super) fn by_error(tasks: &[TaskSummary]) -> Vec<Alike<'_>> {
-    let mut by_pattern = BTreeMap::new();
+/// Groups tasks by the kind and the pattern of their error. The tasks of a group keep their order.
+pub(in crate::diagnostics) fn by_pattern(tasks: &[TaskSummary]) -> Vec<Alike<'_>> {
+    let mut groups = BTreeMap::new();
     for task in tasks {
         let Some(failure) = &task.last_failure else { continue };
         let pattern = ErrorGroup::pattern_of(&failure.message);
-        let entry = by_pattern.entry((failure.kind.as_str(), pattern.clone()));
+        let entry = groups.entry((failure.kind.as_str(), pattern.clone()));
         entry.or_insert(Alike { kind: failure.kind, pattern: Some(pattern), tasks: Vec::new() }).tasks.push(task);
     }
+    groups.into_values().collect()
+}
 
+/// Like [`by_pattern`], but merges rare patterns. Returns the largest group first.
+pub(super) fn by_error(tasks: &[TaskSummary]) -> Vec<Alike<'_>> {
     // A message that quotes its argument, such as an email address, gives each task its own pattern. So if a task name has
     // many rare patterns, they count as one error.
     let mut groups = Vec::new();
     let mut rare_by_name = BTreeMap::<_, Vec<_>>::new();
-    for alike in by_pattern.into_values() {
+    for alike in by_pattern(tasks) {
         let name = &alike.tasks[0].task;
         let is_rare = (alike.tasks.len() as u64) < MIN_FAILURES;
         if is_rare && alike.tasks.iter().all(|task| task.task == *name) {
