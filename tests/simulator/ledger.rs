@@ -39,6 +39,8 @@ pub(crate) struct Ledger {
     pub(crate) started_versions: BTreeSet<Version>,
     /// When a worker was first frozen while the others ran.
     pub(crate) first_freeze: Option<Tick>,
+    /// When the clock was set back, and the time that it showed before.
+    pub(crate) clock_changes: Vec<(Tick, Timestamp)>,
     /// True while the service that all tasks need is down.
     pub(crate) is_service_down: bool,
     /// The functions that a service has rate-limited.
@@ -62,12 +64,14 @@ pub(crate) struct CallEntry {
     /// The calls of one `enqueue_many` begin at the same tick, and differ in their index.
     pub(crate) began: Tick,
     pub(crate) index: u8,
+    /// The time that the caller saw.
+    pub(crate) time: Timestamp,
     /// `None` if the caller did not learn whether the call was accepted.
     pub(crate) reply: Option<(Tick, Reply)>,
     /// False if its label is only in its metadata, so that other calls can have equal arguments.
     pub(crate) has_own_arguments: bool,
-    /// True if it has a delay, or overrides an option of its task.
-    pub(crate) has_overrides: bool,
+    /// True if its task refuses one of its options, in any version that has made the call.
+    pub(crate) is_invalid: bool,
     pub(crate) has_dropped_itself: bool,
     /// True if it has run with arguments that make it return a permanent error.
     pub(crate) may_have_refused: bool,
@@ -131,6 +135,8 @@ pub(crate) struct TaskEntry {
     pub(crate) operations: Vec<Tick>,
     /// The due time that its latest operation has given it, until it starts.
     pub(crate) postponed_until: Option<Timestamp>,
+    /// The latest tick at which it had certainly never been dropped or cancelled.
+    pub(crate) needed_until: Tick,
     /// True if an operator cancelled it.
     pub(crate) is_cancelled_on_purpose: bool,
     /// When an operator cancelled it by force, unless it was running then.
@@ -241,6 +247,10 @@ impl Ledger {
         self.first_freeze.get_or_insert(now);
     }
 
+    pub(crate) fn note_clock_change(&mut self, time_before: Timestamp) {
+        self.clock_changes.push((self.trace.len(), time_before));
+    }
+
     pub(crate) fn note_completion(&mut self, id: &TaskId) {
         self.note(format!("{id} has committed its completion"));
         *self.task(id).completions.get_or_insert(0) += 1;
@@ -279,12 +289,30 @@ impl Ledger {
         self.tasks.iter().filter(move |(_, task)| task.label.as_deref() == Some(label))
     }
 
-    /// Returns true if an outbox row with the key of a merging call was written before it. If that row is relayed late, it
-    /// repeats the latest call instead of replacing it.
-    pub(crate) fn follows_outbox_row(&self, call: &CallEntry) -> bool {
-        let key = |call: &CallEntry| (call.function.id, call.queue, call.key);
-        let mut rows = self.calls.values().filter(|row| row.origin == Origin::Outbox);
-        call.function.merges_calls() && rows.any(|row| key(row) == key(call) && row.began < call.began)
+    /// Returns how many outbox rows may count as older than a call with their key. Each of them can create a task with the
+    /// arguments of that call.
+    pub(crate) fn outdated_rows(&self, label: &str) -> usize {
+        let call = &self.calls[label];
+        let is_outdated = |row: &CallEntry| {
+            row.origin == Origin::Outbox
+                && row.function.merges_calls()
+                && (row.function.id, row.key) == (call.function.id, call.key)
+                && (row.queue == call.queue || call.is_ambiguous)
+                && row.runs.is_empty()
+                && (!self.precedes(label, row) || self.is_backdated(row, call))
+        };
+        self.calls.iter().filter(|(other, row)| other.as_str() != label && is_outdated(row)).count()
+    }
+
+    /// Returns true if the clock was set back after a workflow's call, and an outbox row was written before it had caught up.
+    /// Only the clock orders these two, so the row looks like an older one that was committed late. All other calls in a
+    /// simulation have the same sender, whose numbers order them.
+    pub(crate) fn is_backdated(&self, row: &CallEntry, call: &CallEntry) -> bool {
+        if row.origin != Origin::Outbox || call.origin.workflow().is_none() {
+            return false;
+        }
+        let between = call.began..row.began;
+        self.clock_changes.iter().any(|(at, time_before)| between.contains(at) && row.time < *time_before)
     }
 
     /// Returns true if a call belongs to a workflow that was requeued, and may therefore have been made again.

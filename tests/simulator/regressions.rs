@@ -510,3 +510,60 @@ fn a_requeued_workflow_that_repeats_its_invalid_call_is_not_blocked() {
         [Enqueue(call(0)), Start(0, V1, vec![]), Wait(200), Insist(Bulk(Requeue, Everything))],
     ));
 }
+
+#[test]
+fn an_outbox_row_may_repeat_the_call_of_a_workflow_after_the_clock_was_set_back() {
+    let fails = workflow(1, [Compensated(call(2), call(2))]);
+    for latest in [Function { options: vec![Unique(Latest)], ..fails }, task(1, [Unique(Latest)])] {
+        check(&Scenario::new(
+            [workflow(0, [Detach(call(1))]), latest, task(2, [Unique(Period(5))])],
+            [Start(1, V2, vec![]), Enqueue(call(0)), Wait(1200), SetClockBack(60), Commit(vec![call(1)]), Pause(7200)],
+        ));
+    }
+}
+
+#[test]
+fn a_child_that_compensates_does_not_start_again_for_a_late_caller() {
+    let saga = workflow(2, [Compensate(call(3)), Step(Call(3, vec![Does(FailPermanentlyOnce)]))]);
+    let scenario = Scenario::new(
+        [
+            workflow(0, [Step(call(2))]),
+            Function { options: vec![Unique(Finished)], ..saga },
+            task(3, [RatePerMinute(1)]),
+        ],
+        [
+            Start(0, V1, vec![]),
+            Enqueue(Call(2, vec![Key(1)])),
+            Enqueue(call(0)),
+            Wait(1200),
+            Enqueue(call(0)),
+            Operate(One(Cancel, Fitting(1))),
+        ],
+    );
+    check(&Scenario { seed: 10_006_563, ..scenario });
+}
+
+#[test]
+fn an_invalid_compensation_can_be_skipped() {
+    let commands = [CompensatedWith(call(1), Call(1, vec![Delay(10)])), Step(Call(1, vec![Does(FailPermanentlyOnce)]))];
+    check(&Scenario::new(
+        [workflow(0, commands), task(1, [Grouped, Ordered { holds: false }])],
+        [Enqueue(call(0)), Start(0, V1, vec![]), Wait(200), Insist(SkipFailed(Fitting(0)))],
+    ));
+}
+
+#[test]
+fn two_invalid_cleanups_of_different_tasks_are_reported_or_skipped() {
+    let invalid = |id| Call(id, vec![Delay(10)]);
+    let ordered = |id| task(id, [Grouped, Ordered { holds: false }]);
+    let skip = || Insist(SkipFailed(Fitting(0)));
+    for commands in [
+        [Finally(invalid(1)), Finally(invalid(2)), Finally(call(1))],
+        [CompensatedWith(call(1), invalid(1)), CompensatedWith(call(2), invalid(2)), Fail],
+    ] {
+        check(&Scenario::new(
+            [workflow(0, commands), ordered(1), ordered(2)],
+            [Enqueue(call(0)), Start(0, V1, vec![]), Wait(200), skip(), Wait(200), skip()],
+        ));
+    }
+}

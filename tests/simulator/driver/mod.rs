@@ -123,6 +123,8 @@ impl Driver<'_> {
                 self.platform.skip(Duration::from_secs(*seconds)).await;
             }
             Action::SetClockBack(seconds) => {
+                let now = self.client.store().now().await?;
+                self.run.ledger().note_clock_change(now);
                 self.limits.forget_starts();
                 self.run.ledger().tasks.values_mut().for_each(|task| task.postponed_until = None);
                 self.platform.set_clock_back(Duration::from_secs(*seconds));

@@ -8,7 +8,7 @@ use dtq_runtime::admin::TasksInternals;
 use dtq_tests::queue;
 
 use super::Driver;
-use crate::ledger::{Event, TaskEntry};
+use crate::ledger::{Event, TaskEntry, Tick};
 use crate::program;
 use crate::promises::{self, Checked, Promise, Violation};
 use crate::scenario::Queue;
@@ -20,6 +20,7 @@ impl Driver<'_> {
     /// Reads the tasks and the new events, and checks them. Returns true if anything has changed since the last inspection.
     pub(super) async fn inspect(&mut self) -> Checked<bool> {
         self.fleet.finish_calls().await;
+        let began = self.run.ledger().trace.len();
         let listing = self.list_all().await?;
         let events = self.read_events().await?;
         let previous = std::mem::replace(&mut self.listing, listing);
@@ -29,6 +30,7 @@ impl Driver<'_> {
             }
         }
         self.note_unknown_tasks(&events);
+        self.note_needed_tasks(began);
         self.check_changes(&previous, &events).await?;
         if self.listing == previous {
             return Ok(!events.is_empty());
@@ -43,6 +45,17 @@ impl Driver<'_> {
             promises::check_listing(self.run, &self.listing);
         }
         Ok(true)
+    }
+
+    /// Records which tasks nobody had dropped or cancelled when the listing began.
+    fn note_needed_tasks(&self, began: Tick) {
+        let mut ledger = self.run.ledger();
+        for task in self.listing.iter().filter(|task| !task.cancel_requested && !task.status.is_terminal()) {
+            let Some(entry) = ledger.tasks.get_mut(&task.id) else { continue };
+            if !entry.was_restarted && entry.ends().next().is_none() {
+                entry.needed_until = began;
+            }
+        }
     }
 
     /// Records which of the new dead letters no worker knew. Such a failure reaches no middleware.

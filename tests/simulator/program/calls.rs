@@ -159,9 +159,10 @@ impl Prepared<'_> {
                 group: self.group(),
                 began,
                 index,
+                time: self.now,
                 is_ambiguous: false,
                 has_own_arguments: self.has_own_arguments(),
-                has_overrides: self.options.iter().any(CallOption::is_override),
+                is_invalid: false,
                 has_dropped_itself: false,
                 may_have_refused: false,
                 reply: None,
@@ -169,8 +170,31 @@ impl Prepared<'_> {
             };
             let differs = |earlier: &CallEntry| earlier.function != call.function || earlier.names != call.names;
             let is_ambiguous = ledger.calls.get(label).is_some_and(differs);
-            ledger.calls.entry(label.clone()).or_insert(call).is_ambiguous |= is_ambiguous;
+            let entry = ledger.calls.entry(label.clone()).or_insert(call);
+            entry.is_ambiguous |= is_ambiguous;
+            entry.is_invalid |= self.has_refused_option();
         }
+    }
+
+    /// Returns true if an option of the call contradicts the order, the limits or the `ttl` of its task.
+    fn has_refused_option(&self) -> bool {
+        let Definition { function, def, .. } = self.definition;
+        let is_ordered = function.ordered().is_some();
+        let has_limits = function.options.iter().any(TaskOption::is_limit);
+        let mut ttl = find!(function.options, TaskOption::Ttl(ttl) => ttl);
+        for option in self.options {
+            if let CallOption::With(TaskOption::Ttl(own)) = *option {
+                ttl = Some(own);
+            }
+        }
+        self.options.iter().any(|option| match *option {
+            CallOption::Delay(delay) => is_ordered || ttl.is_some_and(|ttl| delay >= ttl),
+            CallOption::At(_) => is_ordered,
+            CallOption::With(TaskOption::InQueue(queue)) => (is_ordered || has_limits) && queue != function.queue(),
+            CallOption::With(TaskOption::Priority(level)) => is_ordered && level != def.priority,
+            CallOption::With(TaskOption::NoDeadLetter) => function.ordered() == Some(true),
+            _ => false,
+        })
     }
 
     /// Returns false if the call must be able to share a task with another one. The answer is the same in both versions.

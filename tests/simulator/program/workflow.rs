@@ -296,6 +296,8 @@ impl Interpreter<'_> {
     }
 
     /// Returns a function that selects the compensation of the task that has returned a result.
+    ///
+    /// dtq takes the name of such a compensation from the type of the call, so its messages say `asynchronous`.
     fn by_result(
         &self,
         step: &Prepared<'_>,

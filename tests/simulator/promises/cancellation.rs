@@ -27,7 +27,8 @@ pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
             continue;
         }
         for (label, call) in &ledger.calls {
-            if matches!(&call.reply, Some((_, Reply::Joined(joined))) if joined == id) && call.began < cancelled.seen {
+            let has_joined = matches!(&call.reply, Some((_, Reply::Joined(joined))) if joined == id);
+            if has_joined && call.began < cancelled.seen && !may_have_joined_too_late(ledger, label, id) {
                 report(Promise::SharedTasksOutliveOneCaller, format!("{id} was cancelled, although {label} needs it"));
             }
         }
@@ -47,12 +48,32 @@ pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
         if !is_deliberate(id) && !ledger.may_repeat(call) {
             let is_own = ledger.tasks.get(id).is_some_and(|task| task.label.as_ref() == Some(label));
             let is_shared = !is_own && (call.function.has_key() || call.is_ambiguous);
+            if is_shared && may_have_joined_too_late(ledger, label, id) {
+                continue;
+            }
             let promise =
                 if is_shared { Promise::SharedTasksOutliveOneCaller } else { Promise::CancellationsHaveACause };
             report(promise, format!("the step {label} failed, because {id} was cancelled"));
         }
     }
     violations
+}
+
+/// Returns true if a workflow has compensated, and a call may have joined it after its owner dropped it. The ledger
+/// rarely knows when a step has joined, because a step gets no reply.
+fn may_have_joined_too_late(ledger: &Ledger, label: &str, id: &TaskId) -> bool {
+    let needed_until = ledger.tasks.get(id).map_or(0, |task| task.needed_until);
+    has_compensated(ledger, id) && ledger.stored_by(label).is_none_or(|at| at > needed_until)
+}
+
+/// Returns true if a workflow or one of its descendants has enqueued a compensation. It must then not start again for a
+/// caller that joined it during its cancellation: see [`Promise::CompensatedWorkflowsNeverResume`].
+fn has_compensated(ledger: &Ledger, id: &TaskId) -> bool {
+    ledger.tasks.keys().any(|task| {
+        let Some(call) = ledger.call_of(task) else { return false };
+        let is_its_step = matches!(&call.origin, Origin::Step(workflow) if workflow == id);
+        is_its_step && (call.role.is_compensation() || has_compensated(ledger, task))
+    })
 }
 
 /// Returns true if a workflow was requeued to skip or to continue its compensations. It then ends as cancelled.

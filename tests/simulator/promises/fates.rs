@@ -4,7 +4,7 @@ use dtq::types::event::EventKind;
 
 use super::cancellation::is_superseded;
 use super::{Promise, Violation};
-use crate::ledger::{CallEntry, Event, Ledger, Origin, Reply, TaskEntry};
+use crate::ledger::{CallEntry, Event, Ledger, Reply, TaskEntry};
 use crate::program::Run;
 use crate::scenario::{Function, Mode, TaskOption, find};
 
@@ -20,7 +20,7 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
 
     for (label, call) in &ledger.calls {
         let tasks: Vec<_> = ledger.tasks_of(label).map(|(id, _)| id).collect();
-        if tasks.len() > 1 + ledger.repetitions(call) + outdated_rows(ledger, label, call) {
+        if tasks.len() > 1 + ledger.repetitions(call) + ledger.outdated_rows(label) {
             report(Promise::CallsCreateOneTask, format!("{label} created {tasks:?}"));
         }
         match &call.reply {
@@ -71,17 +71,6 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
-/// Returns how many rows of the outbox a call may have overtaken. Each of them can create a task with the arguments of the call.
-fn outdated_rows(ledger: &Ledger, label: &str, call: &CallEntry) -> usize {
-    let is_outdated = |row: &&CallEntry| {
-        (&row.origin, row.function.id, row.key) == (&Origin::Outbox, call.function.id, call.key)
-            && row.function.merges_calls()
-            && row.runs.is_empty()
-            && !ledger.precedes(label, row)
-    };
-    ledger.calls.values().filter(is_outdated).count()
-}
-
 /// Returns true if an accepted call ran, ended for a recorded reason, or was merged into a task that did.
 fn has_fate(run: &Run, ledger: &Ledger, label: &str, call: &CallEntry) -> bool {
     if !call.runs.is_empty() || ledger.tasks_of(label).any(|(_, task)| task.unsuccessful_ends().next().is_some()) {
@@ -103,6 +92,9 @@ fn has_fate(run: &Run, ledger: &Ledger, label: &str, call: &CallEntry) -> bool {
         _ if call.function.has_idempotency_key() || call.is_ambiguous => tasks.count() > 0,
         Some(Mode::Finished | Mode::Period(_)) if has_period => tasks.count() > 0,
         Some(Mode::Finished | Mode::Period(_)) | None => later_ends.next().is_some(),
+        // The row may count as outdated, and then repeats the other call or is skipped with a warning.
+        // The ledger sees neither that warning nor the pruning that can cause it, so it cannot demand a run.
+        Some(Mode::Latest) if others.clone().any(|(_, other)| ledger.is_backdated(call, other)) => true,
         // The owner must run after the call, and not with older arguments.
         Some(Mode::Latest) => {
             let is_older = |other: &str| ledger.precedes(other, call) && !ledger.may_repeat(&ledger.calls[other]);

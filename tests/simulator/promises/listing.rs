@@ -51,7 +51,7 @@ fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> 
             let share = |key: &dyn Fn(Unfinished<'_>) -> Option<String>| key(one).is_some() && key(one) == key(other);
             let promise = if share(&owned_idempotency_key) || share(&owned_unique_key) || share(&running_key) {
                 Promise::KeysHaveOneOwner
-            } else if share(&awaited_key) && !continues_first(ledger, one, other) {
+            } else if share(&awaited_key) && !continues_first(ledger, one.0, other.0) {
                 Promise::OneTaskWaitsForEachKey
             } else {
                 continue;
@@ -63,13 +63,13 @@ fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> 
 }
 
 /// Returns true if the earlier task has saved a checkpoint with the arguments that the later one was created with.
-fn continues_first(ledger: &Ledger, one: Unfinished<'_>, other: Unfinished<'_>) -> bool {
-    let (earlier, later) = if one.0.enqueued_at < other.0.enqueued_at { (one, other) } else { (other, one) };
-    let Some(checkpointed_call) = &ledger.tasks[&earlier.0.id].checkpointed_call else { return false };
+fn continues_first(ledger: &Ledger, one: &TaskSummary, other: &TaskSummary) -> bool {
+    let (earlier, later) = if one.enqueued_at < other.enqueued_at { (one, other) } else { (other, one) };
+    let Some(checkpointed_call) = &ledger.tasks[&earlier.id].checkpointed_call else { return false };
     // If a row has repeated the checkpointed call, a further call gives its own arguments to both tasks.
-    let were_both_replaced = ledger.follows_outbox_row(&ledger.calls[checkpointed_call])
-        && earlier.0.payload_preview == later.0.payload_preview;
-    ledger.tasks[&later.0.id].label.as_ref() == Some(checkpointed_call) || were_both_replaced
+    let were_both_replaced =
+        ledger.outdated_rows(checkpointed_call) > 0 && earlier.payload_preview == later.payload_preview;
+    ledger.tasks[&later.id].label.as_ref() == Some(checkpointed_call) || were_both_replaced
 }
 
 /// Returns true if two tasks are in one queue, and share a name or an alias.

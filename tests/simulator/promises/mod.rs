@@ -68,6 +68,7 @@ pub(crate) enum Promise {
     /// A task is cancelled only by an operator, by itself, or by the workflow whose step it is.
     CancellationsHaveACause,
     /// A caller that waits for the owner of its key does not fail because another caller no longer needs that task.
+    /// The exception is a workflow that has compensated, which cannot start again.
     SharedTasksOutliveOneCaller,
     /// A forced cancellation ends a task that is not running.
     ForcedCancellationsEndTheirTask,

@@ -101,16 +101,14 @@ impl Saga<'_> {
             end.kind != EventKind::Succeeded && !is_held_back && !self.may_have_passed_pivot(round, end.seen);
 
         let is_missing = |(label, call): &(&Label, &CallEntry)| {
-            // Declaring a cleanup with an option that its task refuses fails the workflow, which must say so.
-            let is_named = || call.names.iter().any(|name| report.contains(&format!("task {name:?}: ")));
-            if call.has_overrides && report.contains(" is invalid: ") && is_named() {
-                return false;
-            }
             let is_due = match &call.role {
                 Role::Final => !admits_rest || report.contains(CLEANUP_FAILED),
                 role => role.is_compensation() && is_undone && round_of(label) == round && !admits_rest,
             };
             let cause = self.cause_of(label, &call.role, end);
+            if call.is_invalid && self.accounts_for_invalid_cleanup(&call.role, cause, end) {
+                return false;
+            }
             let applies = cause.is_some() || report.split_whitespace().any(|word| word == *label);
             let has_run = self.members_of(label).any(|cleanup| {
                 cause.is_none_or(|cause| cleanup.task.ends().any(|done| !done.precedes(cause)))
@@ -124,6 +122,21 @@ impl Saga<'_> {
         Some(format!("{} ended with {:?}, but without {label}", self.id, end.kind))
     }
 
+    /// Returns true if an invalid cleanup, which never gets a task, was skipped or has failed the workflow since its cause.
+    fn accounts_for_invalid_cleanup(&self, role: &Role, cause: Option<&Event>, end: &Event) -> bool {
+        let period = cause.map_or(self.period.start, |cause| cause.seen)..=end.seen;
+        if self.workflow.skips.iter().any(|at| period.contains(at)) {
+            return true;
+        }
+        // The call of `compensate_with` is built only after its step has succeeded, so there is work to undo.
+        if matches!(role, Role::Undoes(_, EventKind::Succeeded)) {
+            return false;
+        }
+        // Any other is refused when it is declared. The error names only the first of several invalid calls.
+        let ends = self.ends().filter(|end| period.contains(&end.seen));
+        ends.filter_map(|end| self.report_of(end)).any(|report| report.contains(" is invalid: "))
+    }
+
     /// Returns the latest event before `end` that calls for a cleanup. An execution can be lost with its declarations, so only a
     /// later task proves that one without a step was stored.
     fn cause_of(&self, label: &Label, role: &Role, end: &Event) -> Option<&Event> {
@@ -132,7 +145,7 @@ impl Saga<'_> {
             // A failed cleanup is repeated after the final steps.
             _ if member.call.role.is_cleanup() && self.was_requeued(0..member.enqueued.seen) => None,
             // The row may have created this task, long after the workflow's call.
-            _ if self.ledger.follows_outbox_row(member.call) => None,
+            _ if self.ledger.outdated_rows(member.label) > 0 => None,
             _ => member.task.declared.contains(label).then_some(member.enqueued),
         });
         causes.filter(|cause| cause.seen < end.seen).max_by_key(|cause| cause.seen)
