@@ -209,6 +209,11 @@ async fn missing_replicas_and_required_coverage_are_reported() {
         }
         let found = store.probe().await.unwrap();
         assert!(found.iter().any(|warning| warning.message.contains("has no replica")), "{found:?}");
+        assert_eq!(
+            found.iter().any(|warning| warning.message.contains("all queues stop")),
+            setting == "yes",
+            "{found:?}"
+        );
         assert_eq!(found.iter().any(|warning| warning.remedy.contains(COVERAGE)), setting == "yes", "{found:?}");
     }
 }

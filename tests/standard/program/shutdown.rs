@@ -18,7 +18,8 @@ async fn sigterm_lets_the_running_task_end_and_fetches_nothing_new(w: &World) {
     let late = fixture.quick(1).await;
     fixture.release();
     assert_eq!(program.exits().await.0, Some(0), "{}", program.log());
-    assert_eq!(slow.result(Duration::ZERO).await.unwrap(), 1);
+    assert_eq!(slow.status().await.unwrap(), Some(Status::Succeeded));
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
     assert_eq!(late.status().await.unwrap(), Some(Status::Queued));
     assert!(fixture.client.workers().await.unwrap().is_empty(), "it took its leave");
 }

@@ -69,7 +69,9 @@ async fn stream_settles_on_another_connection_than_the_one_that_reads() {
     fixture.append("ack 9");
     fixture.handled("ack 9 #1").await;
     fixture.settled().await;
-    let seen = monitor.seen_by(&fixture.server);
+    let mut seen = monitor.seen_by(&fixture.server);
+    // On Redis 6.2, an XACK of this id checks the permission.
+    seen.retain(|(_, command)| !command.ends_with(r#""0-0""#));
     let who = |name: &str| -> Vec<&str> {
         let of = seen.iter().filter(|(_, command)| command.starts_with(&format!("\"{name}\"")));
         of.map(|(who, _)| who.as_str()).collect()

@@ -45,7 +45,8 @@ async fn stopping_waits_for_what_runs_and_fetches_nothing_new(w: &World) {
     fixture.probe.open(10);
     let stopped = promptly("the worker stops", stop).await.unwrap();
     assert!(stopped.drained);
-    assert_eq!(running.result(Duration::ZERO).await.unwrap(), 1, "its end was settled before `stop` returned");
+    assert_eq!(running.status().await.unwrap(), Some(Status::Succeeded), "it was settled before `stop` returned");
+    assert_eq!(running.result(TIMEOUT).await.unwrap(), 1);
     assert!(w.stats().await.queued > 0);
 }
 
