@@ -2,6 +2,7 @@
 //! the event log, and their own actions. The promises are checked against it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, TaskId, Timestamp};
@@ -39,8 +40,8 @@ pub(crate) struct Ledger {
     pub(crate) started_versions: BTreeSet<Version>,
     /// When a worker was first frozen while the others ran.
     pub(crate) first_freeze: Option<Tick>,
-    /// When the clock was set back, and the time that it showed before.
-    pub(crate) clock_changes: Vec<(Tick, Timestamp)>,
+    /// When the store's clock was set back, the time that it showed before, and the size of the step.
+    pub(crate) clock_changes: Vec<(Tick, Timestamp, Duration)>,
     /// True while the service that all tasks need is down.
     pub(crate) is_service_down: bool,
     /// The functions that a service has rate-limited.
@@ -247,8 +248,8 @@ impl Ledger {
         self.first_freeze.get_or_insert(now);
     }
 
-    pub(crate) fn note_clock_change(&mut self, time_before: Timestamp) {
-        self.clock_changes.push((self.trace.len(), time_before));
+    pub(crate) fn note_clock_change(&mut self, time_before: Timestamp, step: Duration) {
+        self.clock_changes.push((self.trace.len(), time_before, step));
     }
 
     pub(crate) fn note_completion(&mut self, id: &TaskId) {
@@ -304,15 +305,21 @@ impl Ledger {
         self.calls.iter().filter(|(other, row)| other.as_str() != label && is_outdated(row)).count()
     }
 
-    /// Returns true if the clock was set back after a workflow's call, and an outbox row was written before it had caught up.
+    /// Returns true if the clock was set back so far that a later outbox row gets a time before a workflow's call.
     /// Only the clock orders these two, so the row looks like an older one that was committed late. All other calls in a
     /// simulation have the same sender, whose numbers order them.
     pub(crate) fn is_backdated(&self, row: &CallEntry, call: &CallEntry) -> bool {
-        if row.origin != Origin::Outbox || call.origin.workflow().is_none() {
-            return false;
-        }
+        let (Origin::Outbox, Some(workflow)) = (&row.origin, call.origin.workflow()) else { return false };
         let between = call.began..row.began;
-        self.clock_changes.iter().any(|(at, time_before)| between.contains(at) && row.time < *time_before)
+        if self.clock_changes.iter().any(|(at, time_before, _)| between.contains(at) && row.time < *time_before) {
+            return true;
+        }
+
+        // The store subtracts the age of a row from its own clock, so a step while the row waits backdates it too.
+        let later_changes = self.clock_changes.iter().filter(|(at, ..)| *at >= row.began);
+        let step: Duration = later_changes.map(|(.., step)| step).sum();
+        let mut events = self.tasks[workflow].events.iter().filter(|event| event.seen < row.began);
+        !step.is_zero() && events.any(|event| row.time <= event.at.plus(step))
     }
 
     /// Returns true if a call belongs to a workflow that was requeued, and may therefore have been made again.

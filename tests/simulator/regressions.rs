@@ -567,3 +567,30 @@ fn two_invalid_cleanups_of_different_tasks_are_reported_or_skipped() {
         ));
     }
 }
+
+#[test]
+fn a_call_that_joined_a_task_is_forgotten_after_a_day() {
+    check(&Scenario::new(
+        [task(0, [Retention(0), Debounce(10)])],
+        [Enqueue(call(0)), Commit(vec![call(0)]), Enqueue(call(0)), Pause(90_000)],
+    ));
+}
+
+#[test]
+fn a_step_back_of_the_clock_may_backdate_a_waiting_outbox_row() {
+    let scenario = Scenario::new(
+        [workflow(0, [Detach(call(3))]), task(3, [Debounce(10)])],
+        [
+            Start(1, V2, vec![]),
+            Enqueue(call(0)),
+            Wait(30),
+            Stop(1),
+            Wait(30),
+            Start(0, V1, vec![]),
+            Commit(vec![call(3)]),
+            Pause(90),
+            SetClockBack(2),
+        ],
+    );
+    check(&Scenario { seed: 11_017_344, ..scenario });
+}

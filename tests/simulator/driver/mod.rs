@@ -124,7 +124,7 @@ impl Driver<'_> {
             }
             Action::SetClockBack(seconds) => {
                 let now = self.client.store().now().await?;
-                self.run.ledger().note_clock_change(now);
+                self.run.ledger().note_clock_change(now, Duration::from_secs(*seconds));
                 self.limits.forget_starts();
                 self.run.ledger().tasks.values_mut().for_each(|task| task.postponed_until = None);
                 self.platform.set_clock_back(Duration::from_secs(*seconds));

@@ -84,10 +84,14 @@ pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
 fn is_relayed_too_late(ledger: &Ledger, row: &str, newer: &CallEntry) -> bool {
     const MEMORY: Duration = Duration::from_secs(24 * 3600);
     let events = ledger.tasks.values().flat_map(|task| &task.events);
-    let called = events.filter(|event| event.seen > newer.began).min_by_key(|event| event.seen);
+    let called = match newer.reply {
+        // A call that joins a task may cause no event.
+        Some((_, Reply::Joined(_))) => Some(newer.time),
+        _ => events.filter(|event| event.seen > newer.began).min_by_key(|event| event.seen).map(|event| event.at),
+    };
     let relayed = ledger.tasks_of(row).find_map(|(_, task)| task.events.first());
     ledger.calls[row].origin == Origin::Outbox
-        && called.zip(relayed).is_some_and(|(called, relayed)| relayed.at >= called.at.plus(MEMORY))
+        && called.zip(relayed).is_some_and(|(called, relayed)| relayed.at >= called.plus(MEMORY))
 }
 
 fn is_same_group(one: &CallEntry, other: &CallEntry) -> bool {
