@@ -94,8 +94,13 @@ async fn doctor_names_a_pool_without_a_free_connection(w: &World) {
     let pool = sqlx::any::AnyPoolOptions::new().max_connections(1).acquire_timeout(10 * dtq_tests::TIMEOUT);
     let pool = pool.connect(&f.db.url).await.unwrap();
     let _busy = pool.acquire().await.unwrap();
-    let report = async { assert!(doctor_says(w, "no free connection").await.contains("its own small pool")) };
-    Relay::new(pool.clone(), w.client()).run_until(report).await;
+    // The relay needs its own task, because each run of `doctor` blocks this one.
+    let relay = tokio::spawn(Relay::new(pool.clone(), w.client()).run());
+    let has_problem = |relay: &RelayInfo| relay.database_problem.is_some();
+    let client = w.client();
+    eventually("the relay reports", || async { client.relays().await.unwrap().pop().filter(has_problem) }).await;
+    assert!(doctor_says(w, "no free connection").await.contains("its own small pool"));
+    relay.abort();
 }
 
 /// A pool on which a relay finds no due rows, so that they keep waiting.
