@@ -32,8 +32,10 @@ pub trait OutboxStore: Send + Sync {
     /// For a unique key that merges calls, the store remembers the [origin](crate::types::CallOrigin) and the time of the latest call.
     /// A row is *outdated* if it is older than that call. If both have the same sender, the sender's numbers decide.
     /// Otherwise the row must have been inserted before the time of that call and, if that call was a row too, have the
-    /// lower sequence number. A call whose time is in the future outdates no row by time, because the clock was set back. Once the
-    /// clock has caught up, a row that was inserted meanwhile cannot be told from an older one.
+    /// lower sequence number.
+    ///
+    /// After the clock is set back, the time of the latest call may be in the future, and the store then ignores that time.
+    /// If a row is inserted during this period but relayed after it, the store treats the row as older than the call.
     ///
     /// An outdated row never becomes the latest call. Its transaction may have committed after that call ran, so it still causes a
     /// run, but with the arguments, group, metadata and failure handling of that call's task. If that task was cancelled, or its
