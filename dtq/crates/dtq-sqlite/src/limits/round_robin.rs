@@ -21,30 +21,26 @@ use crate::errors::JobResult;
 use crate::task_format::sql_int;
 use crate::transaction::QueueTxn;
 
-/// The columns of a [`GroupState`], given the queue `?1` and the name `?2`.
-macro_rules! group_state {
-    ($group:literal) => {
-        concat!(
-            "(SELECT json FROM group_overrides WHERE queue = ?1 AND grp = ",
-            $group,
-            ") AS overrides,
-             (SELECT tat FROM group_rates WHERE queue = ?1 AND name = ?2 AND grp = ",
-            $group,
-            ") AS group_tat,
-             (SELECT rate_used_at FROM group_rates WHERE queue = ?1 AND name = ?2 AND grp = ",
-            $group,
-            ") AS group_used_at,
-             (SELECT cooldown_until FROM group_cooldowns WHERE queue = ?1 AND name = ?2 AND grp = ",
-            $group,
-            ") AS cooldown_end"
-        )
+/// The columns of a [`GroupState`].
+macro_rules! state_columns {
+    () => {
+        "json, tat, rate_used_at, cooldown_until"
+    };
+}
+
+/// Adds `state_columns!` to rows that have a queue, a name and a group.
+macro_rules! state_joins {
+    () => {
+        " LEFT JOIN group_overrides USING (queue, grp)
+          LEFT JOIN group_rates USING (queue, name, grp)
+          LEFT JOIN group_cooldowns USING (queue, name, grp)"
     };
 }
 
 /// The columns of a [`Turn`], which begin with those of its [`GroupState`].
 macro_rules! turn_columns {
     () => {
-        concat!(group_state!("round_robin.grp"), ", grp, next_start, sequence, turn_left, parked")
+        concat!(state_columns!(), ", grp, next_start, sequence, turn_left, parked")
     };
 }
 
@@ -61,7 +57,9 @@ macro_rules! turns {
         concat!(
             "SELECT ",
             turn_columns!(),
-            " FROM round_robin WHERE queue = ?1 AND name = ?2 AND priority = ?3 AND next_start < ?4"
+            " FROM round_robin",
+            state_joins!(),
+            " WHERE queue = ?1 AND name = ?2 AND priority = ?3 AND next_start < ?4"
         )
     };
 }
@@ -80,9 +78,9 @@ impl GroupState {
     }
 
     fn under_name(conn: &Connection, queue: i64, rules: &Rules, name: &str, group: &str) -> JobResult<Self> {
-        conn.query_one(concat!("SELECT ", group_state!("?3")), params![queue, name, group], |row| {
-            Self::read(row, rules)
-        })
+        let sql =
+            concat!("SELECT ", state_columns!(), " FROM (SELECT ?1 AS queue, ?2 AS name, ?3 AS grp)", state_joins!());
+        conn.query_one(sql, params![queue, name, group], |row| Self::read(row, rules))
     }
 
     /// Adds the starts and the cooldown under the other names of the task.
@@ -97,7 +95,7 @@ impl GroupState {
 
     fn read(row: &Row<'_>, rules: &Rules) -> JobResult<Self> {
         let declared = rules.groups.unwrap_or_default();
-        let own = row.get::<Option<String>>(col!("overrides"))?.map(|json| override_text::read(String::new(), &json));
+        let own = row.get::<Option<String>>(col!("json"))?.map(|json| override_text::read(String::new(), &json));
         Ok(Self {
             limits: own.map_or(declared, |own| {
                 let GroupLimits { concurrency, rate, .. } = own.limits_of_any(&rules.names(), declared);
@@ -105,10 +103,10 @@ impl GroupState {
                 GroupLimits::new(concurrency.map(|max| max.saturating_mul(rules.batch_size.unwrap_or(1))), rate)
             }),
             usage: RateUsage {
-                tat: row.get::<Option<i64>>(col!("group_tat"))?.unwrap_or(0),
-                used_at: Timestamp::from_millis(row.get::<Option<i64>>(col!("group_used_at"))?.unwrap_or(0)),
+                tat: row.get::<Option<i64>>(col!("tat"))?.unwrap_or(0),
+                used_at: Timestamp::from_millis(row.get::<Option<i64>>(col!("rate_used_at"))?.unwrap_or(0)),
             },
-            cooldown_until: Timestamp::from_millis(row.get::<Option<i64>>(col!("cooldown_end"))?.unwrap_or(0)),
+            cooldown_until: Timestamp::from_millis(row.get::<Option<i64>>(col!("cooldown_until"))?.unwrap_or(0)),
         })
     }
 
