@@ -21,9 +21,9 @@ use futures_util::future::try_join_all;
 
 use crate::client::{Client, ClientInternals};
 use crate::registry::{Registration, Registry, linked};
-use crate::workflow::ClientHistoryInternals;
 use crate::workflow::effects::{NOTHING_TO_SKIP, Survey};
 use crate::workflow::runtime::{Host, Runtime};
+use crate::workflow::{ClientHistoryInternals, Forecast};
 
 /// The number of tasks that are examined at the same time.
 const CONCURRENT_READS: usize = 16;
@@ -279,10 +279,9 @@ impl Review<'_> {
         let cache_size = 0;
         let problem = match self.runtime.get_or_init(|| Runtime::new(cache_size, Host::Check)) {
             Ok(runtime) => match self.client.scope(function.replay(history, runtime)).await {
-                Ok(forecast) if forecast.fails => {
-                    let cause = forecast.cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+                Ok(Forecast { failure: Some(cause), .. }) => {
                     return Ok(Some(cannot_continue(format!(
-                        "its function would fail again before running any step{cause}; correct its arguments, requeue it \
+                        "its function would fail again before running any step ({cause}); correct its arguments, requeue it \
                          with a version of the program that fixes the cause, or restart it"
                     ))));
                 }

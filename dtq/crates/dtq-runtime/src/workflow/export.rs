@@ -82,10 +82,8 @@ impl HistoryExport {
 
 /// What the next attempt of a workflow would find, if it is not blocked.
 pub struct Forecast {
-    /// True if it would fail without starting anything.
-    pub(crate) fails: bool,
-    /// Why the worker would fail it, such as an invalid call. Never the function's own error, which may have to be redacted.
-    pub(crate) cause: Option<String>,
+    /// Why it would fail without starting anything. Never quotes the function's own error, which may have to be redacted.
+    pub(crate) failure: Option<String>,
     /// Why it could not read a step result or a signal that it has yet to receive.
     pub unreadable: Option<String>,
 }
@@ -94,11 +92,11 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     let _muted = function::mute();
     let unreadable_secret = first_unreadable_secret(&journal);
     match journal.requeue {
-        Some(Requeue::Restart) => return Ok(Forecast { fails: false, cause: None, unreadable: unreadable_secret }),
+        Some(Requeue::Restart) => return Ok(Forecast { failure: None, unreadable: unreadable_secret }),
         Some(Requeue::Reopen | Requeue::SkipFailed) => match requeue::plan(program, journal.clone()) {
             Ok(entry) => journal.apply(journal.now, entry),
             Err(Stop::Failed(reason)) => {
-                return Ok(Forecast { fails: true, cause: Some(reason), unreadable: unreadable_secret });
+                return Ok(Forecast { failure: Some(reason), unreadable: unreadable_secret });
             }
             Err(stop) => return Err(stop),
         },
@@ -106,15 +104,14 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     }
 
     let mut execution = Execution::new(program.clone(), journal.clone());
-    let mut cause = None;
-    let fails = match execution.run() {
+    let failure = match execution.run() {
         // It would become a dead letter again, but a useful one, which tells the operator what to decide.
-        Ok(_) if execution.journal.is_stopped_by_doubt() => false,
-        Ok(next) => matches!(next, Next::End(outcome) if outcome.failure().is_some()) && !execution.has_pending_tasks(),
-        Err(Stop::Failed(reason)) => {
-            cause = Some(reason);
-            true
+        Ok(_) if execution.journal.is_stopped_by_doubt() => None,
+        Ok(Next::End(outcome)) if outcome.failure().is_some() && !execution.has_pending_tasks() => {
+            Some("it ends with an error".to_owned())
         }
+        Ok(_) => None,
+        Err(Stop::Failed(reason)) => Some(reason),
         Err(blocked) => return Err(blocked),
     };
     let is_check = true;
@@ -128,7 +125,7 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
             signal.name
         )
     });
-    Ok(Forecast { fails, cause, unreadable: unreadable_secret.or(skipped) })
+    Ok(Forecast { failure, unreadable: unreadable_secret.or(skipped) })
 }
 
 /// Returns the error for the first secret that this program cannot decrypt, among the unread signals and the results of
