@@ -61,7 +61,7 @@ async fn without_worker(
 ) -> Result<HashSet<TaskId>, StoreError> {
     let mut unknown: Vec<_> =
         tasks.iter().filter(|task| !task.status.is_terminal() && has_no_known_name(workers, task, None)).collect();
-    let names: BTreeSet<_> = unknown.iter().map(|task| task.task.clone()).collect();
+    let names: BTreeSet<_> = unknown.iter().map(|task| task.task.as_str()).collect();
     let names = Vec::from_iter(names);
     let store = client.store().as_ref();
     let definitions = read_each(&names, |name| Definition::stored_if_readable(store, name)).await;
