@@ -40,13 +40,21 @@ pub(crate) struct Ledger {
     pub(crate) started_versions: BTreeSet<Version>,
     /// When a worker was first frozen while the others ran.
     pub(crate) first_freeze: Option<Tick>,
-    /// When the store's clock was set back, the time that it showed before, and the size of the step.
-    pub(crate) clock_changes: Vec<(Tick, Timestamp, Duration)>,
+    clock_changes: Vec<ClockChange>,
     /// True while the service that all tasks need is down.
     pub(crate) is_service_down: bool,
     /// The functions that a service has rate-limited.
     pub(crate) rate_limited: BTreeSet<FunctionId>,
     pub(crate) violations: Vec<Violation>,
+}
+
+/// A step back of the store's clock.
+#[derive(Debug, Clone)]
+struct ClockChange {
+    at: Tick,
+    time_before: Timestamp,
+    step: Duration,
+    outbox_had_rows: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -248,8 +256,8 @@ impl Ledger {
         self.first_freeze.get_or_insert(now);
     }
 
-    pub(crate) fn note_clock_change(&mut self, time_before: Timestamp, step: Duration) {
-        self.clock_changes.push((self.trace.len(), time_before, step));
+    pub(crate) fn note_clock_change(&mut self, time_before: Timestamp, step: Duration, outbox_had_rows: bool) {
+        self.clock_changes.push(ClockChange { at: self.trace.len(), time_before, step, outbox_had_rows });
     }
 
     pub(crate) fn note_completion(&mut self, id: &TaskId) {
@@ -311,13 +319,14 @@ impl Ledger {
     pub(crate) fn is_backdated(&self, row: &CallEntry, call: &CallEntry) -> bool {
         let (Origin::Outbox, Some(workflow)) = (&row.origin, call.origin.workflow()) else { return false };
         let between = call.began..row.began;
-        if self.clock_changes.iter().any(|(at, time_before, _)| between.contains(at) && row.time < *time_before) {
+        if self.clock_changes.iter().any(|change| between.contains(&change.at) && row.time < change.time_before) {
             return true;
         }
 
         // The store subtracts the age of a row from its own clock, so a step while the row waits backdates it too.
-        let later_changes = self.clock_changes.iter().filter(|(at, ..)| *at >= row.began);
-        let step: Duration = later_changes.map(|(.., step)| step).sum();
+        let later_changes = self.clock_changes.iter().filter(|change| change.at >= row.began);
+        let step: Duration = later_changes.take_while(|change| change.outbox_had_rows).map(|change| change.step).sum();
+        // The ledger does not know which attempt stored the call, so any event of the workflow may have its time.
         let mut events = self.tasks[workflow].events.iter().filter(|event| event.seen < row.began);
         !step.is_zero() && events.any(|event| row.time <= event.at.plus(step))
     }

@@ -570,10 +570,19 @@ fn two_invalid_cleanups_of_different_tasks_are_reported_or_skipped() {
 
 #[test]
 fn a_call_that_joined_a_task_is_forgotten_after_a_day() {
-    check(&Scenario::new(
-        [task(0, [Retention(0), Debounce(10)])],
-        [Enqueue(call(0)), Commit(vec![call(0)]), Enqueue(call(0)), Pause(90_000)],
-    ));
+    let scenario = Scenario::new(
+        [task(0, []), task(1, [Retention(0), Debounce(10)])],
+        [
+            Start(0, V1, vec![NoRelay, Slots(1)]),
+            Enqueue(call(1)),
+            Enqueue(call(0)),
+            Enqueue(call(1)),
+            Commit(vec![call(1)]),
+            Enqueue(call(1)),
+            Pause(90_000),
+        ],
+    );
+    check(&Scenario { seed: 11_010_225, ..scenario });
 }
 
 #[test]

@@ -124,7 +124,8 @@ impl Driver<'_> {
             }
             Action::SetClockBack(seconds) => {
                 let now = self.client.store().now().await?;
-                self.run.ledger().note_clock_change(now, Duration::from_secs(*seconds));
+                let outbox_had_rows = self.database.rows() > 0;
+                self.run.ledger().note_clock_change(now, Duration::from_secs(*seconds), outbox_had_rows);
                 self.limits.forget_starts();
                 self.run.ledger().tasks.values_mut().for_each(|task| task.postponed_until = None);
                 self.platform.set_clock_back(Duration::from_secs(*seconds));
