@@ -243,11 +243,16 @@ impl SubscriberFixture {
         };
         let mut seen = monitor.seen(&self.server);
         seen.retain(settles);
-        // Tidying and renewals may run at any time, and settle nothing. Neither does a check of the permission for XACK.
-        let is_tidying = |command: &str| command.ends_with(r#""JUSTID""#) || command.ends_with(r#""0-0""#);
-        seen.retain(|command| !command.contains(":consumers") && !is_tidying(command));
+        // Tidying and renewals may run at any time, and settle nothing.
+        let is_tidying = |command: &str| command.contains(":consumers") || command.ends_with(r#""JUSTID""#);
+        seen.retain(|command| !is_tidying(command) && !is_permission_check(command));
         seen.into_iter().map(|command| command.replace('"', "")).collect()
     }
+}
+
+/// On Redis 6.2, a subscriber checks its permission for XACK by acknowledging an id that no entry can have.
+pub(crate) fn is_permission_check(command: &str) -> bool {
+    command.ends_with(r#""0-0""#)
 }
 
 /// The subscriber with these options changed.

@@ -1,6 +1,6 @@
 //! Streams with a consumer group, retried by copies.
 
-use super::fixture::stream;
+use super::fixture::{is_permission_check, stream};
 use super::{GROUP, KEY, SubscriberFixture};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -70,8 +70,7 @@ async fn stream_settles_on_another_connection_than_the_one_that_reads() {
     fixture.handled("ack 9 #1").await;
     fixture.settled().await;
     let mut seen = monitor.seen_by(&fixture.server);
-    // On Redis 6.2, an XACK of this id checks the permission.
-    seen.retain(|(_, command)| !command.ends_with(r#""0-0""#));
+    seen.retain(|(_, command)| !is_permission_check(command));
     let who = |name: &str| -> Vec<&str> {
         let of = seen.iter().filter(|(_, command)| command.starts_with(&format!("\"{name}\"")));
         of.map(|(who, _)| who.as_str()).collect()
