@@ -142,6 +142,21 @@ async fn raw_keys_concurrent_calls_do_not_each_send_the_missing_code() {
 }
 
 #[tokio::test]
+async fn raw_keys_calls_do_not_each_send_a_library_that_the_server_refuses() {
+    let w = World::redis().await;
+    let id = w.enqueue(task("a")).await;
+    let _: () = w.server().command(&["FUNCTION", "FLUSH"]);
+    let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
+    for _ in 0..20 {
+        futures_util::future::join_all((0..10).map(|_| w.record(&id))).await;
+    }
+
+    let errors: redis::InfoDict = w.server().command(&["INFO", "errorstats"]);
+    let refusals: String = errors.get("errorstat_OOM").unwrap();
+    assert!(refusals.trim_start_matches("count=").parse::<u32>().unwrap() < 10, "{refusals}");
+}
+
+#[tokio::test]
 async fn raw_keys_work_continues_when_a_stream_was_deleted() {
     let w = world_with_work().await;
     w.enqueue(task("lost by the operator")).await;

@@ -162,7 +162,7 @@ impl Connections {
     /// Calls an operation of the library. Loads the library first if the server does not know it, as after a restart, a
     /// failover or a deployment. If the server does not load functions, the operation is called as a script.
     pub(crate) async fn call(&self, operation: &'static str, function: &Function, call: &Cmd) -> Result<Value> {
-        if !self.without_functions.load(Ordering::Relaxed) {
+        if !self.without_functions.load(Ordering::Relaxed) && !self.uploads.was_library_refused() {
             let answer =
                 self.on_shared(operation, async |connection| self.call_function(operation, call, connection).await);
             if let Some(answer) = answer.await.map_err(in_library)? {
@@ -194,11 +194,16 @@ impl Connections {
             answer => return self.applied(operation, answer?, connection).await.map(Some),
         }
 
+        // The server may have refused the library while this call was in progress.
+        if self.uploads.was_library_refused() {
+            return Ok(None);
+        }
         // Another caller may have loaded the library in the meantime.
         if let Err(error) = LIBRARY.load().query_async::<Value>(&mut connection).await
             && !is_loaded(&error)
         {
             self.without_functions.store(has_no_functions(&error), Ordering::Relaxed);
+            self.uploads.note_failed_load(&error);
             return Ok(None);
         }
         match call.query_async(&mut connection).await {
