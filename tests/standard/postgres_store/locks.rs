@@ -81,9 +81,9 @@ async fn a_permit_that_becomes_free_during_a_claim_goes_to_the_highest_priority(
     // A claim stops after it has found that all permits are taken.
     admin.run(
         "ALTER FUNCTION dtq.gate_of RENAME TO real_gate_of;
-         CREATE FUNCTION dtq.gate_of(bigint, bigint, jsonb, timestamptz, timestamptz, timestamptz) RETURNS dtq.gate LANGUAGE sql AS $$
+         CREATE FUNCTION dtq.gate_of(bigint, bigint, jsonb, timestamptz, timestamptz, bigint, timestamptz) RETURNS dtq.gate LANGUAGE sql AS $$
              SELECT pg_advisory_xact_lock(1) WHERE $2 >= $1;
-             SELECT dtq.real_gate_of($1, $2, $3, $4, $5, $6)
+             SELECT dtq.real_gate_of($1, $2, $3, $4, $5, $6, $7)
          $$",
     );
 

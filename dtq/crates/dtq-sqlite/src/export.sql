@@ -18,7 +18,7 @@ LEFT JOIN queue_limits AS permits ON (permits.queue, permits.name) = (id, 'concu
 LEFT JOIN queue_limits AS rates ON (rates.queue, rates.name) = (id, 'rate');
 
 -- name: claim_states
-SELECT queue, tat / 1000 AS rate_used_to, rate_used_at FROM queue_states;
+SELECT queue, tat / 1000 AS rate_used_to, rate_used_at, rate_interval FROM queue_states;
 
 -- name: cleanups
 SELECT queue, written_at AS cleaned_at FROM queue_states;
@@ -120,7 +120,7 @@ SELECT task, parents.queue, workflow, number, check_at, flags & :INHERITS_PROTEC
 FROM parents JOIN tasks ON seq = task;
 
 -- name: limits
-SELECT queue, name, json_array(name) AS "names:json", counted_as, tat / 1000 AS rate_used_to, rate_used_at,
+SELECT queue, name, json_array(name) AS "names:json", counted_as, tat / 1000 AS rate_used_to, rate_used_at, rate_interval,
        cooldown_until, cooldown_ms AS cooldown_length,
        declared AS "declared.concurrency", declared_rate AS "declared.rate:rate", batch_size AS "declared.batch_size",
        iif(groups IS NULL, NULL, 'true') AS "declared.has_groups:json", nullif(CAST(groups AS INTEGER), 0) AS "declared.group_concurrency",
@@ -129,7 +129,7 @@ SELECT queue, name, json_array(name) AS "names:json", counted_as, tat / 1000 AS 
 FROM limits;
 
 -- name: group_states
-SELECT queue, grp AS group_name, name, tat / 1000 AS rate_used_to, rate_used_at, cooldown_until, cooldown_ms AS cooldown_length
+SELECT queue, grp AS group_name, name, tat / 1000 AS rate_used_to, rate_used_at, rate_interval, cooldown_until, cooldown_ms AS cooldown_length
 FROM group_rates FULL JOIN group_cooldowns USING (queue, grp, name);
 
 -- name: group_overrides

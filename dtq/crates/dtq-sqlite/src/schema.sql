@@ -37,6 +37,7 @@ CREATE TABLE queue_states (
     resuming      INTEGER NOT NULL DEFAULT 0, -- how many of the running tasks are resumptions
     tat           INTEGER NOT NULL DEFAULT 0, -- the theoretical arrival time of the rate (GCRA), in microseconds
     rate_used_at  INTEGER NOT NULL DEFAULT 0, -- the last start that counted towards the rate
+    rate_interval INTEGER NOT NULL DEFAULT 0, -- the microseconds between two starts under the rate of that time
     by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
     groups_first  INTEGER NOT NULL DEFAULT 1023, -- a bit for each priority whose groups go first in the next claim: selection.rs
     schedules_at  INTEGER,                    -- the earliest check_at of its schedules
@@ -319,6 +320,7 @@ CREATE TABLE limits (
     rate           TEXT,             -- the same; '-1': no limit
     tat            INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
     rate_used_at   INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
+    rate_interval  INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
     groups         TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
     batch_size     INTEGER,          -- these two: see `DeclaredLimits` in store/manifest.rs
     counted_as     TEXT,
@@ -359,11 +361,12 @@ CREATE INDEX round_robin_open ON round_robin (queue, name, priority, turn_worker
 
 -- The groups whose recent starts still count towards their rate.
 CREATE TABLE group_rates (
-    queue        INTEGER NOT NULL, -- queues.id
-    name         TEXT    NOT NULL,
-    grp          TEXT    NOT NULL,
-    tat          INTEGER NOT NULL, -- as in `queue_states`
-    rate_used_at INTEGER NOT NULL, -- the last start, or the end of a cooldown if that is later
+    queue         INTEGER NOT NULL, -- queues.id
+    name          TEXT    NOT NULL,
+    grp           TEXT    NOT NULL,
+    tat           INTEGER NOT NULL, -- these three: as in `queue_states`
+    rate_used_at  INTEGER NOT NULL,
+    rate_interval INTEGER NOT NULL,
     PRIMARY KEY (queue, name, grp)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX group_rates_by_tat ON group_rates (queue, tat);

@@ -104,11 +104,9 @@ impl Model {
 
     fn refuse(&mut self, n: usize, id: TaskId, ticks: u32) {
         let until = self.now + ticks;
-        let ahead = self.ahead();
         let group = &mut self.groups[n];
         group.refused.push(id);
         group.cooldown_until = group.cooldown_until.max(until);
-        group.used_until = group.used_until.max(until + ahead);
     }
 }
 

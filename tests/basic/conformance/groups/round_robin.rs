@@ -224,7 +224,7 @@ async fn a_refused_call(w: &World, rate: Option<Rate>) {
     w.advance(18 * MINUTE + MINUTE / 2);
     let next = w.claim(10).await;
     assert_eq!((&next[0].lease.task_id, next[0].lease.attempt), (&a[0], 1), "the refused call is repeated first");
-    assert_eq!(next.len(), if rate.is_some() { 1 } else { 4 }, "after that, the rate is even");
+    assert_eq!(next.len(), if rate.is_some() { 3 } else { 4 }, "at most a burst starts");
     assert_eq!(
         w.limits().await.tasks.remove(0).busiest_groups.iter().filter_map(|group| group.rate_limited_until).count(),
         0
@@ -242,7 +242,7 @@ async fn a_cooldown_stops_its_group_only(w: &World) {
     a_refused_call(w, None).await;
 }
 
-async fn a_group_with_a_rate_starts_evenly_after_a_refused_call(w: &World) {
+async fn a_group_keeps_its_rate_after_a_refused_call(w: &World) {
     a_refused_call(w, Some(Rate::per_minute(1).burst(3))).await;
 }
 
@@ -643,7 +643,7 @@ on_all_stores! {
     a_task_of_low_priority_delays_no_other_group,
     nothing_is_left_when_a_new_version_has_no_groups,
     a_cooldown_stops_its_group_only,
-    a_group_with_a_rate_starts_evenly_after_a_refused_call,
+    a_group_keeps_its_rate_after_a_refused_call,
     new_groups_do_not_delay_an_old_one,
     any_sequence_of_calls_keeps_the_limits,
     a_group_with_many_tasks_does_not_delay_the_others,

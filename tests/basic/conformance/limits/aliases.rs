@@ -51,6 +51,18 @@ async fn they_share_their_rates(w: &World) {
     }
 }
 
+async fn a_later_start_under_one_name_does_not_refill_the_burst_of_the_other(w: &World) {
+    let limits = DeclaredLimits { rate: Some(Rate::per_day(1).burst(3)), ..DeclaredLimits::default() };
+    for (name, starts) in [("old", 3), ("new", 1)] {
+        w.declare_limits(name, limits.clone()).await;
+        for _ in 0..starts {
+            w.succeed(&w.running(task(name)).await).await;
+        }
+        w.advance(Duration::from_secs(1));
+    }
+    stays_stopped(w, &limits, task("new")).await;
+}
+
 async fn the_strictest_declaration_and_an_override_apply_to_both_names(w: &World) {
     for (name, concurrency) in [("old", Some(1)), ("new", Some(8))] {
         w.declare_limits(
@@ -155,4 +167,5 @@ on_all_stores! {
     they_share_the_concurrency_limit,
     they_share_the_concurrency_limit_of_a_group,
     they_share_their_rates,
+    a_later_start_under_one_name_does_not_refill_the_burst_of_the_other,
 }

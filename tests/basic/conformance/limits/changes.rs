@@ -119,20 +119,51 @@ async fn a_raised_rate_gives_no_extra_burst(w: &World) {
     }
 }
 
-async fn a_rate_that_is_raised_during_a_cooldown_gives_no_burst_after_it(w: &World) {
-    Scope::Group.set(w, None, Some(HOURLY.burst(3))).await;
-    let delivery = w.running(task("a").group("A")).await;
-    let second = w.running(task("a").group("A")).await;
-    let rate_limited = |delay| Transition::RateLimited { delay, failure: Failure::new(ErrorKind::RateLimited, "429") };
-    w.settle_to(&delivery, rate_limited(30 * MINUTE), Status::Queued).await;
-    w.enqueue_many(BACKLOG, || task("a").group("A")).await;
+async fn a_lowered_rate_gives_no_extra_burst(w: &World) {
+    for scope in Scope::ALL {
+        scope.set(w, None, Some(Rate::per_hour(6).burst(3))).await;
+        w.enqueue_many(BACKLOG, || task("a").group("A")).await;
+        assert_eq!(completed(w).await, 3);
 
-    Scope::Group.set(w, None, Some(Rate::per_hour(6).burst(3))).await;
-    // A shorter cooldown changes nothing.
-    w.settle_to(&second, rate_limited(MINUTE), Status::Queued).await;
-    for (minutes, expected) in [(0, 0), (31, 0), (10, 1), (10, 1)] {
-        w.advance(MINUTE * minutes);
-        assert_eq!(completed(w).await, expected, "after {minutes} more minutes");
+        scope.set(w, None, Some(HOURLY.burst(3))).await;
+        // The next start keeps its time, and the new rate applies from then on.
+        for (minutes, expected) in [(0, 0), (11, 1), (30, 0), (30, 1), (200, 3)] {
+            w.advance(MINUTE * minutes);
+            assert_eq!(completed(w).await, expected, "{scope:?} after {minutes} more minutes");
+        }
+        reset(w, scope).await;
+    }
+}
+
+async fn a_changed_rate_keeps_the_unused_part_of_its_burst(w: &World) {
+    for scope in Scope::ALL {
+        for rate in [Rate::per_hour(6), Rate::per_day(1)] {
+            scope.set(w, None, Some(HOURLY.burst(5))).await;
+            w.enqueue_many(2, || task("a").group("A")).await;
+            assert_eq!(completed(w).await, 2);
+
+            scope.set(w, None, Some(rate.burst(5))).await;
+            w.enqueue_many(BACKLOG, || task("a").group("A")).await;
+            assert_eq!(completed(w).await, 3, "{scope:?} with {rate}");
+            reset(w, scope).await;
+        }
+    }
+}
+
+async fn a_cooldown_that_is_ended_early_leaves_the_rate_as_it_was(w: &World) {
+    for scope in Scope::ALL {
+        for delay in [20 * MINUTE, 600 * MINUTE] {
+            scope.set(w, None, Some(HOURLY.burst(3))).await;
+            let delivery = w.running(task("a").group("A")).await;
+            let failure = Failure::new(ErrorKind::RateLimited, "429");
+            w.settle_to(&delivery, Transition::RateLimited { delay, failure }, Status::Queued).await;
+            w.enqueue_many(BACKLOG, || task("a").group("A")).await;
+            assert_eq!(completed(w).await, 0);
+
+            assert!(w.resume(DEFAULT).await);
+            assert_eq!(completed(w).await, 2, "{scope:?} with {delay:?}");
+            reset(w, scope).await;
+        }
     }
 }
 
@@ -218,7 +249,9 @@ async fn a_queue_that_is_not_there_yet_can_be_limited(w: &World) {
 on_all_stores! {
     a_changed_rate_applies_at_once,
     a_raised_rate_gives_no_extra_burst,
-    a_rate_that_is_raised_during_a_cooldown_gives_no_burst_after_it,
+    a_lowered_rate_gives_no_extra_burst,
+    a_changed_rate_keeps_the_unused_part_of_its_burst,
+    a_cooldown_that_is_ended_early_leaves_the_rate_as_it_was,
     a_changed_concurrency_limit_applies_at_once,
     earlier_starts_count_when_a_rate_is_removed_and_set_again,
     removing_the_groups_releases_their_backlog,

@@ -2,7 +2,10 @@
 //!
 //! A store keeps a [`RateUsage`] for each limit, with the theoretical arrival time (TAT) of GCRA. Each start moves the TAT
 //! one *interval* (the period divided by its starts) further into the future. A task may start while the TAT is at most the
-//! *burst tolerance* ahead of the clock.
+//! *burst tolerance* ahead of the clock, which is `burst - 1` intervals.
+//!
+//! When a rate changes, the burst refills at the faster of the two rates between the last start and the next one. A raised
+//! rate therefore applies at once, and a store may still delete a usage when its TAT has passed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -70,14 +73,17 @@ impl Rate {
         self
     }
 
-    /// Returns the TAT after a full burst at `time`. Starts up to that time cannot move it any further.
-    fn tat_after_burst(self, time: Timestamp) -> i64 {
-        micros(time).saturating_add(self.burst_tolerance()).saturating_add(self.interval())
-    }
+    /// Returns how much of the burst is in use. Another rate may have written `usage`.
+    fn bucket(self, usage: RateUsage, now: Timestamp) -> Bucket {
+        let old_interval = if usage.interval > 0 { usage.interval } else { self.interval() };
+        let interval = old_interval.min(self.interval());
+        let size = i64::from(self.burst).saturating_mul(interval);
 
-    /// Returns how many microseconds earlier than at the even rate the last task of a burst starts.
-    fn burst_tolerance(self) -> i64 {
-        i64::from(self.burst - 1).saturating_mul(self.interval())
+        let used_at = micros(usage.used_at);
+        let used_then = rescale(usage.tat.saturating_sub(used_at), old_interval, interval).min(size);
+        let used = used_then.saturating_sub(micros(now).saturating_sub(used_at));
+        let was_clock_set_back = used > size;
+        Bucket { interval, size, used: if was_clock_set_back { 0 } else { used.max(0) } }
     }
 
     /// Returns the time between two starts in microseconds.
@@ -90,20 +96,43 @@ fn micros(time: Timestamp) -> i64 {
     time.as_millis().saturating_mul(1000)
 }
 
+/// Converts the time that some starts take from one interval to another.
+fn rescale(time: i64, from: i64, to: i64) -> i64 {
+    i64::try_from(i128::from(time.max(0)) * i128::from(to) / i128::from(from)).unwrap_or(i64::MAX)
+}
+
+/// The burst of a rate at one moment. Each field is the number of microseconds that it takes to refill.
+struct Bucket {
+    /// One start.
+    interval: i64,
+    /// The whole burst.
+    size: i64,
+    /// The part that recent starts have used.
+    used: i64,
+}
+
+impl Bucket {
+    fn free(&self) -> i64 {
+        self.size - self.used
+    }
+}
+
 /// What a store remembers of the starts under one rate limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RateUsage {
-    /// The TAT under the rate that applied when it was written, in microseconds since the Unix epoch.
-    pub tat: i64,
-    /// The time of the last start, or the end of a cooldown if that is later.
+    /// The time of the last start.
     pub used_at: Timestamp,
+    /// The TAT after that start, in microseconds since the Unix epoch.
+    pub tat: i64,
+    /// The interval of the rate that applied then, in microseconds.
+    pub interval: i64,
 }
 
 impl RateUsage {
-    /// Combines the usage under two names of one task.
+    /// Combines the usage under two names of one task: the one that lasts longer applies.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
-        Self { tat: self.tat.max(other.tat), used_at: self.used_at.max(other.used_at) }
+        if other.tat > self.tat { other } else { self }
     }
 }
 
@@ -116,10 +145,10 @@ pub trait RateInternals {
     /// Formats the rate for a store.
     fn write(self) -> String;
 
-    /// Returns the TAT under this rate, which may differ from the rate that wrote `usage`.
-    fn tat(self, usage: RateUsage, now: Timestamp) -> i64;
+    /// Returns true if recent starts count for at least another millisecond.
+    fn is_in_use(&self, usage: RateUsage, now: Timestamp) -> bool;
 
-    /// Returns when the next task may start. The time is rounded up to a millisecond.
+    /// Returns when the next task may start: `now` or later, rounded up to a millisecond.
     fn next_start(self, usage: RateUsage, now: Timestamp) -> Timestamp;
 
     /// Returns how many tasks may start now.
@@ -127,9 +156,6 @@ pub trait RateInternals {
 
     /// Returns the usage after `count` more starts.
     fn start(self, usage: RateUsage, now: Timestamp, count: u64) -> RateUsage;
-
-    /// Returns a usage with which no burst follows a cooldown that ends at `until`.
-    fn defer(self, usage: RateUsage, now: Timestamp, until: Timestamp) -> RateUsage;
 
     /// Creates a rate from the result of `parts`.
     fn of_parts(parts: [u32; 3]) -> Self;
@@ -144,32 +170,27 @@ impl RateInternals for Rate {
         self.parts().map(|part| part.to_string()).join(" ")
     }
 
-    fn tat(self, usage: RateUsage, now: Timestamp) -> i64 {
-        // The starts under a slower rate count as one full burst at most, so that a raised rate applies at once.
-        let tat = usage.tat.min(self.tat_after_burst(usage.used_at));
-        // Ignore a time that is still too far ahead: the clock was set back, or a cooldown was ended early.
-        if tat > self.tat_after_burst(now) { 0 } else { tat }
+    fn is_in_use(&self, usage: RateUsage, now: Timestamp) -> bool {
+        self.bucket(usage, now).used >= 1000
     }
 
     fn next_start(self, usage: RateUsage, now: Timestamp) -> Timestamp {
-        let earliest = self.tat(usage, now).saturating_sub(self.burst_tolerance());
-        Timestamp::from_millis(earliest.saturating_add(999).div_euclid(1000))
+        let bucket = self.bucket(usage, now);
+        let wait = (bucket.interval - bucket.free()).max(0);
+        Timestamp::from_millis(now.as_millis().saturating_add((wait + 999) / 1000))
     }
 
     fn permitted(self, usage: RateUsage, now: Timestamp) -> u64 {
-        let tat = self.tat(usage, now).max(micros(now));
-        let left = micros(now).saturating_add(self.burst_tolerance()).saturating_sub(tat);
-        u64::try_from(left.div_euclid(self.interval()).saturating_add(1)).unwrap_or(0)
+        let bucket = self.bucket(usage, now);
+        u64::try_from(bucket.free() / bucket.interval).unwrap_or(0)
     }
 
     fn start(self, usage: RateUsage, now: Timestamp, count: u64) -> RateUsage {
-        let time = i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(self.interval());
-        RateUsage { tat: self.tat(usage, now).max(micros(now)).saturating_add(time), used_at: now }
-    }
-
-    fn defer(self, usage: RateUsage, now: Timestamp, until: Timestamp) -> RateUsage {
-        let without_burst = micros(until).saturating_add(self.burst_tolerance());
-        RateUsage { tat: self.tat(usage, now).max(without_burst), used_at: until }
+        let interval = self.interval();
+        let bucket = self.bucket(usage, now);
+        let earlier = rescale(bucket.used, bucket.interval, interval);
+        let added = i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(interval);
+        RateUsage { used_at: now, tat: micros(now).saturating_add(earlier).saturating_add(added), interval }
     }
 
     fn of_parts([starts, seconds, burst]: [u32; 3]) -> Self {

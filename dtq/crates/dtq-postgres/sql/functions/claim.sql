@@ -162,7 +162,8 @@ BEGIN
     _claim := start_in_order(_claim, _queue);
     IF _gate.rate IS NOT NULL AND cardinality(_claim.started) > _redelivered THEN
         UPDATE claim_states
-        SET rate_used_at = clock(), rate_used_to = _gate.rate_used_to + time_of_starts(_gate.rate, cardinality(_claim.started) - _redelivered)
+        SET rate_used_at = clock(), rate_used_to = rate_used_after(_gate, cardinality(_claim.started) - _redelivered),
+            rate_interval = micros_per_start(_gate.rate)
         WHERE queue = _queue.id;
     END IF;
 

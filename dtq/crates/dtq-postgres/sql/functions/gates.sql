@@ -5,8 +5,8 @@
 -- lower a count.
 --
 -- Rates use the generic cell rate algorithm (ITU-T Recommendation I.371), like `Rate` in dtq-core. `rate_used_to` is its theoretical
--- arrival time: when the next task would start if all starts were evenly spaced. `rate_used_at` is the time of the last start, or the
--- end of a cooldown if that is later.
+-- arrival time: when the next task would start if all starts were evenly spaced. `rate_used_at` is the time of the last start, and
+-- `rate_interval` is the number of microseconds between two starts under the rate of that time.
 
 CREATE TYPE gate AS (
     capacity     bigint,       -- how many tasks may start now; NULL for any number
@@ -21,18 +21,24 @@ CREATE TYPE gate AS (
 CREATE FUNCTION micros_per_start(_rate jsonb) RETURNS bigint IMMUTABLE
 RETURN int8larger((_rate -> 'seconds')::bigint * 1000000 / (_rate -> 'starts')::bigint, 1);
 
--- Returns how long a number of starts take at the even rate. Saturates after about 3,000 years.
-CREATE FUNCTION time_of_starts(_rate jsonb, _count bigint) RETURNS interval IMMUTABLE
-RETURN float8smaller(micros_per_start(_rate)::float8 * _count, 1e17) * interval '1 us';
+CREATE FUNCTION micros_between(_from timestamptz, _to timestamptz) RETURNS numeric STABLE
+RETURN (extract(epoch FROM _to) - extract(epoch FROM _from)) * 1000000;
 
-CREATE FUNCTION time_of_burst(_rate jsonb) RETURNS interval IMMUTABLE RETURN time_of_starts(_rate, (_rate -> 'burst')::bigint - 1);
+-- Saturates after about 3,000 years.
+CREATE FUNCTION interval_of_micros(_micros numeric) RETURNS interval IMMUTABLE RETURN least(_micros, 1e17) * interval '1 us';
+
+-- Returns `rate_used_to` after more starts.
+CREATE FUNCTION rate_used_after(_gate gate, _starts bigint) RETURNS timestamptz STABLE
+RETURN _gate.rate_used_to + interval_of_micros(micros_per_start(_gate.rate)::numeric * _starts);
 
 CREATE FUNCTION gate_of(_concurrency bigint, _running bigint, _rate jsonb, _rate_used_to timestamptz, _rate_used_at timestamptz,
-                        _cooldown_until timestamptz, OUT _gate gate) LANGUAGE plpgsql AS $$
+                        _rate_interval bigint, _cooldown_until timestamptz, OUT _gate gate) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _burst_time interval;
-    _full_burst interval;
+    -- How many microseconds it takes to refill one start, the whole burst, and its used part.
+    _interval numeric;
+    _size numeric;
+    _used numeric;
 BEGIN
     _gate.running := _running;
     _gate.capacity := int8larger(_concurrency - _running, 0);
@@ -41,18 +47,21 @@ BEGIN
     _gate.is_stopped := _gate.start_at > _now;
 
     IF _rate IS NOT NULL THEN
-        _burst_time := time_of_burst(_rate);
+        -- After a change, the burst refills at the faster of the two rates between the last start and the next one.
+        _rate_interval := CASE WHEN _rate_interval > 0 THEN _rate_interval ELSE micros_per_start(_rate) END;
+        _interval := least(_rate_interval, micros_per_start(_rate));
+        _size := (_rate -> 'burst')::bigint * _interval;
+        _used := least(div(micros_between(_rate_used_at, _rate_used_to) * _interval, _rate_interval), _size)
+                 - micros_between(_rate_used_at, _now);
+        -- The result is NULL before the first start, negative after an idle period, and too large if the clock was set back.
+        _used := CASE WHEN _used BETWEEN 0 AND _size THEN _used ELSE 0 END;
+
         _gate.rate := _rate;
-        _full_burst := _burst_time + time_of_starts(_rate, 1);
-        -- The starts under a slower rate count as one full burst at most, so that a raised rate applies at once.
-        IF _rate_used_to > _rate_used_at + _full_burst THEN
-            _rate_used_to := _rate_used_at + _full_burst;
+        _gate.rate_used_to := _now + interval_of_micros(div(_used * micros_per_start(_rate), _interval));
+        _gate.capacity := least(_gate.capacity, div(_size - _used, _interval));
+        IF _used + _interval > _size THEN
+            _gate.start_at := greatest(_gate.start_at, _now + ceil((_used + _interval - _size) / 1000) * interval '1 ms');
         END IF;
-        -- Ignore a time that is still too far ahead: the clock was set back, or a cooldown was ended early.
-        _gate.rate_used_to := CASE WHEN _rate_used_to BETWEEN _now AND _now + _full_burst THEN _rate_used_to ELSE _now END;
-        -- Adding 999 microseconds rounds up to a whole millisecond.
-        _gate.start_at := greatest(_gate.start_at, date_bin('1 ms', _gate.rate_used_to - _burst_time + interval '999 us', 'epoch'));
-        _gate.capacity := least(_gate.capacity, floor(extract(epoch FROM _now + _burst_time - _gate.rate_used_to) * 1e6 / micros_per_start(_rate)) + 1);
     END IF;
     IF _gate.start_at > _now THEN
         _gate.capacity := 0;
@@ -66,16 +75,15 @@ $$;
 CREATE FUNCTION queue_gate(_queue queues) RETURNS gate LANGUAGE plpgsql AS $$
 DECLARE
     _running bigint;
-    _rate_used_to timestamptz;
-    _rate_used_at timestamptz;
+    _state claim_states;
 BEGIN
     IF _queue.concurrency IS NOT NULL THEN
         SELECT count(*) INTO _running FROM running_tasks(_queue) WHERE NOT is_resumption;
     END IF;
     IF _queue.rate IS NOT NULL THEN
-        SELECT rate_used_to, rate_used_at INTO _rate_used_to, _rate_used_at FROM claim_states WHERE queue = _queue.id;
+        SELECT * INTO _state FROM claim_states WHERE queue = _queue.id;
     END IF;
-    RETURN gate_of(_queue.concurrency, _running, _queue.rate, _rate_used_to, _rate_used_at, NULL);
+    RETURN gate_of(_queue.concurrency, _running, _queue.rate, _state.rate_used_to, _state.rate_used_at, _state.rate_interval, NULL);
 END $$;
 
 -- Returns the limits of a task name, or empty limits if it has no row.
@@ -98,7 +106,8 @@ BEGIN
         SELECT count(*) INTO _running FROM unnest(_limits.names) AS own, LATERAL (
             SELECT FROM running_tasks(_queue) WHERE name = own AND NOT is_resumption OFFSET 0) AS running;
     END IF;
-    RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.rate_used_at, _limits.cooldown_until);
+    RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.rate_used_at, _limits.rate_interval,
+                   _limits.cooldown_until);
 END $$;
 
 -- Returns the override for the first of a task's names that has one, or else the override for all tasks, whose name is empty.
@@ -129,30 +138,17 @@ BEGIN
         WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group AND name = ANY (_limits.names)
           AND coalesce(lease_until, 'infinity') >= _queue.min_time;
     END IF;
-    SELECT max(rate_used_to) AS rate_used_to, max(rate_used_at) AS rate_used_at, max(cooldown_until) AS cooldown_until INTO _state
-    FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names);
-    RETURN gate_of(_concurrency, _running, _rate, _state.rate_used_to, _state.rate_used_at, _state.cooldown_until);
-END $$;
-
--- Starts and cooldowns are written under all names of a task, so that they outlast the removal of an alias.
-CREATE FUNCTION set_group_state(_limits limits, _group text, _rate_used_to timestamptz, _cooldown_until timestamptz) RETURNS void
-LANGUAGE plpgsql AS $$
-BEGIN
-    INSERT INTO group_states AS old (queue, group_name, name, rate_used_to, rate_used_at, cooldown_until, cooldown_length)
-    SELECT _limits.queue, _group, unnest(_limits.names), _rate_used_to, greatest(clock(), _cooldown_until),
-           _cooldown_until, _cooldown_until - clock()
-    ON CONFLICT (queue, group_name, name) DO UPDATE
-    SET rate_used_to = coalesce(_rate_used_to, old.rate_used_to),
-        rate_used_at = CASE WHEN _rate_used_to IS NULL THEN old.rate_used_at ELSE excluded.rate_used_at END,
-        cooldown_until = greatest(_cooldown_until, old.cooldown_until),
-        cooldown_length = greatest(_cooldown_until, old.cooldown_until) - clock();
+    SELECT rate_used_to, rate_used_at, rate_interval, max(cooldown_until) OVER () AS cooldown_until INTO _state
+    FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names)
+    ORDER BY rate_used_to DESC NULLS LAST;
+    RETURN gate_of(_concurrency, _running, _rate, _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _state.cooldown_until);
 END $$;
 
 -- Lets no task of the same group start for a while, or none with the same name if the task has no group.
+-- Like starts, cooldowns are written under all names of a task, so that they outlast the removal of an alias.
 CREATE FUNCTION start_cooldown(_task tasks, _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _limits limits := limits_of(_task.queue, _task.name);
-    _gate gate;
 BEGIN
     IF _task.group_name = '' THEN
         INSERT INTO limits AS old (queue, name, names, cooldown_until, cooldown_length)
@@ -162,9 +158,9 @@ BEGIN
         PERFORM rules_changed(_task.queue);
     ELSIF NOT EXISTS (SELECT FROM group_states WHERE queue = _task.queue AND group_name = _task.group_name
                                                  AND name = ANY (_limits.names) AND cooldown_until >= _until) THEN
-        -- Use up the burst, so that the group's tasks start at the even rate after the cooldown.
-        _gate := group_gate(read_queue(_task.queue), _limits, _task.group_name);
-        PERFORM set_group_state(_limits, _task.group_name, greatest(_until, nullif(_gate.start_at, 'infinity')) + time_of_burst(_gate.rate), _until);
+        INSERT INTO group_states (queue, group_name, name, cooldown_until, cooldown_length)
+        SELECT _task.queue, _task.group_name, unnest(_limits.names), _until, _until - clock()
+        ON CONFLICT (queue, group_name, name) DO UPDATE SET cooldown_until = _until, cooldown_length = excluded.cooldown_length;
         PERFORM recheck_turns(_task.queue, _task.group_name);
     END IF;
 END $$;

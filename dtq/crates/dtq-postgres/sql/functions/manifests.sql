@@ -34,11 +34,14 @@ $$;
 CREATE FUNCTION link_aliases(_queue int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE limits AS own
-    SET (names, overrides, rate_used_to, rate_used_at, cooldown_until, cooldown_length) = (
+    SET (names, overrides, cooldown_until, cooldown_length) = (
         SELECT own.name || array_agg(name ORDER BY name), coalesce(strictest(overrides), '{}') || own.overrides,
-               greatest(own.rate_used_to, max(rate_used_to)), greatest(own.rate_used_at, max(rate_used_at)),
                greatest(own.cooldown_until, max(cooldown_until)), greatest(own.cooldown_length, max(cooldown_length))
-        FROM limits WHERE queue = _queue AND counted_as = own.counted_as AND name <> own.name)
+        FROM limits WHERE queue = _queue AND counted_as = own.counted_as AND name <> own.name
+    ), (rate_used_at, rate_used_to, rate_interval) = (
+        SELECT rate_used_at, rate_used_to, rate_interval FROM limits WHERE queue = _queue AND (counted_as = own.counted_as OR name = own.name)
+        ORDER BY rate_used_to DESC NULLS LAST LIMIT 1
+    )
     WHERE queue = _queue AND (counted_as IS NOT NULL OR cardinality(names) > 1);
 END $$;
 

@@ -164,7 +164,7 @@ DECLARE
 BEGIN
     IF _limits.rate IS NOT NULL THEN
         _gate := name_gate(_queue, _limits);
-        UPDATE limits SET rate_used_at = clock(), rate_used_to = _gate.rate_used_to + time_of_starts(_gate.rate, _starts)
+        UPDATE limits SET rate_used_at = clock(), rate_used_to = rate_used_after(_gate, _starts), rate_interval = micros_per_start(_gate.rate)
         WHERE queue = _limits.queue AND name = ANY (_limits.names);
     END IF;
     IF _group = '' THEN
@@ -174,7 +174,10 @@ BEGIN
     IF _gate.rate IS NULL THEN
         RETURN clock();
     END IF;
-    PERFORM set_group_state(_limits, _group, _gate.rate_used_to + time_of_starts(_gate.rate, _starts), NULL);
+    INSERT INTO group_states (queue, group_name, name, rate_used_at, rate_used_to, rate_interval)
+    SELECT _limits.queue, _group, unnest(_limits.names), clock(), rate_used_after(_gate, _starts), micros_per_start(_gate.rate)
+    ON CONFLICT (queue, group_name, name) DO UPDATE
+    SET rate_used_at = excluded.rate_used_at, rate_used_to = excluded.rate_used_to, rate_interval = excluded.rate_interval;
     RETURN (group_gate(_queue, _limits, _group)).start_at;
 END $$;
 

@@ -65,6 +65,7 @@ CREATE TABLE IF NOT EXISTS claim_states (
     queue          int PRIMARY KEY,
     rate_used_to   timestamptz,                  -- see gates.sql
     rate_used_at   timestamptz,
+    rate_interval  bigint,
     groups_second  int[] NOT NULL DEFAULT '{}',  -- the levels at which the next claim begins with the tasks without a group
     suspects_after bigint NOT NULL DEFAULT 0     -- the position at which the search for a suspect continues
 ) WITH (fillfactor = 20);
@@ -346,6 +347,7 @@ CREATE TABLE IF NOT EXISTS limits (
     rate            jsonb GENERATED ALWAYS AS (nullif((declared || overrides) -> 'rate', 'null')) STORED,
     rate_used_to    timestamptz,
     rate_used_at    timestamptz,
+    rate_interval   bigint,
     cooldown_until  timestamptz,  -- because a service has refused a call
     cooldown_length interval,
     PRIMARY KEY (queue, name)
@@ -358,6 +360,7 @@ CREATE TABLE IF NOT EXISTS group_states (
     name            text COLLATE "C",
     rate_used_to    timestamptz,
     rate_used_at    timestamptz,
+    rate_interval   bigint,
     cooldown_until  timestamptz,
     cooldown_length interval,
     expires_at      timestamptz GENERATED ALWAYS AS (greatest(rate_used_to, cooldown_until, '-infinity')) STORED,

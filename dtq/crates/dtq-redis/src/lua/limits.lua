@@ -176,10 +176,7 @@ local function start_lane_cooldown(q, name, group, delay)
   eligible.invalidate(q, name)
   if not group then return cooldowns.start_for_name(q, name, delay) end
 
-  if not cooldowns.start_for_group(q, name, group, delay) then return end
-  local _, group_rate = overrides.limits_of(q, name, group)
-  rate.defer(q, config.lanes(q, name, group), group_rate, q.now + delay)
-  round_robin.rescore(q, name, group)
+  if cooldowns.start_for_group(q, name, group, delay) then round_robin.rescore(q, name, group) end
 end
 
 -- Lets no task of the same lane start for `delay` ms, under any name of the task.

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use dtq_core::store::BATCH;
-use dtq_core::types::RateInternals;
 use rusqlite::params;
 
 use super::parked::Lane;
@@ -34,10 +33,6 @@ impl QueueTxn<'_> {
                    ON CONFLICT (queue, grp, name) DO UPDATE SET cooldown_until = excluded.cooldown_until, cooldown_ms = excluded.cooldown_ms";
         for name in rules.names() {
             self.conn.execute(sql, params![self.queue.id, name, group, until.as_millis(), millis(delay)])?;
-        }
-        if let Some(rate) = state.limits.rate {
-            // Use up the burst, so that the group's tasks start at the even rate after the cooldown.
-            self.set_group_usage(&rules, &group, rate.defer(state.usage, self.now, until))?;
         }
         self.rescore(&rules, &group)
     }

@@ -73,7 +73,7 @@ impl TaskLimits {
         let mut limits = Self::without_names(now, queue);
         let sql = format!(
             "SELECT {}, EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name), rescore_after, tat, rate_used_at,
-                 EXISTS (SELECT 1 FROM group_overrides WHERE queue = ?1)
+                 rate_interval, EXISTS (SELECT 1 FROM group_overrides WHERE queue = ?1)
              FROM limits WHERE queue = ?1 ORDER BY name",
             Rules::COLUMNS
         );
@@ -81,8 +81,12 @@ impl TaskLimits {
             let first = Rules::COLUMN_COUNT;
             let state =
                 NameState { rules: Rules::read(row)?, has_parked: row.get(first)?, rescore_after: row.get(first + 1)? };
-            let usage = RateUsage { tat: row.get(first + 2)?, used_at: Timestamp::from_millis(row.get(first + 3)?) };
-            Ok(NameRow { state, usage, queue_has_overrides: row.get(first + 4)? })
+            let usage = RateUsage {
+                tat: row.get(first + 2)?,
+                used_at: Timestamp::from_millis(row.get(first + 3)?),
+                interval: row.get(first + 4)?,
+            };
+            Ok(NameRow { state, usage, queue_has_overrides: row.get(first + 5)? })
         };
         // Counting permits reads all running tasks, so it is skipped unless a concurrency limit may apply.
         let mut needs_permits = false;
@@ -152,8 +156,7 @@ impl TaskLimits {
     /// instead of a worker. An unused rate delays none.
     pub(crate) fn running_and_throttled(&self, name: &str, parked: u64) -> (u64, u64) {
         let Some(rules) = self.rules(name) else { return (0, 0) };
-        let tat_millis = rules.rate.map_or(0, |rate| rate.tat(self.usage(rules), self.now) / 1000);
-        let has_used_rate = tat_millis > self.now.as_millis();
+        let has_used_rate = rules.rate.is_some_and(|rate| rate.is_in_use(self.usage(rules), self.now));
         let is_slowed = rules.cooldown_until > self.now || has_used_rate;
         let may_start = if is_slowed {
             self.allowance(rules, usize::MAX) as u64

@@ -1,6 +1,6 @@
 //! Rate limits, with the generic cell rate algorithm (GCRA, ITU-T Recommendation I.371).
 //!
-//! [`Rate`] has the arithmetic. The [`RateUsage`] of a limit is in the columns `tat` (in microseconds) and `rate_used_at` of
+//! [`Rate`] has the arithmetic. The [`RateUsage`] of a limit is in the columns `rate_used_at`, `tat` and `rate_interval` of
 //! `queue_states`, `limits` and `group_rates`.
 
 use dtq_core::types::{Rate, RateInternals, RateUsage, Timestamp};
@@ -37,19 +37,22 @@ impl QueueTxn<'_> {
     /// Counts one start towards the rate of a task name. Returns its new usage.
     pub(super) fn count_name_start(&self, rules: &Rules, rate: Rate, usage: RateUsage) -> JobResult<RateUsage> {
         let usage = rate.start(usage, self.now, 1);
-        let sql = "UPDATE limits SET tat = ?3, rate_used_at = ?4 WHERE queue = ?1 AND name = ?2";
+        let sql = "UPDATE limits SET tat = ?3, rate_used_at = ?4, rate_interval = ?5 WHERE queue = ?1 AND name = ?2";
         for name in rules.names() {
-            self.conn.execute(sql, params![self.queue.id, name, usage.tat, usage.used_at.as_millis()])?;
+            self.conn
+                .execute(sql, params![self.queue.id, name, usage.tat, usage.used_at.as_millis(), usage.interval])?;
         }
         Ok(usage)
     }
 
     /// Stores the usage of a group's rate.
     pub(super) fn set_group_usage(&self, rules: &Rules, group: &str, usage: RateUsage) -> JobResult<()> {
-        let sql = "INSERT INTO group_rates (queue, name, grp, tat, rate_used_at) VALUES (?1, ?2, ?3, ?4, ?5)
-                   ON CONFLICT (queue, name, grp) DO UPDATE SET tat = excluded.tat, rate_used_at = excluded.rate_used_at";
+        let sql = "REPLACE INTO group_rates (queue, name, grp, tat, rate_used_at, rate_interval) VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
         for name in rules.names() {
-            self.conn.execute(sql, params![self.queue.id, name, group, usage.tat, usage.used_at.as_millis()])?;
+            self.conn.execute(
+                sql,
+                params![self.queue.id, name, group, usage.tat, usage.used_at.as_millis(), usage.interval],
+            )?;
         }
         Ok(())
     }

@@ -24,7 +24,7 @@ use crate::transaction::QueueTxn;
 /// The columns of a [`GroupState`].
 macro_rules! state_columns {
     () => {
-        "json, tat, rate_used_at, cooldown_until"
+        "json, tat, rate_used_at, rate_interval, cooldown_until"
     };
 }
 
@@ -105,6 +105,7 @@ impl GroupState {
             usage: RateUsage {
                 tat: row.get::<Option<i64>>(col!("tat"))?.unwrap_or(0),
                 used_at: Timestamp::from_millis(row.get::<Option<i64>>(col!("rate_used_at"))?.unwrap_or(0)),
+                interval: row.get::<Option<i64>>(col!("rate_interval"))?.unwrap_or(0),
             },
             cooldown_until: Timestamp::from_millis(row.get::<Option<i64>>(col!("cooldown_until"))?.unwrap_or(0)),
         })
@@ -115,7 +116,7 @@ impl GroupState {
         if self.limits.concurrency == Some(0) {
             return Timestamp::NEVER;
         }
-        self.limits.rate.map_or(now, |rate| rate.next_start(self.usage, now)).max(self.cooldown_until).max(now)
+        self.limits.rate.map_or(now, |rate| rate.next_start(self.usage, now)).max(self.cooldown_until)
     }
 }
 

@@ -48,7 +48,8 @@ pub(crate) struct QueueState {
 /// The columns of a [`Queue`] and its [`QueueState`].
 macro_rules! queue_columns {
     () => {
-        "sequence, last_dead, events, resuming, tat, rate_used_at, by_name, groups_first, schedules_at, retained, prune_from, written_at,
+        "sequence, last_dead, events, resuming, by_name, groups_first, schedules_at, retained, prune_from, written_at,
+         tat, rate_used_at, rate_interval,
          delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired, retries, dead_letters,
          suspects_from, restart_after, id, paused_at IS NOT NULL AS paused, max_depth, concurrency, rate"
     };
@@ -71,6 +72,7 @@ impl QueueState {
             rate_usage: RateUsage {
                 tat: row.get(col!("tat"))?,
                 used_at: Timestamp::from_millis(row.get(col!("rate_used_at"))?),
+                interval: row.get(col!("rate_interval"))?,
             },
             by_name: row.get(col!("by_name"))?,
             groups_first: row.get(col!("groups_first"))?,
@@ -106,6 +108,7 @@ impl QueueState {
             resuming: sql_int(self.resuming),
             tat: self.rate_usage.tat,
             rate_used_at: self.rate_usage.used_at.as_millis(),
+            rate_interval: self.rate_usage.interval,
             by_name: self.by_name,
             groups_first: self.groups_first,
             schedules_at: self.schedules_at,
