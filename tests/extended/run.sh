@@ -177,12 +177,13 @@ postgres() (
     run_tests runtime,standard ::postgres::
 )
 
-postgres-outbox() {
+postgres-outbox() (
+    export RUST_TEST_THREADS=5
     step "the outbox on Postgres"
     cargo build-programs --locked
     DTQ_TEST_DATABASE=postgres run_tests outbox
     run_tests extended outbox::
-}
+)
 
 # The modules of `runtime` that test the store through a client.
 CLIENT_MODULES=(admin::{bulk,requeue} client::{calls,validation} task::task_keys)

@@ -8,7 +8,8 @@ use dtq::outbox::{Dialect, Relay};
 use dtq::types::Status;
 use dtq::{App, Worker};
 use dtq_tests::{
-    DEFAULT, Damage, TIMEOUT, WorkerFixture, World, cases, eventually, first_seed, logs_of, on_all_stores, unknown_id,
+    DEFAULT, Damage, TIMEOUT, WorkerFixture, World, cases, drains, eventually, first_seed, logs_of, on_all_stores,
+    unknown_id,
 };
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -269,8 +270,7 @@ async fn a_new_row_precedes_any_number_of_invalid_ones_and_a_corrected_row_runs(
     f.commit(numbered::enqueue(0, 0)).await;
     // Only an idle relay waits for this interval.
     let relay = Relay::new(f.db.pool.clone(), f.client.clone()).poll_interval(Duration::from_secs(3600));
-    let has_all_errors =
-        eventually("each invalid row has an error", || async { (f.db.errors().await.len() == 300).then_some(()) });
+    let has_all_errors = drains("invalid rows without an error", async || 300 - f.db.errors().await.len() as u64);
     relay.run_until(async { tokio::join!(has_all_errors, f.db.relayed()) }).await;
     assert_eq!(f.numbers().await, [(0, 0)]);
 

@@ -18,7 +18,10 @@ async fn doctor_says(w: &World, words: &str) -> String {
     let cli = ProgramFixture::new(w);
     let report = || async {
         lasting(Duration::from_millis(100)).await;
-        Some(cli.dtq(&["doctor"]).out).filter(|report| report.contains(words))
+        let report = cli.dtq(&["doctor"]).out;
+        // Shown only if the test fails.
+        eprintln!("{report}");
+        report.contains(words).then_some(report)
     };
     eventually(&format!("doctor says {words:?}"), report).await
 }

@@ -111,9 +111,12 @@ async fn the_metrics_of_the_store_name_200_queues(w: &World) {
     every_ten_minutes(&client, "q000").await;
     w.pause("q000").await;
     w.advance(MINUTE * 30);
-    let fleet = scrape(&http::serve(client).await, "/metrics/fleet").await;
+    let address = http::serve(client).await;
+    // On a busy machine, a scrape of this many queues can time out.
+    let complete =
+        || async { Some(scrape(&address, "/metrics/fleet").await).filter(|fleet| sum(fleet, "dtq_store_up") == 1) };
+    let fleet = eventually("the store is up", complete).await;
     for (start, value) in [
-        ("dtq_store_up", 1),
         ("dtq_queue_tasks", 205),
         ("dtq_queue_desired_slots", 205),
         (r#"dtq_queue_tasks{queue="other",status="queued"}"#, 6),
