@@ -35,6 +35,7 @@ CREATE FUNCTION gate_of(_concurrency bigint, _running bigint, _rate jsonb, _rate
                         _rate_interval bigint, _cooldown_until timestamptz, OUT _gate gate) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
+    _new_interval bigint;
     -- How many microseconds it takes to refill one start, the whole burst, and its used part.
     _interval numeric;
     _size numeric;
@@ -48,8 +49,9 @@ BEGIN
 
     IF _rate IS NOT NULL THEN
         -- After a change, the burst refills at the faster of the two rates between the last start and the next one.
-        _rate_interval := CASE WHEN _rate_interval > 0 THEN _rate_interval ELSE micros_per_start(_rate) END;
-        _interval := least(_rate_interval, micros_per_start(_rate));
+        _new_interval := micros_per_start(_rate);
+        _rate_interval := CASE WHEN _rate_interval > 0 THEN _rate_interval ELSE _new_interval END;
+        _interval := least(_rate_interval, _new_interval);
         _size := (_rate -> 'burst')::bigint * _interval;
         _used := least(div(micros_between(_rate_used_at, _rate_used_to) * _interval, _rate_interval), _size)
                  - micros_between(_rate_used_at, _now);
@@ -57,7 +59,7 @@ BEGIN
         _used := CASE WHEN _used BETWEEN 0 AND _size THEN _used ELSE 0 END;
 
         _gate.rate := _rate;
-        _gate.rate_used_to := _now + interval_of_micros(div(_used * micros_per_start(_rate), _interval));
+        _gate.rate_used_to := _now + interval_of_micros(div(_used * _new_interval, _interval));
         _gate.capacity := least(_gate.capacity, div(_size - _used, _interval));
         IF _used + _interval > _size THEN
             _gate.start_at := greatest(_gate.start_at, _now + ceil((_used + _interval - _size) / 1000) * interval '1 ms');
@@ -119,7 +121,7 @@ DECLARE
     _concurrency bigint := _limits.declared ->> 'group_concurrency';
     _rate jsonb := _limits.declared -> 'group_rate';
     _own group_overrides;
-    _state record;
+    _state group_states;
     _running bigint;
 BEGIN
     SELECT * INTO _own FROM group_overrides WHERE queue = _limits.queue AND group_name = _group;
@@ -138,9 +140,16 @@ BEGIN
         WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group AND name = ANY (_limits.names)
           AND coalesce(lease_until, 'infinity') >= _queue.min_time;
     END IF;
-    SELECT rate_used_to, rate_used_at, rate_interval, max(cooldown_until) OVER () AS cooldown_until INTO _state
-    FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names)
-    ORDER BY rate_used_to DESC NULLS LAST;
+    IF _rate IS NULL THEN
+        SELECT max(cooldown_until) INTO _state.cooldown_until
+        FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names);
+    ELSE
+        -- Of a task's names, the one whose usage lasts longest applies.
+        SELECT rate_used_to, rate_used_at, rate_interval, max(cooldown_until) OVER ()
+        INTO _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _state.cooldown_until
+        FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names)
+        ORDER BY rate_used_to DESC NULLS LAST;
+    END IF;
     RETURN gate_of(_concurrency, _running, _rate, _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _state.cooldown_until);
 END $$;
 

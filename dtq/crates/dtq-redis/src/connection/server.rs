@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::address::Address;
 use super::errors;
+use super::function_support::{FunctionSupport, has_no_functions};
 use super::sentinels::Sentinels;
 use super::socket::{Connection, Purpose};
 use super::uploads::{Uploads, lacks_code};
@@ -56,8 +57,7 @@ pub(crate) struct Connections {
     /// Idle connections for commands that block, each with the runtime that runs it.
     idle_blocking: Mutex<Vec<(runtime::Id, Connection)>>,
     uploads: Uploads,
-    /// True if the server cannot load functions: it is older than version 7, or the user has no permission.
-    without_functions: AtomicBool,
+    functions: FunctionSupport,
     /// True if CONFIG is disabled, or denied to the user.
     without_config: AtomicBool,
 }
@@ -65,11 +65,6 @@ pub(crate) struct Connections {
 /// Returns true if the library was already loaded.
 fn is_loaded(error: &RedisError) -> bool {
     error.detail().is_some_and(|detail| detail.contains("already exists"))
-}
-
-/// Returns true if the server has no functions, or the user has no permission for them.
-fn has_no_functions(error: &RedisError) -> bool {
-    error.code() == Some("NOPERM") || error.detail().is_some_and(|detail| detail.contains("unknown command"))
 }
 
 /// Adds the file and line of the library to an error.
@@ -119,7 +114,7 @@ impl Connections {
             shared: Arc::default(),
             idle_blocking: Mutex::default(),
             uploads: Uploads::default(),
-            without_functions: AtomicBool::new(false),
+            functions: FunctionSupport::new(),
             without_config: AtomicBool::new(false),
         }
     }
@@ -162,7 +157,7 @@ impl Connections {
     /// Calls an operation of the library. Loads the library first if the server does not know it, as after a restart, a
     /// failover or a deployment. If the server does not load functions, the operation is called as a script.
     pub(crate) async fn call(&self, operation: &'static str, function: &Function, call: &Cmd) -> Result<Value> {
-        if !self.without_functions.load(Ordering::Relaxed) && !self.uploads.was_library_refused() {
+        if self.functions.is_enabled() {
             let answer =
                 self.on_shared(operation, async |connection| self.call_function(operation, call, connection).await);
             if let Some(answer) = answer.await.map_err(in_library)? {
@@ -182,28 +177,27 @@ impl Connections {
         match self.uploads.call("library", call, &mut connection).await {
             Err(error) if lacks_code(&error) => {}
             Err(error) if has_no_functions(&error) => {
-                self.without_functions.store(true, Ordering::Relaxed);
+                self.functions.disable();
                 return Ok(None);
             }
             // The error for an unknown command quotes the start of its arguments, and can end within a character. That reply
             // cannot be parsed. The next call uses a script, which works on every server.
             Err(error) if error.kind() == ErrorKind::Parse => {
-                self.without_functions.store(true, Ordering::Relaxed);
+                self.functions.disable();
                 return Err(error);
             }
             answer => return self.applied(operation, answer?, connection).await.map(Some),
         }
 
         // The server may have refused the library while this call was in progress.
-        if self.uploads.was_library_refused() {
+        if !self.functions.is_enabled() {
             return Ok(None);
         }
         // Another caller may have loaded the library in the meantime.
         if let Err(error) = LIBRARY.load().query_async::<Value>(&mut connection).await
             && !is_loaded(&error)
         {
-            self.without_functions.store(has_no_functions(&error), Ordering::Relaxed);
-            self.uploads.note_failed_load(&error);
+            self.functions.note_failed_load(&error);
             return Ok(None);
         }
         match call.query_async(&mut connection).await {

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use dtq_core::internal::lock;
 use redis::{Cmd, ErrorKind, RedisError, RedisResult, ServerErrorKind, Value};
@@ -16,9 +16,6 @@ use super::socket::Connection;
 
 /// How often a call is repeated. It can overtake the code of a caller on another thread, and an upload can fail.
 const MAX_REPEATS: usize = 2;
-
-/// How long the library is not sent again to a server that has refused it, such as a full or read-only one.
-const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(5);
 
 /// Returns true if the server does not know the script or the function.
 pub(super) fn lacks_code(error: &RedisError) -> bool {
@@ -32,22 +29,9 @@ pub(super) fn lacks_code(error: &RedisError) -> bool {
 pub(super) struct Uploads {
     /// When each piece of code was last sent.
     latest: Mutex<HashMap<String, Instant>>,
-    library_refused_at: Mutex<Option<Instant>>,
 }
 
 impl Uploads {
-    /// Returns true if the server has refused the library recently.
-    pub(super) fn was_library_refused(&self) -> bool {
-        lock(&self.library_refused_at).is_some_and(|time| time.elapsed() < PAUSE_AFTER_REFUSAL)
-    }
-
-    /// Records a refusal, unless it was the connection that failed.
-    pub(super) fn note_failed_load(&self, error: &RedisError) {
-        if error.code().is_some() {
-            *lock(&self.library_refused_at) = Some(Instant::now());
-        }
-    }
-
     /// Runs a call that needs the code `name`. If its error is [`lacks_code`], this caller must send the code.
     pub(super) async fn call(&self, name: &str, call: &Cmd, connection: &mut Connection) -> RedisResult<Value> {
         let mut repeats = 0;

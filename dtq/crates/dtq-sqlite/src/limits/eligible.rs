@@ -12,6 +12,7 @@ use super::config::{Rules, priorities};
 use super::lane;
 use super::parked::{self, Candidate};
 use super::permits::Permits;
+use super::rate::usage_at;
 use super::round_robin::{GroupState, Rotation, Turn};
 use crate::database::connection::Connection;
 use crate::database::row::Row;
@@ -81,11 +82,7 @@ impl TaskLimits {
             let first = Rules::COLUMN_COUNT;
             let state =
                 NameState { rules: Rules::read(row)?, has_parked: row.get(first)?, rescore_after: row.get(first + 1)? };
-            let usage = RateUsage {
-                tat: row.get(first + 2)?,
-                used_at: Timestamp::from_millis(row.get(first + 3)?),
-                interval: row.get(first + 4)?,
-            };
+            let usage = usage_at(row, first + 2)?;
             Ok(NameRow { state, usage, queue_has_overrides: row.get(first + 5)? })
         };
         // Counting permits reads all running tasks, so it is skipped unless a concurrency limit may apply.

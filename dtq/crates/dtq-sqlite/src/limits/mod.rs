@@ -11,7 +11,7 @@ pub(super) mod eligible;
 pub(super) mod overrides;
 pub(super) mod parked;
 mod permits;
-mod rate;
+pub(super) mod rate;
 mod round_robin;
 
 /// Returns the lane of a group.

@@ -1,14 +1,25 @@
 //! Rate limits, with the generic cell rate algorithm (GCRA, ITU-T Recommendation I.371).
 //!
-//! [`Rate`] has the arithmetic. The [`RateUsage`] of a limit is in the columns `rate_used_at`, `tat` and `rate_interval` of
+//! [`Rate`] has the arithmetic. The [`RateUsage`] of a limit is in the columns `tat`, `rate_used_at` and `rate_interval` of
 //! `queue_states`, `limits` and `group_rates`.
 
 use dtq_core::types::{Rate, RateInternals, RateUsage, Timestamp};
 use rusqlite::params;
 
 use super::config::Rules;
+use crate::database::row::Row;
 use crate::errors::JobResult;
 use crate::transaction::QueueTxn;
+
+/// Reads the columns `tat, rate_used_at, rate_interval`, which begin at `first`. They are null for a group without starts.
+pub(crate) fn usage_at(row: &Row<'_>, first: usize) -> JobResult<RateUsage> {
+    let number = |column| row.get::<Option<i64>>(column).map(Option::unwrap_or_default);
+    Ok(RateUsage {
+        tat: number(first)?,
+        used_at: Timestamp::from_millis(number(first + 1)?),
+        interval: number(first + 2)?,
+    })
+}
 
 impl QueueTxn<'_> {
     /// Returns how many tasks the rate of the queue lets start now; `None` if the queue has no rate.

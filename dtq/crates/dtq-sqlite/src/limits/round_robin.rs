@@ -14,6 +14,7 @@ use dtq_core::types::{
 use rusqlite::params;
 
 use super::config::{Rules, priorities};
+use super::rate::usage_at;
 use crate::database::columns::position_in;
 use crate::database::connection::Connection;
 use crate::database::row::Row;
@@ -102,11 +103,7 @@ impl GroupState {
                 // An operator's limit counts whole batches.
                 GroupLimits::new(concurrency.map(|max| max.saturating_mul(rules.batch_size.unwrap_or(1))), rate)
             }),
-            usage: RateUsage {
-                tat: row.get::<Option<i64>>(col!("tat"))?.unwrap_or(0),
-                used_at: Timestamp::from_millis(row.get::<Option<i64>>(col!("rate_used_at"))?.unwrap_or(0)),
-                interval: row.get::<Option<i64>>(col!("rate_interval"))?.unwrap_or(0),
-            },
+            usage: usage_at(row, col!("tat"))?,
             cooldown_until: Timestamp::from_millis(row.get::<Option<i64>>(col!("cooldown_until"))?.unwrap_or(0)),
         })
     }

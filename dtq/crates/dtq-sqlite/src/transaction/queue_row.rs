@@ -14,6 +14,7 @@ use crate::database::row::Row;
 use crate::errors::{JobError, JobResult};
 use crate::event_log;
 use crate::limit_format::rate_at;
+use crate::limits::rate::usage_at;
 use crate::task_format::{LocalId, sql_int, status_code};
 use crate::waiters::Wake;
 
@@ -69,11 +70,7 @@ impl QueueState {
             last_dead: row.get(col!("last_dead"))?,
             events: row.get(col!("events"))?,
             resuming: row.get(col!("resuming"))?,
-            rate_usage: RateUsage {
-                tat: row.get(col!("tat"))?,
-                used_at: Timestamp::from_millis(row.get(col!("rate_used_at"))?),
-                interval: row.get(col!("rate_interval"))?,
-            },
+            rate_usage: usage_at(row, col!("tat"))?,
             by_name: row.get(col!("by_name"))?,
             groups_first: row.get(col!("groups_first"))?,
             schedules_at: row.get(col!("schedules_at"))?,

@@ -36,45 +36,42 @@ local function read_usage(q, lanes)
   return used_at, tat, interval
 end
 
--- Returns the TAT, and the interval that it is based on. After a change, that is the interval of the faster of the two rates
--- until the next start: see rate.rs in dtq-core.
-local function read_tat(q, lanes, limit)
+-- Returns how many ms it takes to refill one start, the whole burst, and its used part. After a change, the burst refills at the
+-- faster of the two rates until the next start: see `Rate::bucket` in dtq-core.
+local function bucket(q, lanes, limit)
   local used_at, tat, old_interval = read_usage(q, lanes)
-  if not old_interval then return 0, interval_of(limit) end
+  local interval = interval_of(limit)
+  if not old_interval then return interval, limit[3] * interval, 0 end
 
-  local interval = math.min(old_interval, interval_of(limit))
-  local full_burst = limit[3] * interval
-  tat = used_at + math.min((tat - used_at) * (interval / old_interval), full_burst)
-  local was_clock_set_back = tat > q.now + full_burst + 1
-  return was_clock_set_back and 0 or tat, interval
+  interval = math.min(old_interval, interval)
+  local size = limit[3] * interval
+  local used = math.min((tat - used_at) * (interval / old_interval), size) - (q.now - used_at)
+  local was_clock_set_back = used > size + 1
+  return interval, size, was_clock_set_back and 0 or math.max(used, 0)
 end
 
-local function tolerance(limit, interval)
-  return (limit[3] - 1) * interval
-end
-
--- Returns the time from which the next task may start.
+-- Returns the time from which the next task may start, or 0 if it need not wait.
 function rate.next_start(q, lanes, limit)
   if not limit then return 0 end
-  local tat, interval = read_tat(q, lanes, limit)
-  return tat - tolerance(limit, interval)
+  local interval, size, used = bucket(q, lanes, limit)
+  local wait = used + interval - size
+  return wait > 0 and q.now + wait or 0
 end
 
 -- Returns how many tasks may start now.
 function rate.available(q, lanes, limit)
   if not limit then return math.huge end
-  local tat, interval = read_tat(q, lanes, limit)
-  local slack = q.now + tolerance(limit, interval) - math.max(q.now, tat)
-  local count = math.floor((slack + 0.001) / interval) + 1 -- Stored times have three decimals.
+  local interval, size, used = bucket(q, lanes, limit)
+  local count = math.floor((size - used + 0.001) / interval) -- Stored times have three decimals.
   return math.max(0, math.min(count, limit[3]))
 end
 
 -- Counts tasks that start now.
 function rate.count_starts(q, lanes, limit, count)
   if not limit or count == 0 then return end
-  local old_tat, refill_interval = read_tat(q, lanes, limit)
+  local refill_interval, _, used_before = bucket(q, lanes, limit)
   local interval = interval_of(limit)
-  local used = math.max(0, old_tat - q.now) * (interval / refill_interval) + count * interval
+  local used = used_before * (interval / refill_interval) + count * interval
 
   local text = string.format('%s %.3f %.17g', q.now_text, q.now + used, interval)
   local ttl = queue.digits(math.min(math.ceil(used) + 1, queue.MAX_TTL))
@@ -83,7 +80,9 @@ end
 
 -- Returns whether recent starts still count.
 function rate.is_in_use(q, lanes, limit)
-  return limit and read_tat(q, lanes, limit) > q.now
+  if not limit then return false end
+  local _, _, used = bucket(q, lanes, limit)
+  return used > 0
 end
 
 return rate

@@ -1,0 +1,49 @@
+//! Tracks whether to use Redis functions or to fall back to scripts, which work on every server.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use redis::RedisError;
+
+/// How long the library is not sent again to a server that has refused it, such as a full or read-only one.
+const PAUSE_AFTER_REFUSAL_MS: u64 = 5000;
+
+/// Returns true if the server is older than version 7, or the user has no permission for functions.
+pub(super) fn has_no_functions(error: &RedisError) -> bool {
+    error.code() == Some("NOPERM") || error.detail().is_some_and(|detail| detail.contains("unknown command"))
+}
+
+pub(super) struct FunctionSupport {
+    created_at: Instant,
+    /// In milliseconds since `created_at`.
+    disabled_until: AtomicU64,
+}
+
+impl FunctionSupport {
+    pub(super) fn new() -> Self {
+        Self { created_at: Instant::now(), disabled_until: AtomicU64::new(0) }
+    }
+
+    pub(super) fn is_enabled(&self) -> bool {
+        let disabled_until = self.disabled_until.load(Ordering::Relaxed);
+        disabled_until == 0 || self.age_ms() >= disabled_until
+    }
+
+    /// Disables functions permanently.
+    pub(super) fn disable(&self) {
+        self.disabled_until.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    /// Disables functions after the library could not be loaded, unless it was the connection that failed.
+    pub(super) fn note_failed_load(&self, error: &RedisError) {
+        if has_no_functions(error) {
+            self.disable();
+        } else if error.code().is_some() {
+            self.disabled_until.fetch_max(self.age_ms().saturating_add(PAUSE_AFTER_REFUSAL_MS), Ordering::Relaxed);
+        }
+    }
+
+    fn age_ms(&self) -> u64 {
+        u64::try_from(self.created_at.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+}
