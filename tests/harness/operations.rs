@@ -10,7 +10,8 @@ use dtq_core::store::{
     Renewal, RequeueFrom, SettleOutcome, Settlement, Target, TaskAction, TaskQuery, Transition,
 };
 use dtq_core::types::{
-    Actor, Delivery, Lease, NewTask, QueueName, QueueStats, Record, Status, TaskId, TaskSummary, Timestamp,
+    Actor, Delivery, ErrorKind, Failure, Lease, NewTask, QueueName, QueueStats, Record, Status, TaskId, TaskSummary,
+    Timestamp,
 };
 
 use crate::{DEFAULT, LEASE, TaskBuilder, World, claim_request, failure, queue, worker};
@@ -124,6 +125,12 @@ impl World {
     /// Settles one delivery whose lease must be valid.
     pub async fn settle_to(&self, delivery: &Delivery, transition: Transition, status: Status) {
         assert_eq!(self.settle(delivery, transition).await, SettleOutcome::Applied(status));
+    }
+
+    /// Settles it as rate limited, which starts a cooldown of this length.
+    pub async fn rate_limit(&self, delivery: &Delivery, delay: Duration) {
+        let failure = Failure::new(ErrorKind::RateLimited, "429");
+        self.settle_to(delivery, Transition::RateLimited { delay, failure }, Status::Queued).await;
     }
 
     /// Settles it as succeeded, with the result `"done"`.

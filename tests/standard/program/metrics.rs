@@ -112,9 +112,14 @@ async fn the_metrics_of_the_store_name_200_queues(w: &World) {
     w.pause("q000").await;
     w.advance(MINUTE * 30);
     let address = http::serve(client).await;
-    // On a busy machine, a scrape of this many queues can time out.
-    let complete =
-        || async { Some(scrape(&address, "/metrics/fleet").await).filter(|fleet| sum(fleet, "dtq_store_up") == 1) };
+    // On a busy machine, a scrape of this many queues can reach its timeout of 8 s. Any other failure is an error.
+    let complete = || async {
+        let began = std::time::Instant::now();
+        let fleet = scrape(&address, "/metrics/fleet").await;
+        let is_up = sum(&fleet, "dtq_store_up") == 1;
+        assert!(is_up || began.elapsed().as_secs() >= 8, "the store has failed");
+        is_up.then_some(fleet)
+    };
     let fleet = eventually("the store is up", complete).await;
     for (start, value) in [
         ("dtq_queue_tasks", 205),

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, DeclaredLimits, Transition};
+use dtq::store::{Claim, DeclaredLimits};
 use dtq::types::limits::{GroupLimits, Rate};
-use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
+use dtq::types::{Delivery, TaskId};
 use dtq_tests::{World, claim_request, on_all_stores, sized, task};
 
 /// The unit of time in the model. The real time that a test takes is much shorter.
@@ -147,9 +147,7 @@ async fn compare(w: &World, seed: u64, limits: Limits) {
                 match rng.u8(..8) {
                     0 => {
                         let ticks = rng.u32(1..4);
-                        let failure = Failure::new(ErrorKind::RateLimited, "429");
-                        w.settle_to(&one, Transition::RateLimited { delay: TICK * ticks, failure }, Status::Queued)
-                            .await;
+                        w.rate_limit(&one, TICK * ticks).await;
                         model.refuse(n, one.lease.task_id.clone(), ticks);
                     }
                     1 => w.fail(&one).await,

@@ -8,7 +8,7 @@ use dtq::types::limits::{Limit, LimitChanges, Rate};
 use dtq::{Group, StoreError};
 use dtq_tests::{DEFAULT, LEASE, World, claim_request, on_all_stores, queue, task};
 
-use super::round_robin::{declare, enqueue, groups_of, refuse};
+use super::round_robin::{declare, enqueue, groups_of};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -61,7 +61,7 @@ async fn resuming_a_group_ends_only_its_own_cooldown(w: &World) {
     enqueue(w, &mut groups, "A", 1).await;
     enqueue(w, &mut groups, "B", 1).await;
     for delivery in w.claim(2).await {
-        refuse(w, &delivery, HOUR).await;
+        w.rate_limit(&delivery, HOUR).await;
     }
     assert!(group(w, "B").resume("the quota was raised").await.unwrap());
     assert_eq!(groups_of(&w.claim(10).await, &groups), "B");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq::store::{Claim, DeclaredLimits, ListOrder, TaskQuery, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
-use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
+use dtq::types::{Delivery, Status, TaskId};
 use dtq_tests::{DEFAULT, LEASE, TaskBuilder, World, claim_request, on_all_stores, queue, sized, task, worker};
 use futures_util::future::join_all;
 
@@ -195,11 +195,6 @@ async fn a_new_version_without_groups_starts_the_tasks_that_wait(w: &World) {
     assert_eq!(w.claim(10).await.len(), 3);
 }
 
-pub(super) async fn refuse(w: &World, delivery: &Delivery, delay: Duration) {
-    let failure = Failure::new(ErrorKind::RateLimited, "429");
-    w.settle_to(delivery, Transition::RateLimited { delay, failure }, Status::Queued).await;
-}
-
 async fn a_refused_call(w: &World, rate: Option<Rate>) {
     declare(w, None, rate).await;
     let mut groups = HashMap::new();
@@ -207,7 +202,7 @@ async fn a_refused_call(w: &World, rate: Option<Rate>) {
     enqueue(w, &mut groups, "B", 2).await;
     let held = w.claim(2).await;
     assert_eq!(groups_of(&held, &groups), "AB");
-    refuse(w, &held[0], 20 * MINUTE).await;
+    w.rate_limit(&held[0], 20 * MINUTE).await;
     w.succeed(&held[1]).await;
     w.advance(2 * MINUTE);
     let held = w.claim(10).await;
@@ -230,7 +225,7 @@ async fn a_refused_call(w: &World, rate: Option<Rate>) {
         0
     );
     if rate.is_none() {
-        refuse(w, &next[0], 60 * MINUTE).await;
+        w.rate_limit(&next[0], 60 * MINUTE).await;
         assert!(w.claim(10).await.is_empty());
         assert!(w.resume(DEFAULT).await);
         assert!(!w.resume(DEFAULT).await);
@@ -280,7 +275,7 @@ async fn a_group_in_a_cooldown_delays_no_other_task(w: &World) {
     let mut groups = HashMap::new();
     enqueue(w, &mut groups, "A", 5).await;
     let held = w.claim(2).await;
-    refuse(w, &held[0], DAY).await;
+    w.rate_limit(&held[0], DAY).await;
     w.enqueue(task("a")).await;
     enqueue(w, &mut groups, "B", 1).await;
     assert_eq!(groups_of(&w.claim(10).await, &groups), "-B");
@@ -350,7 +345,7 @@ async fn any_sequence_of_calls_keeps_the_limits(w: &World) {
                     let one = held.swap_remove(rng.usize(..held.len()));
                     match rng.u8(..if is_ending { 1 } else { 6 }) {
                         0 => w.succeed(&one).await,
-                        5 => refuse(w, &one, Duration::from_secs(rng.u64(..300))).await,
+                        5 => w.rate_limit(&one, Duration::from_secs(rng.u64(..300))).await,
                         1 => w.retry(&one, Duration::from_secs(rng.u64(..100))).await,
                         2 => w.snooze(&one, Duration::from_secs(rng.u64(..100))).await,
                         3 => w.release(&one).await,
@@ -410,7 +405,7 @@ async fn a_cooldown_stops_a_group_with_a_concurrency_limit(w: &World) {
     declare(w, Some(2), None).await;
     w.enqueue_many(2, || task("a").group("A")).await;
     let first = w.claim_one().await;
-    refuse(w, &first, 60 * MINUTE).await;
+    w.rate_limit(&first, 60 * MINUTE).await;
     assert_eq!(w.claim(10).await.len(), 0);
 }
 
@@ -426,7 +421,7 @@ async fn a_reclaimed_task_waits_for_the_cooldown_of_its_group(w: &World) {
     declare(w, None, None).await;
     w.enqueue_many(2, || task("a").group("A")).await;
     let held = w.claim(2).await;
-    refuse(w, &held[0], 600 * MINUTE).await;
+    w.rate_limit(&held[0], 600 * MINUTE).await;
     w.advance(LEASE * 2);
     assert_eq!(w.sweep(10).await.len(), 0);
 }
@@ -588,7 +583,7 @@ async fn a_refused_call_keeps_its_priority(w: &World) {
     let low = w.running(task("a").group("A").priority(1)).await;
     let later = w.enqueue(task("a").group("A").priority(1)).await;
     let urgent = w.enqueue(task("a").group("A").priority(8)).await;
-    refuse(w, &low, MINUTE).await;
+    w.rate_limit(&low, MINUTE).await;
     w.advance(2 * MINUTE);
     let ids: Vec<_> = w.claim(3).await.into_iter().map(|held| held.lease.task_id).collect();
     assert_eq!(ids, [urgent, low.lease.task_id, later]);
@@ -620,7 +615,7 @@ async fn more_groups_than_one_call_visits_continue_when_their_rate_or_cooldown_e
     assert_eq!(held.len(), GROUPS);
 
     for delivery in &held {
-        refuse(w, delivery, DAY).await;
+        w.rate_limit(delivery, DAY).await;
     }
     assert!(w.resume(DEFAULT).await);
     assert_eq!(w.drain(claim_request(100)).await.len(), GROUPS);

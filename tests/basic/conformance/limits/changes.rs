@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::store::{AuditQuery, DeclaredLimits, Transition};
+use dtq::store::{AuditQuery, DeclaredLimits};
+use dtq::types::AuditAction;
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
-use dtq::types::{AuditAction, ErrorKind, Failure, Status};
 use dtq_tests::{DEFAULT, World, claim_request, on_all_stores, queue, task};
 
 const HOURLY: Rate = Rate::per_hour(1);
@@ -155,8 +155,7 @@ async fn a_cooldown_that_is_ended_early_leaves_the_rate_as_it_was(w: &World) {
         for delay in [20 * MINUTE, 600 * MINUTE] {
             scope.set(w, None, Some(HOURLY.burst(3))).await;
             let delivery = w.running(task("a").group("A")).await;
-            let failure = Failure::new(ErrorKind::RateLimited, "429");
-            w.settle_to(&delivery, Transition::RateLimited { delay, failure }, Status::Queued).await;
+            w.rate_limit(&delivery, delay).await;
             w.enqueue_many(BACKLOG, || task("a").group("A")).await;
             assert_eq!(completed(w).await, 0);
 
@@ -164,6 +163,22 @@ async fn a_cooldown_that_is_ended_early_leaves_the_rate_as_it_was(w: &World) {
             assert_eq!(completed(w).await, 2, "{scope:?} with {delay:?}");
             reset(w, scope).await;
         }
+    }
+}
+
+async fn a_cooldown_outlasts_a_raised_rate_and_a_shorter_cooldown(w: &World) {
+    Scope::Group.set(w, None, Some(HOURLY.burst(3))).await;
+    let first = w.running(task("a").group("A")).await;
+    let second = w.running(task("a").group("A")).await;
+    w.rate_limit(&first, 30 * MINUTE).await;
+    w.enqueue_many(BACKLOG, || task("a").group("A")).await;
+
+    Scope::Group.set(w, None, Some(Rate::per_hour(6).burst(3))).await;
+    w.rate_limit(&second, MINUTE).await;
+    // The burst refills at the new rate during the cooldown.
+    for (minutes, expected) in [(0, 0), (25, 0), (6, 3), (11, 1)] {
+        w.advance(MINUTE * minutes);
+        assert_eq!(completed(w).await, expected, "after {minutes} more minutes");
     }
 }
 
@@ -206,9 +221,8 @@ async fn a_cooldown_outlasts_the_removal_of_a_rate(w: &World) {
     for scope in Scope::ALL {
         scope.set(w, None, Some(HOURLY)).await;
         let delivery = w.running(task("a").group("A")).await;
-        let failure = Failure::new(ErrorKind::RateLimited, "429");
         let delay = Duration::from_secs(600);
-        w.settle_to(&delivery, Transition::RateLimited { delay, failure }, Status::Queued).await;
+        w.rate_limit(&delivery, delay).await;
         assert_eq!(started(w).await, 0);
 
         scope.set(w, None, None).await;
@@ -252,6 +266,7 @@ on_all_stores! {
     a_lowered_rate_gives_no_extra_burst,
     a_changed_rate_keeps_the_unused_part_of_its_burst,
     a_cooldown_that_is_ended_early_leaves_the_rate_as_it_was,
+    a_cooldown_outlasts_a_raised_rate_and_a_shorter_cooldown,
     a_changed_concurrency_limit_applies_at_once,
     earlier_starts_count_when_a_rate_is_removed_and_set_again,
     removing_the_groups_releases_their_backlog,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{Claim, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, Limit, LimitChanges, Rate};
-use dtq::types::{Delivery, ErrorKind, Failure, Status};
+use dtq::types::{ErrorKind, Failure, Status};
 use dtq_tests::{DEFAULT, LEASE, TaskBuilder, World, claim_request, on_all_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -111,18 +111,12 @@ async fn a_rate_set_by_hand_goes_before_a_declared_one(w: &World) {
     assert_eq!(w.limits().await.tasks, []);
 }
 
-/// Ends an attempt whose call a service refused.
-async fn refuse(w: &World, delivery: &Delivery, delay: Duration) {
-    let failure = Failure::new(ErrorKind::RateLimited, "429");
-    w.settle_to(delivery, Transition::RateLimited { delay, failure }, Status::Queued).await;
-}
-
 async fn a_cooldown_stops_all_tasks_of_its_name(w: &World) {
     let ids = w.enqueue_many(3, || task("a")).await;
     let held = w.claim(2).await;
-    refuse(w, &held[0], 20 * MINUTE).await;
+    w.rate_limit(&held[0], 20 * MINUTE).await;
     // The later end counts.
-    refuse(w, &held[1], 10 * MINUTE).await;
+    w.rate_limit(&held[1], 10 * MINUTE).await;
     w.enqueue(task("b")).await;
     let claimed = w.claim_with(claim_request(10)).await;
     let names: Vec<_> = claimed.deliveries.iter().map(|delivery| delivery.task.as_str()).collect();
@@ -148,7 +142,7 @@ async fn a_cooldown_stops_all_tasks_of_its_name(w: &World) {
 async fn a_resume_ends_a_cooldown(w: &World) {
     w.set_limits(at_most(Rate::per_hour(1).burst(5)).task_concurrency("a", 1)).await;
     let ids = w.enqueue_many(2, || task("a")).await;
-    refuse(w, &w.claim_one().await, 60 * MINUTE).await;
+    w.rate_limit(&w.claim_one().await, 60 * MINUTE).await;
     assert!(w.claim(10).await.is_empty());
     w.set_limits(LimitChanges::new().depth(100)).await;
     assert!(w.claim(10).await.is_empty(), "another limit releases nothing");
@@ -212,7 +206,7 @@ async fn a_cooldown_that_ended_leaves_nothing(w: &World) {
     let brief = || task("a").retention(Duration::ZERO);
     for is_resumed in [false, true] {
         let held = w.running(brief()).await;
-        refuse(w, &held, 60 * MINUTE).await;
+        w.rate_limit(&held, 60 * MINUTE).await;
         w.enqueue(brief()).await;
         assert_eq!(started(w).await, 0);
         if is_resumed {

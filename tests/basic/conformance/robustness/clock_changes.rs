@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::store::{BATCH, Claim, DECLARATION_TTL, DeclaredLimits, RunOutcome, Transition};
+use dtq::store::{BATCH, Claim, DECLARATION_TTL, DeclaredLimits, RunOutcome};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
-use dtq::types::{ErrorKind, Failure, Status, UniqueMode};
+use dtq::types::{Status, UniqueMode};
 use dtq_runtime::client::ClientInternals;
 use dtq_tests::{LEASE, NIGHTLY, World, claim_request, due_run, every, info, on_all_stores, task, worker};
 
@@ -129,8 +129,7 @@ async fn a_dead_worker_is_not_listed_for_as_long_as_the_jump(w: &World) {
 
 async fn assert_cooldown_begins_again(w: &World) {
     let delivery = w.running(task("a").group("A")).await;
-    let failure = Failure::new(ErrorKind::RateLimited, "429");
-    w.settle_to(&delivery, Transition::RateLimited { delay: WAIT, failure }, Status::Queued).await;
+    w.rate_limit(&delivery, WAIT).await;
     assert_eq!(started(w).await, 0);
     w.set_back(DAY);
     assert_start_after_the_wait(w, 1).await;
