@@ -54,6 +54,7 @@ async fn new_schedule() {}
 
 #[dtq::task]
 async fn journey(flow: &Flow, photo: u64) -> Result<u64, TaskError> {
+    flow.deprecate_patch("earlier");
     let small = flow.run(shrink::enqueue(photo));
     flow.run(greet::enqueue("you".into(), true)).await?;
     small.await?;

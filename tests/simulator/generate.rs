@@ -267,7 +267,11 @@ impl Generator {
             3 * nests => Try(self.commands(depth - 1), self.commands(depth - 1)),
             // An order that is refunded because it cannot be shipped.
             3 * nests => Try(vec![self.failing_step()], vec![self.command(0), Fail]),
-            nests => Patched(vec![self.step()]),
+            nests => Patched(self.several(0..=2, Self::step)),
+            // Any timer of the old version matches this one.
+            nests => Patched(vec![Sleep(5)]),
+            nests => PatchDeprecated(self.commands(0)),
+            nests => PatchRemoved(self.commands(0)),
             nests => Unguarded(self.commands(0)),
         )
     }

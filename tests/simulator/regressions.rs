@@ -603,3 +603,21 @@ fn a_step_back_of_the_clock_may_backdate_a_waiting_outbox_row() {
     );
     check(&Scenario { seed: 11_017_344, ..scenario });
 }
+
+#[test]
+fn an_old_worker_leaves_a_patched_workflow_whose_commands_match_its_own() {
+    let commands = [Patched(vec![Sleep(100)]), Sleep(100), Step(call(1)), Receive(0)];
+    check(&Scenario::new(
+        [workflow(0, commands), task(1, [])],
+        [
+            Start(0, V2, vec![]),
+            Enqueue(call(0)),
+            Wait(3),
+            Stop(0),
+            Start(1, V1, vec![]),
+            Wait(200),
+            Stop(1),
+            Start(0, V2, vec![]),
+        ],
+    ));
+}

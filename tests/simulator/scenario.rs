@@ -215,6 +215,10 @@ parts! {
         Try(Vec<Command>, Vec<Command>),
         /// Only in version 2, behind `flow.patched`.
         Patched(Vec<Command>),
+        /// Behind `flow.patched` in version 1, and after `flow.deprecate_patch` in version 2.
+        PatchDeprecated(Vec<Command>),
+        /// In both versions, but only version 1 calls `flow.deprecate_patch`.
+        PatchRemoved(Vec<Command>),
         /// Only in version 2, without a patch.
         Unguarded(Vec<Command>),
         Fail,
@@ -518,7 +522,11 @@ fn flatten(commands: &[Command]) -> Vec<&Command> {
             | Command::Race(one, other)
             | Command::UnbiasedRace(one, other)
             | Command::Try(one, other) => all.extend([flatten(one), flatten(other)].concat()),
-            Command::Repeat(_, body) | Command::Patched(body) | Command::Unguarded(body) => all.extend(flatten(body)),
+            Command::Repeat(_, body)
+            | Command::Patched(body)
+            | Command::PatchDeprecated(body)
+            | Command::PatchRemoved(body)
+            | Command::Unguarded(body) => all.extend(flatten(body)),
             _ => {}
         }
     }
@@ -614,7 +622,7 @@ impl Scenario {
         })
     }
 
-    /// Returns true if both versions would compile, and follow the book's rule for patches.
+    /// Returns true if both versions would compile.
     pub(crate) fn is_valid(&self) -> bool {
         [Version::V1, Version::V2].into_iter().all(|version| {
             let functions = self.functions_of(version);
@@ -625,9 +633,6 @@ impl Scenario {
                 }
                 Command::Compensated(call, undo) | Command::CompensatedWith(call, undo) => {
                     can_be_step(call.0) && can_be_step(undo.0)
-                }
-                Command::Patched(body) => {
-                    matches!(body[..], [Command::Step(_) | Command::Detach(_) | Command::Sleep(_), ..])
                 }
                 _ => true,
             };

@@ -113,6 +113,22 @@ version!(Patched, |flow| {
         note(flow, "release").await;
     }
 });
+version!(Deprecated, |flow| {
+    flow.signal(GO).await;
+    flow.deprecate_patch("check");
+    note(flow, "check").await;
+    note(flow, "charge").await;
+    flow.signal(DELIVERED).await;
+    flow.deprecate_patch("check");
+    note(flow, "release").await;
+});
+version!(PatchRemoved, |flow| {
+    flow.signal(GO).await;
+    note(flow, "check").await;
+    note(flow, "charge").await;
+    flow.signal(DELIVERED).await;
+    note(flow, "release").await;
+});
 version!(Extended, |flow| {
     flow.signal(GO).await;
     note(flow, "charge").await;
@@ -187,19 +203,49 @@ async fn a_patch_applies_to_workflows_that_have_not_passed_it(w: &World) {
     waits_for(&before, "signal go").await;
     worker.stop().await;
 
-    let worker = deploy::<Patched>(&fixture).await;
+    let worker = deploy::<Deprecated>(&fixture).await;
     past.signal(DELIVERED, ()).await.unwrap();
-    past.result(TIMEOUT).await.unwrap();
+    assert!(blocked(&past).await.contains("has no marker for `check`"));
+    worker.stop().await;
+
+    let worker = deploy::<Patched>(&fixture).await;
+    assert_eq!(fixture.runs_out(&past).await.status, Status::Succeeded);
     before.signal(GO, ()).await.unwrap();
     waits_for(&before, "signal delivered").await;
     assert_eq!(fixture.probe.notes(), ["charge", "check", "charge"]);
     worker.stop().await;
 
-    // A version without the old branch ignores the marker.
-    let worker = deploy::<Unguarded>(&fixture).await;
+    let worker = deploy::<PatchRemoved>(&fixture).await;
     before.signal(DELIVERED, ()).await.unwrap();
-    before.result(TIMEOUT).await.unwrap();
+    assert!(blocked(&before).await.contains(r#"call `flow.deprecate_patch("check")`"#));
     worker.stop().await;
+
+    let worker = deploy::<Deprecated>(&fixture).await;
+    assert_eq!(fixture.runs_out(&before).await.status, Status::Succeeded);
+    let events = fixture.client.history(before.id()).await.unwrap().events;
+    assert_eq!(events.iter().filter(|event| event.kind == HistoryEventKind::Patch).count(), 1);
+    worker.stop().await;
+}
+
+/// Starts a workflow in one version, and finishes it in another.
+async fn hand_over<First: dtq::Implementation, Second: dtq::Implementation>(fixture: &WorkerFixture<'_>) {
+    let worker = deploy::<First>(fixture).await;
+    let handle = charged(fixture).await;
+    worker.stop().await;
+
+    let worker = deploy::<Second>(fixture).await;
+    handle.signal(DELIVERED, ()).await.unwrap();
+    handle.result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+}
+
+async fn a_deprecated_patch_shares_workflows_with_the_versions_before_and_after_it(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    hand_over::<Patched, Deprecated>(&fixture).await;
+    hand_over::<Deprecated, Patched>(&fixture).await;
+    hand_over::<Deprecated, PatchRemoved>(&fixture).await;
+    hand_over::<PatchRemoved, Deprecated>(&fixture).await;
+    assert_eq!(fixture.probe.notes(), ["check", "charge", "release"].repeat(4));
 }
 
 async fn code_beyond_the_end_of_the_history_needs_no_patch(w: &World) {
@@ -282,6 +328,140 @@ async fn an_old_worker_does_not_add_what_a_patch_has_removed(w: &World) {
     worker.stop().await;
 }
 
+version!(ChargesTwice, |flow| {
+    flow.signal(GO).await;
+    if flow.patched("deposit") {
+        note(flow, "charge").await;
+        flow.signal(DELIVERED).await;
+    }
+    note(flow, "charge").await;
+});
+
+async fn an_old_worker_does_not_mistake_a_patched_branch_for_its_own_code(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<ChargesTwice>(&fixture).await;
+    let handle = charged(&fixture).await;
+    worker.stop().await;
+
+    let worker = deploy::<Original>(&fixture).await;
+    handle.signal(DELIVERED, ()).await.unwrap();
+    let reason = blocked(&handle).await;
+    assert!(reason.contains("the patch `deposit`") && reason.contains(r#"deprecate_patch("deposit")"#), "{reason}");
+    worker.stop().await;
+
+    let worker = deploy::<ChargesTwice>(&fixture).await;
+    assert_eq!(fixture.runs_out(&handle).await.status, Status::Succeeded);
+    assert_eq!(fixture.probe.notes(), ["charge", "charge"]);
+    worker.stop().await;
+}
+
+/// Gives up on a reminder after the signal, unless `keeps_reminder` returns true.
+async fn remind(flow: &Flow, keeps_reminder: impl Fn() -> bool) {
+    let reminder = flow.sleep(HOUR);
+    let delivered = flow.signal(DELIVERED);
+    flow.signal(GO).await;
+    if keeps_reminder() {
+        reminder.await;
+    } else {
+        drop(reminder);
+    }
+    delivered.await;
+}
+
+version!(DropsReminder, |flow| { remind(flow, || false).await });
+version!(KeepsReminder, |flow| { remind(flow, || flow.patched("keep")).await });
+
+async fn a_patch_does_not_apply_once_its_old_branch_has_dropped_a_future(w: &World) {
+    hand_over::<DropsReminder, KeepsReminder>(&WorkerFixture::new(w)).await;
+}
+
+version!(Declines, |flow| {
+    flow.compensate(step_note::enqueue("refund".into()).queue("unread"));
+    if flow.meta("vip").is_none() {
+        return too_late();
+    }
+});
+version!(Accepts, |flow| {
+    flow.compensate(step_note::enqueue("refund".into()).queue("unread"));
+    if !flow.patched("accept") {
+        return too_late();
+    }
+});
+
+async fn a_patch_does_not_apply_once_its_old_branch_has_returned(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<Declines>(&fixture).await;
+    let handle = Call::new(Declines).on(&fixture.client).await.unwrap();
+    let claim = || async { w.claim_with(Claim { queue: queue("unread"), ..claim_request(1) }).await.deliveries.pop() };
+    let refund = eventually("the compensation starts", claim).await;
+    worker.stop().await;
+
+    w.succeed(&refund).await;
+    let worker = deploy::<Accepts>(&fixture).await;
+    let error = handle.result(TIMEOUT).await.unwrap_err().to_string();
+    assert!(error.contains("too late"), "{error}");
+    worker.stop().await;
+}
+
+/// Waits for a signal, and calls `patched` if that takes over an hour.
+async fn is_late(flow: &Flow, signal: Signal<()>) -> bool {
+    dtq::select! {
+        () = flow.signal(signal) => false,
+        () = flow.sleep(HOUR) => flow.patched("strict"),
+    }
+}
+
+fn too_late() -> AttemptOutcome {
+    AttemptOutcome::Failed(dtq::types::Failure::new(ErrorKind::Error, "too late"))
+}
+
+version!(TwoDeadlines, |flow| {
+    if tokio::join!(is_late(flow, GO), is_late(flow, DELIVERED)) != (false, false) {
+        return too_late();
+    }
+});
+
+async fn a_patch_marker_does_not_count_as_handling_a_failure(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<TwoDeadlines>(&fixture).await;
+    let handle = Call::new(TwoDeadlines).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Waiting).await;
+    w.advance(2 * HOUR);
+    dead_letter(&fixture, &handle).await;
+
+    requeue(&fixture).await;
+    handle.signal(GO, ()).await.unwrap();
+    handle.signal(DELIVERED, ()).await.unwrap();
+    handle.result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+}
+
+version!(PatchedInTwoBranches, |flow| {
+    let notify = async {
+        flow.signal(GO).await;
+        note(flow, if flow.patched("strict") { "new" } else { "old" }).await;
+    };
+    if let (true, ()) = tokio::join!(is_late(flow, DELIVERED), notify) {
+        return too_late();
+    }
+});
+
+async fn a_patch_still_applies_after_a_requeue_has_taken_back_its_first_call(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<PatchedInTwoBranches>(&fixture).await;
+    let handle = Call::new(PatchedInTwoBranches).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Waiting).await;
+    w.advance(2 * HOUR);
+    handle.signal(GO, ()).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+
+    assert_eq!(outcome(requeue_of(&fixture, &handle).confirm(["ran:step_note"])).await, ActionOutcome::Done);
+    handle.signal(DELIVERED, ()).await.unwrap();
+    handle.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes(), ["new"]);
+    worker.stop().await;
+}
+
 version!(ReadsNumber, |flow| {
     dtq::select! {
         _ = flow.signal(Signal::<u32>::new("value")) => {}
@@ -316,7 +496,7 @@ async fn a_signal_that_an_old_worker_cannot_decode_is_kept_for_the_new_one(w: &W
 version!(Impatient, |flow| {
     dtq::select! {
         () = flow.signal(DELIVERED) => {}
-        () = flow.sleep(HOUR) => return AttemptOutcome::Failed(dtq::types::Failure::new(ErrorKind::Error, "too late")),
+        () = flow.sleep(HOUR) => return too_late(),
     }
 });
 
@@ -420,12 +600,18 @@ on_all_stores! {
     new_options_are_checked_only_for_steps_that_are_not_enqueued_yet,
     a_requeue_that_meets_another_version_is_blocked_until_the_right_one_starts,
     an_old_worker_does_not_add_what_a_patch_has_removed,
+    an_old_worker_does_not_mistake_a_patched_branch_for_its_own_code,
+    a_patch_does_not_apply_once_its_old_branch_has_dropped_a_future,
+    a_patch_does_not_apply_once_its_old_branch_has_returned,
+    a_patch_marker_does_not_count_as_handling_a_failure,
+    a_patch_still_applies_after_a_requeue_has_taken_back_its_first_call,
     a_signal_that_an_old_worker_cannot_decode_is_kept_for_the_new_one,
     a_blocked_workflow_is_not_cancelled_while_it_may_have_to_compensate,
     a_decided_race_stays_decided_when_the_deadline_changes,
     an_unguarded_change_blocks_until_it_is_rolled_back,
     a_new_worker_retries_blocked_workflows_unless_they_were_postponed,
     a_patch_applies_to_workflows_that_have_not_passed_it,
+    a_deprecated_patch_shares_workflows_with_the_versions_before_and_after_it,
     code_beyond_the_end_of_the_history_needs_no_patch,
     a_new_optional_field_in_an_argument_does_not_block,
 }

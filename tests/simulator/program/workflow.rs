@@ -131,6 +131,21 @@ impl Interpreter<'_> {
         .boxed()
     }
 
+    /// Makes the call that guards a change in this version. Several changes can belong to the same patch.
+    fn takes_new_branch(&self, change: &Command, line: usize) -> bool {
+        let deprecate = |name| {
+            self.flow.deprecate_patch(name);
+            true
+        };
+        match (change, self.version) {
+            (Command::Patched(_), Version::V2) => self.flow.patched(&format!("new{line}")),
+            (Command::PatchDeprecated(_), Version::V1) => self.flow.patched("older"),
+            (Command::PatchDeprecated(_), Version::V2) => deprecate("older"),
+            (Command::PatchRemoved(_), Version::V1) => deprecate("oldest"),
+            (_, version) => version == Version::V2,
+        }
+    }
+
     async fn one(&self, command: &Command, line: usize, path: &str) -> Result<(), Failed> {
         let flow = self.flow;
         let branch = |commands, name: &str| self.all(commands, format!("{path}{name}"));
@@ -188,9 +203,14 @@ impl Interpreter<'_> {
                     branch(fallback, TRY.1).await?;
                 }
             }
-            Command::Patched(_) | Command::Unguarded(_) if self.version == Version::V1 => {}
-            Command::Patched(_) if !flow.patched(path) => {}
-            Command::Patched(commands) | Command::Unguarded(commands) => branch(commands, "").await?,
+            Command::Patched(commands)
+            | Command::PatchDeprecated(commands)
+            | Command::PatchRemoved(commands)
+            | Command::Unguarded(commands) => {
+                if self.takes_new_branch(command, line) {
+                    branch(commands, "").await?;
+                }
+            }
             Command::Fail => {
                 flow.log("failing");
                 return Err(Failed);

@@ -241,6 +241,19 @@ async fn a_rollback_that_blocks_workflows_is_found_before_and_after(w: &World) {
     .await;
 }
 
+async fn the_check_warns_of_workflows_that_may_be_older_than_a_deprecated_patch(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    for (version, is_older) in [(NEW, false), (OLD, true)] {
+        let worker = start_version(&fixture, version, &[]).await;
+        waiting_journeys(&fixture).await;
+        worker.signal("TERM");
+        worker.exits().await;
+        let check = run_command(&fixture, NEW, &["tasks", "--check"]);
+        assert_eq!(check.code, Some(0), "{check:?}");
+        assert_eq!(check.err.contains("no marker for the deprecated patch `earlier`"), is_older, "{check:?}");
+    }
+}
+
 async fn workflows_go_on_in_either_version_and_call_no_step_twice(w: &World) {
     let fixture = ProgramFixture::new(w);
     let old = start_version(&fixture, OLD, &[]).await;
@@ -499,6 +512,7 @@ on_all_stores! {
     each_change_of_the_recipe_works_while_both_versions_run,
     workflows_go_on_in_either_version_and_call_no_step_twice,
     a_rollback_that_blocks_workflows_is_found_before_and_after,
+    the_check_warns_of_workflows_that_may_be_older_than_a_deprecated_patch,
     arguments_that_do_not_decode_name_the_remedy,
     one_new_worker_gets_its_tasks_among_many_old_ones,
     a_task_that_a_live_worker_knows_never_becomes_a_dead_letter,

@@ -198,19 +198,18 @@ impl Checker<'_> {
         if task.status == Status::Succeeded {
             return Ok(self.check_result(&task));
         }
-        let problem = self.task_problem(&task).await?;
-        if task.status == Status::DeadLettered {
-            return Ok(
-                problem.map(|reason| Issue::Warning(format!("this dead letter could not be requeued: {reason}")))
-            );
-        }
-        if task.status.is_terminal() {
-            return Ok(None);
-        }
-        if let Some(reason) = problem {
-            return Ok(Some(Issue::Problem(reason)));
-        }
-        Ok(self.check_keys(&task).or_else(|| self.check_failure_handler(&task)))
+        let issue = match self.data_problem(&task) {
+            Some(reason) => Some(Issue::Problem(reason)),
+            None => self.check_history(&task).await?,
+        };
+        Ok(match issue {
+            Some(Issue::Problem(reason)) if task.status == Status::DeadLettered => {
+                Some(Issue::Warning(format!("this dead letter could not be requeued: {reason}")))
+            }
+            _ if task.status.is_terminal() => None,
+            Some(Issue::Problem(_)) => issue,
+            warning => self.check_keys(&task).or(warning).or_else(|| self.check_failure_handler(&task)),
+        })
     }
 
     fn check_failure_handler(&self, task: &Record) -> Option<Issue> {
@@ -248,16 +247,16 @@ impl Checker<'_> {
         })
     }
 
-    async fn task_problem(&self, task: &Record) -> Result<Option<String>, StoreError> {
+    /// Returns why the program cannot read the call or the checkpoint of a task.
+    fn data_problem(&self, task: &Record) -> Option<String> {
         if let Some(reason) = self.call_problem(&task.task, &task.payload, task.on_failure.as_ref()) {
-            return Ok(Some(reason));
+            return Some(reason);
         }
-        if let Some(checkpoint) = &task.checkpoint
-            && let Some(reason) = self.secret_problem(checkpoint)
-        {
-            return Ok(Some(format!("in its checkpoint: {reason}")));
-        }
+        let reason = self.secret_problem(task.checkpoint.as_ref()?)?;
+        Some(format!("in its checkpoint: {reason}"))
+    }
 
+    async fn check_history(&self, task: &Record) -> Result<Option<Issue>, StoreError> {
         if !self.is_workflow(&task.task, task.policy.workflow) {
             return Ok(None);
         }
@@ -268,10 +267,19 @@ impl Checker<'_> {
             self.client.export_history(&task.id).await?
         };
         let Some(history) = history else { return Ok(None) };
-        Ok(match self.client.scope(function.replay(history, &self.runtime)).await {
-            Ok(forecast) => forecast.unreadable.map(|error| format!("in its history: {error}")),
-            Err(error) => Some(format!("it would be blocked: {error}")),
-        })
+        let forecast = match self.client.scope(function.replay(history, &self.runtime)).await {
+            Ok(forecast) => forecast,
+            Err(error) => return Ok(Some(Issue::Problem(format!("it would be blocked: {error}")))),
+        };
+        if let Some(error) = forecast.unreadable {
+            return Ok(Some(Issue::Problem(format!("in its history: {error}"))));
+        }
+        Ok(forecast.early_deprecation.map(|patch| {
+            Issue::Warning(format!(
+                "it has no marker for the deprecated patch `{patch}`; if it is older than that patch, keep `flow.patched` \
+                 and the old branch until it has finished"
+            ))
+        }))
     }
 
     /// Returns why the program cannot run a call, or the `on_failure` task that is stored with it.

@@ -33,8 +33,10 @@ pub(super) enum Command {
     Compensation(Invocation),
     /// A final step. A replay does not compare its arguments either.
     Finally(Invocation),
-    /// A patch marker.
+    /// A marker that the activation has taken the new branch of a patch. A replay must have reached the patch by then.
     Patch(String),
+    /// The marker of a patch without an old branch. A replay need not reach it.
+    DeprecatedPatch(String),
 }
 
 /// The part that a step plays in a saga.
@@ -104,6 +106,18 @@ impl Command {
         matches!(self, Self::Step(_))
     }
 
+    /// Returns the name of the patch, if this is a marker.
+    pub(super) fn patch_name(&self) -> Option<&str> {
+        match self {
+            Self::Patch(name) | Self::DeprecatedPatch(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_marker(&self) -> bool {
+        self.patch_name().is_some()
+    }
+
     pub(super) fn role(&self) -> Option<Role> {
         self.invocation()?.role
     }
@@ -155,7 +169,7 @@ impl fmt::Display for Command {
             Self::Signal(name) => write!(f, "a wait for the signal `{name}`"),
             Self::Compensation(invocation) => write!(f, "the compensation {invocation}"),
             Self::Finally(invocation) => write!(f, "the final step {invocation}"),
-            Self::Patch(name) => write!(f, "the patch `{name}`"),
+            Self::Patch(name) | Self::DeprecatedPatch(name) => write!(f, "the patch `{name}`"),
         }
     }
 }

@@ -86,17 +86,21 @@ pub struct Forecast {
     pub(crate) failure: Option<String>,
     /// Why it could not read a step result or a signal that it has yet to receive.
     pub unreadable: Option<String>,
+    /// A deprecated patch whose old branch it may still need.
+    pub early_deprecation: Option<String>,
 }
 
 fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     let _muted = function::mute();
     let unreadable_secret = first_unreadable_secret(&journal);
     match journal.requeue {
-        Some(Requeue::Restart) => return Ok(Forecast { failure: None, unreadable: unreadable_secret }),
+        Some(Requeue::Restart) => {
+            return Ok(Forecast { failure: None, unreadable: unreadable_secret, early_deprecation: None });
+        }
         Some(Requeue::Reopen | Requeue::SkipFailed) => match requeue::plan(program, journal.clone()) {
             Ok(entry) => journal.apply(journal.now, entry),
             Err(Stop::Failed(reason)) => {
-                return Ok(Forecast { failure: Some(reason), unreadable: unreadable_secret });
+                return Ok(Forecast { failure: Some(reason), unreadable: unreadable_secret, early_deprecation: None });
             }
             Err(stop) => return Err(stop),
         },
@@ -125,7 +129,11 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
             signal.name
         )
     });
-    Ok(Forecast { failure, unreadable: unreadable_secret.or(skipped) })
+    Ok(Forecast {
+        failure,
+        unreadable: unreadable_secret.or(skipped),
+        early_deprecation: execution.early_deprecation(),
+    })
 }
 
 /// Returns the error for the first secret that this program cannot decrypt, among the unread signals and the results of

@@ -3,7 +3,7 @@
 //! A future never completes by itself. The execution *offers* a value to one future, wakes it, and polls the function.
 //! So the function receives results one at a time, in an order that can be recorded, whatever combinators it uses.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::mem::take;
 use std::panic::Location;
@@ -69,7 +69,7 @@ impl Issued {
     /// Returns true for a command that is recorded even if its activation has an invalid call.
     pub(super) fn outlasts_invalid_call(&self) -> bool {
         let is_valid_cleanup = self.command.is_cleanup() && !self.cleanup_tasks().is_empty() && self.check().is_ok();
-        is_valid_cleanup || matches!(self.command, Command::Patch(_))
+        is_valid_cleanup || self.command.is_marker()
     }
 
     /// Returns the tasks to enqueue, or the reason why the call is invalid.
@@ -131,8 +131,11 @@ pub(super) enum Value {
 pub(super) enum Phase {
     #[default]
     Replay,
-    /// The replay of the last recorded activation, which has these commands.
-    LastActivation(Vec<Command>),
+    /// The replay of the last recorded activation, which the function may extend.
+    LastActivation {
+        commands: Vec<Command>,
+        dropped: Vec<FutureId>,
+    },
     Live,
 }
 
@@ -147,9 +150,11 @@ pub(super) struct Shared {
     /// The error of that future if it could not decode or decrypt the value.
     pub(super) rejection: Option<String>,
     /// The answer of [`Flow::patched`] for each name.
-    pub(super) patches: HashMap<String, bool>,
-    /// The markers of the replayed activation that the function has not asked for.
-    pub(super) unused_markers: Vec<String>,
+    pub(super) patches: BTreeMap<String, bool>,
+    /// The names of the patch markers in the activation that is being replayed.
+    pub(super) recorded_markers: Vec<String>,
+    /// A deprecated patch that the workflow has passed without a marker.
+    pub(super) early_deprecation: Option<String>,
 
     /// The futures that have neither completed nor been dropped, with their wakers while they are awaited.
     futures: HashMap<FutureId, Option<Waker>>,
@@ -199,27 +204,36 @@ impl Shared {
         !issued.has_future() || self.futures.contains_key(&issued.id)
     }
 
+    /// Returns true if the function takes the new branch of a patch.
+    ///
+    /// Each activation that does so gets its own marker, because a requeue may take back the earlier ones.
     #[track_caller]
-    pub(super) fn patched(&mut self, name: &str) -> bool {
-        self.unused_markers.retain(|marker| marker != name);
-        if let Some(&is_patched) = self.patches.get(name) {
-            return is_patched;
+    pub(super) fn reach_patch(&mut self, name: &str, marker: fn(String) -> Command) -> bool {
+        let is_recorded = self.recorded_markers.iter().any(|recorded| recorded == name);
+        let is_patched = self.patches.get(name).copied().unwrap_or_else(|| {
+            let first_answer = is_recorded || self.is_beyond_history();
+            self.patches.insert(name.to_owned(), first_answer);
+            first_answer
+        });
+
+        let is_issued = || self.issued.iter().any(|issued| issued.command.patch_name() == Some(name));
+        if is_patched && !is_recorded && !is_issued() && self.is_beyond_history() {
+            self.issue(Issued::new(marker(name.to_owned())));
         }
-        // The patch applies only if no recorded command follows this call. In the last activation, that is so once the
-        // function has issued all recorded commands.
-        let is_beyond_history = match &self.phase {
+        is_patched
+    }
+
+    /// Returns true if the function has issued all recorded commands, and dropped the futures that it dropped then.
+    fn is_beyond_history(&self) -> bool {
+        match &self.phase {
             Phase::Replay => false,
-            Phase::LastActivation(recorded) => {
+            Phase::LastActivation { commands, dropped } => {
                 let issued = self.issued.iter().filter(|issued| self.has_effect(issued));
-                Matching::new(issued.map(|issued| &issued.command)).find(recorded).iter().all(Option::is_some)
+                let found = Matching::new(issued.map(|issued| &issued.command)).find(commands);
+                found.iter().all(Option::is_some) && !dropped.iter().any(|id| self.futures.contains_key(id))
             }
             Phase::Live => true,
-        };
-        if is_beyond_history {
-            self.issue(Issued::new(Command::Patch(name.to_owned())));
         }
-        self.patches.insert(name.to_owned(), is_beyond_history);
-        is_beyond_history
     }
 
     pub(super) fn log(&mut self, line: String) {

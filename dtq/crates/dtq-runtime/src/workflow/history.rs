@@ -92,7 +92,7 @@ pub enum HistoryEventKind {
     Timer,
     /// A wait for a signal, or a signal that is unread.
     Signal,
-    /// A marker of [`Flow::patched`](crate::Flow::patched).
+    /// The first marker of a [patch](crate::Flow::patched).
     Patch,
     /// The request to cancel the workflow.
     Cancellation,
@@ -347,7 +347,13 @@ impl<'a> Events<'a> {
     /// Adds the commands, including those that a requeue has taken back, and the `on_failure` tasks of failed steps.
     fn add_commands(&self, events: &mut Vec<HistoryEvent>) {
         let rewound = self.journal.rewound.iter().map(|(at, recorded)| (*at, recorded));
+        let mut shown_patches = HashSet::new();
         for (at, recorded) in self.timed_commands().chain(rewound) {
+            if let Some(patch) = recorded.command.patch_name()
+                && !shown_patches.insert(patch)
+            {
+                continue;
+            }
             events.extend(self.command(recorded, at));
             if recorded.command.is_step()
                 && let Some(name) = &recorded.on_failure
@@ -458,7 +464,7 @@ impl<'a> Events<'a> {
                     event.end(dropped);
                 }
             }
-            Command::Patch(name) => event = new(HistoryEventKind::Patch, name),
+            Command::Patch(name) | Command::DeprecatedPatch(name) => event = new(HistoryEventKind::Patch, name),
             Command::Compensation(_) | Command::Finally(_) => return None,
         }
         Some(event)

@@ -88,7 +88,11 @@ impl Mailbox {
             }
             Command::Timer(timer) => set(&mut self.timers, (timer.due(), number), is_awaited),
             Command::Signal(name) => set(&mut self.signal_waits, (name.clone(), number), is_awaited),
-            Command::Enqueue(_) | Command::Patch(_) | Command::Compensation(_) | Command::Finally(_) => {}
+            Command::Enqueue(_)
+            | Command::Patch(_)
+            | Command::DeprecatedPatch(_)
+            | Command::Compensation(_)
+            | Command::Finally(_) => {}
         }
     }
 

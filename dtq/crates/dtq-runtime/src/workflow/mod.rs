@@ -251,11 +251,10 @@ impl Flow {
     /// Returns false for workflows that passed this point before the patch was deployed, and true for all others.
     ///
     /// Use it to add, remove or reorder commands while workflows are running. The first answer for a name is kept until
-    /// the workflow [continues as new](Flow::continue_as_new). Remove the call and the old branch when no older
-    /// workflow is left.
+    /// the workflow [continues as new](Flow::continue_as_new).
     ///
-    /// Call it directly before the changed command, after all other conditions. A worker of the previous version then
-    /// notices the difference, and leaves the workflow to the new one.
+    /// A true answer is recorded, and a worker without this call then leaves the workflow to one that has it. When no
+    /// older workflow is left, replace the call with [`Flow::deprecate_patch`].
     ///
     /// ```
     /// # use dtq::prelude::*;
@@ -270,7 +269,31 @@ impl Flow {
     /// ```
     #[track_caller]
     pub fn patched(&self, name: &str) -> bool {
-        self.shared().patched(name)
+        self.shared().reach_patch(name, Command::Patch)
+    }
+
+    /// Replaces a call to [`Flow::patched`] whose old branch you have deleted.
+    ///
+    /// It records a marker that both the version with `patched` and a version with neither call accept. Delete it once
+    /// the workflows that ran `patched` have finished. Until then, `tasks --check` fails without it.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// # #[dtq::task]
+    /// # async fn check_fraud(order: u64) {}
+    /// # #[dtq::task]
+    /// # async fn fulfill(flow: &Flow, order: u64) -> Result<(), TaskError> {
+    /// flow.deprecate_patch("fraud-check");
+    /// flow.run(check_fraud::enqueue(order)).await?;
+    /// # Ok(()) }
+    /// ```
+    #[track_caller]
+    pub fn deprecate_patch(&self, name: &str) {
+        let mut shared = self.shared();
+        // A missing marker must not block the workflow, because the history may come from the version that has deleted this call.
+        if !shared.reach_patch(name, Command::DeprecatedPatch) {
+            shared.early_deprecation.get_or_insert_with(|| name.to_owned());
+        }
     }
 
     /// Starts the workflow again with new arguments and an empty history. The future never completes.

@@ -2,7 +2,7 @@
 //!
 //! The rule: **a requeue takes back the workflow's last failure, together with the unhandled failures of steps that ran in parallel
 //! with it.** A *failure* is the error of a step, or a deadline that has passed. It is *unhandled* if the function
-//! issued no command in response.
+//! issued no command in response, apart from patch markers.
 //!
 //! The rule needs only the history, so any client can show its consequences (`effects.rs`). The worker then removes the activations that
 //! received these failures, and everything that the function no longer reproduces without them. The open steps that have not
@@ -136,7 +136,8 @@ fn taken_back(journal: &Journal, failures: &[Failure]) -> BTreeSet<usize> {
     let Some((last, earlier)) = failures.split_last() else { return BTreeSet::new() };
     let mut activations = BTreeSet::from([last.activation]);
     for failure in earlier {
-        let is_unhandled = journal.activations[failure.activation].commands.is_empty();
+        let response = &journal.activations[failure.activation].commands;
+        let is_unhandled = response.iter().all(|recorded| recorded.command.is_marker());
         if is_unhandled && failure.section == last.section {
             activations.insert(failure.activation);
         }
@@ -230,7 +231,6 @@ fn replay_without(
 
         // The function takes another path from here, and only the last activation may gain commands.
         if !differences.extra.is_empty() {
-            reopening.commands.extend(differences.unused_markers);
             reopening.activations.extend(index + 1..journal.activations.len());
         }
     }

@@ -137,6 +137,11 @@ impl Execution {
         is_check && self.has_branches() && self.activations <= MAX_CHECKED_ACTIVATIONS
     }
 
+    /// Returns a deprecated patch that the workflow has passed without a marker.
+    pub(super) fn early_deprecation(&self) -> Option<String> {
+        self.function.flow.shared().early_deprecation.clone()
+    }
+
     pub(super) fn has_branches(&self) -> bool {
         self.function.flow.shared().trace.has_branches()
     }

@@ -4,8 +4,9 @@
 //! *missing* command was recorded but not issued, and an *extra* one was issued but not recorded. Both block the
 //! workflow, with one exception: a new version may add commands to the last activation, because no later result can
 //! contradict them. They are recorded as an *extension* of that activation.
-
-use std::mem::take;
+//!
+//! A patch marker is missing if the function has not reached its patch. That blocks the version before the patch even if its
+//! commands happen to match, because it would continue in the old branch, which the new version could not replay.
 
 use dtq_core::types::Timestamp;
 
@@ -28,8 +29,6 @@ pub(in crate::workflow) struct Differences {
     pub(in crate::workflow) extra: Vec<Issued>,
     /// The steps that were reproduced with other arguments.
     pub(in crate::workflow) corrected: Vec<Number>,
-    /// The patch markers that the function did not ask for.
-    pub(in crate::workflow) unused_markers: Vec<Number>,
 }
 
 impl Differences {
@@ -58,13 +57,12 @@ impl Execution {
         while let Some(activation) = self.journal.activations.pop_front() {
             let is_last = self.journal.activations.is_empty();
             let differences = self.replay_activation(&activation, is_last, &may_correct)?;
-            // A function that ignores a patch marker may be the version before the patch. Its extra commands may then be
-            // those that the patch has removed.
-            let may_extend = is_last && differences.unused_markers.is_empty();
             let is_reproduced = !differences.has_ignored_result && differences.missing.is_empty();
-            let has_forbidden_commands = !may_extend && !differences.extra.is_empty();
+            let has_forbidden_commands = !is_last && !differences.extra.is_empty();
             if !is_reproduced || has_forbidden_commands {
-                return Err(Stop::Blocked(self.describe(&activation, &differences)));
+                return Err(Stop::Blocked(
+                    self.describe(&activation, &differences) + &self.describe_unapplied_patches(),
+                ));
             }
 
             if differences.extra.is_empty() || self.journal.saga.ending.is_some() {
@@ -89,18 +87,18 @@ impl Execution {
         is_last: bool,
         may_correct: impl Fn(Number) -> bool,
     ) -> Result<Differences, Stop> {
-        // A marker that the function no longer asks for is ignored.
         let (markers, recorded): (Vec<_>, Vec<_>) =
-            activation.commands.iter().partition(|recorded| matches!(recorded.command, Command::Patch(_)));
+            activation.commands.iter().partition(|recorded| recorded.command.is_marker());
         let commands = recorded.iter().map(|recorded| recorded.as_issued()).collect::<Result<Vec<_>, _>>()?;
         let mut shared = self.function.flow.shared();
-        shared.unused_markers.clear();
-        for marker in &markers {
-            let Command::Patch(name) = &marker.command else { continue };
-            shared.patches.entry(name.clone()).or_insert(true);
-            shared.unused_markers.push(name.clone());
-        }
-        shared.phase = if is_last { Phase::LastActivation(commands.clone()) } else { Phase::Replay };
+        let patches = markers.iter().filter_map(|marker| marker.command.patch_name());
+        shared.recorded_markers = patches.map(str::to_owned).collect();
+        shared.phase = if is_last && self.journal.saga.ending.is_none() {
+            let dropped = activation.dropped.iter().filter_map(|&number| self.mailbox.get(number));
+            Phase::LastActivation { commands: commands.clone(), dropped: dropped.map(|open| open.future).collect() }
+        } else {
+            Phase::Replay
+        };
         drop(shared);
 
         // An invalid call of a newer version must not fail a workflow that the previous version can continue.
@@ -116,9 +114,18 @@ impl Execution {
         }
         let issued = self.function.flow.shared().take_issued();
         let mut differences = self.reproduce(&recorded, &commands, issued, may_correct)?;
-        let unused = take(&mut self.function.flow.shared().unused_markers);
-        let is_unused = |marker: &&Recorded| matches!(&marker.command, Command::Patch(name) if unused.contains(name));
-        differences.unused_markers = markers.into_iter().filter(is_unused).map(|marker| marker.number).collect();
+
+        let mut shared = self.function.flow.shared();
+        shared.recorded_markers.clear();
+        for marker in markers {
+            if let Command::Patch(name) = &marker.command
+                && shared.patches.get(name) != Some(&true)
+            {
+                differences.missing.push(marker.clone());
+            }
+        }
+        // The earliest missing command is the likely cause of the others.
+        differences.missing.sort_by_key(|recorded| recorded.number);
         Ok(differences)
     }
 
@@ -179,6 +186,13 @@ impl Execution {
     fn describe(&self, activation: &Activation, differences: &Differences) -> String {
         let expected = self.describe_expected(activation, differences);
         let actual = self.describe_actual(differences);
+        if let Some(name) = differences.missing.first().and_then(|missing| missing.command.patch_name()) {
+            return format!(
+                "the history has {expected}, but the function {actual}: deploy a version that reaches this patch at \
+                 the same point, or finish deploying it; if you have deleted the old branch, call \
+                 `flow.deprecate_patch({name:?})` where `flow.patched` was"
+            );
+        }
         match differences.call_with_other_arguments() {
             Some((old, new)) => format!(
                 "the history has {expected}, but the function called it with different arguments ({}): deploy the \
@@ -190,6 +204,17 @@ impl Execution {
             ),
             None => format!("the history has {expected}, but the function {actual}: {PATCH_REMEDY}"),
         }
+    }
+
+    /// Names the patches that have not applied. One of them may be misspelt, or deprecated too early.
+    fn describe_unapplied_patches(&self) -> String {
+        let shared = self.function.flow.shared();
+        let unapplied = shared.patches.iter().filter(|(_, is_patched)| !**is_patched);
+        let names: Vec<_> = unapplied.map(|(name, _)| format!("`{name}`")).collect();
+        if names.is_empty() {
+            return String::new();
+        }
+        format!("; this workflow has no marker for {}, so it may still need the old branch", names.join(" or "))
     }
 
     /// Completes the sentence "the history has ...".
