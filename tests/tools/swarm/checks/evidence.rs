@@ -207,9 +207,27 @@ impl Evidence {
         self.windows_during(attempt, until).map(|window| window.kind)
     }
 
+    /// Like [`Self::faults_during`], for a store that was slow when the attempt ended. A settlement can take as long as two
+    /// calls, because it waits for the previous one.
+    pub(super) fn faults_during_slow_settlement(&self, attempt: &Attempt, until: Micros) -> impl Iterator<Item = Kind> {
+        let known = attempt.end.map_or(until, |(at, _)| until.min(at + 2 * self.latency_at(at)));
+        self.windows_until(attempt, known).map(|window| window.kind)
+    }
+
+    /// Returns the duration of the slowest enqueue that was in progress at this time, and that no fault has delayed.
+    fn latency_at(&self, time: Micros) -> Micros {
+        let is_delayed = |from, to| self.windows.iter().any(|window| window.from <= to && from <= window.to);
+        let calls = self.accepted.iter().map(|task| task.between);
+        let in_progress = calls.filter(|&(from, to)| (from..=to).contains(&time) && !is_delayed(from, to));
+        in_progress.map(|(from, to)| to - from).max().unwrap_or(0)
+    }
+
     fn windows_during(&self, attempt: &Attempt, until: Micros) -> impl Iterator<Item = &Window> {
+        self.windows_until(attempt, attempt.end.map_or(until, |(at, _)| until.min(at + SETTLEMENT)))
+    }
+
+    fn windows_until(&self, attempt: &Attempt, known: Micros) -> impl Iterator<Item = &Window> {
         let aftermath = self.aftermath();
-        let known = attempt.end.map_or(until, |(at, _)| until.min(at + SETTLEMENT));
         let affects = move |window: &&Window| {
             attempt.token.starts_with(&window.reach) && window.from <= known && attempt.began <= window.to + aftermath
         };

@@ -48,6 +48,9 @@ fn cause(evidence: &Evidence, key: &str, earlier: &Attempt, next: &Attempt) -> a
         evidence.rollback_during(key)
     };
     faults.extend(rollback);
+    if faults.is_empty() {
+        faults.extend(evidence.faults_during_slow_settlement(earlier, next.began));
+    }
 
     // A stall is often the effect of an injected fault, which is the better explanation.
     let fault = faults.iter().find(|kind| **kind != Kind::Stall).or(faults.first());
@@ -83,6 +86,16 @@ mod tests {
         repeated(End::Succeeded, 2).fault(Kind::Kill, "worker", 12, 12).passes(check);
         repeated(End::Succeeded, 2).fault(Kind::Kill, "worker", 13, 13).fails(check, "nothing explains");
         repeated(End::Succeeded, 2).fault(Kind::Kill, "another", 11, 11).fails(check, "nothing explains");
+    }
+
+    #[test]
+    fn a_slow_store_leaves_more_time_for_a_kill_but_explains_nothing_itself() {
+        let slow = || repeated(End::Succeeded, 2).enqueued_between(10, 11);
+        let killed_at = |second| slow().fault(Kind::Kill, "worker", second, second);
+        killed_at(13).passes(check);
+        killed_at(14).fails(check, "nothing explains");
+        killed_at(13).fault(Kind::FrozenProducer, "producer", 10, 11).fails(check, "nothing explains");
+        slow().fails(check, "nothing explains");
     }
 
     #[test]

@@ -57,6 +57,12 @@ impl Story {
         }))
     }
 
+    /// Adds the enqueue of an unrelated task.
+    pub(super) fn enqueued_between(self, from: Micros, to: Micros) -> Self {
+        let (between, promise) = ((from * SECOND, to * SECOND), Promise::Task(design(Feature::Tasks)));
+        self.with(Event::Accepted(Accepted { key: "unrelated".into(), id: id(0), between, is_new: true, promise }))
+    }
+
     pub(super) fn accepted(self, key: &str, task: u64, design: Design) -> Self {
         self.promised(key, task, Promise::Task(design))
     }
