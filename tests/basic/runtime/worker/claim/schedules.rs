@@ -27,6 +27,13 @@ fn every_ten_minutes(what: &str) -> NewSchedule {
     NewSchedule::new("chimes", recurrence, &chimes::enqueue(what.to_owned())).unwrap()
 }
 
+/// Moves the clock just past a multiple of ten minutes, so that no run becomes due unless the test advances the clock.
+fn between_runs(w: &World) -> WorkerFixture<'_> {
+    let since_run = Duration::from_millis(w.now().as_millis().unsigned_abs() % 600_000);
+    w.advance((MINUTE * 11).saturating_sub(since_run));
+    WorkerFixture::new(w)
+}
+
 async fn add_schedule(fixture: &WorkerFixture<'_>, schedule: NewSchedule) -> ScheduleId {
     fixture.client.schedules().add(schedule).await.unwrap()
 }
@@ -44,7 +51,7 @@ async fn comes_to(fixture: &WorkerFixture<'_>, id: &ScheduleId, after: Duration)
 }
 
 async fn each_run_creates_one_task_with_three_workers(w: &World) {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     let workers = [fixture.worker().await, fixture.worker().await, fixture.worker().await];
     let id = add_schedule(&fixture, every_ten_minutes("bim")).await;
     for tick in 1..=8 {
@@ -61,7 +68,7 @@ async fn each_run_creates_one_task_with_three_workers(w: &World) {
 
 /// Computes the first run, then lets it and five more pass without a worker.
 async fn missed_runs(w: &World, missed: MissedRunPolicy) -> usize {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     let worker = fixture.worker().await;
     let id = add_schedule(&fixture, every_ten_minutes("bim").missed(missed)).await;
     let next =
@@ -91,7 +98,7 @@ async fn with_missed_all_each_missed_run_creates_a_task(w: &World) {
 }
 
 async fn a_run_does_not_wait_for_a_busy_worker(w: &World) {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
     let id = add_schedule(&fixture, every_ten_minutes("bim")).await;
     eventually("the next run is computed", || async { schedule_info(&fixture, &id).await.schedule.next_run_at }).await;
@@ -109,7 +116,7 @@ async fn a_run_does_not_wait_for_a_busy_worker(w: &World) {
 }
 
 async fn a_run_is_skipped_while_the_last_task_runs(w: &World) {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     let worker = fixture.worker().await;
     let recurrence = Recurrence::cron("*/10 * * * *", "Europe/Berlin").unwrap();
     let schedule = NewSchedule::new("long", recurrence, &chimes_long::enqueue()).unwrap().overlap(OverlapPolicy::Skip);
@@ -129,7 +136,7 @@ async fn a_run_is_skipped_while_the_last_task_runs(w: &World) {
 }
 
 async fn a_schedule_can_be_set_at_every_start(w: &World) {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     let worker = fixture.worker().await;
     let schedules = fixture.client.schedules();
     let starts = join_all(["a", "b", "a", "b"].map(|version| schedules.set(every_ten_minutes(version)))).await;
@@ -152,7 +159,7 @@ async fn a_schedule_can_be_set_at_every_start(w: &World) {
 }
 
 async fn an_operator_steers_a_schedule(w: &World) {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     let worker = fixture.worker().await;
     let schedules = fixture.client.schedules();
     let id = add_schedule(&fixture, every_ten_minutes("old")).await;
@@ -181,7 +188,7 @@ async fn an_operator_steers_a_schedule(w: &World) {
 }
 
 async fn what_could_not_be_enqueued_is_no_schedule(w: &World) {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     let recurrence = Recurrence::every(MINUTE).unwrap();
     let long = chimes::enqueue("x".repeat(2 * 1024 * 1024));
     let schedule = NewSchedule::new("long", recurrence.clone(), &long).unwrap();
@@ -193,7 +200,7 @@ async fn what_could_not_be_enqueued_is_no_schedule(w: &World) {
 }
 
 async fn a_schedule_that_is_added_while_all_slots_are_busy_creates_its_tasks(w: &World) {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     // The worker claims some tasks in advance.
     for _ in 0..4 {
         chimes_long::enqueue().on(&fixture.client).await.unwrap();
@@ -211,7 +218,7 @@ async fn a_schedule_that_is_added_while_all_slots_are_busy_creates_its_tasks(w: 
 }
 
 async fn an_interval_continues_after_the_clock_was_ahead(w: &World) {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     let worker = fixture.worker().await;
     let recurrence = Recurrence::every(Duration::from_secs(1)).unwrap();
     let id =
@@ -233,7 +240,7 @@ async fn an_interval_continues_after_the_clock_was_ahead(w: &World) {
 }
 
 async fn a_cron_run_is_not_repeated_after_the_clock_was_set_back(w: &World) {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     let worker = fixture.worker().await;
     let recurrence = Recurrence::cron("30 2 29 2 *", "UTC").unwrap();
     let id =
@@ -256,7 +263,7 @@ async fn a_cron_run_is_not_repeated_after_the_clock_was_set_back(w: &World) {
 }
 
 async fn missed_runs_are_counted(w: &World) {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     for (missed, enqueued) in [(MissedRunPolicy::Skip, 0), (MissedRunPolicy::Once, 1), (MissedRunPolicy::All, 6)] {
         let recurrence = Recurrence::every(Duration::from_secs(600)).unwrap();
         let schedule =
@@ -307,7 +314,7 @@ async fn chimes_nested(flow: &dtq::Flow, depth: u32) -> Result<(), dtq::StepErro
 }
 
 async fn a_due_run_retries_the_steps_of_an_unfinished_workflow(w: &World) {
-    let fixture = WorkerFixture::new(w);
+    let fixture = between_runs(w);
     let worker = fixture.worker().await;
     let recurrence = Recurrence::every(MINUTE * 10).unwrap();
     let schedule = NewSchedule::new("chimes", recurrence, &chimes_nested::enqueue(1)).unwrap();
