@@ -2,19 +2,15 @@
 
 use std::time::Duration;
 
-use dtq::store::{BATCH, DeclaredLimits, Transition};
+use dtq::store::{BATCH, DeclaredLimits};
 use dtq::types::Delivery;
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
-use dtq_tests::{DEFAULT, LEASE, World, failure, on_all_stores, task};
+use dtq_tests::{DEFAULT, LEASE, World, on_all_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 async fn may_start(w: &World, deliveries: &[&Delivery]) -> Vec<bool> {
     w.store().may_start(deliveries.iter().copied().cloned().collect()).await.unwrap()
-}
-
-async fn refuse(w: &World, delivery: &Delivery) {
-    w.settle(delivery, Transition::RateLimited { delay: MINUTE, failure: failure("too many calls") }).await;
 }
 
 async fn a_task_may_not_start_if_it_is_cancelled_expired_or_settled(w: &World) {
@@ -57,7 +53,7 @@ async fn a_cooldown_stops_its_name_or_its_group_until_it_ends(w: &World) {
     let other_group = w.running(task("grouped").group("2")).await;
     let refused = [w.running(task("a")).await, w.running(task("grouped").group("1")).await];
     for delivery in &refused {
-        refuse(w, delivery).await;
+        w.rate_limit(delivery, MINUTE).await;
     }
     let claimed = [&of_name, &other_name, &of_group, &other_group];
     assert_eq!(may_start(w, &claimed).await, [false, true, false, true]);

@@ -351,7 +351,7 @@ async fn a_long_search_says_that_it_is_incomplete(w: &World) {
 
 async fn delayed_tasks_are_paged_past_the_timers_of_rate_limits(w: &World) {
     let limited = w.running(task("limited")).await;
-    w.settle(&limited, Transition::RateLimited { delay: HOUR, failure: failure("429") }).await;
+    w.rate_limit(&limited, HOUR).await;
     w.claim(1).await;
     let delayed = w.enqueue(task("a").delay(2 * HOUR)).await;
     assert_eq!(in_all_ways(select(w, DEFAULT, &[Status::Delayed])).await, [delayed]);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{ActionOutcome, BATCH, Claim, ClaimReply, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{Delivery, Status, TaskId};
-use dtq_tests::{LEASE, TaskBuilder, World, claim_request, failure, on_all_stores, task};
+use dtq_tests::{LEASE, TaskBuilder, World, claim_request, on_all_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -234,8 +234,7 @@ async fn a_claim_says_when_the_rate_permits_the_next_suspect(w: &World) {
 
 async fn suspects_wait_for_the_cooldown_of_their_name(w: &World) {
     suspects(w, vec![task("a"); 2]).await;
-    let refused = Transition::RateLimited { delay: MINUTE, failure: failure("too many requests") };
-    w.settle_to(&the_next_suspect(w).await, refused, Status::Queued).await;
+    w.rate_limit(&the_next_suspect(w).await, MINUTE).await;
     assert!(w.claim(100).await.is_empty());
     w.advance(MINUTE);
     assert_eq!(w.drain(claim_request(100)).await.len(), 2);

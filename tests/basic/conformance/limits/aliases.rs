@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::store::{Declaration, DeclaredLimits, ManifestPart, QueueManifest, Transition};
+use dtq::store::{Declaration, DeclaredLimits, ManifestPart, QueueManifest};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
-use dtq_tests::{DEFAULT, TaskBuilder, World, claim_request, failure, on_all_stores, queue, task};
+use dtq_tests::{DEFAULT, TaskBuilder, World, claim_request, on_all_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -102,11 +102,10 @@ async fn the_override_of_a_group_outlasts_the_rename(w: &World) {
 }
 
 async fn start_cooldown_and_rename(w: &World, new_task: fn(&str) -> TaskBuilder) {
-    let rate_limited = || Transition::RateLimited { delay: HOUR, failure: failure("429") };
-    w.settle(&w.running(new_task("old")).await, rate_limited()).await;
+    w.rate_limit(&w.running(new_task("old")).await, HOUR).await;
     stays_stopped(w, &DeclaredLimits::default(), new_task("new")).await;
     w.advance(2 * HOUR);
-    w.settle(&w.claim(1).await[0], rate_limited()).await;
+    w.rate_limit(&w.claim(1).await[0], HOUR).await;
     assert!(w.claim(10).await.is_empty());
     w.resume(DEFAULT).await;
     assert_eq!(w.claim(10).await.len(), 2);

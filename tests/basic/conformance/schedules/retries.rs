@@ -82,8 +82,7 @@ async fn a_requeued_run_keeps_its_retries(w: &World) {
 
 async fn runs_do_not_pile_up_behind_a_rate_limited_one(w: &World) {
     w.planned(every(60, NIGHTLY), MINUTE).await;
-    let failure = Failure::new(ErrorKind::RateLimited, "429");
-    w.settle(&start_next_run(w).await, Transition::RateLimited { delay: HOUR, failure }).await;
+    w.rate_limit(&start_next_run(w).await, HOUR).await;
     w.advance(MINUTE);
     let outcome = w.store().run_schedule(due_run(&w.due_schedule().await, 1, MINUTE)).await.unwrap();
     assert_eq!((outcome, w.stats().await.queued), (RunOutcome::Skipped, 1));

@@ -48,19 +48,17 @@ impl Story {
 
     /// Adds a reply to an enqueue at second 1.
     pub(super) fn promised(self, key: &str, task: u64, promise: Promise) -> Self {
-        self.with(Event::Accepted(Accepted {
-            key: key.into(),
-            id: id(task),
-            between: (SECOND, SECOND),
-            is_new: true,
-            promise,
-        }))
+        self.promised_between(key, task, promise, (1, 1))
     }
 
     /// Adds the enqueue of an unrelated task.
     pub(super) fn enqueued_between(self, from: Micros, to: Micros) -> Self {
-        let (between, promise) = ((from * SECOND, to * SECOND), Promise::Task(design(Feature::Tasks)));
-        self.with(Event::Accepted(Accepted { key: "unrelated".into(), id: id(0), between, is_new: true, promise }))
+        self.promised_between("unrelated", 0, Promise::Task(design(Feature::Tasks)), (from, to))
+    }
+
+    fn promised_between(self, key: &str, task: u64, promise: Promise, (from, to): (Micros, Micros)) -> Self {
+        let between = (from * SECOND, to * SECOND);
+        self.with(Event::Accepted(Accepted { key: key.into(), id: id(task), between, is_new: true, promise }))
     }
 
     pub(super) fn accepted(self, key: &str, task: u64, design: Design) -> Self {
