@@ -53,6 +53,9 @@ async fn waits_for(ctx: &Context, file: PathBuf) -> std::io::Result<u32> {
 async fn new_schedule() {}
 
 #[dtq::task]
+async fn report_journey(_failed: FailedTask<journey>) {}
+
+#[dtq::task(on_failure = report_journey)]
 async fn journey(flow: &Flow, photo: u64) -> Result<u64, TaskError> {
     flow.deprecate_patch("earlier");
     let small = flow.run(shrink::enqueue(photo));

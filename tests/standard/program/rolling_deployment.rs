@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::store::TaskAction;
+use dtq::store::{Claim, ClaimKind, Settlement, TaskAction, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, NewTask, Status};
 use dtq::{RunningWorker, Worker, WorkerConfig};
 use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
-    DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, eventually, info, on_all_stores, queue, run, task,
-    with,
+    DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, claim_request, eventually, failure, info,
+    on_all_stores, queue, run, task, with,
 };
 use serde_json::{Value, json};
 
@@ -251,6 +251,26 @@ async fn the_check_warns_of_workflows_that_may_be_older_than_a_deprecated_patch(
         let check = run_command(&fixture, NEW, &["tasks", "--check"]);
         assert_eq!(check.code, Some(0), "{check:?}");
         assert_eq!(check.err.contains("no marker for the deprecated patch `earlier`"), is_older, "{check:?}");
+    }
+}
+
+async fn the_check_gives_every_warning_that_applies_to_a_task(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let old = start_version(&fixture, OLD, &[]).await;
+    let journeys = waiting_journeys(&fixture).await;
+    old.signal("TERM");
+    old.exits().await;
+    journeys[0].signal(Signal::new("go"), ()).await.unwrap();
+    let store = fixture.client.store();
+    let claim = Claim { kind: ClaimKind::Resumptions, ..claim_request(1) };
+    let delivery = store.claim(claim).await.unwrap().deliveries.remove(0);
+    let transition = Transition::Failed { failure: failure("no way") };
+    store.settle(vec![Settlement { delivery, transition }]).await.unwrap();
+
+    // The patch matters to the dead letter too, because it may be requeued.
+    let check = run_command(&fixture, NEW, &["tasks", "--check"]);
+    for (count, reason) in [("(10 tasks", "the deprecated patch"), ("(9 tasks", "without `on_failure`")] {
+        assert!(check.err.lines().any(|line| line.contains(count) && line.contains(reason)), "{check:?}");
     }
 }
 
@@ -513,6 +533,7 @@ on_all_stores! {
     workflows_go_on_in_either_version_and_call_no_step_twice,
     a_rollback_that_blocks_workflows_is_found_before_and_after,
     the_check_warns_of_workflows_that_may_be_older_than_a_deprecated_patch,
+    the_check_gives_every_warning_that_applies_to_a_task,
     arguments_that_do_not_decode_name_the_remedy,
     one_new_worker_gets_its_tasks_among_many_old_ones,
     a_task_that_a_live_worker_knows_never_becomes_a_dead_letter,

@@ -50,8 +50,8 @@ pub(crate) struct IncompatibleTasksView {
 #[derive(Default)]
 pub(crate) struct Groups {
     groups: BTreeMap<(QueueName, String, String), IncompatibleTasksView>,
-    /// The workflows counted so far. The store may list one twice if its status changes during the check.
-    workflows: BTreeSet<TaskId>,
+    /// The workflows counted so far, with the reasons. The store may list one twice if its status changes during the check.
+    workflows: BTreeSet<(TaskId, String)>,
 }
 
 impl Groups {
@@ -70,13 +70,13 @@ impl Groups {
         group
     }
 
-    fn add_task(&mut self, TaskSummary { id, task, .. }: TaskSummary, is_workflow: bool, reason: String) {
-        if is_workflow && !self.workflows.insert(id.clone()) {
+    fn add_task(&mut self, TaskSummary { id, task, .. }: &TaskSummary, is_workflow: bool, reason: String) {
+        if is_workflow && !self.workflows.insert((id.clone(), reason.clone())) {
             return;
         }
-        let group = self.add(id.queue().clone(), task, reason, id.to_string());
+        let group = self.add(id.queue().clone(), task.clone(), reason, id.to_string());
         if is_workflow {
-            group.workflows.push(id);
+            group.workflows.push(id.clone());
         }
     }
 
@@ -129,12 +129,13 @@ impl Checker<'_> {
             page.tasks.retain(|task| task.status != Status::Succeeded || self.reads_result_of(task));
             let issues = stream::iter(&page.tasks).map(|task| self.check_task(&task.id));
             let issues: Vec<_> = issues.buffered(CONCURRENT_READS).try_collect().await?;
-            for (task, issue) in page.tasks.into_iter().zip(issues) {
+            for (task, issues) in page.tasks.iter().zip(issues) {
                 let is_workflow = self.is_workflow(&task.task, task.is_workflow);
-                match issue {
-                    Some(Issue::Problem(reason)) => report.problems.add_task(task, is_workflow, reason),
-                    Some(Issue::Warning(reason)) => report.warnings.add_task(task, is_workflow, reason),
-                    None => {}
+                for issue in issues {
+                    match issue {
+                        Issue::Problem(reason) => report.problems.add_task(task, is_workflow, reason),
+                        Issue::Warning(reason) => report.warnings.add_task(task, is_workflow, reason),
+                    }
                 }
             }
             after = page.next;
@@ -187,8 +188,9 @@ impl Checker<'_> {
         }
     }
 
-    async fn check_task(&self, id: &TaskId) -> Result<Option<Issue>, StoreError> {
-        let Some(mut task) = self.client.get(id).await? else { return Ok(None) };
+    /// Returns why the program could not run a task at all, or else all of the task's other issues.
+    async fn check_task(&self, id: &TaskId) -> Result<Vec<Issue>, StoreError> {
+        let Some(mut task) = self.client.get(id).await? else { return Ok(Vec::new()) };
         // A worker would run it under an alias that it knows.
         if self.registry.get(&task.task).is_none()
             && let Some(alias) = self.registry.known_alias(&TaskSummary::from(&task), self.deployed(&task))
@@ -196,19 +198,22 @@ impl Checker<'_> {
             task.task = alias;
         }
         if task.status == Status::Succeeded {
-            return Ok(self.check_result(&task));
+            return Ok(Vec::from_iter(self.check_result(&task)));
         }
         let issue = match self.data_problem(&task) {
             Some(reason) => Some(Issue::Problem(reason)),
             None => self.check_history(&task).await?,
         };
-        Ok(match issue {
-            Some(Issue::Problem(reason)) if task.status == Status::DeadLettered => {
-                Some(Issue::Warning(format!("this dead letter could not be requeued: {reason}")))
+        Ok(match (task.status, issue) {
+            (Status::DeadLettered, Some(Issue::Problem(reason))) => {
+                vec![Issue::Warning(format!("this dead letter could not be requeued: {reason}"))]
             }
-            _ if task.status.is_terminal() => None,
-            Some(Issue::Problem(_)) => issue,
-            warning => self.check_keys(&task).or(warning).or_else(|| self.check_failure_handler(&task)),
+            (Status::DeadLettered, Some(warning)) => vec![warning],
+            (status, _) if status.is_terminal() => Vec::new(),
+            (_, Some(problem @ Issue::Problem(_))) => vec![problem],
+            (_, warning) => {
+                [warning, self.check_keys(&task), self.check_failure_handler(&task)].into_iter().flatten().collect()
+            }
         })
     }
 
