@@ -282,7 +282,17 @@ async fn a_claim_examines_one_batch_of_suspects_and_the_next_one_continues(w: &W
     assert_eq!(the_next_suspect(w).await.task, "unknown");
 }
 
+async fn the_crashes_of_a_workflow_are_counted_beyond_the_limit_of_tasks(w: &World) {
+    let id = w.enqueue(task("a").workflow().max_crashes(2)).await;
+    for crashes in 1..=5 {
+        w.claim(1).await;
+        crash(w).await;
+        assert_eq!(w.record(&id).await.crashes, crashes);
+    }
+}
+
 on_all_stores! {
+    the_crashes_of_a_workflow_are_counted_beyond_the_limit_of_tasks,
     a_claim_can_skip_the_last_chances,
     a_worker_can_release_a_reclaimed_task_as_a_suspect,
     a_claim_examines_one_batch_of_suspects_and_the_next_one_continues,

@@ -45,7 +45,7 @@ fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResu
         let failure = Failure::new(ErrorKind::Cancelled, reason);
         return txn.finish(head, &TaskEnd::by_store(head, Status::Cancelled, Some(failure)));
     }
-    let head = &Head { crashes: head.crashes.min(head.policy.max_crashes).saturating_add(1), ..head.clone() };
+    let head = &Head { crashes: head.crashes.saturating_add(1), ..head.clone() };
     let successor = txn.successor(head)?;
     txn.set_crashes(head.seq, head.crashes)?;
     let crashes_left =
