@@ -179,7 +179,33 @@ async fn debug_output_of_a_record_redacts_secrets(w: &World) {
     assert!(shown.contains("[redacted]") && !shown.contains("$secret"), "{shown}");
 }
 
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Login {
+    user: u32,
+    password: Option<Secret<String>>,
+}
+
+#[dtq::task]
+async fn logs_in(_login: Login) {}
+
+async fn a_requeue_refuses_a_first_secret_that_it_cannot_find_by_its_type(w: &World) {
+    let client = with_keys(w, "a");
+    let handle = logs_in::enqueue(Login { user: 1, password: None }).on(&client).await.unwrap();
+    w.fail(&w.claim_one().await).await;
+
+    for (edited, reason) in [
+        (r#"{"login":{"user":"one","password":"hunter2"}}"#, "argument `login`"),
+        (r#"{"login":{"user":1},"password":"hunter2"}"#, "unknown argument"),
+        (r#"["hunter2"]"#, "not a JSON object"),
+    ] {
+        let error = client.requeue([handle.id().clone()]).arguments(edited).send("edited").await.unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
+    }
+    assert_eq!(w.status(handle.id()).await, Status::DeadLettered);
+}
+
 on_all_stores! {
+    a_requeue_refuses_a_first_secret_that_it_cannot_find_by_its_type,
     debug_output_of_a_record_redacts_secrets,
     a_task_waits_for_its_key_and_uses_no_attempt,
     a_task_waits_for_the_key_of_its_checkpoint,

@@ -55,10 +55,10 @@ pub enum RequeueError {
         /// The name of the argument that differs.
         argument: String,
     },
-    /// A [secret](crate::Secret) in the new arguments cannot be stored.
+    /// The new arguments do not fit the task function, or a [secret](crate::Secret) in them cannot be stored.
     #[error("task {id} was not requeued: {detail}")]
     #[non_exhaustive]
-    Secret {
+    InvalidArguments {
         /// The task.
         id: TaskId,
         /// The problem and its remedy.
@@ -82,9 +82,8 @@ pub struct Requeue {
 }
 
 impl Requeue {
-    /// Replaces the arguments with a JSON object by argument name, which is stored byte for byte. Only the worker
-    /// checks whether the arguments fit the task function. The `requeue ID --arguments` command of a program
-    /// that has the task function checks them first.
+    /// Replaces the arguments with a JSON object by argument name, which is stored byte for byte. If this program
+    /// has the task function, the arguments must fit it: [`RequeueError::InvalidArguments`].
     ///
     /// The task loses its checkpoint, which describes work on the old arguments.
     ///
@@ -187,7 +186,7 @@ impl Requeue {
                     None => Definition::find(&self.client, None, &task.task).await?,
                 };
                 payload = edited_arguments::merge_secrets(&self.client, &definition, &task.payload, edited)
-                    .map_err(|detail| RequeueError::Secret { id: id.clone(), detail })?;
+                    .map_err(|detail| RequeueError::InvalidArguments { id: id.clone(), detail })?;
                 self.client.with_secrets(|| key_arguments::check_unchanged(&definition, &task, &payload))?;
             }
             payloads.push(Some(payload));

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dtq_core::internal::canonical;
+use dtq_core::internal::decode_errors::without_values;
 use dtq_core::types::stored_secrets::{self, REDACTED};
 use serde_json::value::RawValue;
 
 use crate::client::{Client, ClientInternals};
 use crate::registry::definition::Definition;
+use crate::registry::payload_check;
 
 type Arguments<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -19,6 +21,11 @@ pub(super) fn merge_secrets(
     stored: &[u8],
     edited: &Bytes,
 ) -> Result<Bytes, String> {
+    // A secret under a misspelt name, or outside an object, would stay plain text.
+    if let Some(signature) = &definition.signature {
+        payload_check::check_names(edited, signature.def.arguments, signature.def.argument_aliases)
+            .map_err(|error| error.to_string())?;
+    }
     let Ok(arguments) = serde_json::from_slice::<Arguments<'_>>(edited) else {
         return stored_secrets::reject(edited).map(|()| edited.clone());
     };
@@ -57,10 +64,13 @@ pub(super) fn merge_secrets(
 
     let payload =
         if restored.is_empty() { edited.clone() } else { encode(&others.into_iter().chain(restored).collect()) };
+    // The arguments must decode, because a secret after a decoding error would stay plain text.
     match &definition.signature {
-        // The task is known to have secrets, so its arguments must decode. A secret after a decoding error would stay plain text.
         Some(signature) if stored_secrets::any(stored) => client.with_secrets(|| signature.reencode(&payload)),
-        Some(signature) => signature.protect_secrets(client, payload),
+        Some(signature) => {
+            client.with_secrets(|| signature.keys(&payload)).map_err(|error| without_values(&error))?;
+            signature.protect_secrets(client, payload)
+        }
         None => definition.reject_plain_secrets(&changed).map(|()| payload),
     }
 }

@@ -46,6 +46,8 @@ impl Signature {
     }
 
     /// Returns arguments that were written as JSON in their stored form. The client encrypts the secrets among them.
+    ///
+    /// Arguments without secrets stay as they were written. Check their types first: a secret after a decoding error is not seen.
     pub(crate) fn protect_secrets(&self, client: &Client, payload: Bytes) -> Result<Bytes, String> {
         let observer = Observer::start();
         let encoded = client.with_secrets(|| self.reencode(&payload));
