@@ -143,7 +143,15 @@ async fn a_bulk_action_gives_each_reason_for_skipping_tasks(w: &World) {
     assert_eq!(result.headline(), "0 requeued. 1 skipped (status is queued). 1 skipped (status is running).");
 }
 
+async fn a_task_that_was_cancelled_before_its_start_shows_no_attempt(w: &World) {
+    let id = w.enqueue(task("a")).await;
+    w.cancel(&id).await;
+    let shown = text(&get(&site(w, Role::Operate), &format!("/task?id={id}")).await.html);
+    assert!(shown.contains("While waiting") && !shown.contains("Attempt 1"), "{shown}");
+}
+
 on_all_stores!(
+    a_task_that_was_cancelled_before_its_start_shows_no_attempt,
     a_bulk_action_gives_each_reason_for_skipping_tasks,
     the_list_shows_the_group_and_the_task_page_counts_crashes,
     rare_failures_are_not_rounded_to_zero,

@@ -15,6 +15,7 @@ use crate::cli::output::{
     Cell, Output, Style, Table, ago, instant, name_column, note, number_column, span, text_column,
 };
 use crate::cli::session::Session;
+use crate::common::attempts::has_started;
 use crate::common::groups::is_in_paused_group;
 use crate::common::workflows::task_counts;
 use crate::text::phrases::{count, group_name};
@@ -314,11 +315,6 @@ pub(super) fn is_attempt_started(status: Status, is_workflow: bool) -> bool {
 /// Returns true for the statuses that a task can have before its attempt.
 fn precedes_attempt(status: Status) -> bool {
     matches!(status, Status::Delayed | Status::Queued | Status::Waiting | Status::Expired)
-}
-
-/// Returns false for the entry of a task that was cancelled while it waited.
-fn has_started(attempt: &Attempt) -> bool {
-    !attempt.failure.kind.is_cancellation() || attempt.worker.is_some()
 }
 
 /// Formats how often the task was requeued, and when it last was.

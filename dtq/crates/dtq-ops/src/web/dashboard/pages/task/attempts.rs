@@ -5,6 +5,7 @@ use std::time::Duration;
 use dtq_core::types::{Attempt, Record, Status, Timestamp, WorkerIdInternals};
 use maud::{Markup, html};
 
+use crate::common::attempts::has_started;
 use crate::text::phrases::{duration, time_of_day};
 use crate::web::dashboard::charts::Row;
 use crate::web::dashboard::parts::{Cell, NONE, excerpt, heads, status};
@@ -47,10 +48,12 @@ fn failed(timeline: &Timeline, attempt: &Attempt, waits_from: Timestamp) -> Mark
         ("down", timeline.line(*started_at, *ended_at, FAILURE_Y)),
     ];
     let shape = if failure.kind.is_cancellation() { "cancelled" } else { "failed" };
-    let name =
-        html! { "Attempt " (number) small { span.status.(shape) { (failure.kind.as_str().replace('_', " ")) } } };
+    let name = html! {
+        @if has_started(attempt) { "Attempt " (number) } @else { "While waiting" }
+        small { span.status.(shape) { (failure.kind.as_str().replace('_', " ")) } }
+    };
     let cells = html! {
-        (times(waits_from, *started_at, *ended_at))
+        (times(waits_from, has_started(attempt).then_some(*started_at), *ended_at))
         td.note.attempt colspan="3" title=(failure.message) {
             code { (excerpt(&failure.message)) }
             @if let Some(worker) = worker { small title=(worker) { (worker.short()) } }
@@ -65,11 +68,7 @@ fn latest(timeline: &Timeline, task: &Record, waits_from: Timestamp, end: Timest
     lines.extend(task.started_at.map(|start| ("task", timeline.line(start, end, RUN_Y))));
     let number = if task.status == Status::Retrying { task.attempt.saturating_add(1) } else { task.attempt };
     let cells = html! {
-        @if let Some(start) = task.started_at {
-            (times(waits_from, start, end))
-        } @else {
-            @for _ in 0..3 { (Cell::text(NONE)) }
-        }
+        (times(waits_from, task.started_at, end))
         td.note.attempt colspan="3" { @if let Some(worker) = &task.worker { (worker) } }
     };
     row(
@@ -80,7 +79,8 @@ fn latest(timeline: &Timeline, task: &Record, waits_from: Timestamp, end: Timest
     )
 }
 
-fn times(waits_from: Timestamp, start: Timestamp, end: Timestamp) -> Markup {
+fn times(waits_from: Timestamp, start: Option<Timestamp>, end: Timestamp) -> Markup {
+    let Some(start) = start else { return html! { @for _ in 0..3 { (Cell::text(NONE)) } } };
     html! {
         (Cell::text(time_of_day(start)))
         (Cell::text(duration(start.since(waits_from))))
