@@ -138,7 +138,7 @@ bitflags::bitflags! {
         const STARTED = 1 << 9;
         /// The running task was claimed as a resumption, so it counts towards no limit.
         const RESUMING = 1 << 10;
-        /// Steps that did not create the task wait for it, or did so.
+        /// A step that did not create the task has waited for it, or has received its failure.
         const SHARED = 1 << 11;
         /// The cancellation of the workflow was requested during this attempt, so a retry has no delay.
         const INTERRUPTED = 1 << 12;

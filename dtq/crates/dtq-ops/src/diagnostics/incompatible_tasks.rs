@@ -188,7 +188,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Returns why the program could not run a task at all, or else all of the task's other issues.
+    /// Returns why the program could not run a task at all, or else all of the task's other issues. A dead letter is checked only
+    /// for its data and its history.
     async fn check_task(&self, id: &TaskId) -> Result<Vec<Issue>, StoreError> {
         let Some(mut task) = self.client.get(id).await? else { return Ok(Vec::new()) };
         // A worker would run it under an alias that it knows.
@@ -282,7 +283,7 @@ impl Checker<'_> {
         Ok(forecast.early_deprecation.map(|patch| {
             Issue::Warning(format!(
                 "it has no marker for the deprecated patch `{patch}`; if it is older than that patch, keep `flow.patched` \
-                 and the old branch until it has finished"
+                 and the old branch until it has succeeded or you no longer need it"
             ))
         }))
     }

@@ -6,7 +6,7 @@ local flags = {
   LOG = 'l',
   CHECKPOINT = 'c',
   WORKFLOW_KEYS = 'f',
-  WAITERS = 'w', -- Steps wait for the task, although they did not create it.
+  WAITERS = 'w', -- A step that did not create the task has waited for it, or has received its failure.
 
   STARTED_WORKFLOW = 'h',
   ATTEMPTED = 'a', -- An attempt has ended without success. Only a task that a step may wait for has this flag.

@@ -35,6 +35,7 @@ end
 local function share(q, step, task)
   local link = { queue = queue.name(q), id = task.id, shared = true }
   if task.ended then
+    -- A requeue of the task must know that a workflow has received its failure, see `Record::is_shared`.
     if task.status ~= 'succeeded' then workflows.mark(q, task, flags.WAITERS) end
     local value = workflows.value_of(task, task.status, task.result)
     return nil, workflows.step_entry(step, link, task.status, value, workflows.failure_stage(q, task, task.status))

@@ -64,6 +64,7 @@ pub trait FromJson: Sized {
 #[diagnostic::do_not_recommend]
 impl<T: DeserializeOwned> FromJson for T {
     fn from_json(json: &[u8]) -> serde_json::Result<Self> {
+        // `OutgoingMessage::json` writes secrets in their stored form, so publishers are trusted as the store is.
         codec::decoding_stored(|| serde_json::from_slice(json))
     }
 }

@@ -295,6 +295,8 @@ impl QueueTxn<'_> {
     }
 
     /// Records that a call outside of a step relies on the unfinished owner of its key.
+    ///
+    /// An undoable step stays under the control of its workflow, which may still cancel or compensate it.
     pub(super) fn join(&self, owner: &Head, call: &NewTask) -> JobResult<()> {
         if call.awaited_step().is_none() && owner.flags.is_step() && !owner.flags.is_undoable() {
             let sql = "UPDATE tasks SET flags = flags & ~?2, dead_letter = max(dead_letter, ?3) WHERE seq = ?1";
@@ -449,6 +451,7 @@ impl QueueTxn<'_> {
     /// Makes a step wait for a task that it did not create. If the task has finished, the step ends at once.
     fn share(&mut self, step: &WorkflowStep, head: &Head) -> JobResult<()> {
         let link = Link { shared: true, ..Link::new(step) };
+        // A requeue of the task must know that a workflow has received its failure.
         if head.status.is_unsuccessful() {
             self.set_flags(head.seq, TaskFlags::SHARED)?;
         }
