@@ -544,6 +544,12 @@ fn a_child_that_compensates_does_not_start_again_for_a_late_caller() {
 }
 
 #[test]
+fn a_compensation_with_a_unique_period_is_refused_beside_a_final_step() {
+    let both = Join(vec![Compensate(call(1))], vec![Finally(call(2))]);
+    check(&Scenario::new([workflow(0, [both]), task(1, [Unique(Period(5))]), task(2, [])], [Enqueue(call(0))]));
+}
+
+#[test]
 fn an_invalid_compensation_can_be_skipped() {
     let commands = [CompensatedWith(call(1), Call(1, vec![Delay(10)])), Step(Call(1, vec![Does(FailPermanentlyOnce)]))];
     check(&Scenario::new(

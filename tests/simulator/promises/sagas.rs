@@ -13,6 +13,7 @@ use super::workflows::has_same_paths;
 use super::{Promise, Violation};
 use crate::ledger::{CallEntry, Cancellation, Event, Label, Ledger, Origin, Role, StepResult, TaskEntry, Tick};
 use crate::program::{Run, function_named};
+use crate::scenario::Mode;
 
 /// How the error of a workflow with unfinished cleanups begins, and how it names a failed cleanup as the cause.
 pub(super) const CLEANUPS_LEFT: &str = "it still has to ";
@@ -20,6 +21,8 @@ const CLEANUP_FAILED: &str = "once this is fixed: step ";
 /// How it names a step in doubt, and how it says that this is a pivot.
 const IN_DOUBT: &str = "may have had an effect";
 const PIVOT_IN_DOUBT: &str = "so nothing was undone";
+/// How it refuses the options of any call, and those that only a cleanup cannot have.
+const INVALID_CALL: [&str; 2] = [" is invalid: ", " cannot be a compensation or a final step"];
 
 pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
     if !has_same_paths(run, ledger) {
@@ -106,7 +109,8 @@ impl Saga<'_> {
                 role => role.is_compensation() && is_undone && round_of(label) == round && !admits_rest,
             };
             let cause = self.cause_of(label, &call.role, end);
-            if call.is_invalid && self.accounts_for_invalid_cleanup(&call.role, cause, end) {
+            let is_invalid = call.is_invalid || matches!(call.function.unique(), Some(Mode::Period(_)));
+            if is_invalid && self.accounts_for_invalid_cleanup(&call.role, cause, end) {
                 return false;
             }
             let applies = cause.is_some() || report.split_whitespace().any(|word| word == *label);
@@ -134,7 +138,7 @@ impl Saga<'_> {
         }
         // Any other is refused when it is declared. The error names only the first of several invalid calls.
         let ends = self.ends().filter(|end| period.contains(&end.seen));
-        ends.filter_map(|end| self.report_of(end)).any(|report| report.contains(" is invalid: "))
+        ends.filter_map(|end| self.report_of(end)).any(|report| INVALID_CALL.iter().any(|text| report.contains(text)))
     }
 
     /// Returns the latest event before `end` that calls for a cleanup. An execution can be lost with its declarations, so only a
