@@ -15,7 +15,7 @@ use futures_util::future::BoxFuture;
 use super::functions::{ON_PURPOSE, asynchronous};
 use super::{Definition, Input, Prepared, Run, names};
 use crate::ledger::{Label, Origin, Role, StepResult, TRY};
-use crate::scenario::{Call, CallOption, Change, Command, Kind, Version};
+use crate::scenario::{Call, CallOption, Change, Command, Kind, Mode, Version};
 
 /// The metadata of a call has room for this many decisions, and as many declarations.
 const MAX_LISTED: usize = 8;
@@ -266,7 +266,11 @@ impl Interpreter<'_> {
     fn prepare_step<'a>(&'a self, call: &'a Call, path: &str, role: impl Fn(usize) -> Role) -> Option<Prepared<'a>> {
         let prepared = self.prepare(call, &Origin::Step(self.flow.id().clone()), path)?;
         for (index, label) in prepared.labels.iter().enumerate() {
-            self.run.ledger().calls.get_mut(label).unwrap().role = role(index);
+            let role = role(index);
+            let mut ledger = self.run.ledger();
+            let entry = ledger.calls.get_mut(label).unwrap();
+            entry.is_invalid |= role.is_cleanup() && matches!(entry.function.unique(), Some(Mode::Period(_)));
+            entry.role = role;
         }
         Some(prepared)
     }

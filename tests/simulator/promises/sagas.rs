@@ -13,7 +13,6 @@ use super::workflows::has_same_paths;
 use super::{Promise, Violation};
 use crate::ledger::{CallEntry, Cancellation, Event, Label, Ledger, Origin, Role, StepResult, TaskEntry, Tick};
 use crate::program::{Run, function_named};
-use crate::scenario::Mode;
 
 /// How the error of a workflow with unfinished cleanups begins, and how it names a failed cleanup as the cause.
 pub(super) const CLEANUPS_LEFT: &str = "it still has to ";
@@ -109,8 +108,7 @@ impl Saga<'_> {
                 role => role.is_compensation() && is_undone && round_of(label) == round && !admits_rest,
             };
             let cause = self.cause_of(label, &call.role, end);
-            let is_invalid = call.is_invalid || matches!(call.function.unique(), Some(Mode::Period(_)));
-            if is_invalid && self.accounts_for_invalid_cleanup(&call.role, cause, end) {
+            if call.is_invalid && self.accounts_for_invalid_cleanup(&call.role, cause, end) {
                 return false;
             }
             let applies = cause.is_some() || report.split_whitespace().any(|word| word == *label);

@@ -42,42 +42,34 @@ pub(crate) struct IncompatibleTasksView {
     /// The id of a task or a schedule, the token of an outbox row, or a key of `ctx.once`.
     pub(crate) example: String,
     /// All of them, if they are workflows.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) workflows: Vec<TaskId>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) workflows: BTreeSet<TaskId>,
 }
 
 /// Things that a program cannot run, grouped by queue, task name and reason.
 #[derive(Default)]
 pub(crate) struct Groups {
     groups: BTreeMap<(QueueName, String, String), IncompatibleTasksView>,
-    /// The workflows counted so far, with the reasons. The store may list one twice if its status changes during the check.
-    workflows: BTreeSet<(TaskId, String)>,
 }
 
 impl Groups {
     /// Counts a task, a schedule or an outbox row. `example` identifies it.
-    pub(crate) fn add(
-        &mut self,
-        queue: QueueName,
-        task: String,
-        reason: String,
-        example: String,
-    ) -> &mut IncompatibleTasksView {
-        let group = self.groups.entry((queue.clone(), task.clone(), reason.clone()));
-        let group =
-            group.or_insert(IncompatibleTasksView { queue, task, count: 0, reason, example, workflows: Vec::new() });
-        group.count += 1;
-        group
+    pub(crate) fn add(&mut self, queue: QueueName, task: String, reason: String, example: String) {
+        self.group(queue, task, reason, example).count += 1;
     }
 
     fn add_task(&mut self, TaskSummary { id, task, .. }: &TaskSummary, is_workflow: bool, reason: String) {
-        if is_workflow && !self.workflows.insert((id.clone(), reason.clone())) {
-            return;
+        let group = self.group(id.queue().clone(), task.clone(), reason, id.to_string());
+        // The store may list a workflow twice if its status changes during the check.
+        let is_repeated = is_workflow && !group.workflows.insert(id.clone());
+        if !is_repeated {
+            group.count += 1;
         }
-        let group = self.add(id.queue().clone(), task.clone(), reason, id.to_string());
-        if is_workflow {
-            group.workflows.push(id.clone());
-        }
+    }
+
+    fn group(&mut self, queue: QueueName, task: String, reason: String, example: String) -> &mut IncompatibleTasksView {
+        let group = self.groups.entry((queue.clone(), task.clone(), reason.clone()));
+        group.or_insert(IncompatibleTasksView { queue, task, count: 0, reason, example, workflows: BTreeSet::new() })
     }
 
     pub(crate) fn into_views(self) -> Vec<IncompatibleTasksView> {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dtq_core::internal::canonical;
-use dtq_core::internal::decode_errors::without_values;
 use dtq_core::types::stored_secrets::{self, REDACTED};
 use serde_json::value::RawValue;
 
@@ -64,13 +63,9 @@ pub(super) fn merge_secrets(
 
     let payload =
         if restored.is_empty() { edited.clone() } else { encode(&others.into_iter().chain(restored).collect()) };
-    // The arguments must decode, because a secret after a decoding error would stay plain text.
     match &definition.signature {
         Some(signature) if stored_secrets::any(stored) => client.with_secrets(|| signature.reencode(&payload)),
-        Some(signature) => {
-            client.with_secrets(|| signature.keys(&payload)).map_err(|error| without_values(&error))?;
-            signature.protect_secrets(client, payload)
-        }
+        Some(signature) => signature.protect_secrets(client, payload),
         None => definition.reject_plain_secrets(&changed).map(|()| payload),
     }
 }

@@ -64,7 +64,10 @@ pub(crate) fn check_names(payload: &[u8], arguments: &[&str], aliases: &[&str]) 
     }
 }
 
-/// Checks the new arguments of a stored task. If it has secrets, the requeue checks the types after it has restored them.
+/// Checks the new arguments of a stored task, so that a front end can point at the wrong value. The requeue rejects them too, but
+/// its error may be logged and quotes no value.
+///
+/// If the task has secrets, only the requeue checks the types, after it has restored them.
 pub fn check_edited(task: &Signature, stored: &[u8], edited: &[u8]) -> Result<(), PayloadError> {
     if dtq_core::types::stored_secrets::any(stored) {
         check_names(edited, task.def.arguments, task.def.argument_aliases)

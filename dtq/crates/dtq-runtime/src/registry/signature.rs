@@ -47,13 +47,14 @@ impl Signature {
 
     /// Returns arguments that were written as JSON in their stored form. The client encrypts the secrets among them.
     ///
-    /// Arguments without secrets stay as they were written. Check their types first: a secret after a decoding error is not seen.
+    /// Arguments without secrets stay as they were written. They must decode, because only their types reveal the secrets.
     pub(crate) fn protect_secrets(&self, client: &Client, payload: Bytes) -> Result<Bytes, String> {
         let observer = Observer::start();
-        let encoded = client.with_secrets(|| self.reencode(&payload));
+        let decoded = client.with_secrets(|| (self.decode)(&payload));
         let secrets = observer.finish();
+        let arguments = decoded.map_err(|error| without_values(&error.to_string()))?;
         let may_have_secrets =
             secrets.has_plain_value || secrets.error.is_some() || !self.def.secret_arguments.is_empty();
-        if may_have_secrets { encoded } else { Ok(payload) }
+        if may_have_secrets { client.with_secrets(|| arguments.encode()) } else { Ok(payload) }
     }
 }
