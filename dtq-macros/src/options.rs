@@ -53,6 +53,7 @@ pub(crate) fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mu
             values::integer(value, 1..=u32::MAX, "the number of tasks that may wait, 1 or more", errors).map(some)
         }
         "max_crashes" => values::integer(value, 1..=u32::MAX, "the number of crashes, 1 or more", errors),
+        // `u32::MAX` is the library's `UNLIMITED_ATTEMPTS`.
         "max_attempts" if values::is_word(value, "unlimited") => Some(u32::MAX.to_token_stream()),
         "max_attempts" => values::integer(
             value,
@@ -73,7 +74,7 @@ pub(crate) fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mu
         "tz" => text("the name of a time zone such as \"Europe/Berlin\"", errors),
         "missed" => word("MissedRunPolicy", &["skip", "once", "all"], errors),
         "overlap" => word("OverlapPolicy", &["allow", "skip"], errors),
-        // The following options are those of subscribers.
+        // The following options are those of subscribers. `task.rs` and `shared.rs` handle a task's options with these names.
         "backoff" => backoff(value, SUBSCRIBER_CAP, private, errors),
         "min_idle" => time(100, errors).map(some),
         "delayed_retry" => word("DelayedRetry", &["durable_zset", "in_process"], errors).map(some),

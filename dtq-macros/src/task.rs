@@ -168,6 +168,7 @@ impl Task {
             Some(wait) => values::duration(wait.require_value(errors)?, 1, private, errors)?,
             None => quote!(#private::millis(1000)),
         };
+        // The limit must be small, because a waiting worker tries the permits one by one, with a store call for each.
         let limit = find(&fields, "concurrency").and_then(|limit| {
             let limit = values::integer(
                 limit.require_value(errors)?,
@@ -249,6 +250,8 @@ impl Task {
         let tasks = self.tasks();
         let by_key = self.by_key();
         let by_arguments = if self.is_unique { self.by_arguments() } else { TokenStream::new() };
+        // A merged call could return the result of other arguments. A hold needs a dead letter, but a failed step returns its
+        // error to the workflow instead.
         let can_be_step = !self.effects.merges && !self.effects.holds_group;
         let step = if can_be_step {
             quote!(#inherited_attributes impl #private::StepTask for #ident {})
@@ -316,6 +319,7 @@ impl Task {
     /// Lets the compiler find the conflicts of options whose values are constants.
     fn check_constants(&self, settings: &[Entry]) -> Option<TokenStream> {
         let private = &self.private;
+        // Only these two options can cause such a conflict. The entry is where the error points.
         let entry = if self.effects.holds_group
             && let Some(dead_letter) = find(settings, "dead_letter")
         {
@@ -481,7 +485,8 @@ impl Task {
         }
     }
 
-    /// Lets the test kit examine the types of the arguments and of the result.
+    /// Lets the test kit examine the types of the arguments and of the result. The imported `Opaque` trait supplies `STORED`
+    /// for a result that does not implement `Deserialize`.
     fn stored_types(&self) -> Option<TokenStream> {
         // The snapshots of this crate show the code without the feature.
         if !cfg!(feature = "test-util") || cfg!(test) || self.is_broken {

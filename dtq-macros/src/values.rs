@@ -258,7 +258,8 @@ pub(crate) fn template(expr: &Expr, errors: &mut Errors) -> Option<(LitStr, Vec<
     if braces != "{}".repeat(names.len()) || names.contains(&String::new()) {
         errors.at(literal, "write each name in braces, as in \"order-{order}\"");
     } else if separators.any(|text| text.is_empty() || text.starts_with('\\')) {
-        // Otherwise different values could give the same key.
+        // Otherwise different values could give the same key. A backslash cannot separate them, because it is the escape
+        // character for a separator within a value.
         errors.at(literal, "put a separator between the names, as in \"{order}:{part}\"");
     } else {
         return Some((literal.clone(), names));

@@ -141,6 +141,7 @@ impl Listener {
         let target = &self.pool.target;
         // If the server has few connections left, those for calls come first.
         drop(self.pool.borrow(Urgency::Poll).await.map_err(|error| error.convert("listen", &target.address()))?);
+        // The prefix is cut, because the server keeps only 63 bytes of the name, and `IS_DIRECT` compares all of it.
         let name = format!("{:.40} listener {:08x}", target.application_name(), fastrand::u32(..));
         let mut connection =
             Box::pin(Session::open(target, &name)).await.map_err(|error| error.convert("listen", &target.address()))?;

@@ -31,6 +31,7 @@ impl Script {
     pub(crate) fn with_text(&self, call: &Cmd) -> Cmd {
         let mut command = redis::cmd("EVAL");
         command.arg(&self.text);
+        // Skips `EVALSHA` and the hash.
         for argument in call.args_iter().skip(2) {
             // Only SCAN commands have cursors.
             if let Arg::Simple(bytes) = argument {

@@ -1,12 +1,14 @@
 -- One query for each table of the Postgres store, under its name. export.rs explains the labels of the columns, and defines the
 -- parameters. Workers, relays and manifests are left out, because all programs have stopped.
 --
+-- export.rs wraps each query in a `count(*)`, so no comment may stand between a query's semicolon and the next name.
 -- schema.sql explains the encodings, such as -1 for a lifted limit and `tat` in microseconds. basics.sql of dtq-postgres has the levels.
 
 -- name: identity
 SELECT id FROM identity;
 
 -- name: queues
+-- `0 +` converts a declared limit, which is stored as text, to a number.
 SELECT id, queues.name, 1 AS revision,
        iif(paused_at IS NULL, NULL, json_object('since', paused_at, 'actor', paused_by, 'reason', paused_reason)) AS "pause:json",
        0 + depths.declared AS "declared.max_depth", iif(depths.overridden, coalesce(max_depth, -1), NULL) AS "overrides.max_depth:limit",
@@ -25,12 +27,16 @@ SELECT queue, written_at AS cleaned_at FROM queue_states;
 
 -- name: totals
 -- The import counts the current tasks itself. Events keep their numbers, so that cursors stay valid.
+-- Postgres numbers the imported events itself, continuing from `events`. That is therefore the number before the oldest event
+-- that is still stored. Queue 0 is the log of workers, which has one event in each row.
 SELECT logs.queue, coalesce((SELECT upto - iif(queue = 0, 1, length(batch) / :EVENT_SIZE) FROM events WHERE queue = logs.queue ORDER BY upto), 0) AS events,
        succeeded AS "counts.succeeded", failed AS "counts.failed", dead_lettered AS "counts.dead_lettered",
        cancelled AS "counts.cancelled", expired AS "counts.expired", retries AS "counts.retries"
 FROM (SELECT id AS queue FROM queues UNION SELECT 0) AS logs LEFT JOIN queue_states USING (queue);
 
 -- name: tasks
+-- Postgres has a column for each meaning of `key` and for most bits of `flags`. task_format.rs explains both.
+-- `ttl_end` is `Head::expires_at`, and is NULL for a task that has no time to live.
 WITH derived AS (
     SELECT *, status IN (:delayed, :retrying, :waiting) AS has_due_time, status NOT IN (:delayed, :retrying, :waiting, :queued, :running) AS has_finished,
            flags & (:KNOWN_AS_WORKFLOW | :STARTED) <> 0 AS is_workflow, (key & ~:PARKED) >> :SEQUENCE_BITS AS rank,
@@ -38,23 +44,30 @@ WITH derived AS (
            substr(payload, 1, 8) = CAST('"pruned:' AS BLOB) AS is_pruned
     FROM tasks
 ), own_keys AS NOT MATERIALIZED (
+    -- The keys with which a task was enqueued. The idempotency key of a call that was merged into it is not part of its record.
+    -- That key must still detect duplicates, so the `keys` query exports it.
     SELECT task, kind, until, time_ms, substr(key, instr(key, '/') + 1) AS bare_key
     FROM keys WHERE until <> :MERGED
 )
 SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || priority || '-' || enqueued_at || '-' || seq AS public_id,
        status AS "status:status", name, attempt, coalesce(new_priority, priority) AS priority, enqueued_at, started_at AS waiting_since,
        ttl_end AS expires_at,
+       -- If a task expires before it is due, `key` is its expiry, so the due time is computed from its delay. Without a delay,
+       -- the due time is unknown and becomes NEVER. `timer_at` is the earlier of the two; a reclaimed task does not expire.
        CASE WHEN has_due_time AND key = ttl_end THEN coalesce(started_at + min(wait_ms, :NEVER), :NEVER) WHEN has_due_time THEN key END AS due_at,
        CASE WHEN has_due_time THEN key WHEN status = :queued AND NOT flags & :RECLAIMED THEN ttl_end END AS timer_at,
        has_due_time AND wait_ms IS NULL AS due_is_absolute,
+       -- The place of a queued task. Only SQLite's numbers begin at FIRST_SEQUENCE. Levels 0 to 10 are the same as the ranks.
        iif(status = :queued, (key & :SEQUENCE_MASK) - :FIRST_SEQUENCE, NULL) AS position,
        CASE WHEN status <> :queued THEN NULL WHEN flags & :SUSPECT THEN -1 WHEN key >= :RESUMED THEN -2 WHEN key >= :CANCELLED THEN -3 ELSE rank END AS level,
+       -- The lease of a running task. `wait_ms` has its length only after the first renewal.
        iif(status = :running, token - :FIRST_SEQUENCE, NULL) AS lease, iif(status = :running, key, NULL) AS lease_until,
        iif(status = :running, coalesce(wait_ms, key - started_at), NULL) AS lease_ms,
        iif(worker = :NO_WORKER, NULL, started_at) AS started_at, (SELECT id FROM workers WHERE workers.seq = worker) AS worker,
        iif(has_finished, finished_at, NULL) AS finished_at, iif(has_finished, key, NULL) AS delete_at, discarded_at,
        (SELECT since FROM failing WHERE task = derived.seq) AS failing_since,
        nullif(requeued_at, 0) AS requeued_at, iif(requeues > 0, earlier, NULL) AS earlier_attempts, requeues, crashes,
+       -- A workflow has neither limit. SQLite ignores the stored values when it reads the row, see `read_policy`.
        iif(is_workflow, NULL, max_attempts) AS max_attempts, iif(is_workflow, NULL, timeout_ms) AS timeout_ms,
        max_crashes, retention_ms, ttl_ms, dead_letter, is_workflow AS workflow, schedule, cancel_reason,
        grp IS NOT NULL AS has_group, coalesce(grp, '') AS group_name,
@@ -62,14 +75,17 @@ SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || pr
        flags & :STARTED <> 0 AS workflow_started, flags & :RESUMING <> 0 AS is_resumption,
        flags & :STEP <> 0 AS is_step, flags & :SHARED <> 0 AS is_shared, is_pruned,
        CASE WHEN flags & :MERGES THEN 'merge' WHEN flags & :HOLDS_GROUP THEN 'hold' WHEN flags & :ORDERED THEN 'release' END AS ordering,
+       -- SQLite stores `names` only for a task with aliases. Postgres also needs it for a task with a key or an order.
        CASE WHEN json_valid(names) THEN (SELECT json_group_array(DISTINCT value) FROM json_each(names))
             WHEN keyed OR flags & :ORDERED THEN json_array(name) END AS "names:json",
        (SELECT bare_key FROM own_keys WHERE task = derived.seq AND kind = :IDEMPOTENCY) AS idempotency_key,
        (SELECT time_ms FROM own_keys WHERE task = derived.seq AND kind = :IDEMPOTENCY) AS key_retention_ms,
+       -- A unique key that merges calls is stored in `group_order` instead of `keys`.
        iif(flags & :MERGES, (SELECT grp FROM group_order WHERE task = derived.seq),
            (SELECT bare_key FROM own_keys WHERE task = derived.seq AND kind <> :IDEMPOTENCY)) AS unique_key,
        (SELECT time_ms FROM own_keys WHERE task = derived.seq AND until = :UNTIL_PERIOD_ENDS) AS unique_period_ms,
        meta AS "metadata:json",
+       -- Postgres stores the handler with the fields of a call, which needs `name` and `workflow`.
        iif(json_valid(on_failure), json_insert(on_failure, '$.name', on_failure ->> 'task', '$.workflow', json('false')), NULL) AS "on_failure:json",
        (SELECT nullif(json_group_array(json_object('number', number, 'kind', kind, 'message', message, 'started_at', started_at,
                                                    'ended_at', ended_at, 'worker', worker, 'superseded_by', superseded_by)), '[]')
@@ -78,6 +94,7 @@ SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || pr
 FROM derived;
 
 -- name: reports
+-- `log_lease` and `log_lines` only detect a repeated report. No lease has the number 0, so the next report starts a new count.
 SELECT task, checkpoint, 0 AS log_lease, 0 AS log_lines,
        iif(done IS NULL, NULL, json_object('millionths', done, 'message', message, 'attempt', attempt, 'at', at)) AS "progress:json",
        (SELECT json_group_array(json_object('at', at, 'attempt', attempt, 'text', text)) FROM log WHERE task = reports.task) AS "log:json"
@@ -120,6 +137,8 @@ SELECT task, parents.queue, workflow, number, check_at, flags & :INHERITS_PROTEC
 FROM parents JOIN tasks ON seq = task;
 
 -- name: limits
+-- `groups` is '<concurrency> <starts> <seconds> <burst>', where zeros mean no limit. The cast reads its first number.
+-- The import adds the aliases to `names`.
 SELECT queue, name, json_array(name) AS "names:json", counted_as, tat / 1000 AS rate_used_to, rate_used_at, rate_interval,
        cooldown_until, cooldown_ms AS cooldown_length,
        declared AS "declared.concurrency", declared_rate AS "declared.rate:rate", batch_size AS "declared.batch_size",
@@ -145,6 +164,8 @@ SELECT queue, name, spec, payload, revision, paused, since, next_at, check_at, l
 FROM schedules;
 
 -- name: once
+-- A row without a result only reserves the key for a running attempt. All workers have stopped, so the next attempt must begin
+-- that work again anyway. The zeros stand for the attempt that did the work, which no later attempt needs to know.
 SELECT queue, key, 0 AS task, 0 AS lease, 0 AS run, result, expires_at FROM once WHERE result IS NOT NULL;
 
 -- name: receipts
@@ -160,6 +181,7 @@ SELECT queue, row_number() OVER (PARTITION BY queue ORDER BY seq) AS number, at,
 SELECT seq AS number, name, since FROM versions;
 
 -- name: definitions
+-- The zeros are the epoch, so the declaration of any worker replaces an imported definition.
 SELECT name, json AS definition, 0 AS stamp, 0 AS declared_at FROM definitions;
 
 -- name: series

@@ -178,6 +178,7 @@ impl ser::SerializeMap for Walk {
     type Ok = Written;
     type Error = Stop;
 
+    // `serde_json` never writes a key as `null`: it returns an error instead.
     fn serialize_key<T: Serialize + ?Sized>(&mut self, _: &T) -> Result<(), Stop> {
         Ok(())
     }

@@ -196,6 +196,7 @@ impl EventCursorInternals for EventCursor {
     const END: &'static str = "$";
 
     fn with_new_queues(&self) -> Self {
+        // A Redis cursor looks like `$;default=1796025140123-4`. The `$` makes queues without a position start at their end.
         Self::from_text(self.0.strip_prefix("$;").unwrap_or(&self.0))
     }
 }

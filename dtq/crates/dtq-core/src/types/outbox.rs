@@ -101,7 +101,8 @@ fn table_remedy(message: &str) -> Option<&'static str> {
     if message.contains("dtq_outbox") || message.contains("dtq_inbox") { Some(remedy) } else { None }
 }
 
-/// The same for the schema of a Postgres store.
+/// The same for the schema of a Postgres store. A missing prepared statement is a problem of the connection, which no
+/// migration would fix.
 fn store_remedy(message: &str) -> Option<&'static str> {
     if message.contains("permission denied") {
         Some("run `store migrate --grant USER` as the owner of dtq's tables")
@@ -130,7 +131,7 @@ pub trait DatabaseErrorInternals {
     /// Wraps an error of the application's database.
     fn new(source: BoxError) -> Self;
 
-    /// Wraps an error of the store.
+    /// Wraps the error of a Postgres store's statement that ran on the application's connection.
     fn of_store(source: BoxError) -> Self;
 
     /// Returns the error as a relay reports it.

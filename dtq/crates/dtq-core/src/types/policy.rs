@@ -24,6 +24,7 @@ buildable!(
     #[non_exhaustive]
     pub struct Policy {
         /// The maximum number of attempts, if there is a limit; at least 1.
+        // `deserialize_with` makes the field required. Otherwise serde would read a missing field as unlimited attempts.
         #[serde(deserialize_with = "Option::deserialize")]
         pub max_attempts: Option<u32>,
         /// The task fails permanently when this many attempts have ended with the loss of their worker; at least 1. This does not apply

@@ -198,7 +198,7 @@ impl RateInternals for Rate {
     }
 }
 
-/// Formats the rate as it is written in options, such as `100/m` or `100/m, burst 5`.
+/// Formats the rate for display, such as `100/m` or `100/m, burst 5`.
 impl fmt::Display for Rate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { starts, seconds, burst } = *self;

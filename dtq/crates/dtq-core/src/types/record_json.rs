@@ -26,7 +26,7 @@ pub struct RecordJson {
     status: Status,
     /// The current or last attempt. It is 1 before the task starts.
     attempt: u32,
-    /// `null` for a workflow.
+    /// `null` if the attempts are unlimited, as for a workflow.
     max_attempts: Option<u32>,
     priority: Priority,
     #[cfg_attr(feature = "web", schema(value_type = Option<RawJson>))]

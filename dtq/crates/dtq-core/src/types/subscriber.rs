@@ -164,6 +164,8 @@ impl SubscriberDef {
             same += 1;
         }
         match self.form {
+            // A pattern that begins with a wildcard, such as `*.news`, has no prefix to compare. Without `same > 0`, it would
+            // rule out every destination.
             SubscriptionForm::Pattern if same < source.len() => same > 0 && matches!(source[same], b'*' | b'?' | b'['),
             _ => same == source.len() && same == to.len(),
         }

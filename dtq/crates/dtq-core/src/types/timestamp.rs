@@ -43,7 +43,7 @@ impl Timestamp {
 #[doc(hidden)]
 pub trait TimestampInternals {
     /// The due time of a workflow that has no timer: in the year 5138, the last instant that every store
-    /// keeps exactly.
+    /// keeps exactly. On Redis, Lua writes only 14 digits of a number.
     const NEVER: Self;
 }
 

@@ -146,6 +146,7 @@ impl WorkerInfoInternals for WorkerInfo {
     }
 
     fn lacks_threads(&self) -> bool {
+        // `threads` is 0 if the stored heartbeat lacks the field. An idle worker must not count as busy then.
         self.busy_threads >= self.threads.max(1) && self.running < self.concurrency
     }
 

@@ -53,6 +53,7 @@ fn hide_worker_flag(flag: Arg) -> Arg {
 /// The command line of `dtq`: all commands that do not need the tasks of a program.
 #[derive(Debug, Parser)]
 #[command(name = "dtq", version)]
+// These two are hidden but still parsed, so that their error can explain that they need a program with tasks.
 #[command(mut_subcommand("worker", |command| command.hide(true)), mut_subcommand("tasks", |command| command.hide(true)))]
 pub(super) struct ToolArgs {
     #[command(subcommand)]

@@ -90,6 +90,7 @@ pub(crate) async fn find(
     if stats.unfinished() == stats.running || !is_unknown(workers, queue, "") {
         return Ok(Vec::new());
     }
+    // The backlog includes queued tasks. Naming their status first lists them first, before others fill the sample.
     let backlog = client.queue(queue).tasks().status(Status::Queued).backlog().list(limit).await?;
     let unknown = without_worker(client, workers, &backlog).await?;
     Ok(by_name(backlog.into_iter().filter(|task| unknown.contains(&task.id))))

@@ -49,6 +49,7 @@ fn stopped(queue: &QueueState, LimitedGroup { own, task, queued, .. }: &LimitedG
     let headline = format!("The concurrency limit of the group {:?} is 0 for {task} in {}.", own.group, queue.name);
     Finding {
         group: Some(own.group.clone()),
+        // The remedy must lift the limit that is 0: the one for this task name if it is set, otherwise that of the whole group.
         task: if own.task_concurrency.contains_key(task) { Some(task.clone()) } else { None },
         ..Finding::new(Kind::StoppedGroup, headline, still_queued(*queued))
     }

@@ -187,6 +187,7 @@ impl Period {
     fn latest(points: &[SeriesPoint], span: SeriesSpan, deployments: &[Timestamp]) -> Option<Self> {
         let (first, last) = latest_run(points, span.interval(), deployments)?.into_inner();
         let later = &points[last + 1..];
+        // The last point is incomplete, so it takes two points to cover a whole interval.
         let has_ended =
             later.len() > 1 && later.iter().map(|point| point.counts.succeeded).sum::<u64>() >= MIN_RECOVERY_SUCCESSES;
         let is_recent = span == SeriesSpan::Hour && last + intervals(WINDOW, span.interval()) >= points.len();
@@ -274,6 +275,7 @@ fn cause(failed: &[TaskSummary], group: Option<String>) -> Option<Cause> {
     cause.examples = alike.iter().take(EXAMPLES).chain(alike.last()).map(|task| task.id.clone()).collect();
     cause.group = group;
 
+    // The first share above 50% is shown, so a kind such as timeouts takes precedence over the common pattern.
     let mut kinds = by_frequency(failed.iter().filter_map(error_kind).filter_map(plural));
     kinds.push(("with the same error", alike.len() as u64));
     let mut shares = kinds.into_iter().map(|(kind, tasks)| (kind, percent(tasks, failed.len() as u64)));

@@ -82,6 +82,7 @@ pub(super) async fn find(
     found.extend(workflows::unfinished_sagas(client, overview, queue).await?);
     found.extend(full(queue));
     found.extend(long_running(client, overview, queue).await?);
+    // A paused queue runs no schedules, so they are expected to be late.
     if queue.limits.paused.is_none() {
         found.extend(late_schedules(queue, now));
     }

@@ -155,6 +155,7 @@ impl FailedWorkflows {
 /// Returns the workflows that have recently failed because of a step. Reads nothing unless steps may be failing.
 pub(super) async fn failed(client: &Client, overview: &Overview) -> Result<Vec<FailedWorkflows>, StoreError> {
     let last_hour = |queue: &QueueState| queue.minutes.iter().map(|point| &point.counts).sum::<AttemptCounts>();
+    // `stats.failed` counts failures without a dead letter, as for steps. The `failed` of a series also counts dead letters.
     if !overview.queues.iter().any(|queue| queue.stats.failed > 0 && last_hour(queue).failures() >= MIN_FAILURES) {
         return Ok(Vec::new());
     }

@@ -98,6 +98,7 @@ impl From<BulkReport> for BulkReportView {
         }: BulkReport,
     ) -> Self {
         let conflicts = key_conflicts.into_iter().map(|task| KeyConflictView { id: task.id, owner: task.owner });
+        // A change can be refused too, but the message of a refusal does not depend on the action.
         let refused = refused.iter().map(|refused| ActionView::new(&refused.id, Action::Requeue, &refused.outcome));
         Self {
             done,

@@ -70,6 +70,7 @@ BEGIN
         WHEN _task.id IS NULL THEN outcome('not_found')
         WHEN _needs_finished AND to_millis(_task.finished_at) <> _seen_finished_at THEN outcome('changed')
         WHEN _needs_finished AND _task.discarded_at IS NOT NULL AND NOT _action.includes_discarded THEN outcome('discarded')
+        -- The one exception to `statuses`: the workflow resumes, so that a worker tries again to read its signals.
         WHEN _action.name = 'run_now' AND _task.status = 'waiting' AND (workflow_of(_task.id)).has_unreadable_signals THEN NULL
         WHEN _task.status <> ALL (_action.statuses) THEN outcome('invalid_status', _task.status::text)
         -- The next claim records the expiry.

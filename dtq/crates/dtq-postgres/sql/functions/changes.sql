@@ -22,6 +22,7 @@ BEGIN
         ), amounts (name, amount) AS (
             SELECT key, value::numeric FROM jsonb_each(_counts)
             UNION ALL
+            -- `dead_lettered` and `retries` are cumulative. `dead_letters` and `retrying` are current numbers.
             SELECT effect.* FROM kinds, LATERAL (VALUES
                 (CASE was WHEN 'dead_lettered' THEN 'dead_letters' ELSE was::text END, -tasks),
                 (became::text, tasks),

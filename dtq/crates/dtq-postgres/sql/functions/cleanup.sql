@@ -62,6 +62,7 @@ BEGIN
     PERFORM delete_records(_queue, _ids), unlock_early();
     DELETE FROM cancellations WHERE queue = _queue AND (SELECT lease FROM tasks WHERE id = task) IS NULL;
     DELETE FROM outbox_names WHERE queue = _queue AND expires_at <= _now;
+    -- `expires_at > '-infinity'` selects the partial indexes `once_by_expiry` and `receipts_by_expiry`.
     WITH old_keys AS (
         DELETE FROM keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM keys WHERE queue = _queue AND expires_at BETWEEN _locked.min_time AND _applied_until
                                                  ORDER BY expires_at LIMIT _max_rows))
@@ -155,6 +156,7 @@ BEGIN
     _before := prunable_bytes_of(_queue);
     _wanted := least(_before - _keep, batch_bytes());
 
+    -- A `finished_at` in the future means that the clock was set back. Such a record does not wait for the minimum age.
     FOR _task IN SELECT id, prunable_bytes, delete_at, coalesce(idempotency_key, unique_key) IS NOT NULL AS has_key
                  FROM prunable_records(_queue.id, _first)
                  WHERE finished_at <= _now - millis((_request -> 'min_age_ms')::bigint) OR finished_at > _now LIMIT 1024

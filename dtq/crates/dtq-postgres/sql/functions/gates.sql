@@ -130,7 +130,7 @@ BEGIN
     ELSIF FOUND THEN
         -- An override replaces the declared limit, and a JSON `null` lifts it.
         _concurrency := nullif(coalesce(override_for(_own.concurrency, _limits.names), to_jsonb(_concurrency)), 'null');
-        -- An operator's limit counts whole batches.
+        -- An operator's limit counts whole batches. A task with batches cannot declare `group_concurrency`.
         _concurrency := _concurrency * coalesce((_limits.declared ->> 'batch_size')::bigint, 1);
         _rate := nullif(coalesce(override_for(_own.rates, _limits.names), _rate), 'null');
     END IF;

@@ -7,6 +7,7 @@ RETURN json_build_object(
     'retention_ms', _task.retention_ms, 'ttl_ms', _task.ttl_ms, 'dead_letter', _task.dead_letter, 'workflow', _task.workflow,
     'group', nullif(_task.group_name, ''), 'idempotency_key', _task.idempotency_key, 'unique_key', _task.unique_key,
     'aliases', array_remove(_task.names, _task.name), 'ordering', _task.ordering, 'metadata', _task.metadata, 'worker', _task.worker,
+    -- The column has the fields of a `call`. The reply needs the name as `task`, and a `max_attempts` even if it is null.
     'on_failure', _task.on_failure || jsonb_build_object('task', _task.on_failure -> 'name', 'max_attempts', _task.on_failure -> 'max_attempts'),
     'waiting_since', to_millis(_task.waiting_since), 'timer_at', to_millis(_task.timer_at), 'started_at', to_millis(_task.started_at),
     'finished_at', to_millis(_task.finished_at), 'discarded_at', to_millis(_task.discarded_at),

@@ -6,6 +6,8 @@ CREATE FUNCTION newer_call(_queue int, _row call, OUT _latest keys) LANGUAGE plp
 DECLARE
     _own origin := _row.origin;
 BEGIN
+    -- The calls of one sender are ordered by its own numbers. Otherwise the latest call must have a later time than the row,
+    -- and also a higher row number if it came through an outbox too.
     SELECT * INTO _latest FROM keys_named(_queue, _row.unique_key, _row.names)
     WHERE kind = 'latest_call' AND _own.row_number IS NOT NULL AND coalesce(expires_at, 'infinity') > clock()
       AND CASE WHEN (origin).sender = _own.sender THEN (origin).number > _own.number
@@ -43,6 +45,7 @@ BEGIN
 
     _outcome := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
     IF _call.expires_on_arrival AND is_new_task(_outcome) THEN
+        -- The insert has made the expiring task the latest call, so restore the previous owner.
         IF _newer.owner IS NOT NULL THEN
             PERFORM set_latest_calls(_queue.id, ARRAY[_call], ARRAY[_newer.owner]);
         END IF;

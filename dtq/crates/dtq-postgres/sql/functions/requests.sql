@@ -77,6 +77,7 @@ BEGIN
     _call.committed_at := _request.committed_at;
     _call.age_ms := age_of(_request.called_at);
     _call.delay_ms := _call.delay_ms - _call.age_ms;
+    -- The task has been ready since its commit, the end of its delay or its due time, whichever is latest.
     _call.waited_ms := greatest(least(age_of(_request.committed_at), -_call.delay_ms, to_millis(clock()) - _call.due_at_ms), 0);
     _call.is_repeated := _is_repeated;
 END $$;
@@ -291,6 +292,7 @@ BEGIN
             RETURN true;
         END IF;
     END LOOP;
+    -- After a loop, FOUND says whether it has run at all.
     IF NOT FOUND THEN
         RETURN false;
     END IF;

@@ -172,6 +172,7 @@ BEGIN
         WHERE id = id_of(_ids[1]);
         PERFORM supersede_run(_previous, _ids[1]);
     ELSIF cardinality(_calls) > 0 THEN
+        -- With any overlap policy, skip the run while a limit delays the previous one, unless the schedule has changed since.
         IF _previous.status <= 'running' AND NOT _is_by_hand THEN
             -- Postgres cannot parse JSON that contains U+0000.
             _is_skipped := replace(_own.spec, E'\\u0000', E'\\u0001')::json ->> 'overlap' = 'skip'

@@ -55,6 +55,8 @@ BEGIN
         _task := add_failure(_task, _failure);
         _task.failing_since := least(_task.failing_since, clock());
     END IF;
+    -- A rate-limited task is queued at once, because the cooldown already delays it. Without a group, it goes before all
+    -- priorities. With one, it goes to the front of its lane, unless it is a started workflow, which returns as a resumption.
     IF _outcome <> 'rate_limited' THEN
         RETURN delay(_task, CASE _outcome WHEN 'retry' THEN 'retrying' ELSE 'delayed'::status END, _due_at, 'retry_scheduled');
     ELSIF _task.group_name = '' THEN

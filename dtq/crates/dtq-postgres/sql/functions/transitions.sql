@@ -12,6 +12,7 @@ RETURN _task.status = 'dead_lettered' AND _task.discarded_at IS NULL;
 CREATE FUNCTION used_attempts(_task tasks) RETURNS bigint IMMUTABLE
 RETURN CASE _task.status WHEN 'retrying' THEN _task.attempt ELSE _task.attempt - 1 END;
 
+-- A reclaimed task does not expire, because it had started in time.
 CREATE FUNCTION has_expired(_task tasks) RETURNS boolean RETURN NOT _task.is_reclaimed AND (_task.expires_at <= clock()) IS TRUE;
 
 -- Writes what a transition can change. The payload, `has_checkpoint` and the flags of steps and workflows are updated directly.
@@ -148,6 +149,7 @@ BEGIN
         UPDATE parents SET check_at = _task.delete_at WHERE task = _task.id;
         _task.delete_at := greatest(_task.delete_at, _task.finished_at + dead_letter_retention());
     ELSIF _task.requeues = 0 AND _task.retention_ms > 0 THEN
+        -- A requeued task is never pruned, because a workflow may need it. See `AdminStore::prune`.
         _task.prunable_bytes := prunable_size(_has_key, _task.payload, _task.result);
     END IF;
     PERFORM set_status(_task, _status, _status::text);

@@ -311,7 +311,7 @@ END IF;
 CREATE TABLE IF NOT EXISTS keys (
     queue      int,
     kind       key_kind,
-    expires_at timestamptz,  -- NULL until its task has finished
+    expires_at timestamptz,  -- NULL until its task has finished, except for a key with a period or of a merged call
     keep_until timestamptz,  -- of a latest call: the latest end of a retention among the tasks with the key
     origin     origin,       -- of a latest call
     key        text COLLATE "C",
@@ -431,7 +431,7 @@ CREATE TABLE IF NOT EXISTS schedules (
 );
 CREATE INDEX IF NOT EXISTS schedules_to_check ON schedules (queue, check_at, name) WHERE check_at IS NOT NULL;
 
--- The rows of outboxes that have been applied.
+-- The outbox rows that have been applied, and the recent calls of `send_signal`.
 CREATE TABLE IF NOT EXISTS receipts (
     queue      int,
     token      text COLLATE "C",

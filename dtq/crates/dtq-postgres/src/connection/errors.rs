@@ -29,6 +29,7 @@ pub(crate) fn is_in_doubt(error: &Error) -> bool {
     })
 }
 
+/// PgBouncer reports its own connection limit with a generic code, so only the message identifies it.
 pub(crate) fn is_server_full(error: &Error) -> bool {
     error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) || detail(error).contains("no more connections allowed")
 }

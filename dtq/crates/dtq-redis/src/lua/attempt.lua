@@ -228,6 +228,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
     return 'succeeded'
   end
   if may_be_awaited(task.options) then flags.set(task, flags.ATTEMPTED) end
+  -- For `workflows.failure_stage`: the effect of a task that has cancelled itself is not in doubt.
   task.cancels_itself = outcome == 'cancelled' and not reason
   -- A workflow decides itself when it ends as cancelled.
   local is_workflow = tasks.is_started_workflow(task)

@@ -56,6 +56,7 @@ local function deliver_task(q, claim, task, fields, has_changed)
   if has_changed then
     head = tasks.head(task.name, cjson.encode(task.options))
   else
+    -- The first field is already the head, unless the entry has the form `<name> <payload> options <JSON>`.
     head = tasks.head(fields[1], fields[3] ~= 'id' and fields[4])
   end
   deliver(q, claim, task.entry, task.name, head, task.payload)
@@ -221,6 +222,7 @@ local function claim_members(q, claim, members, lanes)
     end
   end
   for priority, ids in pairs(ids_by_stream) do
+    -- Parked entries are not pending, so XCLAIM would ignore them without FORCE.
     ids[#ids + 1] = 'FORCE'
     local stream = q.root .. 'p' .. priority
     local page = consumer_groups.call(q, priority, 'XCLAIM', stream, ready.GROUP, claim.consumer, '0', unpack(ids))

@@ -234,6 +234,8 @@ end
 function finished.prune(q, keep, min_age)
   local expired, has_more = finished.remove_expired(q)
   local total = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0) - expired
+  -- While expired batches are left, `total` may be too high, so no record is pruned yet. The client calls again only if this
+  -- call has freed some bytes.
   if (has_more and expired > 0) or total <= keep then return 0, expired, math.max(0, total) end
 
   local count, freed, is_empty = prune_first(q, total - keep, min_age)

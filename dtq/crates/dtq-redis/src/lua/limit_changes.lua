@@ -62,6 +62,7 @@ local function set_for_name(q, change)
   local had_limit = config.concurrency_of(q, name)
   all[field] = all[field] or {}
   local has_changed = assign(all[field], name, limit)
+  -- For `groups`, `limit[1]` is the concurrency limit of each group, or 0 for none.
   local limits_groups = field == 'groups' and has_changed and limit and limit[1] > 0
   local is_recounted = field == 'counted_as' and has_changed
   if limits_groups or is_recounted then return has_changed, true end

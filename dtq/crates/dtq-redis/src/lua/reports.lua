@@ -14,6 +14,7 @@ local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'history:', 'steps:' } 
 local function keys_of(q, id) return q.root .. 'reports:' .. id, q.root .. 'log:' .. id end
 
 -- Adds log lines. An earlier copy of this call may have added some.
+-- Each lease numbers its lines from 0, and `first` is the number of `lines[1]`.
 local function add_lines(q, lease, first, lines)
   local key, log = keys_of(q, lease.id)
   local writer, count = string.match(redis.call('HGET', key, 'lines') or '', '^(.*) (%d+)$')

@@ -51,6 +51,7 @@ local function oldest_parked(q, allowed, priority, count)
     end
     if not is_first then table.sort(members) end
     for i = #members, count + 1, -1 do members[i] = nil end
+    -- Once there are `count` members, only those that sort before the last of them matter in the other lanes.
     bound = members[count] or bound
   end
   return members, lane_of

@@ -41,6 +41,7 @@ function series.add(q, span, task, more, maxima)
       numbers[i] = stored + number
     end
   end
+  -- cjson would encode an empty list as `{}`.
   redis.call('HSET', key, field, start .. ' ' .. (numbers[1] and cjson.encode(numbers) or '[]'))
   if before then return end
   redis.call('PEXPIRE', key, span.interval * span.points)

@@ -11,6 +11,7 @@ local signals = {}
 -- `stored`, `too_many`, `not_found`, or the status of a finished task.
 function signals.send(q, task, entry, at)
   if not task then return 'not_found' end
+  -- A dead letter keeps its signals for a requeue. Its new keys get the rest of its retention below.
   if task.ended and not task.record.dead then return task.status end
   local counters = workflows.keys(q, task.id)
   local sent, handled = unpack(redis.call('HMGET', counters, 'signals', 'handled'))

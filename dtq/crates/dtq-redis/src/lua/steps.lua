@@ -166,6 +166,7 @@ function steps.cancel_task(q, step, id, cancel)
   local force = mode == 'force'
   local needs_outcome = is_pivot or mode == 'unless_started'
   if not has_dropped and workflows.is_needed_by_others(q, task, step) then
+    -- A pivot or an undoable step keeps waiting for the task, because its workflow must learn the outcome.
     if force or (not is_pivot and task.options.step_kind ~= 'undoable') then workflows.leave(q, task, step, reason) end
     return
   end

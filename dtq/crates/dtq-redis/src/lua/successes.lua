@@ -84,6 +84,7 @@ local function finish_keys(q, run, fields)
     local task = tasks.decode_finished(fields[i], fields[i + 1])
     finished.add(q, task, 'succeeded', run.retention, #fields[i + 1])
     keys.finish(q, task, 'succeeded', run.retention)
+    -- A successor can be in the `failing` set without failures of its own, see `failing.pass_on`.
     failing.remove(q, task)
     if order.applies(task.options) then order.finish(q, task, 'succeeded', run.retention) end
   end

@@ -286,6 +286,7 @@ end
 -- Returns the task at an entry, without its record. `defect` is set if another program has written an invalid entry.
 function tasks.open(entry, fields)
   local name = fields[1]
+  -- Of the three forms in ready.lua, only `<name> <payload> options <JSON>` has its options outside the head.
   local text = fields[3] ~= 'id' and fields[4]
   if not text then name, text = tasks.split_head(name) end
   local options
@@ -432,6 +433,7 @@ function tasks.find_dead_entry(q, id)
   repeat
     local page = redis.call('XRANGE', q.root .. 'dead', from, '+', 'COUNT', queue.BATCH)
     for _, entry in ipairs(page) do
+      -- `entry[2][2]` is the value of the `id` field, see `add_dead_letter`.
       if entry[2][2] == id then return entry[1] end
       from = '(' .. entry[1]
     end
@@ -575,6 +577,7 @@ function tasks.store_finished(q, fields, retention, is_sorted)
     return
   end
 
+  -- These records are only buffered here. queue.lua writes them.
   local by_key = q.finished or {}
   q.finished = by_key
   q.finished_retention = retention

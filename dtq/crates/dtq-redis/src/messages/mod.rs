@@ -89,6 +89,7 @@ async fn move_due(connections: &Connections, set: &str, to: &str, command: &str)
 /// Moves a copy with too many fields for a script. Two workers may do so at the same time, which causes a duplicate.
 async fn move_long(connections: &Connections, set: &str, to: &str, member: &Bytes) -> Result<()> {
     let parts = message_format::parts(member).ok_or_else(|| connections.corrupt(MOVE, "an invalid delayed copy"))?;
+    // Only a stream entry can have that many fields. The first part is the random id of the copy.
     let mut append = redis::cmd("XADD");
     append.arg(to).arg("*");
     for part in parts.iter().skip(1) {

@@ -169,6 +169,7 @@ fn write_transition(command: &mut Cmd, Settlement { delivery, transition }: &Set
     match transition {
         Transition::Succeeded { result: None } => command.arg("succeeded").arg("").arg("").arg(""),
         Transition::Succeeded { result: Some(result) } => {
+            // `result` in place of a kind of failure says that the text is the result.
             command.arg("succeeded").arg("").arg("result").arg(&result[..])
         }
         Transition::Retry { delay, failure } | Transition::RateLimited { delay, failure } => command

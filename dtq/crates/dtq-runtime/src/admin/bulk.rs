@@ -372,6 +372,7 @@ impl BulkAction {
                 // Each pass finds the tasks that the action has left unchanged. Only the first pass counts them.
                 report.need_force = need_force_before;
                 report.refused.truncate(refused_before);
+                // A cancellation skips only tasks that have left the selection, so a later pass does not count them again.
                 if !self.action.cancels() {
                     report.skipped = skipped_before;
                     report.skip_reasons = skip_reasons_before;
@@ -488,6 +489,7 @@ impl BulkAction {
     fn store_action(&self, listed_status: Status) -> TaskAction {
         let selected = &self.tasks.filter.status;
         match self.action {
+            // A status that is not selected is that of `includes_batches`. Its tasks are cancelled whatever their status.
             Action::Cancel if selected.contains(&listed_status) => {
                 TaskAction::Cancel { statuses: selected.clone(), force: false }
             }

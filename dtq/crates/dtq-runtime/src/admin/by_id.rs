@@ -334,7 +334,7 @@ impl Client {
 #[doc(hidden)]
 #[allow(async_fn_in_trait, reason = "no caller is generic")]
 pub trait ClientActionInternals {
-    /// Applies an action to tasks.
+    /// Applies an action to one task.
     async fn act_on(
         &self,
         id: &TaskId,

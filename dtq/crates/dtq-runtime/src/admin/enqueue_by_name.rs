@@ -89,6 +89,7 @@ impl Definition {
             build!(NewTask { payload, aliases: self.other_names(&name), ..overrides.resolve(self.defaults(&name))? });
         let task = overrides.add_keys(task, built, self.unique_mode);
 
+        // In the order of `templates`.
         let missing = [task.idempotency.is_none(), task.unique.is_none(), task.group.is_none()];
         for ((option, template), is_missing) in self.templates().into_iter().zip(missing) {
             if is_missing && let Some(template) = template {

@@ -66,6 +66,7 @@ impl Batcher {
                 let reply = reply.await.unwrap_or_else(|_| {
                     let store = self.store.location().address.clone();
                     let detail = "the Tokio runtime of this call has shut down".into();
+                    // `true` means that the task may have been sent, because the runtime can shut down during its batch.
                     Err(StoreError::unreachable("enqueue", store, detail, true))
                 });
                 Ok(vec![reply?])

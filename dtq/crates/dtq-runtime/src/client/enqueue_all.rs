@@ -54,6 +54,7 @@ impl Client {
 fn check_atomic(tasks: &[NewTask]) -> Result<(), EnqueueError> {
     let bytes: usize = tasks.iter().map(|task| task.payload.len()).sum();
     match tasks {
+        // A single task is stored atomically whatever its size.
         [_, .., last] if tasks.len() > BATCH || bytes > BATCH_BYTES => Err(EnqueueError::Invalid {
             task: last.task.clone(),
             option: "enqueue_all",

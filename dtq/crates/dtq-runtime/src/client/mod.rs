@@ -285,6 +285,7 @@ impl Client {
     /// Returns [`StoreError::Unusable`] if the process already has a client, or if `DTQ_URL` or else the settings file has a
     /// different URL from this client.
     pub fn make_current(&self) -> Result<(), StoreError> {
+        // Without the `cli` feature, the file is not compared: `url_from_file` cannot read it, and fails if it exists.
         if let Some(url) = connect::url_from_variable()? {
             self.check_url(&url, connect::URL_VARIABLE)?;
         } else if cfg!(feature = "cli")

@@ -318,6 +318,7 @@ impl Schedules {
             let info = self.get(id).await?.ok_or_else(|| ScheduleError::NotFound(id.clone()))?;
             let schedule = info.schedule;
             // An upper bound on the time until the next run. It counts from the last run, so that no clock is needed.
+            // It only determines how long the finished task is kept.
             let until_next_run =
                 info.next.unwrap_or(Timestamp::MAX).since(schedule.last_run_at.unwrap_or(schedule.since));
             let run = ScheduleRun {

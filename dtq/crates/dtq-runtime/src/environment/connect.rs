@@ -183,6 +183,7 @@ pub fn import_source(file: &Path) -> Result<Box<dyn ImportSource>, StoreError> {
 /// Creates a store on the server at a URL.
 #[cfg(feature = "redis")]
 pub(crate) fn redis(url: &str, options: RedisOptions) -> Result<Arc<dyn Store>, StoreError> {
+    // If no URL is set, a program's own connect function receives the default, which names a SQLite file.
     if url == DEFAULT_URL {
         return Err(unusable(url, &format!("this program needs a Redis server: set {URL_VARIABLE} to its URL")));
     }

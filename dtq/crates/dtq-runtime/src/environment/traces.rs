@@ -61,6 +61,7 @@ fn traceparent(context: &Context) -> Option<String> {
 }
 
 fn parse(traceparent: &str) -> Option<SpanContext> {
+    // The format is `VERSION-TRACE-SPAN-FLAGS`.
     let mut parts = traceparent.split('-').skip(1);
     let trace = TraceId::from_hex(parts.next()?).ok()?;
     let span = SpanId::from_hex(parts.next()?).ok()?;

@@ -262,8 +262,8 @@ impl WorkerConfig {
         self.queues.iter().map(show).collect::<Vec<_>>().join(", ")
     }
 
-    /// Returns the time between heartbeats. A lease lasts at least four heartbeats. So an outage that is too
-    /// short to miss a heartbeat does not end a lease.
+    /// Returns the time between heartbeats. A lease of 400 ms or more lasts at least four heartbeats. So an outage that
+    /// is too short to miss a heartbeat does not end it.
     pub(crate) fn heartbeat_interval(&self) -> Duration {
         const MIN_INTERVAL: Duration = Duration::from_millis(100);
         self.heartbeat.min((self.lease / MISSED_HEARTBEATS).max(MIN_INTERVAL))

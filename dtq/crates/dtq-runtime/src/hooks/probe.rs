@@ -236,6 +236,8 @@ impl Deserializer<'static> for Probe<'_> {
         if self.path.is_empty() {
             return end_with(Kind::Option);
         }
+        // Serde does not name the content's type here, so this records the whole `Option<T>`. The tracer strips the
+        // wrapper.
         self.deeper().arrive(type_name::<V::Value>());
         visitor.visit_some(self.deeper())
     }

@@ -264,6 +264,7 @@ impl Answers<'_> {
 
     /// Returns true for a signal whose workflow is unknown, or has started too long after it.
     fn has_no_workflow(&self, row: &Prepared) -> bool {
+        // `explain` records a signal without an order key under its own token.
         let order_key = row.awaited_key().unwrap_or(&row.state.token);
         let was_not_found = row.action.is_ok() && self.without_workflow.contains(order_key);
         row.precedes_workflow || was_not_found

@@ -91,6 +91,8 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
         Some(owner) => owner,
         None => outbox.get_or_insert_owner(&own).await?,
     };
+    // The earlier id also counts: after a data loss, the store may adopt a new id before this relay restores the old
+    // one.
     if owner.store == own.store || own_id == Some(&owner.store) {
         return Ok(Ownership::Own(owner.store));
     }
@@ -105,6 +107,7 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
 /// Returns true if a store is on this host.
 fn is_local(store: &dyn Store) -> bool {
     let location = &store.location().unique_name;
+    // Any other name is that of a SQLite database or of a Redis socket (`unix:`).
     let is_server = location.starts_with("redis") || location.starts_with("postgres");
     !is_server || ["localhost", "127.0.0.1", "[::1]"].iter().any(|host| location.contains(host))
 }

@@ -97,6 +97,7 @@ impl<'a> Resolver<'a> {
             }
             Options::Signal(options) => {
                 let action = signal(queue, self.workflow(options).await?, name, &payload, age)?;
+                // This row was written in SQL. A secret in its stored form could name any key, or skip the encryption.
                 stored_secrets::reject(payload.as_bytes()).map_err(invalid)?;
                 Ok(action)
             }
@@ -109,6 +110,7 @@ impl<'a> Resolver<'a> {
             *delay = delay.saturating_sub(age);
         }
         task.set_age(age);
+        // A task whose function is not in this program may be a workflow, too.
         if self.registry.get(&task.task).is_none_or(|function| function.def.workflow) {
             expiry::record_delay(&mut task);
         }

@@ -286,6 +286,7 @@ impl TaskDef {
             policy: self.stored_policy(),
             ordered,
             is_bound_to_queue: self.has_limits() || self.on_failure.is_some_and(Self::has_limits),
+            // Group limits need no hint, because a task with a group goes to its lane anyway.
             announces_limits: self.concurrency.is_some() || self.rate.is_some(),
             has_unique_key: self.unique.is_some(),
             on_failure: self.failure_handler(),
@@ -309,6 +310,7 @@ impl TaskDefInternals for TaskDef {
         Some(Arc::new(build!(FailureHandler {
             priority: Priority::new(handler.priority).unwrap_or_default(),
             policy: handler.stored_policy(),
+            // Its only argument is the `FailedTask`, which the store writes under this name.
             ..FailureHandler::new(handler.name, *handler.arguments.first()?)
         })))
     }

@@ -99,6 +99,7 @@ pub trait HandlesFailure<A> {
 /// Returns why a task cannot have its `on_failure` task. The compiler reports it.
 pub const fn on_failure_conflict(def: &TaskDef) -> Option<&'static str> {
     let Some(handler) = def.on_failure else { return None };
+    // An idempotency key needs no check: its template must name an argument, and `FailedTask` has no `Display`.
     if !is_same_text(handler.queue, def.queue) {
         Some("a task and its `on_failure` task must have the same `queue`")
     } else if handler.unique.is_some() || handler.group.is_some() || handler.on_failure.is_some() {

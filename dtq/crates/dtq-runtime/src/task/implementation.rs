@@ -35,6 +35,7 @@ pub trait Implementation: 'static {
     /// to the first call.
     #[doc(hidden)]
     fn batch(ctx: Context, calls: Vec<Self::Task>) -> impl Future<Output = AttemptOutcome> + Send {
+        // A placeholder: the worker calls this only for a task with `batch`, for which the macro overrides it.
         drop((ctx, calls));
         std::future::ready(not_ready())
     }

@@ -237,6 +237,7 @@ impl TestApp {
                     let args = T::from_payload(payload).map_err(TaskError::permanent);
                     settled(args.and_then(&function))
                 };
+                // This also serves a task without `batch`, because the worker unwraps a batch of one.
                 Some(AttemptOutcome::Batch(next.arguments_of_each().map(run).collect()))
             } else {
                 None

@@ -105,6 +105,7 @@ fn record_size(settlement: &Settlement) -> u64 {
     }
     let result_size = match transition {
         Transition::Succeeded { result } => result.as_ref().map_or(0, Bytes::len),
+        // These two leave a record without a result, which still counts with its payload.
         Transition::Failed { .. } if !delivery.policy.dead_letter => 0,
         Transition::Cancelled { .. } => 0,
         _ => return 0,

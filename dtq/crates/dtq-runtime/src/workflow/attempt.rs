@@ -552,6 +552,7 @@ fn forced_cancellation(history: &History) -> Option<String> {
     for (_, entry) in history.entries.iter().rev() {
         match entry {
             HistoryEntry::Cancel { reason, force: true } => return Some(reason.clone()),
+            // The store appends an ordinary cancellation only as the first request, so no forced one is in effect.
             HistoryEntry::Cancel { force: false, .. } | HistoryEntry::Requeue { .. } => return None,
             _ => {}
         }

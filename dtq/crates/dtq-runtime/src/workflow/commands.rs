@@ -148,6 +148,8 @@ impl Command {
             | (Self::Enqueue(recorded), Self::Enqueue(issued))
             | (Self::Compensation(recorded), Self::Compensation(issued))
             | (Self::Finally(recorded), Self::Finally(issued)) => recorded.is_reproduced_by(issued),
+            // Durations may change, but two different names never match. `Matching::find` has already paired equal
+            // names.
             (Self::Timer(recorded), Self::Timer(issued)) => recorded.name.is_none() || issued.name.is_none(),
             _ => false,
         }

@@ -69,6 +69,7 @@ impl Survey {
         }
         reader.add_keyed(&seen).await?;
         let has_next_round = matches!(journal.saga.ending, Some(Ending::Continued(_)));
+        // The next round does new work after the cleanups, which may contradict what an ancestor has done since.
         if !only_cleans_up || has_next_round {
             reader.add_ancestors(task).await?;
         }
@@ -348,6 +349,7 @@ impl Reader<'_> {
     /// Adds what a restart repeats, skips or forgets. Any task may be a refund, because the history does not show why the function
     /// called it.
     fn add_restart(&mut self, workflow: &Record, journal: &Journal) {
+        // The histories of the earlier rounds are gone, so their effects cannot be listed.
         if journal.round > 0 {
             self.add(EffectKind::Unknown, &workflow.task);
         }

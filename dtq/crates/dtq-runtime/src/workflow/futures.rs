@@ -50,6 +50,7 @@ impl Issued {
 
     #[track_caller]
     pub(super) fn with_tasks(command: Command, def: &TaskDef, tasks: Vec<NewTask>) -> Self {
+        // A declaration has no body, so its implementation may be a workflow.
         Self { tasks, calls_workflow: def.workflow || def.is_declaration, ..Self::new(command) }
     }
 

@@ -305,6 +305,7 @@ impl<'a> Events<'a> {
             }
         }
         let in_doubt = journal.steps_in_doubt().map(|(step, _)| step.number).collect();
+        // The list is reversed so that the map keeps the first task of each step.
         Self { journal, received, dropped, in_doubt, unfinished: unfinished.into_iter().rev().collect() }
     }
 

@@ -425,6 +425,7 @@ impl Journal {
     /// Adds the entries that follow the cursor. Returns false if they change what an execution has already consumed, or if the
     /// store has lost entries. The journal must then be discarded.
     pub(super) fn catch_up(&mut self, history: History) -> bool {
+        // An activation without a result extends the previous one, which the execution may already have consumed.
         let only_appends = |entry: &Entry| match entry {
             Entry::Progress(progress) => progress.activations.iter().all(|activation| activation.received.is_some()),
             Entry::Begin { .. } | Entry::Reopen(_) | Entry::ContinueEnding | Entry::SkipFailed => false,

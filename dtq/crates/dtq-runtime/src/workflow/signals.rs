@@ -195,6 +195,7 @@ impl EncodedSignal {
         match &self.recipient {
             Recipient::Id(client, id) => self.send_to(client, id).await,
             Recipient::Key(query) => {
+                // The last task is the oldest. A successor must not take the signal that the running workflow waits for.
                 let handle = query.clone().start().await?.pop().ok_or_else(|| self.recipient.not_found())?;
                 self.send_to(handle.client(), handle.id()).await
             }

@@ -144,6 +144,7 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
     } else if head.status == Status::Running {
         txn.set_flags(head.seq, TaskFlags::INTERRUPTED)?;
     } else if is_first_request {
+        // It is already queued. This gives it a key from `CANCELLED` on, which is claimed even while the queue is paused.
         txn.make_ready(&head, head.attempt, head.settled, txn.now)?;
     }
     if is_first_request || force {

@@ -85,6 +85,7 @@ fn values(part: &ManifestPart) -> Vec<(String, String)> {
 /// that started later has declared a different value.
 fn try_declare(txn: &Txn<'_>, values: &[(String, String)], stamp: Option<Timestamp>) -> JobResult<Vec<bool>> {
     let stamp = stamp.map(Timestamp::as_millis);
+    // A worker's first declaration has no stamp. The comparison with NULL matches no row, so its values always apply.
     let newer = "SELECT 1 FROM declarations WHERE subject = ?1 AND value <> ?2 AND stamp >= ?3";
     let mut applies = Vec::new();
     for (subject, value) in values {

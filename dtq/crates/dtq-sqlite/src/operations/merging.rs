@@ -183,6 +183,7 @@ impl QueueTxn<'_> {
             _ => Duration::ZERO,
         };
         let due = self.now.plus(delay);
+        // After repeated crashes, the successor becomes a suspect in the task's place.
         if is_lost && head.crashes > 1 {
             suspects::add(self, &successor, successor.attempt, successor.settled, self.now)?;
             self.queue.event(EventKind::Queued, successor.attempt, successor.id());

@@ -91,6 +91,7 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest, keep: u64) -> JobRe
         queue_txn.uncount_record(&record);
         records.push(record);
     }
+    // Records whose retention has ended already count as deleted, so they are not reported.
     let tasks = records.iter().filter(|record| record.key > queue_txn.now.as_millis()).count();
     prune(&mut queue_txn, records)?;
 
@@ -111,6 +112,7 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest, keep: u64) -> JobRe
 
 /// Returns up to `count` records that are at least `min_age` old, starting with those that expire soonest.
 fn next_records(txn: &QueueTxn<'_>, min_age: Duration, count: usize) -> JobResult<Vec<Head>> {
+    // A `finished_at` in the future means that the clock was set back. `min_age` does not protect such a record.
     let sql = concat!(
         "SELECT ",
         head!(),

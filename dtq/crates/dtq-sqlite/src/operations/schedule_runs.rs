@@ -61,6 +61,7 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
     // While a limit keeps the previous run from starting, further runs would only queue up behind it.
     let would_pile_up = match &previous {
         Some(head) if supersedes && head.status == Status::Queued && head.yields_to_later_runs() => {
+            // A task from before the schedule was last changed or resumed does not count.
             head.enqueued_at.as_millis() >= stored.since && queue_txn.is_throttled(head)?
         }
         _ => false,

@@ -59,6 +59,7 @@ pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> JobResult<StoredPoin
 }
 
 pub(super) fn try_lock_sampling(txn: &mut Txn<'_>) -> JobResult<Option<Timestamp>> {
+    // The intervals of the `Hour` span are minutes. `<>` instead of `<` lets sampling continue after the clock was set back.
     let minute = SeriesSpan::Hour.interval_start(txn.now, 0).as_millis();
     let changed = txn.conn.count_changes("UPDATE sampled SET at = ?1 WHERE at <> ?1", [minute])?;
     Ok(if changed > 0 { Some(txn.now) } else { None })

@@ -75,7 +75,8 @@ pub struct Statements {
     /// Takes `[store, location]`, and makes that store the owner unless there is one.
     pub insert_owner: &'static str,
     /// Takes `{token: [delay, error, order key]}`. Sets these columns, and returns the tokens. A row without an error is due after
-    /// the delay, and a failing row when the Unix time is next a multiple of the delay.
+    /// the delay, and a failing row when the Unix time is next a multiple of the delay. So failing rows are due together, and
+    /// keep their order.
     pub postpone: &'static str,
     /// Takes a list of tokens. Deletes these rows, and returns their tokens.
     pub delete: &'static str,
@@ -103,6 +104,9 @@ const POSTGRES: Statements = Statements {
         SELECT r->>0, r->>1, r->>2, r->>3 FROM json_array_elements($1::text::json) WITH ORDINALITY AS a (r, n) ORDER BY n",
     // `due` selects the candidates, and `sized` marks those within `row_size`. The running total `bytes_before` then
     // ends the batch. An oversized row adds nothing to that total (`size * fits`), because its content is not returned.
+    //
+    // The application writes these columns, so `left` bounds those that `size` does not count. A valid queue name is never cut.
+    // A `SQL_ASCII` database may contain invalid UTF-8, which a conversion to `UTF8` would reject, so its bytes stay unchanged.
     read_due: "WITH due AS (
             SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age,
                 octet_length(task)::bigint + octet_length(payload) + octet_length(options) AS size

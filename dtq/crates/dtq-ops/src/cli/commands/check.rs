@@ -48,6 +48,7 @@ pub(in crate::cli) async fn run(
         client: &session.client,
         registry,
         deployed: Definition::all(&session.client, None).await?,
+        // The cache size is 0, because a check never continues a workflow.
         runtime: Runtime::new(0, Host::Check).map_err(CliError::failure)?,
     };
     let mut report = Report::default();

@@ -147,6 +147,7 @@ fn show(out: &mut Output, record: &Record, round: u32, is_group_paused: bool, no
         ("attempts", attempts(record).into()),
     ];
     if record.crashes > 0 {
+        // `max_crashes` does not apply to a workflow.
         let max = if record.policy.workflow { None } else { Some(record.policy.max_crashes) };
         rows.push(("crashes", Cell::styled(attempts_of_max(record.crashes, max), Style::Error)));
     }

@@ -110,6 +110,7 @@ fn print_queue_notes(session: &mut Session, state: &QueueState, now: Timestamp) 
         session.out.line(&format!("{queue} is full and rejects new tasks; run `{program} doctor` to see why"))?;
     }
     queue::print_pauses(session, queue, limits, now)?;
+    // Paused groups also count as overridden, and `print_pauses` has reported them.
     if limits.overridden_group_count > limits.paused_group_count {
         let groups = count_are(limits.overridden_group_count, "group");
         let hint = format!("run `{program} queue overrides {queue}` for details");

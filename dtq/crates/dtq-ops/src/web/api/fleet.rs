@@ -21,6 +21,7 @@ use crate::web::visibility::values;
 #[utoipa::path(get, path = "/status", operation_id = "getStatus", responses((status = 200, body = OverviewView)))]
 pub(super) async fn status(State(site): SiteState) -> HandlerResult {
     let overview = site.overview().await?;
+    // Damaged data fails the request. The outage of a cluster node only adds its queues to `unavailable`.
     if let Some((_, damaged)) = overview.missing().find(|(_, error)| !error.is_transient()) {
         return Err(damaged.clone().into());
     }

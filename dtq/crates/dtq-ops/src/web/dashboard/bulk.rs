@@ -24,6 +24,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     let fields = &visit.fields;
+    // Only a form for many tasks asks the visitor to type a word. Other forms have neither field, so both are empty.
     if fields.text("confirm") != fields.text("word") {
         return Err(HttpError::invalid(format!("type “{}” to confirm; nothing was changed", fields.text("word"))));
     }

@@ -49,6 +49,7 @@ impl Unconfirmed {
     pub(super) fn form<'a>(&self, path: &str, request: impl Iterator<Item = (&'a str, &'a str)>) -> Markup {
         html! {
             form.effects method="post" action=(path) {
+                // A refusal lists all effects of a workflow, including the confirmed ones, so the checkboxes replace those.
                 @for (name, value) in request.filter(|(name, _)| *name != CONFIRMED) {
                     input type="hidden" name=(name) value=(value);
                 }

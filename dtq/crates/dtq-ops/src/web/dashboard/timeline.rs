@@ -155,6 +155,7 @@ impl Timeline {
         // The first multiple of the distance on the axis.
         let first = start + (-start).rem_euclid(distance);
         (first..start + length).step_by(distance as usize).map(Timestamp::from_millis).map(move |at| {
+            // The slices cut `02:41:07` to `:07` and to `02:41`.
             match distance / 1000 {
                 0 => (at, format!("{}.{:03}", &time_of_day(at)[5..], at.as_millis().rem_euclid(1000))),
                 ..60 => (at, time_of_day(at)),

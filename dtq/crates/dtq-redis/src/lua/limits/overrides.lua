@@ -47,6 +47,7 @@ function overrides.limits_of(q, name, group)
 
   local concurrency = 0
   if not own.paused then concurrency = effective(own.concurrency, rules.names, rules.group_concurrency) end
+  -- A batch task cannot declare `group_concurrency`, so this multiplies only an operator's limit.
   local batch_size = q.config.batch_size and q.config.batch_size[name]
   if concurrency and batch_size then concurrency = concurrency * batch_size end
   return concurrency, effective(own.rate, rules.names, rules.group_rate)

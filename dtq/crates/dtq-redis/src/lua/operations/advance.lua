@@ -63,6 +63,7 @@ local function update_record(q, task, request)
   if request.writes == 0 or is_compensating or request.replacement then
     tasks.attach(task, tasks.text(q, task.id))
   end
+  -- A workflow that compensates must not be revived: a second run would skip its steps with keys, although they were undone.
   if is_compensating and task.record.dropped then
     task.record.dropped = nil
     tasks.update(q, task)

@@ -37,6 +37,7 @@ return protocol.operation(function(q, request)
 
   local cursor, links = read_links(q, id, request.cursor, request.numbers)
   for i = 1, #links, 2 do
+    -- A step is `{ queue, workflow id, number, part }`.
     local step = workflows.step_at(q, id, links[i])
     if not request.numbers or wanted[step[3]] then steps.cancel(q, step, cjson.decode(links[i + 1]), cancel) end
   end

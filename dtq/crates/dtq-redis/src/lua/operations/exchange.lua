@@ -52,6 +52,7 @@ function apply.enqueued(q, peer, _, _, step, link, has_key)
     workflows.set_link(q, step, link)
     if link.cancel then steps.cancel(q, step, link, link.cancel) end
   elseif not link.shared then
+    -- An orphan with a key is cancelled only when its workflow ends. `transfers.cancel_orphans` needs the flag to find it then.
     local workflow = has_key and tasks.find_unfinished(q, step[2])
     if workflow then workflows.mark(q, workflow, flags.WORKFLOW_KEYS) end
     transfers.add_orphan(q, peer, step, link.id, workflow)

@@ -55,6 +55,7 @@ end
 
 return protocol.operation(function(q)
   local priorities, next_due = unpack(redis.call('MGET', q.root .. 'priorities', q.root .. 'next'))
+  -- A paused queue runs only workflows whose cancellation was requested, so no other due time counts.
   if config.read(q).paused then next_due = has_cancelled_workflow(q, priorities or '') and q.now end
   local counts = due.count(q)
   counts.dead_letters = redis.call('XLEN', q.root .. 'dead')

@@ -92,8 +92,11 @@ local function relay_task(q, row, payload)
   if duplicate then return duplicate end
   payload = with_newer_arguments(q, payload, options, newer)
   if not payload then return 'existing_other ' .. newer.id end
+  -- An expired task does not run in place of the newer call's task, so `newer.id` stays, and that task can still be requeued.
   if row.expires then return add_expired(q, row.task, payload, options, newer) end
   local line = add_task(q, row, payload, options, cjson.encode(options))
+  -- `add_task` has recorded the row as the latest call. The newer call is restored with the id of the task that now runs its
+  -- arguments, because only the task with that id may be requeued. The id is the last word of the outcome.
   newer.id = string.match(line, '%S+$')
   latest_calls.restore(q, newer, name, options, how)
   return line
@@ -127,6 +130,8 @@ end
 -- error in a later row does not undo it. `refused`: the set of order keys whose rows must wait.
 local function relay(call, row, attachments, refused)
   if refused[row.order_key] then return {} end
+  -- Closing the row's own `q` writes its buffered changes before its receipt, as `queue.flush` would. `call` buffers nothing,
+  -- so it is never closed.
   local q = queue.open(call.root, call.max_events)
   local reply, is_accepted = apply(q, row, attachments)
   queue.close(q)

@@ -23,6 +23,7 @@ return protocol.operation(function(q, request, attachments)
     if refusal then return refusal end
     local later = task.options.merges and goes_forward and latest_calls.later_call(q, task)
     if later then
+      -- A workflow's dead letter stays, because it may still need a compensation. See `ActionOutcome::Superseded`.
       local discards = task.record.dead and not changes.payload and not tasks.is_started_workflow(task)
       return discards and 'obsolete' or 'superseded', later
     end

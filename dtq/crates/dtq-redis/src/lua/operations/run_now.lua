@@ -14,6 +14,7 @@ return protocol.operation(function(q, request)
 
   function action.refusal(task)
     if task.status == 'waiting' and workflows.has_unreadable_signals(q, task) then return nil end
+    -- An operator can also start a task that is stuck behind lost tasks of its ordered group, see ../order.lua.
     if task.status == 'waiting' and order.applies(task.options) and order.is_behind_lost(q, task) then return nil end
     if task.status ~= 'delayed' and task.status ~= 'retrying' then return task.status end
     if (tasks.deadline(task) or math.huge) <= q.now then return 'expired' end -- The next claim records the expiry.

@@ -43,6 +43,7 @@ local LEADS_TO = {
 local function ended_before(q, settlement)
   local outcome = settlement.outcome
   local task = tasks.find(q, settlement.id)
+  -- After a successful first attempt, `from` is the task's id, which differs from the name of a parked entry.
   if task and task.record.from and ready.first_id(task.record.from) == ready.first_id(settlement.entry) then
     local added = LEADS_TO[outcome][task.status]
     if added and (outcome == 'suspend' or added == task.attempt - settlement.number) then return nil end
@@ -59,6 +60,7 @@ local function close(q, settlement, fields, record)
   tasks.attach(task, record)
   task.started = settlement.started
   task.worker = settlement.worker
+  -- The producer may not have known that the task is a workflow. 0 means unlimited attempts.
   if settlement.is_workflow then
     task.options.workflow = true
     task.options.max_attempts = 0

@@ -14,6 +14,7 @@ local entries = {}
 for _, entry in ipairs(claimed[2]) do
   -- Before Redis 7.0, a deleted entry is returned as nil and stays pending.
   if entry and entry[2] then
+    -- XAUTOCLAIM omits the number of deliveries, which is the fourth value in a row of XPENDING.
     local pending = redis.call('XPENDING', key, group, entry[1], entry[1], 1)
     entries[#entries + 1] = { entry[1], entry[2], pending[1] and pending[1][4] or 1 }
   end

@@ -40,6 +40,7 @@ if unsettled > tonumber(ARGV[4]) then
   end
 end
 
+-- Delivers the values without an id, oldest first. They are to the left of the `unsettled` ones.
 for index = redis.call('LLEN', processing) - unsettled - 1, 0, -1 do
   if #reply == max_count then return reply end
   deliver(redis.call('LINDEX', processing, index))

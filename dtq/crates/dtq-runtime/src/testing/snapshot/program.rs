@@ -66,6 +66,7 @@ fn trace_task(signature: Signature, tracer: &mut Tracer) -> (TaskShape, SampleCa
         call.samples.0.insert(name.clone(), samples);
         arguments.insert(name, Field { r#type, aliases: to_strings(&names[1..]), if_missing });
     }
+    // The result type follows those of the arguments. Only the macro records these types.
     let result = types.next().map(|(result, _)| result).unwrap_or_else(|| {
         tracer.unchecked.insert(format!("the types of `{}`, which implements `Task` by hand", def.name));
         Type::Unchecked("unknown".into())

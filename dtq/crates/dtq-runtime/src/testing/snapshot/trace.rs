@@ -350,6 +350,7 @@ fn written_name(at: &Position, names: &[&str], sample: Option<&Value>, earlier: 
 
 /// A type counts as validated if it rejects an extreme value of its scalar.
 fn scalar(at: &Position, name: &str, validator: &str) -> Traced<Type> {
+    // Zero reveals the signed `NonZero` types. The long text reveals limits on the length and on the characters.
     let extremes = match (integer_range(name), name) {
         (Some((least, greatest)), _) => vec![least.to_string(), "0".into(), greatest.to_string()],
         (_, "f32" | "f64") => vec!["-1e38".into(), "1e38".into()],

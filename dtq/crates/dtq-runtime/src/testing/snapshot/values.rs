@@ -215,6 +215,8 @@ impl<'a> Comparison<'a> {
         written == read || resolves(self.reader, written, read) || resolves(self.writer, read, written)
     }
 
+    /// Returns true for an enum that has only unit variants. An internally tagged enum never matches, because
+    /// `trace.rs` records content for each of its variants.
     fn is_written_as_string(&self, name: &str) -> bool {
         matches!(self.writer.types.get(name), Some(Container::Enum { variants, .. }) if variants.values().all(Option::is_none))
     }

@@ -127,6 +127,8 @@ impl Executor {
 
     /// Spawns the attempt, or adds the task to its batch. `def` is `None` if this worker does not know the task.
     fn launch(&self, def: Option<&TaskDef>, delivery: Delivery, token: CancellationToken, permits: Permits) {
+        // An unknown task may be a workflow that another version has started. If it fails here, its steps must be
+        // cancelled too.
         let may_be_workflow = def.is_none_or(|def| def.workflow);
         if delivery.suspect {
             tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, attempt = delivery.lease.attempt,

@@ -61,6 +61,8 @@ pub(crate) async fn run_handler<F: Future<Output = AttemptOutcome>>(
     tokio::select! {
         biased;
         mut ended = running => {
+            // With middleware, `Next::run` applies the timeout before `timed_out` does. A plain function may still be
+            // running.
             if ended.failure().is_some_and(|failure| failure.kind == ErrorKind::Timeout) {
                 token.cancel();
             }

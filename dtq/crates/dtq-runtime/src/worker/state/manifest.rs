@@ -51,6 +51,8 @@ impl Manifest {
         hasher.write(format!("{definitions:?} {queues:?}").as_bytes());
         let hash = format!("{:016x}", hasher.finish());
         let strays = names.iter().map(|queue| strays_in(registry, queue)).filter(QueueManifest::has_limits);
+        // The store keeps one declaration for each queue and hash. With the same hash, the limits of strays would
+        // replace those of the queue's own tasks.
         let strays_hash = format!("{hash} strays");
         Self {
             strays: strays.map(|own| (own.queue.clone(), Part::new(&strays_hash, ManifestPart::Queue(own)))).collect(),

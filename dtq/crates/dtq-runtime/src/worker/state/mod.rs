@@ -143,6 +143,7 @@ impl WorkerState {
             version: self.config.version.clone(),
             longest_running: self.leases.longest(),
             manifest: self.manifest.hash.clone(),
+            // The store sets both times from its own clock.
             started_at: Timestamp::default(),
             last_heartbeat_at: Timestamp::default(),
         })

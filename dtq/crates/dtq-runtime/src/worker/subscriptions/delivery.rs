@@ -148,6 +148,8 @@ impl Subscription {
             Some(ended) => self.decide(message, ended),
             None => Disposition::Release,
         };
+        // Only a plain function can hang. An async handler has dropped its unused thread by now, which fires
+        // `returned`.
         if !returned.is_cancelled() {
             slots.keep_while_hanging(
                 slot,

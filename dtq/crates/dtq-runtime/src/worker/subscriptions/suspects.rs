@@ -1,8 +1,8 @@
 //! Isolates [suspects](Incoming::suspect), so that a poison message cannot use up the attempts of the others.
 //!
 //! A read can return many suspects, and a crash costs each of them an attempt. So the subscriber releases all but one
-//! before it starts any handler, and reads nothing while that one runs. It then reads one message at a time for as
-//! long as it gets suspects, so that it does not release the same ones again and again.
+//! before it starts any handler, and reads nothing while that one runs, for up to a minute. It then reads one message
+//! at a time for as long as it gets suspects, so that it does not release the same ones again and again.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,6 +19,8 @@ impl Execution {
             return self.clean_up(ending);
         }
 
+        // A success that an earlier attempt has recorded wins against a cancellation. One that is not recorded yet
+        // loses.
         let has_succeeded = self.journal.has_concluded && self.function.returned.is_some() && !self.has_failed();
         let next = if self.journal.is_being_cancelled() && !has_succeeded {
             self.next_after_cancellation()
@@ -57,6 +59,8 @@ impl Execution {
         if let Some(wait) = self.wait_for_running_steps() {
             return wait;
         }
+        // A returned error is recorded, so that a requeue takes its cause back (`Rewind::new`). A returned result is
+        // not, because the workflow would then count as successful.
         self.progress.concludes = self.has_failed();
         let reason = self.journal.cancellation.as_ref().map(|request| request.reason.clone());
         Next::End(AttemptOutcome::Drop(reason.unwrap_or_default()))

@@ -190,6 +190,7 @@ impl Execution {
 
     /// Gives the function a new result, or starts it if `received` is `None`, and records what it does.
     fn activate(&mut self, received: Option<Received>) -> Result<(), Stop> {
+        // The first activation starts the function without a result, and does not count towards the limit.
         if self.activations > MAX_ACTIVATIONS {
             return Err(Stop::Blocked(format!(
                 "its history has {MAX_ACTIVATIONS} results, which is the limit: call `flow.continue_as_new(..)` \

@@ -203,6 +203,7 @@ impl From<BulkError> for CliError {
     fn from(error: BulkError) -> Self {
         match error {
             BulkError::Store(error) => error.into(),
+            // The other error is `InvalidStatus`, whose message this completes. `change` has already checked its options.
             error => Self::usage(format!("{error} with --status")),
         }
     }

@@ -24,6 +24,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let name: QueueName = visit.fields.required("name")?;
+    // A queue that cannot be read is missing from the overview too, but it has a finding.
     let Some(queue) = visit.queue(&name) else {
         let unknown = || HttpError::not_found(format!("no task has ever been enqueued in queue {name}"));
         let unreadable = visit.findings_of(&name).next().ok_or_else(unknown)?;
@@ -94,6 +95,7 @@ fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
     let mut form = Form::new(visit).hidden("queue", &queue.name);
     for (label, name, value) in limits {
         let value = value.unwrap_or_default();
+        // `actions.rs` compares the two fields, so that a limit which the visitor has not edited gets no override.
         form = form.input(label, name, &value).hidden(&format!("old_{name}"), value);
     }
     let help = match declared_limits(&queue.limits.declared) {
@@ -149,6 +151,7 @@ fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesP
     let timeline = Timeline::of_span(visit, span);
     let stats = &queue.stats;
     let limits = &queue.limits;
+    // The newest point is still filling, so the "Now" column shows the one before it.
     let last = points.iter().nth_back(1).map(|point| point.counts.clone()).unwrap_or_default();
     let per_interval =
         if span == SeriesSpan::Hour { "per min".into() } else { format!("per {}", duration(span.interval())) };

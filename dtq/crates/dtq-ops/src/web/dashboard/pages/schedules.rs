@@ -170,6 +170,7 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
 fn planned_runs(schedule: &Schedule, now: Timestamp) -> Vec<Timestamp> {
     let Ok(recurrence) = Recurrence::from_timing(&schedule.spec.timing) else { return Vec::new() };
     let first = recurrence.next_after(now.minus(DAY / 2).max(schedule.since));
+    // The distance is a second short of ten minutes, so that `next_after` still finds a run exactly ten minutes later.
     let runs = std::iter::successors(first, |run| recurrence.next_after(run.plus(MIN_MARK_DISTANCE)));
     runs.take_while(|run| *run < now.plus(DAY / 2)).collect()
 }
