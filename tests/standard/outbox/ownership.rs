@@ -51,4 +51,24 @@ async fn a_store_that_has_lost_its_data_keeps_its_outbox() {
     }
 }
 
+#[tokio::test]
+async fn an_outage_does_not_give_the_outbox_to_another_store_at_the_same_address() {
+    let w = World::redis().await;
+    let fixture = Fixture::new(&w).await;
+    fixture.commit(echo::enqueue("first".into(), 1)).await;
+    fixture.relay().await;
+    w.server().command::<()>(&["FLUSHALL"]);
+    w.store().identity("another").await.unwrap();
+    fixture.commit(echo::enqueue("second".into(), 2)).await;
+
+    let outage = async {
+        eventually("the relay refuses", || async { w.client().relays().await.unwrap().pop()?.database_problem }).await;
+        // This is long enough for one check of the owner to time out.
+        w.server().command::<()>(&["CLIENT", "PAUSE", "4000"]);
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    };
+    Relay::new(fixture.db.pool.clone(), w.client()).run_until(outage).await;
+    assert_eq!(fixture.db.due_rows().await, 1);
+}
+
 on_all_stores! { another_store_gets_no_rows_until_it_takes_the_outbox_over }
