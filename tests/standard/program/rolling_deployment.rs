@@ -5,6 +5,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::store::{Claim, ClaimKind, TaskAction};
 use dtq::types::event::EventKind;
+use dtq::types::limits::LimitChanges;
 use dtq::types::{ErrorKind, NewTask, Status};
 use dtq::{RunningWorker, Worker, WorkerConfig};
 use dtq_runtime::client::ClientInternals;
@@ -512,7 +513,23 @@ async fn a_new_variant_waits_for_a_worker_that_can_decode_it(w: &World) {
     }
 }
 
+async fn a_group_limit_from_before_a_rename_is_reported(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let stop = LimitChanges::new().task_concurrency("old_name", 0);
+    fixture.client.queue(DEFAULT).group("A").set_limits(stop, "").await.unwrap();
+    let _new = start_version(&fixture, NEW, &[]).await;
+    let is_stored = || async { w.store().definitions(Some("new_name")).await.unwrap().pop_first() };
+    eventually("the definition is stored", is_stored).await;
+    w.enqueue(task("new_name").group("A")).await;
+
+    let is_reported = || async { fixture.dtq(&["doctor"]).out.contains("is 0 for new_name").then_some(()) };
+    eventually("the stopped group is reported", is_reported).await;
+    let shown = fixture.dtq(&["queue", "limits", DEFAULT, "--group", "A"]).out;
+    assert!(shown.lines().any(|line| line.split_whitespace().take(2).eq(["new_name", "0"])), "{shown}");
+}
+
 on_all_stores! {
+    a_group_limit_from_before_a_rename_is_reported,
     a_renamed_task_is_left_to_new_workers_until_the_last_one_stops,
     the_check_fails_if_a_key_would_change,
     after_a_rollback_a_call_runs_although_it_is_merged_into_a_renamed_task,

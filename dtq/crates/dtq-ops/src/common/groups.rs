@@ -8,6 +8,8 @@ use dtq_core::types::{
     GroupLimits, GroupOverride, LimitChanges, LimitChangesInternals, PausedGroup, QueueLimits, QueuedGroup,
     QueuedGroupInternals, Rate, RateInternals, Record, Status, TaskLimit,
 };
+use dtq_runtime::client::ClientInternals;
+use dtq_runtime::registry::definition::inherit_group_limits;
 use dtq_runtime::{Client, Group, Queue};
 
 use super::overview::read_each;
@@ -116,7 +118,7 @@ pub(crate) struct LimitedGroup {
 }
 
 impl GroupBacklogs {
-    pub(crate) async fn read(queue: &Queue, limits: &QueueLimits) -> Result<Self, StoreError> {
+    pub(crate) async fn read(client: &Client, queue: &Queue, limits: &QueueLimits) -> Result<Self, StoreError> {
         let mut backlogs = Self { paused: limits.paused_groups.clone(), limited: Vec::new() };
         // If all overridden groups are among the listed paused ones, there is nothing more to read.
         if limits.overridden_group_count == backlogs.paused.len() as u64 {
@@ -128,7 +130,8 @@ impl GroupBacklogs {
         let handles: Vec<_> = groups.iter().map(|(_, listed)| queue.group(&listed.group)).collect();
         let overrides = read_each(&handles, Group::overrides).await;
         for ((task, listed), own) in groups.into_iter().zip(overrides) {
-            if let Some(own) = own? {
+            if let Some(mut own) = own? {
+                inherit_group_limits(&**client.store(), &mut own, &task.task).await?;
                 backlogs.add(own, task, listed.queued);
             }
         }

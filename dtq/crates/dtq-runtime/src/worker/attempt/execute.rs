@@ -20,8 +20,8 @@ use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, StoreError, Transition};
 use dtq_core::types::{
-    Backoff, Delivery, ErrorKind, Failure, GroupLimits, Lease, Metadata, MetadataInternals, PolicyInternals, Record,
-    Status, StepKind, TaskId,
+    Backoff, Delivery, ErrorKind, Failure, GroupLimits, GroupOverrideInternals, Lease, Metadata, MetadataInternals,
+    PolicyInternals, Record, Status, StepKind, TaskId,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -236,6 +236,7 @@ impl Executor {
     /// taken its concurrency permit.
     async fn run_batch(&self, members: Vec<Member>, permit: Option<Lease>) {
         let worker = &*self.worker;
+        // Only known tasks form batches, so this returns only if no member is left.
         let Some(registration) = members.first().and_then(|member| worker.registry.get(&member.delivery.task)) else {
             return;
         };
@@ -544,15 +545,17 @@ impl Executor {
                 return Ok(true);
             }
         }
+        let names = Vec::from_iter(def.names());
         for id in ids {
             let Some(record) = store.get(id).await? else { continue };
             if record.unique_key.is_some() {
                 return Ok(true);
             }
-            if let Some(group) = record.group
-                && let Some(own) = self.worker.client.queue(id.queue().as_str()).group(group).overrides().await?
-                && own.limits_of(&record.task, GroupLimits::default()).concurrency == Some(1)
-            {
+            let Some(group) = record.group else { continue };
+            let Some(mut own) = self.worker.client.queue(id.queue()).group(group).overrides().await? else { continue };
+            // A pause would hide the limit, and may end while the function still runs.
+            own.paused = None;
+            if own.limits_of_any(&names.iter().copied(), GroupLimits::default()).concurrency == Some(1) {
                 return Ok(true);
             }
         }

@@ -79,7 +79,7 @@ pub(crate) struct IsolationGuard {
 /// What a worker does with a delivered task.
 #[derive(Debug)]
 pub(crate) enum Admission {
-    /// Starts it. Only a last chance has a guard.
+    /// Starts it. The guard is set for a last chance.
     Start(Option<IsolationGuard>),
     /// Starts it when [`Isolation::may_start_reclaimed`] is true.
     Reclaimed(IsolationGuard),

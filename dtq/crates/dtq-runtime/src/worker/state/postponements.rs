@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::WorkerState;
 use super::unknown_tasks::CHECKS_PER_TIMEOUT;
+use crate::registry::definition::inherit_group_limits;
 use crate::secret::POSTPONE_DELAY;
 use crate::task::outcome::AttemptOutcome;
 
@@ -108,8 +109,9 @@ impl WorkerState {
         let own = limits.tasks.iter().find(|own| own.task == task.task);
         let mut of_group = own.and_then(|own| own.groups).unwrap_or_default();
         if let Some(group) = &task.group
-            && let Some(overrides) = self.client.queue(queue).group(group).overrides().await?
+            && let Some(mut overrides) = self.client.queue(queue).group(group).overrides().await?
         {
+            inherit_group_limits(self.store(), &mut overrides, &task.task).await?;
             of_group = overrides.limits_of(&task.task, of_group);
         }
 

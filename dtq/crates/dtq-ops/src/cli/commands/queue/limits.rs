@@ -7,6 +7,8 @@ use dtq_core::types::{
     GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, LimitChangesInternals, LimitOverrides, PauseInfo,
     QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
 };
+use dtq_runtime::client::ClientInternals;
+use dtq_runtime::registry::definition::inherit_group_limits;
 
 use super::overrides;
 use crate::cli::error::CliResult;
@@ -138,7 +140,7 @@ impl Limits {
         rows.extend(queued.map(|queued| ("queued", queued.into())));
         rows.extend(limits.paused.as_ref().map(|pause| ("queue paused", pause_cell(Some(pause), now))));
         session.out.key_values(&rows)?;
-        show_tasks_of_group(session, &own, &limits, now)
+        show_tasks_of_group(session, own, &limits, now).await
     }
 
     pub(in crate::cli) fn changes(&self) -> LimitChanges {
@@ -190,7 +192,12 @@ fn or_no_limit(bound: Option<impl ToString>) -> String {
 }
 
 /// Prints the effective and the declared limits of one group, for each task that has groups.
-fn show_tasks_of_group(session: &mut Session, own: &GroupOverride, limits: &QueueLimits, now: Timestamp) -> CliResult {
+async fn show_tasks_of_group(
+    session: &mut Session,
+    mut own: GroupOverride,
+    limits: &QueueLimits,
+    now: Timestamp,
+) -> CliResult {
     let mut table = Table::new(&[
         name_column("task"),
         number_column("concurrency"),
@@ -202,6 +209,7 @@ fn show_tasks_of_group(session: &mut Session, own: &GroupOverride, limits: &Queu
     let mut notes = Vec::new();
     for task in limits.tasks.iter().filter(|task| task.groups.is_some() || task.queued_groups > 0) {
         let declared = task.groups.unwrap_or_default();
+        inherit_group_limits(&**session.client.store(), &mut own, &task.task).await?;
         let effective = own.limits_of(&task.task, declared);
         let listed = task.busiest_groups.iter().find(|listed| listed.group == own.group);
         let cooldown_until = listed.and_then(|listed| listed.rate_limited_until).max(task.rate_limited_until);
