@@ -121,6 +121,11 @@ impl Probe {
                 AttemptOutcome::Succeeded(None)
             }
             "panic" => panic!("as requested"),
+            // Ignores its cancellation.
+            "hang" => {
+                self.0.gate.acquire().await.unwrap().forget();
+                AttemptOutcome::Succeeded(None)
+            }
             "wait" => {
                 tokio::select! {
                     permit = self.0.gate.acquire() => permit.unwrap().forget(),

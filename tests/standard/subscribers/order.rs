@@ -6,7 +6,7 @@ use dtq::WorkerConfig;
 use dtq::types::Backoff;
 use dtq::types::subscriber::{SubscriberDef, SubscriptionForm};
 
-use super::fixture::{stream, with};
+use super::fixture::{PlainScripted, stream, with};
 use super::{GROUP, KEY, SubscriberFixture};
 
 fn ordered() -> SubscriberDef {
@@ -136,5 +136,25 @@ async fn stream_ordered_by_a_key_does_not_start_a_message_that_another_consumer_
     fixture.handled("wait 9 a1 cancelled").await;
     fixture.counts(&worker, |stats| stats.lost, 2).await;
     assert_eq!(fixture.count("ack 9 a2 #1"), 0);
+    worker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_ordered_by_a_key_waits_for_a_plain_function_that_has_timed_out() {
+    let fixture = SubscriberFixture::new();
+    let def = with(ordered(), |def| {
+        def.timeout = Some(Duration::from_secs(1));
+        def.backoff = Backoff::Fixed(Duration::from_millis(1));
+    });
+    let worker = fixture.worker_for::<PlainScripted>(WorkerConfig::new().threads(1), def).await;
+    for (customer, what) in [("a", "hang 1 a"), ("b", "wait 1 b")] {
+        fixture.server.command::<String>(&["XADD", KEY, "*", "payload", what, "h:customer", customer]);
+        fixture.handled(&format!("{what} #1")).await;
+    }
+    // The second message got the only thread after the first had timed out, and has now timed out too.
+    fixture.handled("wait 1 b #2").await;
+    assert_eq!(fixture.count("hang 1 a #2"), 0);
+    fixture.probe.open(1);
+    fixture.handled("hang 1 a #2").await;
     worker.stop().await;
 }

@@ -153,11 +153,15 @@ impl Subscription {
         if !returned.is_cancelled() {
             slots.keep_while_hanging(
                 slot,
-                returned,
+                returned.clone(),
                 self.def().name.to_owned(),
                 message.id().unwrap_or_default().to_owned(),
                 Metadata::new(),
             );
+            // Neither the retry nor the next message with this key may run beside the function.
+            if ticket.is_some() {
+                self.worker.abort.run_until_cancelled(returned.cancelled()).await;
+            }
         }
         disposition
     }
