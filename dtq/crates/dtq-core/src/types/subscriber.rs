@@ -1,10 +1,13 @@
 //! The types of `dtq::types::subscriber`.
 
+mod glob;
+
 use std::fmt;
 use std::panic::Location;
 use std::time::Duration;
 
 use super::{Backoff, buildable};
+use crate::internal::const_text::is_same_text;
 
 /// The kind of a message source. It determines how messages can be settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,21 +156,11 @@ impl SubscriberDef {
         }
     }
 
-    /// Returns true if the subscriber would read messages that are sent to `to`. Only the beginning of a pattern is
-    /// compared, up to its first wildcard.
+    /// Returns true if the subscriber would read messages that are sent to `to`.
     const fn reads(&self, to: &str) -> bool {
-        let source = self.source.as_bytes();
-        let to = to.as_bytes();
-        // The length of the common prefix. A `const fn` cannot use iterators.
-        let mut same = 0;
-        while same < source.len() && same < to.len() && source[same] == to[same] {
-            same += 1;
-        }
         match self.form {
-            // A pattern that begins with a wildcard, such as `*.news`, has no prefix to compare. Without `same > 0`, it would
-            // rule out every destination.
-            SubscriptionForm::Pattern if same < source.len() => same > 0 && matches!(source[same], b'*' | b'?' | b'['),
-            _ => same == source.len() && same == to.len(),
+            SubscriptionForm::Pattern => glob::matches(self.source.as_bytes(), to.as_bytes()),
+            _ => is_same_text(self.source, to),
         }
     }
 }
@@ -262,6 +255,13 @@ mod tests {
             (SubscriptionForm::Pattern, "news.*", "news.dead", true),
             (SubscriptionForm::Pattern, "news.*", "dead.news", false),
             (SubscriptionForm::Pattern, "*.news", "dead", false),
+            (SubscriptionForm::Pattern, "*.news", "dead.news", true),
+            (SubscriptionForm::Pattern, "*", "dead", true),
+            (SubscriptionForm::Pattern, "[xa-e]?ad", "dead", true),
+            (SubscriptionForm::Pattern, "[ab]*", "dead", false),
+            (SubscriptionForm::Pattern, "[^d]*", "dead", false),
+            (SubscriptionForm::Pattern, r"dea\*", "dead", false),
+            (SubscriptionForm::Pattern, r"[\]]\*", "]*", true),
         ] {
             assert_eq!(subscriber_def("s", form, source).reads(to), read, "{source} {to}");
         }

@@ -286,7 +286,8 @@ impl TaskDef {
             policy: self.stored_policy(),
             ordered,
             is_bound_to_queue: self.has_limits() || self.on_failure.is_some_and(Self::has_limits),
-            // Group limits need no hint, because a task with a group goes to its lane anyway.
+            // Group limits need no hint, because a task with a group goes to its lane anyway. The worker enforces the
+            // limit of batches.
             announces_limits: self.concurrency.is_some() || self.rate.is_some(),
             has_unique_key: self.unique.is_some(),
             on_failure: self.failure_handler(),
@@ -334,17 +335,4 @@ pub(crate) struct Defaults<'a> {
     pub(crate) announces_limits: bool,
     pub(crate) has_unique_key: bool,
     pub(crate) on_failure: Option<Arc<FailureHandler>>,
-}
-
-/// Compares two texts in a constant.
-pub(super) const fn is_same_text(one: &str, other: &str) -> bool {
-    let mut one = one.as_bytes();
-    let mut other = other.as_bytes();
-    while let ([first, rest @ ..], [other_first, other_rest @ ..]) = (one, other)
-        && *first == *other_first
-    {
-        one = rest;
-        other = other_rest;
-    }
-    one.is_empty() && other.is_empty()
 }

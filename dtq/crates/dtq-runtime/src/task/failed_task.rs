@@ -2,11 +2,12 @@
 
 use std::fmt;
 
+use dtq_core::internal::const_text::is_same_text;
 use dtq_core::types::{ErrorKind, Failure, TaskId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::value::RawValue;
 
-use super::definition::{Task, TaskDef, is_same_text};
+use super::definition::{Task, TaskDef};
 
 /// A task that has failed permanently or has expired. It is the only argument of the task that its `on_failure` option names.
 ///

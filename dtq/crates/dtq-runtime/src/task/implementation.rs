@@ -2,9 +2,10 @@
 
 use std::future::Future;
 
+use dtq_core::internal::const_text::is_same_text;
 use dtq_core::types::{MissedRunPolicy, OverlapPolicy};
 
-use super::definition::{Task, TaskDef, is_same_text};
+use super::definition::{Task, TaskDef};
 use super::outcome::{AttemptOutcome, not_ready};
 use super::shared_options::limits_attempts;
 use crate::context::Context;

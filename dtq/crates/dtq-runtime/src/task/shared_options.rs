@@ -1,8 +1,9 @@
 //! Options that many tasks share: policies and declared queues.
 
+use dtq_core::internal::const_text::is_same_text;
 use dtq_core::types::{DeclaredQueueLimits, OnDeadLetter, Policy, Rate, declared_queue_limits};
 
-use super::definition::{TaskDef, is_same_text};
+use super::definition::TaskDef;
 
 /// Options that many tasks share. [`dtq::policy!`](https://docs.rs/dtq/latest/dtq/macro.policy.html) creates it, and the `policy` option of a
 /// task applies it.
