@@ -493,6 +493,22 @@ async fn a_signal_that_an_old_worker_cannot_decode_is_kept_for_the_new_one(w: &W
     worker.stop().await;
 }
 
+async fn a_workflow_with_an_unreadable_signal_can_be_run_now_twice(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = Call::new(ReadsNumber).on(&fixture.client).await.unwrap();
+    handle.signal(Signal::new("value"), "text").await.unwrap();
+    w.advance(HOUR);
+    let worker = deploy::<ReadsNumber>(&fixture).await;
+    waits_for(&handle, "signal value, signal go").await;
+    worker.stop().await;
+    for _ in 0..2 {
+        fixture.client.run_now(handle.id(), "").await.unwrap();
+    }
+    let worker = deploy::<ReadsAnything>(&fixture).await;
+    handle.result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+}
+
 version!(Impatient, |flow| {
     dtq::select! {
         () = flow.signal(DELIVERED) => {}
@@ -606,6 +622,7 @@ on_all_stores! {
     a_patch_marker_does_not_count_as_handling_a_failure,
     a_patch_still_applies_after_a_requeue_has_taken_back_its_first_call,
     a_signal_that_an_old_worker_cannot_decode_is_kept_for_the_new_one,
+    a_workflow_with_an_unreadable_signal_can_be_run_now_twice,
     a_blocked_workflow_is_not_cancelled_while_it_may_have_to_compensate,
     a_decided_race_stays_decided_when_the_deadline_changes,
     an_unguarded_change_blocks_until_it_is_rolled_back,

@@ -296,6 +296,19 @@ async fn a_damaged_override_pauses_its_group_until_it_is_resumed(w: &World) {
     }
 }
 
+/// Only Redis keeps the flags of a task in a record that it must parse.
+#[tokio::test]
+async fn a_task_with_an_unreadable_record_keeps_its_checkpoint() {
+    let w = &World::redis().await;
+    let delivery = w.running(task("a")).await;
+    let id = &delivery.lease.task_id;
+    w.report_everything(&delivery).await;
+    overwrite::make_unreadable(w, id);
+    w.fail(&delivery).await;
+    w.requeue(id).await;
+    assert!(w.claim_one().await.resumes);
+}
+
 on_all_stores! {
     a_damaged_override_pauses_its_group_until_it_is_resumed,
     a_damaged_task_spoils_only_itself,

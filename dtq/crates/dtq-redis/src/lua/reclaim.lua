@@ -29,6 +29,8 @@ local reclaim = { INTERVAL = 500, CONSUMER_RETENTION = 600000, CLEANUP_INTERVAL 
 -- Ends a lost attempt, and adds it to `lost`. Returns the size of the payload.
 local function close(q, entry, worker, reason, idle, lost)
   local fields = ready.read(q, entry)
+  -- If another program has deleted the entry, the dead letter has an empty name and payload, and the entry's name as its id. That
+  -- is the task's id only for its first entry: a later one had the id among its fields.
   local task = tasks.load(q, entry, fields or { '', '' })
   task.started = task.record.started or q.now - idle
   task.worker = worker
@@ -58,7 +60,8 @@ local function close_expired(q, owner, budget, lost)
   local reason = 'worker ' .. owner.worker .. ' died or was paused longer than its lease'
   for _, pending in ipairs(leases.older_than(owner, owner.length, budget.tasks)) do
     if budget.bytes <= 0 then return end
-    budget.bytes = budget.bytes - close(q, owner.priority .. '-' .. pending[1], owner.worker, reason, pending[3], lost)
+    local entry_id, _, idle = unpack(pending)
+    budget.bytes = budget.bytes - close(q, owner.priority .. '-' .. entry_id, owner.worker, reason, idle, lost)
     budget.tasks = budget.tasks - 1
   end
 end

@@ -62,7 +62,7 @@ function reports.read(q, task)
   return progress and parse_progress(progress) or nil, lines, checkpoint
 end
 
--- Finds the flags of a task whose record is damaged.
+-- Finds the flags of a task whose record is damaged. Those that no other key reveals are lost.
 function reports.recover(q, task)
   local function set_if_exists(flag, prefix)
     if redis.call('EXISTS', q.root .. prefix .. task.id) == 1 then flags.set(task, flag) end
@@ -72,6 +72,7 @@ function reports.recover(q, task)
   set_if_exists(flags.LOG, 'log:')
   set_if_exists(flags.WORKFLOW_KEYS, 'flow:')
   set_if_exists(flags.WAITERS, 'waiters:')
+  if redis.call('HEXISTS', q.root .. 'reports:' .. task.id, 'checkpoint') == 1 then flags.set(task, flags.CHECKPOINT) end
   if redis.call('HEXISTS', q.root .. 'flow:' .. task.id, 'writes') == 1 then flags.set(task, flags.STARTED_WORKFLOW) end
 end
 

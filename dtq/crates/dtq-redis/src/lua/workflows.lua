@@ -289,6 +289,7 @@ end
 -- Records that a call outside of a step relies on the unfinished owner of its key. `options`: those of the call.
 function workflows.join(q, owner, options)
   if options.step or not (owner.options.step or owner.options.was_step) then return end
+  -- An undoable step stays under the control of its workflow, which may still cancel or compensate it.
   if owner.options.step_kind == 'undoable' then return end
   workflows.mark(q, owner, flags.JOINED)
   if options.dead_letter ~= false then workflows.mark(q, owner, flags.WANTS_DEAD_LETTER) end

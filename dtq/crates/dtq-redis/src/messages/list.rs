@@ -21,6 +21,7 @@ use super::reader::Reader;
 use super::scripts::SCRIPTS;
 use super::{commands, message_format, message_keys, millis, move_due};
 use crate::connection::server::Connections;
+use crate::connection::timeout_seconds;
 use crate::reply;
 
 const READ: &str = "read messages";
@@ -313,11 +314,6 @@ impl Consumer for ListConsumer {
             shared: self.shared.clone(),
         })
     }
-}
-
-/// Returns the timeout argument of a blocking command. It is at least 1 ms, because zero would block without a limit.
-fn timeout_seconds(block: Duration) -> f64 {
-    block.as_secs_f64().max(0.001)
 }
 
 fn values(answer: Value) -> Vec<Bytes> {

@@ -26,6 +26,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::connection::router::Router;
+use crate::connection::timeout_seconds;
 use crate::key_names::Keys;
 use crate::reply;
 
@@ -242,7 +243,7 @@ impl Watcher {
                 block = block.min(ignored_for);
             }
         }
-        pop.arg(block.as_secs_f64());
+        pop.arg(timeout_seconds(block));
         pop
     }
 

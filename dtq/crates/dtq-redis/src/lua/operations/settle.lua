@@ -27,7 +27,9 @@ local tasks = require('tasks')
 
 local ARGS_PER_ATTEMPT = 10
 
--- The statuses that a task can have after each outcome, and by how much its attempt number has then grown.
+-- The usual statuses of a task after each outcome, and by how much its attempt number has then grown. A matching `from` does
+-- not identify a repeated call, because a reclaim sets it too. Once the task has moved on, a repeated call gets `stale`, which
+-- changes nothing but adds an event.
 local LEADS_TO = {
   succeeded = { succeeded = 0 },
   retry = { retrying = 0, queued = 1, running = 1 },
@@ -173,7 +175,7 @@ return function(KEYS, ARGV)
   while ARGV[at] do
     local run
     run, at = read_run(ARGV, at)
-    local count = #run.ids
+    local count = #run.ids -- `successes.settle` shortens the list.
     successes.settle(q, run, fall_back)
     preceding = preceding + count
   end
