@@ -170,6 +170,8 @@ async fn a_task_whose_failure_a_workflow_has_shared_is_not_taken_for_harmless(w:
     assert_eq!(unconfirmed(requeue_of(&fixture, &owner)).await, ["shared:step_pay"]);
     let refusal = outcome(requeue_of(&fixture, &workflow)).await.to_string();
     assert!(refusal.contains(&format!("share the failure of task {}", owner.id())), "{refusal}");
+    let unchanged = requeue_of(&fixture, &workflow).arguments(w.record(workflow.id()).await.payload);
+    assert_eq!(outcome(unchanged).await.to_string(), refusal);
     fixture.client.queue("default").dead_letters().requeue("").await.unwrap();
     assert_eq!(w.status(owner.id()).await, Status::DeadLettered);
 }

@@ -249,7 +249,7 @@ impl Review<'_> {
             return Ok(Some(cannot_continue(never_resumes(&task.id, workflow))));
         }
         // With other arguments, the step may get another key, and so avoid the failed task.
-        if self.payload.is_none()
+        if self.new_arguments(task).is_none()
             && let Some(owner) = &survey.failed_key_owner
         {
             return Ok(Some(cannot_continue(shares_failure(owner))));

@@ -375,6 +375,7 @@ impl Reader<'_> {
     /// Adds the tasks of some commands, the workflow's cleanups and `on_failure` tasks, and what earlier requeues have left in effect.
     fn add_started<'j>(&mut self, journal: &'j Journal, commands: impl Iterator<Item = &'j Recorded>) {
         let mut started = Vec::from_iter(commands);
+        // A cancellation continues the cleanups, so those that have run do not conflict with it.
         if self.mode != RequeueMode::Cancel {
             started.extend(journal.saga.runs());
         }

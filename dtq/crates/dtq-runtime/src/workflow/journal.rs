@@ -380,7 +380,8 @@ pub(super) struct Journal {
     pub(super) signals: BTreeMap<Position, ReceivedSignal>,
     /// The signals that a worker could not decode or decrypt. Another one may have received them since.
     pub(super) unreadable: BTreeSet<Position>,
-    /// The position of a request to drop the unreadable signals that no worker has carried out yet.
+    /// The position of a request to drop the unreadable signals that no worker has carried out yet. It applies only to the
+    /// signals before it.
     pub(super) drop_request: Option<Position>,
     /// How far the worker's outbox relays have come; `None` if it has none. See `relay_progress.rs`.
     pub(super) horizon: Option<Horizon>,
@@ -545,6 +546,7 @@ impl Journal {
         if concludes {
             self.has_concluded = true;
         } else if !activations.is_empty() {
+            // The attempt that concluded was not settled, and another version of the function has continued past that point.
             self.has_concluded = false;
         }
         for activation in activations {
@@ -625,7 +627,7 @@ impl Journal {
         self.tasks.insert(number, tasks);
     }
 
-    /// Applies the changes of a requeue.
+    /// Applies the changes of a requeue. The journal must be whole.
     fn reopen(&mut self, at: Timestamp, Reopening { activations, commands, steps, timers }: Reopening) {
         self.requeue = None;
         self.has_concluded = false;
@@ -716,7 +718,8 @@ impl Journal {
         self.activations.iter().filter_map(|activation| activation.received?.signal).collect()
     }
 
-    /// Returns the signals that no activation has received.
+    /// Returns the signals that no activation has received. The journal need not be whole, because an execution removes each
+    /// signal that it consumes.
     pub(super) fn unread_signals(&self) -> impl Iterator<Item = (Position, &ReceivedSignal)> {
         let received = self.received_signals();
         self.signals
@@ -743,7 +746,11 @@ impl Journal {
     ) -> (Entry, Vec<(Timestamp, HistoryEntry)>) {
         let mut carried_over = Vec::new();
         let mut unreadable = Vec::new();
+        let mut drop_request = self.drop_request;
         for (position, signal) in self.unread_signals() {
+            if drop_request.take_if(|request| *request < position).is_some() {
+                carried_over.push((self.now, HistoryEntry::DropSignals));
+            }
             let ReceivedSignal { at, name, value } = signal.clone();
             carried_over.push((at, HistoryEntry::Signal { name, value }));
             if self.unreadable.contains(&position) {
@@ -751,7 +758,7 @@ impl Journal {
                 unreadable.push(carried_over.len());
             }
         }
-        if self.drop_request.is_some() {
+        if drop_request.is_some() {
             carried_over.push((self.now, HistoryEntry::DropSignals));
         }
         if let Some(Cancellation { at, reason, force }) = self.cancellation.clone() {
@@ -760,7 +767,7 @@ impl Journal {
         (Entry::Begin { next_number: self.next_number, first_after_requeue, round, unreadable }, carried_over)
     }
 
-    /// Returns true if the workflow has a cleanup to run, or may still declare one.
+    /// Returns true if the workflow has a cleanup to run, or may still declare one. The journal must be whole.
     pub(super) fn may_need_cleanup(&self) -> bool {
         if self.unfinished_cleanups().next().is_some() || self.has_steps_in_doubt() {
             return true;
@@ -781,5 +788,21 @@ impl Journal {
     /// Returns the recorded commands of the activations that are not consumed.
     pub(super) fn commands(&self) -> impl Iterator<Item = &Recorded> {
         self.activations.iter().flat_map(|activation| &activation.commands)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_to_drop_signals_keeps_its_place_in_a_new_history() {
+        let signal = || HistoryEntry::Signal { name: "go".into(), value: serde_json::from_str("1").unwrap() };
+        let mut journal = Journal::default();
+        for (position, entry) in [signal(), HistoryEntry::DropSignals, signal()].into_iter().enumerate() {
+            journal.apply_message(position, Timestamp::default(), entry);
+        }
+        let (_, carried_over) = journal.new_history(0, 1);
+        assert!(matches!(carried_over[..], [_, (_, HistoryEntry::DropSignals), _]));
     }
 }
