@@ -140,6 +140,10 @@ fn is_followed_by_await(tokens: &[TokenTree]) -> bool {
     match tokens {
         [dot, TokenTree::Ident(keyword), ..] if is(dot, '.') && keyword == "await" => true,
         [dot, TokenTree::Ident(_), TokenTree::Group(_), rest @ ..] if is(dot, '.') => is_followed_by_await(rest),
+        // A method with a turbofish.
+        [dot, TokenTree::Ident(_), colon, rest @ ..] if is(dot, '.') && is(colon, ':') => {
+            is_followed_by_await(after_arguments(rest))
+        }
         _ => false,
     }
 }
@@ -169,6 +173,7 @@ mod tests {
         for (code, expected) in [
             ("a::enqueue_many::<Vec<(u8, u8)>>(calls).await", 1),
             ("timeout::<fn() -> (u8, u8)>(a, b).await", 1),
+            ("a::enqueue().group::<String>(b).await", 1),
             ("flow.run(a::enqueue::<u8>(1)).await", 0),
         ] {
             let mut errors = Errors::default();

@@ -34,9 +34,9 @@ pub(crate) enum Value {
 }
 
 impl Entry {
-    /// The key as text; `r#` does not count.
+    /// The key as text.
     pub(crate) fn name(&self) -> String {
-        self.key.unraw().to_string()
+        self.key.to_string()
     }
 
     /// Parses the settings in parentheses, if there are any.
@@ -139,7 +139,7 @@ pub(crate) fn parse_with_crate(
     (settings, private)
 }
 
-/// Splits at commas, except for those between generic arguments, as in `f::<A, B>()`.
+/// Splits at commas, except for those between generic arguments, as in `f::<A, B>()` or `= <T<A, B>>::C`.
 fn split_settings(tokens: &[TokenTree]) -> Vec<&[TokenTree]> {
     let mut settings = Vec::new();
     let mut start = 0;
@@ -148,7 +148,7 @@ fn split_settings(tokens: &[TokenTree]) -> Vec<&[TokenTree]> {
     for (index, token) in tokens.iter().enumerate() {
         let current = if let TokenTree::Punct(punct) = token { punct.as_char() } else { ' ' };
         match current {
-            '<' if depth > 0 || previous == ':' => depth += 1,
+            '<' if depth > 0 || matches!(previous, ':' | '=') => depth += 1,
             '>' if depth > 0 && previous != '-' => depth -= 1,
             ',' if depth == 0 => {
                 settings.push(&tokens[start..index]);
@@ -185,7 +185,7 @@ fn entry(tokens: &[TokenTree], errors: &mut Errors) -> Option<Entry> {
             return None;
         }
     };
-    Some(Entry { key: key.clone(), value, example: "" })
+    Some(Entry { key: key.unraw(), value, example: "" })
 }
 
 /// The name of a setting, without those in other frameworks.
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_comma_between_generic_arguments_does_not_end_a_setting() {
-        let tokens = Vec::from_iter(quote!(a = f::<Vec<A>, fn() -> B, C>(), b = 1 << 2, c));
-        assert_eq!(split_settings(&tokens).len(), 3);
+        let tokens = Vec::from_iter(quote!(a = f::<Vec<A>, fn() -> B, C>(), b = 1 << 2, c = <T<A, B>>::C, d));
+        assert_eq!(split_settings(&tokens).len(), 4);
     }
 }
