@@ -283,7 +283,22 @@ async fn a_version_on_which_the_task_worked_for_a_few_seconds_is_not_named(w: &W
     assert!(!page.html.contains("roll back"));
 }
 
+async fn successes_after_the_first_error_do_not_clear_a_version(w: &World) {
+    w.heartbeat(with!(info("w0"), version = "v1".into()), Duration::from_secs(1)).await;
+    // The counts of a task have intervals of five minutes. The error begins two minutes into one.
+    while !next_minute(w).ends_with(['4', '9']) {}
+    deploy(w, "w1", "v2").await;
+    w.advance(3 * MINUTE);
+    for _ in 0..10 {
+        w.retry(&w.running(task("charge")).await, HOUR).await;
+    }
+    let counts = [("charge".into(), with!(AttemptCounts::default(), succeeded = 50, retried = 10))];
+    w.store().add_to_series(&queue("default"), Measurement::Counts(counts.into())).await.unwrap();
+    open(w, "/").await.shows("Version v2 is failing");
+}
+
 on_all_stores!(
+    successes_after_the_first_error_do_not_clear_a_version,
     a_version_is_named_only_if_its_workers_had_the_error,
     a_version_on_which_the_task_worked_for_a_few_seconds_is_not_named,
     a_task_has_recovered_when_a_retry_succeeds_and_not_when_it_is_silent,

@@ -67,6 +67,16 @@ async fn a_signal_is_not_reported_as_success(w: &World) {
     assert_eq!(worker.exits().await.0, Some(4), "{}", worker.log());
 }
 
+#[tokio::test]
+async fn a_signal_during_the_start_is_not_reported_as_success() {
+    let silent_store = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("redis://{}/", silent_store.local_addr().unwrap());
+    let worker = Program::start(Program::command(&["worker", "--until-idle"]).env("DTQ_URL", url));
+    let _connection = dtq_tests::promptly("it connects", silent_store.accept()).await.unwrap();
+    worker.signal("TERM");
+    assert_eq!(worker.exits().await.0, Some(4), "{}", worker.log());
+}
+
 on_all_stores! {
     a_signal_is_not_reported_as_success,
     it_waits_for_steps_and_rates,

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 /// Creates an API key, and returns its secret and its entry for the settings.
 fn create_key(arguments: &[&str]) -> (String, String) {
     let created = run(Program::command(&["serve", "key"]).args(arguments));
-    (created.out.trim().to_owned(), created.err.split("DTQ_KEYS=").nth(1).unwrap().trim().to_owned())
+    (created.out.trim().to_owned(), created.err.split("DTQ_KEYS=").nth(1).unwrap().trim().trim_matches('\'').to_owned())
 }
 
 /// Returns the header with which a browser answers a response that sets a cookie.
@@ -223,7 +223,7 @@ async fn a_restricted_key_finds_its_task_after_a_restart_and_a_rotation() {
         let created =
             run(&mut Program::command(&["serve", "key", "shop", "--role", "submit", "--task", "a:b", "--task", "c"]));
         assert!(created.err.contains("this program has no task named \"a:b\""), "{created:?}");
-        let keys = created.err.split("DTQ_KEYS=").nth(1).unwrap().trim();
+        let keys = created.err.split("DTQ_KEYS=").nth(1).unwrap().trim().trim_matches('\'');
         let url = format!("sqlite:{}/dtq.db", dir.path().display());
         let program =
             Program::start(Program::command(&["--url", &url, "--listen", "127.0.0.1:0"]).env("DTQ_KEYS", keys));
@@ -260,6 +260,14 @@ async fn a_link_leads_through_the_login_to_its_page() {
         let page = http::get(&address, "/workers", &[&cookie_of(&response)]).await;
         assert!(page.text.contains("<title>Workers · staging · dtq</title>"), "{page:?}");
     }
+}
+
+#[tokio::test]
+async fn the_command_serve_uses_the_log_format_of_the_workers() {
+    let dir = temp_dir();
+    run(Program::command(&["queue", "pause", "default"]).current_dir(dir.path()));
+    let mut serve = Program::command(&["--listen", "127.0.0.1:0", "serve"]);
+    Program::start_in(dir, serve.env("DTQ_LOG_FORMAT", "json")).logs(r#""level":"INFO""#, 1).await;
 }
 
 #[tokio::test]

@@ -75,6 +75,7 @@ async fn a_schedule_is_added_changed_run_and_removed(w: &World) {
     let add = "POST /schedules";
     let nightly = |cron| json!({ "name": "a.b:c", "queue": "high", "task": "x", "cron": cron, "overlap": "skip" });
     api.refuses(add, nightly("61 2 * * *"), "/cron", "61").await;
+    api.refuses(add, json!({ "name": "a", "task": "x", "cron": "0 2 * * *", "tz": "Mars/Base" }), "/tz", "zone").await;
     api.refuses(
         add,
         json!({ "name": "a", "task": "web_order", "payload": { "shop": "3", "order": 17 }, "every": "1h" }),

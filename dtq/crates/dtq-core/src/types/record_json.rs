@@ -117,8 +117,11 @@ impl RawJson {
     /// Text that is not JSON becomes a JSON string.
     pub fn new(bytes: &[u8]) -> Self {
         let text = stored_secrets::redacted_text(bytes);
-        // JSON allows line breaks only outside of strings, where they can be replaced by spaces.
-        let json = RawValue::from_string(text.replace(['\n', '\r'], " ")).or_else(|_| to_raw_value(&text));
+        let json = match serde_json::from_str::<&RawValue>(&text) {
+            // JSON allows line breaks only outside of strings, where they can be replaced by spaces.
+            Ok(valid) => RawValue::from_string(valid.get().replace(['\n', '\r'], " ")),
+            Err(_) => to_raw_value(&text),
+        };
         json.map_or_else(|_| Self::null(), Self)
     }
 
@@ -139,6 +142,7 @@ mod tests {
             (r#"{"n":1e-320,"z":-0.0,"e":[]}"#, r#"{"n":1e-320,"z":-0.0,"e":[]}"#),
             ("{\n \"a\":\r\n 1}", "{  \"a\":   1}"),
             ("no json\n\u{1b}", r#""no json\n\u001b""#),
+            ("\"a\nb\"", r#""\"a\nb\"""#),
             ("", r#""""#),
         ] {
             assert_eq!(RawJson::new(stored.as_bytes()).0.get(), shown);

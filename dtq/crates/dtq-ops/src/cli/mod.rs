@@ -46,7 +46,7 @@ use own_flags::OwnFlags;
 use session::{Session, did_you_mean};
 use set_up::SetUpFn;
 pub use set_up::{SetUp, setup_result};
-use settings::{LogFormat, Settings};
+use settings::Settings;
 use store_settings::StoreSettings;
 use tokio::runtime::{Builder, Runtime};
 use web::Web;
@@ -212,7 +212,8 @@ fn warn_about_unknown_tasks(names: &[String]) {
 fn serve(program: &'static str, store: &StoreSettings, listen: Option<String>, label: Option<String>) -> CliResult {
     let web = Web::listen(program, &store.sources.web(listen, label, "127.0.0.1:8420").map_err(CliError::usage)?)?;
     store.check_exists()?;
-    settings::install_logging(settings::logging(LogFormat::Text, None));
+    let log_format = store.sources.log_format(None).map_err(CliError::usage)?;
+    settings::install_logging(settings::logging(log_format, None));
     let runtime = Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
     runtime.block_on(async { web.serve(store.client()?).await })
 }

@@ -74,11 +74,19 @@ impl Sources {
 
     /// Returns the URL of the client that the program has set. A setting with another URL is an error.
     pub(super) fn url_of(&self, client: &Client, args: &StoreArgs) -> Result<Setting<String>, String> {
+        // As in `url`, the file's URL may be overridden unless the operator has named the file for this command.
         let in_file = if args.config.is_some() { self.in_file("url") } else { None };
         for Setting { value, source } in flag_or_variable("url", args.url.clone())?.into_iter().chain(in_file) {
             client.check_url(&value, &source).map_err(|error| error.to_string())?;
         }
         Ok(Setting { value: client.url().to_owned(), source: "this program".into() })
+    }
+
+    pub(super) fn log_format(&self, flag: Option<String>) -> Result<LogFormat, String> {
+        match self.pick("log-format", flag)? {
+            Some(found) => LogFormat::parse(&found),
+            None => Ok(LogFormat::Text),
+        }
     }
 
     /// Returns the settings of the HTTP API. `default` is the address to use if none is set.
@@ -187,10 +195,7 @@ impl Settings {
         // An empty path counts as not set.
         let ready_file = sources.pick("ready-file", flags.ready_file)?;
         let ready_file = ready_file.filter(|found| !found.value.as_os_str().is_empty());
-        let log_format = match sources.pick("log-format", flags.log_format)? {
-            Some(found) => LogFormat::parse(&found)?,
-            None => LogFormat::Text,
-        };
+        let log_format = sources.log_format(flags.log_format)?;
         let task_log_level = match sources.pick("task-log-level", flags.task_log_level)? {
             Some(found) => level("task-log-level", &found)?,
             None => None,

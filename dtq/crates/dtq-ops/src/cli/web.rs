@@ -13,6 +13,7 @@ use super::args::KeyArgs;
 use super::error::{CliError, CliResult};
 use super::output::{Output, note};
 use super::settings::{Setting, WebSettings};
+use crate::text::shell;
 use crate::web::ReadinessSource;
 use crate::web::access::{Access, Authenticator, Key};
 use crate::web::server::Server;
@@ -115,7 +116,8 @@ pub(super) fn create_key(args: &KeyArgs) -> CliResult {
     Output::standard().line(&secret)?;
     note(&format!(
         "Copy this key now: dtq does not store it. Before starting the server, add its hash to dtq.toml as keys = \
-         [\"{key}\"], or set DTQ_KEYS={key}"
+         [\"{key}\"], or set DTQ_KEYS={}",
+        shell::quote(&key.to_string())
     ));
     Ok(())
 }

@@ -74,7 +74,9 @@ fn work(
             () = signals.next() => None,
         }
     });
-    let Some(started) = started else { return Ok(ExitCode::SUCCESS) };
+    let Some(started) = started else {
+        return Ok(if settings.until_idle { exit::NOT_DRAINED.into() } else { ExitCode::SUCCESS });
+    };
     let running = started.map_err(CliError::failure)?.map_err(CliError::usage)?;
     let readiness = running.readiness();
     let _ = observed.set(observe(&running));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq_core::internal::ids;
 use dtq_core::store::StoreError;
 use dtq_core::types::{
-    AuditAction, ProgramVersion, QueueName, Record, SeriesSpan, Status, TaskId, Timestamp, WorkerId,
+    AuditAction, ProgramVersion, QueueName, Record, SeriesSpanInternals, Status, TaskId, Timestamp, WorkerId,
     WorkerInfoInternals,
 };
 use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals, TasksInternals};
@@ -156,7 +156,7 @@ impl VersionEvidence {
             .workers_of(queue)
             .any(|worker| older.iter().any(|old| old.name == worker.version) && worker.may_have_task(&self.task));
         let began_with_it = self.began >= version.since && (is_canary || self.began.since(version.since) <= WINDOW);
-        if older.is_empty() || !began_with_it || self.has_worked_for_a_minute(client, overview, queue, version).await? {
+        if older.is_empty() || !began_with_it || self.has_worked_for_a_while(client, overview, queue, version).await? {
             return Ok(None);
         }
         let successes = self.earlier_successes(client, queue).await?;
@@ -168,9 +168,9 @@ impl VersionEvidence {
         Ok(if has_worked_on(&version.name) { None } else { Some(Suspect { version, last_good }) })
     }
 
-    /// Returns true if the task succeeded for a whole minute between a deployment and the error, and no other version can have
-    /// run it. Unlike [`Self::earlier_successes`], this does not need the records of the tasks.
-    async fn has_worked_for_a_minute(
+    /// Returns true if the task succeeded for a whole interval of its series between a deployment and the error, and no other
+    /// version can have run it. Unlike [`Self::earlier_successes`], this does not need the records of the tasks.
+    async fn has_worked_for_a_while(
         &self,
         client: &Client,
         overview: &Overview,
@@ -178,10 +178,10 @@ impl VersionEvidence {
         version: &ProgramVersion,
     ) -> Result<bool, StoreError> {
         let has_other_version = overview.workers_of(queue).any(|worker| worker.version != version.name);
-        if has_other_version || self.began.since(version.since) < SeriesSpan::Hour.interval() {
+        let span = span_since(version.since, overview.now()).of_tasks();
+        if has_other_version || self.began.since(version.since) < span.interval() {
             return Ok(false);
         }
-        let span = span_since(version.since, overview.now());
         let points = client.queue(queue).task_series(&self.task, span).await?;
         let mut between =
             points.iter().filter(|point| point.at >= version.since && point.at.plus(span.interval()) <= self.began);

@@ -20,7 +20,8 @@ pub(crate) fn flag(name: &str, value: &str) -> String {
     format!("--{name}{separator}{}", quote(value))
 }
 
-fn quote(text: &str) -> String {
+/// Formats a text as one word of a shell command.
+pub(crate) fn quote(text: &str) -> String {
     if !text.is_empty() && text.chars().all(|char| char.is_ascii_alphanumeric() || "-_./:@".contains(char)) {
         text.to_owned()
     } else if text.chars().all(|char| char.is_alphanumeric() || char.is_ascii_graphic() || char == ' ') {

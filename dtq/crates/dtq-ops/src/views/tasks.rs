@@ -15,7 +15,7 @@ pub(crate) struct TaskView {
     queue: QueueName,
     status: Status,
     attempt: u32,
-    /// `null` for a workflow.
+    /// `null` if the attempts are unlimited, as for a workflow.
     max_attempts: Option<u32>,
     priority: Priority,
     /// String key-value pairs, such as a request id.

@@ -5,7 +5,7 @@ use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use dtq_core::internal::suggest;
 use dtq_core::internal::times::duration;
-use dtq_core::schedule::Recurrence;
+use dtq_core::schedule::{Recurrence, RecurrenceError};
 use dtq_core::types::{
     MissedRunPolicy, MissedRunPolicyInternals, OverlapPolicy, OverlapPolicyInternals, QueueName, ScheduleId, Timing,
 };
@@ -283,7 +283,10 @@ impl TimingFields {
     fn recurrence(&self) -> Result<Recurrence, HttpError> {
         match (&self.cron, self.tz.as_deref(), parse_field("every", self.every.as_deref(), duration)?) {
             (Some(cron), zone, None) => {
-                Recurrence::cron(cron, zone.unwrap_or(Timing::UTC)).map_err(|error| invalid("cron", error))
+                Recurrence::cron(cron, zone.unwrap_or(Timing::UTC)).map_err(|error| match error {
+                    RecurrenceError::Zone(_) => invalid("tz", error),
+                    _ => invalid("cron", error),
+                })
             }
             (None, None, Some(every)) => Recurrence::every(every).map_err(|error| invalid("every", error)),
             _ => Err(invalid("cron", "send either `cron` with an optional `tz`, or `every`")),
