@@ -13,8 +13,7 @@ use crate::types::{
     Priority, ScheduleId, ScheduleSpec, Timing, TimingInternals, check_task_name,
 };
 
-/// The stored fields. Only `task`, `missed`, `overlap` and `priority` have no default. Unknown fields are ignored,
-/// because a newer version may have written them.
+/// The stored fields. Unknown fields are ignored, because a newer version may have written them.
 #[derive(Serialize, Deserialize)]
 struct Text {
     task: String,

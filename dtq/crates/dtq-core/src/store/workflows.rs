@@ -50,7 +50,7 @@ pub trait WorkflowStore: Send + Sync {
     /// skip its steps with keys, although they were undone.
     ///
     /// Unless this is forced, a pivot and an undoable step keep waiting for a task that someone else needs, because
-    /// their workflow must learn its outcome.
+    /// their workflow must learn its outcome. An enqueue does not protect the task of an undoable step, which its workflow may undo.
     ///
     /// Changes nothing if the lease is not current, because the steps may then belong to a later attempt.
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()>;

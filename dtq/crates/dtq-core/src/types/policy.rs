@@ -84,6 +84,9 @@ pub trait PolicyInternals {
     fn for_workflow(self) -> Self;
 
     /// Returns true if the loss of this attempt may end a task that has lost `crashes` attempts before.
+    ///
+    /// No number of crashes ends a workflow, but it counts too, so that one that keeps crashing workers is isolated like a task.
+    /// suspects.sql and suspects.lua have the same rule.
     fn is_last_chance(&self, attempt: u32, crashes: u32) -> bool;
 }
 

@@ -34,6 +34,7 @@ BEGIN
         RETURN;
     END IF;
 
+    -- `is_last_chance` is the rule of `Policy::is_last_chance`.
     FOR _task IN SELECT id, name, group_name, position, waiting_since, attempt >= max_attempts OR crashes + 1 >= max_crashes AS is_last_chance
                  FROM suspects(_queue) WHERE position > _after ORDER BY position LIMIT batch_size()
     LOOP

@@ -1,6 +1,9 @@
 -- The tables. Columns that end in `_ms` are durations from a caller's policy, which can exceed the range of `interval`.
 --
 -- A migration is part of install.sql, and must be repeatable, because that also restores a table that was dropped.
+--
+-- Busy tables have `vacuum_truncate = off`, because truncating takes an exclusive lock. `toast_tuple_target` keeps rows of up to a
+-- page inline and uncompressed.
 
 -- The order matters: the backlog comes before `running`, and the finished statuses after it.
 IF to_regtype('status') IS NULL THEN

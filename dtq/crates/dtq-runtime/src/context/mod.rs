@@ -301,7 +301,8 @@ impl Context {
     ///
     /// That is the case when the task's cancellation is requested, the attempt times out, the worker loses the lease,
     /// or the drain timeout of a shutdown ends. After a cancellation or a lost lease, an async function has the [grace
-    /// period](crate::WorkerConfig::cancel_grace), 10 s by default, before the worker drops it.
+    /// period](crate::WorkerConfig::cancel_grace), 10 s by default, before the worker drops it. A task that must run alone has
+    /// none after a lost lease.
     ///
     /// # Cancel safety
     /// This method is cancel safe, and is meant to be used in `tokio::select!`.
