@@ -6,7 +6,6 @@ pub mod canonical;
 pub mod certificates;
 pub mod clock;
 pub mod codec;
-pub mod const_text;
 pub mod counts;
 pub mod decode_errors;
 pub mod failpoint;

@@ -3,6 +3,7 @@
 mod audit;
 pub mod binary;
 mod call_origin;
+pub mod const_text;
 mod counts;
 mod effect;
 pub mod event;

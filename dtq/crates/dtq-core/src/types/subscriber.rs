@@ -6,8 +6,8 @@ use std::fmt;
 use std::panic::Location;
 use std::time::Duration;
 
+use super::const_text::is_same_text;
 use super::{Backoff, buildable};
-use crate::internal::const_text::is_same_text;
 
 /// The kind of a message source. It determines how messages can be settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dtq_core::internal::const_text::is_same_text;
+use dtq_core::types::const_text::is_same_text;
 use dtq_core::types::{ErrorKind, Failure, TaskId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::value::RawValue;

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use dtq_core::internal::const_text::is_same_text;
+use dtq_core::types::const_text::is_same_text;
 use dtq_core::types::{MissedRunPolicy, OverlapPolicy};
 
 use super::definition::{Task, TaskDef};

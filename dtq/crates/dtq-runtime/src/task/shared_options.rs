@@ -1,6 +1,6 @@
 //! Options that many tasks share: policies and declared queues.
 
-use dtq_core::internal::const_text::is_same_text;
+use dtq_core::types::const_text::is_same_text;
 use dtq_core::types::{DeclaredQueueLimits, OnDeadLetter, Policy, Rate, declared_queue_limits};
 
 use super::definition::TaskDef;
