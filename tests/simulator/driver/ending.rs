@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dtq::store::KeptStep;
 use dtq::types::{ErrorKind, Status, TaskId, TaskSummary};
+use dtq_core::store::RELEASED_RECEIPT_RETENTION;
 use tokio::time::Instant;
 
 use super::Driver;
@@ -315,6 +316,11 @@ impl Driver<'_> {
                 break;
             } else if patience.is_over() {
                 return Err(Violation::new(Promise::StoreBecomesEmpty, format!("{left:?}")));
+            }
+            // In real time, a relay's release of its receipts can arrive after the skip, and their retention starts only then.
+            if self.platform.is_real_time() && left.iter().all(|name| name.contains(":released:") || name == "receipts")
+            {
+                self.platform.skip(RELEASED_RECEIPT_RETENTION).await;
             }
         }
         // A signal that has only just expired stays visible for a while.
