@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::store::{Claim, ClaimKind, TaskAction};
+use dtq::store::{Claim, ClaimKind, Settlement, TaskAction, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{ErrorKind, NewTask, Status};
 use dtq::{RunningWorker, Worker, WorkerConfig};
 use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
-    DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, claim_request, eventually, info, on_all_stores,
-    queue, run, task, with,
+    DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, claim_request, eventually, failure, info,
+    on_all_stores, queue, run, task, with,
 };
 use serde_json::{Value, json};
 
@@ -262,8 +262,12 @@ async fn the_check_gives_every_warning_that_applies_to_a_task(w: &World) {
     old.signal("TERM");
     old.exits().await;
     journeys[0].signal(Signal::new("go"), ()).await.unwrap();
-    let claimed = w.claim_with(Claim { kind: ClaimKind::Resumptions, ..claim_request(1) }).await;
-    w.fail(&claimed.deliveries[0]).await;
+    // On SQLite, the world's store has another clock than the programs.
+    let store = fixture.client.store();
+    let claim = Claim { kind: ClaimKind::Resumptions, ..claim_request(1) };
+    let delivery = store.claim(claim).await.unwrap().deliveries.remove(0);
+    let transition = Transition::Failed { failure: failure("no way") };
+    store.settle(vec![Settlement { delivery, transition }]).await.unwrap();
 
     // The patch matters to the dead letter too, because it may be requeued.
     let check = run_command(&fixture, NEW, &["tasks", "--check"]);
