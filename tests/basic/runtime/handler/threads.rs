@@ -11,7 +11,8 @@ use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, promptly};
 use tokio::runtime::{Builder, Runtime};
 
-const SHORT: Duration = Duration::from_millis(50);
+/// A function never runs if it times out before its thread starts, so this leaves time for a busy machine.
+const SHORT: Duration = Duration::from_secs(1);
 
 /// Hangs until the test releases it.
 #[dtq::task(max_attempts = 1)]
@@ -27,7 +28,7 @@ fn hangs_alone(#[state] probe: &Probe) {
     tokio::runtime::Handle::current().block_on(probe.gate());
 }
 
-#[dtq::task(batch(size = 2, wait = "10s"), max_attempts = 1, timeout = "50ms")]
+#[dtq::task(batch(size = 2, wait = "10s"), max_attempts = 1, timeout = "1s")]
 fn hangs_in_batch(#[state] probe: &Probe, #[each] numbers: Vec<u32>) {
     assert_eq!(numbers.len(), 2);
     probe.note("hangs");
@@ -301,7 +302,7 @@ async fn a_group_limit_of_one_applies_under_an_alias_and_during_a_pause(w: &Worl
     let worker = fixture.worker_with(WorkerFixture::config().threads(1)).await;
 
     let renamed = hangs_after_a_rename::enqueue().group("renamed").on(&fixture.client).await.unwrap();
-    let paused = hangs::enqueue().group("paused").timeout(Duration::from_secs(1)).on(&fixture.client).await.unwrap();
+    let paused = hangs::enqueue().group("paused").timeout(SHORT).on(&fixture.client).await.unwrap();
     fixture.probe.wait_for("hangs", 2).await;
     group("paused").pause("").await.unwrap();
     // This one gets the only thread after the others have timed out.
