@@ -51,6 +51,7 @@ impl PostgresStore {
             kind: StoreKind::Postgres,
             unique_name: address.clone(),
             address,
+            is_local: target.is_local(),
             is_cluster: false,
             has_remote_locks: true,
         };

@@ -120,6 +120,7 @@ impl RedisStore {
             kind: StoreKind::Redis,
             address,
             unique_name,
+            is_local: router.url().is_local,
             is_cluster: router.is_cluster(),
             has_remote_locks: false,
         };

@@ -96,6 +96,7 @@ impl SqliteStore {
             kind: StoreKind::Sqlite,
             address: name.to_string(),
             unique_name,
+            is_local: true,
             is_cluster: false,
             has_remote_locks: false,
         };

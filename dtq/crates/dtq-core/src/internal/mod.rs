@@ -20,12 +20,18 @@ pub mod simulation;
 pub mod simulation;
 pub mod times;
 
+use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 pub use dtq_syntax::suggest;
 pub use futures::{boxed, boxed_local, join_boxed};
 use futures_util::FutureExt;
+
+/// Returns true if a host name or an IP address, without brackets, means the loopback interface.
+pub fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+}
 
 /// Locks a mutex. Ignores poisoning, because no code panics in the middle of a change.
 pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

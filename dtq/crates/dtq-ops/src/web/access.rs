@@ -1,7 +1,6 @@
 //! Who may use the HTTP API: roles, and the keys of visitors.
 
 use std::fmt;
-use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -12,6 +11,7 @@ use axum::http::header::{AUTHORIZATION, HOST};
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::Response;
+use dtq_core::internal::is_loopback;
 use dtq_core::types::{MAX_KEY_LEN, Record, check_task_name};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
@@ -324,7 +324,7 @@ fn is_loopback_request(request: &Parts) -> bool {
         None => host.split(':').next(),
     };
     let name = name.unwrap_or_default();
-    name.eq_ignore_ascii_case("localhost") || name.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+    is_loopback(name)
 }
 
 /// Adds the access of the visitor to the request, or refuses it.

@@ -4,6 +4,7 @@ use std::error::Error as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use dtq_core::internal::is_loopback;
 use dtq_core::store::credentials;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
@@ -131,6 +132,19 @@ impl Target {
         self.hosts[0].get_application_name().unwrap_or_default()
     }
 
+    /// Returns true if the first server is on this host.
+    pub(crate) fn is_local(&self) -> bool {
+        let first = &self.hosts[0];
+        if let Some(address) = first.get_hostaddrs().first() {
+            return address.is_loopback();
+        }
+        first.get_hosts().first().is_some_and(|host| match host {
+            Host::Tcp(name) => is_loopback(name),
+            #[cfg(unix)]
+            Host::Unix(_) => true,
+        })
+    }
+
     /// Returns the URL without the user, the password and all parameters but the schema.
     pub(crate) fn address(&self) -> String {
         let host = |config: &Config| {
@@ -233,6 +247,19 @@ mod tests {
             variables.split(' ').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')).map(str::to_owned)
         };
         Target::in_environment(url, PostgresOptions::default(), &environment)
+    }
+
+    #[test]
+    fn only_the_host_makes_a_server_local() {
+        for (url, is_local) in [
+            ("postgres://ada@localhost/shop", true),
+            ("postgres://[::1]/shop", true),
+            ("postgres:///shop?host=/run", cfg!(unix)),
+            ("postgres://db/localhost", false),
+            ("postgres://localhost/shop?hostaddr=10.0.0.1", false),
+        ] {
+            assert_eq!(target(url).unwrap().is_local(), is_local, "{url}");
+        }
     }
 
     #[test]

@@ -8,8 +8,8 @@
 
 use std::sync::Arc;
 
-use dtq_core::store::{Result, StoreError};
-use dtq_core::store::{StoreErrorInternals, credentials};
+use dtq_core::internal::is_loopback;
+use dtq_core::store::{Result, StoreError, StoreErrorInternals, credentials};
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
 use super::address::{Address, Host};
@@ -46,6 +46,8 @@ pub(crate) struct Url {
     /// The server. With Sentinel and Cluster, each connection replaces its host.
     pub(crate) address: Address,
     pub(crate) servers: Servers,
+    /// True if the first server in the URL is on this host.
+    pub(crate) is_local: bool,
     /// How many replicas must confirm an enqueue.
     pub(crate) replicas: u32,
     /// The prefix of all keys, if the URL sets one.
@@ -114,6 +116,7 @@ impl Url {
             return Err("its URL has both a password and a password_file: remove one of them".into());
         }
 
+        let is_local = form.is_local(info.addr());
         let address = Address::new(&form.shown(&info, encrypted), info, tls).with_credentials(file("password_file")?);
         let servers = match form {
             Form::Single => Servers::Single,
@@ -127,7 +130,7 @@ impl Url {
                 Servers::Sentinel(Arc::new(Sentinels::new(name, sentinels)))
             }
         };
-        Ok(Self { address, servers, replicas, prefix: option("prefix").map(str::to_owned) })
+        Ok(Self { address, servers, is_local, replicas, prefix: option("prefix").map(str::to_owned) })
     }
 }
 
@@ -207,11 +210,25 @@ impl Form {
             (Self::Single, ConnectionAddr::Unix(path)) => {
                 format!("unix://{user}{}{}", path.display(), database("?db="))
             }
+            // The client library would show an IPv6 address without brackets.
+            (Self::Single, ConnectionAddr::Tcp(name, port)) => {
+                format!("{scheme}://{user}{}{}", Host { name: name.clone(), port: *port }, database("/"))
+            }
             (Self::Single, host) => format!("{scheme}://{user}{host}{}", database("/")),
             (Self::Sentinel { hosts, name }, _) => {
                 format!("{scheme}+sentinel://{user}{}/{name}{}", list(hosts), database("/"))
             }
             (Self::Cluster { hosts }, _) => format!("{scheme}+cluster://{user}{}{}", list(hosts), database("/")),
+        }
+    }
+
+    fn is_local(&self, place: &ConnectionAddr) -> bool {
+        match (self, place) {
+            (Self::Single, ConnectionAddr::Tcp(name, _)) => is_loopback(name),
+            (Self::Single, other) => matches!(other, ConnectionAddr::Unix(_)),
+            (Self::Sentinel { hosts, .. } | Self::Cluster { hosts }, _) => {
+                hosts.first().is_some_and(|host| is_loopback(&host.name))
+            }
         }
     }
 
@@ -291,6 +308,25 @@ mod tests {
         assert!(shown("redis+unix:///tmp/a.sock").contains("/tmp/a.sock"));
         let address = Url::read("redis://:hunter2@localhost").unwrap().address;
         assert_eq!(address.scrub("bad hunter2"), "bad ***");
+    }
+
+    #[test]
+    fn an_ipv6_address_is_shown_in_brackets() {
+        assert_eq!(shown("redis://[::1]/2"), "redis://[::1]:6379/2");
+    }
+
+    #[test]
+    fn only_the_host_makes_a_server_local() {
+        for (url, is_local) in [
+            ("redis://:hunter2@127.0.0.1", true),
+            ("redis://[::1]", true),
+            ("unix:///run/redis", true),
+            ("redis+cluster://localhost,b", true),
+            ("redis+sentinel://a/localhost", false),
+            ("redis://localhost.example", false),
+        ] {
+            assert_eq!(Url::read(url).unwrap().is_local, is_local, "{url}");
+        }
     }
 
     #[test]

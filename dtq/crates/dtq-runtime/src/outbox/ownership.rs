@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dtq_core::build;
 use dtq_core::internal::ids::unique_id;
-use dtq_core::store::{Store, StoreKind, StoreLocation};
+use dtq_core::store::Store;
 use dtq_core::types::{DatabaseError, DatabaseProblem};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -73,7 +73,7 @@ pub(super) async fn keep_checking(
 async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Result<Ownership, DatabaseError> {
     let location = location(store);
     let owner = outbox.owner().await?;
-    let local_owner = owner.as_ref().filter(|owner| owner.location == location && is_local(store.location()));
+    let local_owner = owner.as_ref().filter(|owner| owner.location == location && store.location().is_local);
     let former_id = own_id.or(local_owner.map(|owner| owner.store.as_str()));
     let proposed = former_id.map_or_else(|| unique_id().simple().to_string(), str::to_owned);
     // The store adopts the proposed id only if it has none.
@@ -105,42 +105,11 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
     })))
 }
 
-/// Returns true if a store is on this host.
-fn is_local(location: &StoreLocation) -> bool {
-    location.kind == StoreKind::Sqlite || is_local_server(&location.address)
-}
-
-/// Returns true if the first host of a URL is the loopback interface or a Unix socket.
-fn is_local_server(url: &str) -> bool {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let host = rest.split_once('@').filter(|(user, _)| !user.contains('/')).map_or(rest, |(_, host)| host);
-    // Postgres shows the folder of its socket in brackets.
-    let is_socket = url.starts_with("unix:") || host.starts_with("[/");
-    let name = host.split([':', '/', ',', '?']).next();
-    is_socket || host.starts_with("[::1]") || matches!(name, Some("localhost" | "127.0.0.1"))
-}
-
 /// Returns the location of a store in ASCII, with the name of this host if it is local.
 fn location(store: &dyn Store) -> String {
     let mut location = store.location().unique_name.clone();
-    if is_local(store.location()) {
+    if store.location().is_local {
         location += &format!(" on {}", hostname::get().unwrap_or_default().to_string_lossy());
     }
     location.escape_default().to_string()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_host_makes_a_server_local() {
-        for url in ["redis://***@127.0.0.1:6379", "redis://[::1]:1", "unix:///run/redis", "postgres://[/run]:5432/a"] {
-            assert!(is_local_server(url), "{url}");
-        }
-        for url in ["postgres://db:5432/localhost_copy", "postgres://db:5432/a@localhost", "redis://localhost.example"]
-        {
-            assert!(!is_local_server(url), "{url}");
-        }
-    }
 }
