@@ -45,12 +45,13 @@ fn paused(queue: &QueueState, PausedGroup { group, pause, queued, .. }: &PausedG
     Finding { group: Some(group.clone()), ..Finding::new(Kind::PausedGroup, headline, detail) }
 }
 
-fn stopped(queue: &QueueState, LimitedGroup { own, task, queued, .. }: &LimitedGroup) -> Finding {
+fn stopped(queue: &QueueState, LimitedGroup { own, task, names, queued, .. }: &LimitedGroup) -> Finding {
     let headline = format!("The concurrency limit of the group {:?} is 0 for {task} in {}.", own.group, queue.name);
+    let has_task_limit = names.iter().any(|name| own.task_concurrency.contains_key(name));
     Finding {
         group: Some(own.group.clone()),
         // The remedy must lift the limit that is 0: the one for this task name if it is set, otherwise that of the whole group.
-        task: if own.task_concurrency.contains_key(task) { Some(task.clone()) } else { None },
+        task: if has_task_limit { Some(task.clone()) } else { None },
         ..Finding::new(Kind::StoppedGroup, headline, still_queued(*queued))
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use dtq_core::internal::boxed;
 use dtq_core::store::{Store, StoreError, StoreErrorInternals};
-use dtq_core::types::{Backoff, FailureHandler, GroupOverride, OnDeadLetter, Policy, TaskSummary, UniqueMode, millis};
+use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, TaskSummary, UniqueMode, millis};
 use futures_util::future::BoxFuture;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -252,22 +252,14 @@ pub fn aliases_of<'a>(task: &'a TaskSummary, stored: Option<&'a Definition>) -> 
     }
 }
 
-/// Copies the limits that a group has under an alias of `task` to that name. The store applies them too, but keeps a limit from
-/// before a rename under the old name.
-pub async fn inherit_group_limits(store: &dyn Store, group: &mut GroupOverride, task: &str) -> Result<(), StoreError> {
-    if group.task_concurrency.keys().chain(group.task_rates.keys()).all(|name| name == task) {
-        return Ok(());
+/// Returns `task`, followed by its other names in the stored definition. A limit from before a rename is still stored
+/// under the old name.
+pub async fn all_names(store: &dyn Store, task: &str) -> Result<Vec<String>, StoreError> {
+    let mut names = vec![task.to_owned()];
+    if let Some(definition) = Definition::stored_if_readable(store, task).await? {
+        names.extend(definition.other_names(task));
     }
-    let Some(definition) = Definition::stored_if_readable(store, task).await? else { return Ok(()) };
-    for alias in definition.other_names(task) {
-        if let Some(&limit) = group.task_concurrency.get(&alias) {
-            group.task_concurrency.entry(task.to_owned()).or_insert(limit);
-        }
-        if let Some(&rate) = group.task_rates.get(&alias) {
-            group.task_rates.entry(task.to_owned()).or_insert(rate);
-        }
-    }
-    Ok(())
+    Ok(names)
 }
 
 async fn stored_json(store: &dyn Store, task: &str) -> Result<Option<String>, StoreError> {

@@ -197,7 +197,7 @@ pub struct TaskDef {
 
 impl TaskDef {
     /// Returns the name of the task, and then its aliases.
-    pub fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+    pub fn names(&self) -> impl Iterator<Item = &'static str> + Clone + use<> {
         std::iter::once(self.name).chain(self.aliases.iter().copied())
     }
 

@@ -545,7 +545,6 @@ impl Executor {
                 return Ok(true);
             }
         }
-        let names = Vec::from_iter(def.names());
         for id in ids {
             let Some(record) = store.get(id).await? else { continue };
             if record.unique_key.is_some() {
@@ -555,7 +554,7 @@ impl Executor {
             let Some(mut own) = self.worker.client.queue(id.queue()).group(group).overrides().await? else { continue };
             // A pause would hide the limit, and may end while the function still runs.
             own.paused = None;
-            if own.limits_of_any(&names.iter().copied(), GroupLimits::default()).concurrency == Some(1) {
+            if own.limits_of_any(&def.names(), GroupLimits::default()).concurrency == Some(1) {
                 return Ok(true);
             }
         }

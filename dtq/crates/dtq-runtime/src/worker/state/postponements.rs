@@ -8,13 +8,14 @@ use std::time::Duration;
 use dtq_core::internal::lock;
 use dtq_core::store::Result;
 use dtq_core::types::{
-    Attempt, Delivery, ErrorKind, ErrorKindInternals, QueueName, Rate, RateInternals, Record, Timestamp,
+    Attempt, Delivery, ErrorKind, ErrorKindInternals, GroupOverrideInternals, QueueName, Rate, RateInternals, Record,
+    Timestamp,
 };
 use tokio::time::Instant;
 
 use super::WorkerState;
 use super::unknown_tasks::CHECKS_PER_TIMEOUT;
-use crate::registry::definition::inherit_group_limits;
+use crate::registry::definition::all_names;
 use crate::secret::POSTPONE_DELAY;
 use crate::task::outcome::AttemptOutcome;
 
@@ -109,10 +110,10 @@ impl WorkerState {
         let own = limits.tasks.iter().find(|own| own.task == task.task);
         let mut of_group = own.and_then(|own| own.groups).unwrap_or_default();
         if let Some(group) = &task.group
-            && let Some(mut overrides) = self.client.queue(queue).group(group).overrides().await?
+            && let Some(overrides) = self.client.queue(queue).group(group).overrides().await?
         {
-            inherit_group_limits(self.store(), &mut overrides, &task.task).await?;
-            of_group = overrides.limits_of(&task.task, of_group);
+            let names = all_names(self.store(), &task.task).await?;
+            of_group = overrides.limits_of_any(&names.iter().map(String::as_str), of_group);
         }
 
         let name = Some(task.task.clone());

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use dtq_core::types::{
-    GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, LimitChangesInternals, LimitOverrides, PauseInfo,
-    QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
+    GroupLimits, GroupOverride, GroupOverrideInternals, HeldGroup, Limit, LimitChanges, LimitChangesInternals,
+    LimitOverrides, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
 };
 use dtq_runtime::client::ClientInternals;
-use dtq_runtime::registry::definition::inherit_group_limits;
+use dtq_runtime::registry::definition::all_names;
 
 use super::overrides;
 use crate::cli::error::CliResult;
@@ -194,7 +194,7 @@ fn or_no_limit(bound: Option<impl ToString>) -> String {
 /// Prints the effective and the declared limits of one group, for each task that has groups.
 async fn show_tasks_of_group(
     session: &mut Session,
-    mut own: GroupOverride,
+    own: GroupOverride,
     limits: &QueueLimits,
     now: Timestamp,
 ) -> CliResult {
@@ -209,8 +209,8 @@ async fn show_tasks_of_group(
     let mut notes = Vec::new();
     for task in limits.tasks.iter().filter(|task| task.groups.is_some() || task.queued_groups > 0) {
         let declared = task.groups.unwrap_or_default();
-        inherit_group_limits(&**session.client.store(), &mut own, &task.task).await?;
-        let effective = own.limits_of(&task.task, declared);
+        let names = all_names(&**session.client.store(), &task.task).await?;
+        let effective = own.limits_of_any(&names.iter().map(String::as_str), declared);
         let listed = task.busiest_groups.iter().find(|listed| listed.group == own.group);
         let cooldown_until = listed.and_then(|listed| listed.rate_limited_until).max(task.rate_limited_until);
         table.row([
