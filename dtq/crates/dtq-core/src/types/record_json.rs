@@ -119,7 +119,10 @@ impl RawJson {
         let text = stored_secrets::redacted_text(bytes);
         let json = match serde_json::from_str::<&RawValue>(&text) {
             // JSON allows line breaks only outside of strings, where they can be replaced by spaces.
-            Ok(valid) => RawValue::from_string(valid.get().replace(['\n', '\r'], " ")),
+            Ok(valid) if valid.get().contains(['\n', '\r']) => {
+                RawValue::from_string(valid.get().replace(['\n', '\r'], " "))
+            }
+            Ok(valid) => Ok(valid.to_owned()),
             Err(_) => to_raw_value(&text),
         };
         json.map_or_else(|_| Self::null(), Self)

@@ -30,9 +30,7 @@ async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
     if retrying == 0 {
         return Ok(());
     }
-    // With the exact number, the store can stop its search at the last retrying task.
-    let limit = usize::try_from(retrying).unwrap_or(LIMIT).min(LIMIT);
-    let mut blocked = store.list(TaskQuery::new(queue.clone(), Status::Retrying, limit)).await?.tasks;
+    let mut blocked = store.list(TaskQuery::new(queue.clone(), Status::Retrying, LIMIT)).await?.tasks;
     blocked.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked));
     let mut ids = Vec::new();
     for tasks in blocked.chunks(CONCURRENT_READS) {

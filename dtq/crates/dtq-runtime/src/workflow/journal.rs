@@ -546,7 +546,7 @@ impl Journal {
         if concludes {
             self.has_concluded = true;
         } else if !activations.is_empty() {
-            // The attempt that concluded was not settled, and another version of the function has continued past that point.
+            // If an attempt concluded but was not settled, another version of the function may continue past that point.
             self.has_concluded = false;
         }
         for activation in activations {

@@ -27,9 +27,9 @@ local tasks = require('tasks')
 
 local ARGS_PER_ATTEMPT = 10
 
--- The usual statuses of a task after each outcome, and by how much its attempt number has then grown. A matching `from` does
--- not identify a repeated call, because a reclaim sets it too. Once the task has moved on, a repeated call gets `stale`, which
--- changes nothing but adds an event.
+-- The usual statuses of a task after each outcome, and by how much its attempt number has then grown. A matching `from` shows
+-- that the attempt was settled, but not with which outcome. Once the task has moved on, a repeated call gets `stale`, which
+-- only adds an event.
 local LEADS_TO = {
   succeeded = { succeeded = 0 },
   retry = { retrying = 0, queued = 1, running = 1 },
