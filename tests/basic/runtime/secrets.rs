@@ -204,7 +204,23 @@ async fn a_requeue_refuses_a_first_secret_that_it_cannot_find_by_its_type(w: &Wo
     assert_eq!(w.status(handle.id()).await, Status::DeadLettered);
 }
 
+async fn a_requeue_with_the_shown_arguments_changes_nothing(w: &World) {
+    let client = with_keys(w, "a");
+    for (password, shown) in [
+        (None, r#"{ "login": { "password": null, "user": 1 } }"#),
+        (Some(Secret::new("hunter2".to_owned())), r#"{"login":{"user":1,"password":"[redacted]"}}"#),
+    ] {
+        let handle = logs_in::enqueue(Login { user: 1, password }).on(&client).await.unwrap();
+        let first = w.claim_one().await;
+        w.fail(&first).await;
+
+        client.requeue([handle.id().clone()]).arguments(shown).send("edited").await.unwrap();
+        assert_eq!(w.claim_one().await.payload, first.payload);
+    }
+}
+
 on_all_stores! {
+    a_requeue_with_the_shown_arguments_changes_nothing,
     a_requeue_refuses_a_first_secret_that_it_cannot_find_by_its_type,
     debug_output_of_a_record_redacts_secrets,
     a_task_waits_for_its_key_and_uses_no_attempt,

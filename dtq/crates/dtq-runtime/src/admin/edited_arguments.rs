@@ -36,7 +36,7 @@ pub(super) fn merge_secrets(
     let mut others = Arguments::new();
     for (name, value) in arguments {
         if let Some(&stored_value) = with_secrets.get(&name)
-            && is_shown_as(stored_value, value)
+            && is_shown_as(stored_value.get().as_bytes(), value.get().as_bytes())
         {
             restored.insert(name, stored_value);
         } else {
@@ -63,11 +63,13 @@ pub(super) fn merge_secrets(
 
     let payload =
         if restored.is_empty() { edited.clone() } else { encode(&others.into_iter().chain(restored).collect()) };
-    match &definition.signature {
+    let payload = match &definition.signature {
         Some(signature) if stored_secrets::any(stored) => client.with_secrets(|| signature.reencode(&payload)),
         Some(signature) => signature.protect_secrets(client, payload),
         None => definition.reject_plain_secrets(&changed).map(|()| payload),
-    }
+    }?;
+    // The checks of a requeue compare bytes, which differ after a new encryption or with other whitespace.
+    Ok(if is_shown_as(stored, edited) { Bytes::copy_from_slice(stored) } else { payload })
 }
 
 fn encode(arguments: &Arguments<'_>) -> Bytes {
@@ -75,7 +77,7 @@ fn encode(arguments: &Arguments<'_>) -> Bytes {
 }
 
 /// Returns true if an edited value is the stored one, as the front ends show it.
-fn is_shown_as(stored: &RawValue, edited: &RawValue) -> bool {
-    let shown = |json: &RawValue| canonical::text(&stored_secrets::redact(json.get().as_bytes()));
+fn is_shown_as(stored: &[u8], edited: &[u8]) -> bool {
+    let shown = |json: &[u8]| canonical::text(&stored_secrets::redact(json));
     shown(stored) == shown(edited)
 }
