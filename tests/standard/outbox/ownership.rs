@@ -1,11 +1,19 @@
 //! An outbox belongs to one store.
 
-use dtq::outbox::Relay;
+use dtq::outbox::{DatabaseProblem, Relay};
 use dtq::{App, Worker, WorkerError};
 use dtq_tests::{WorkerFixture, World, eventually, on_all_stores};
 
 use crate::fixture::Fixture;
 use crate::tasks::echo;
+
+/// Waits until a relay of this store reports that the outbox has another owner.
+async fn refusal(w: &World) -> DatabaseProblem {
+    let reported = || async { w.client().relays().await.unwrap().pop()?.database_problem };
+    let problem = eventually("the relay refuses", reported).await;
+    assert!(problem.message.contains("belongs to another store"), "{problem:?}");
+    problem
+}
 
 async fn another_store_gets_no_rows_until_it_takes_the_outbox_over(w: &World) {
     let fixture = Fixture::new(w).await;
@@ -17,11 +25,7 @@ async fn another_store_gets_no_rows_until_it_takes_the_outbox_over(w: &World) {
     let relay = Relay::new(fixture.db.pool.clone(), other.client());
     relay
         .run_until(async {
-            let problem = eventually("the relay refuses", || async {
-                other.client().relays().await.unwrap().pop()?.database_problem
-            })
-            .await;
-            assert!(problem.message.contains("belongs to another store"), "{problem:?}");
+            let problem = refusal(&other).await;
             assert_eq!(fixture.db.due_rows().await, 1);
 
             fixture.db.execute(problem.remedy.split('`').nth(1).unwrap()).await;
@@ -58,11 +62,11 @@ async fn an_outage_does_not_give_the_outbox_to_another_store_at_the_same_address
     fixture.commit(echo::enqueue("first".into(), 1)).await;
     fixture.relay().await;
     w.server().command::<()>(&["FLUSHALL"]);
-    w.store().identity("another").await.unwrap();
+    w.store().identity(Some("another")).await.unwrap();
     fixture.commit(echo::enqueue("second".into(), 2)).await;
 
     let outage = async {
-        eventually("the relay refuses", || async { w.client().relays().await.unwrap().pop()?.database_problem }).await;
+        refusal(&w).await;
         // This is long enough for one check of the owner to time out.
         w.server().command::<()>(&["CLIENT", "PAUSE", "4000"]);
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
@@ -71,4 +75,28 @@ async fn an_outage_does_not_give_the_outbox_to_another_store_at_the_same_address
     assert_eq!(fixture.db.due_rows().await, 1);
 }
 
-on_all_stores! { another_store_gets_no_rows_until_it_takes_the_outbox_over }
+#[tokio::test]
+async fn a_running_relay_refuses_another_store_at_the_same_address() {
+    let w = World::redis().await;
+    let fixture = Fixture::new(&w).await;
+    fixture.commit(echo::enqueue("first".into(), 1)).await;
+
+    let replace_store = async {
+        fixture.db.relayed().await;
+        let key = w.server().keys().into_iter().find(|key| key.ends_with(":identity")).unwrap();
+        w.server().command::<()>(&["SET", &key, "another"]);
+        refusal(&w).await;
+    };
+    fixture.relay_until(replace_store).await;
+}
+
+async fn a_refused_relay_gives_its_store_no_id(w: &World) {
+    let fixture = Fixture::new(w).await;
+    fixture.db.execute("INSERT INTO dtq_outbox_owner VALUES (1, 'another', 'elsewhere')").await;
+    let before = w.store().identity(None).await.unwrap();
+
+    fixture.relay_until(refusal(w)).await;
+    assert_eq!(w.store().identity(None).await.unwrap(), before);
+}
+
+on_all_stores! { another_store_gets_no_rows_until_it_takes_the_outbox_over, a_refused_relay_gives_its_store_no_id }

@@ -47,8 +47,9 @@ pub trait OutboxStore: Send + Sync {
     /// Lets receipts expire after [`RELEASED_RECEIPT_RETENTION`], because their rows were deleted.
     async fn release_receipts(&self, queue: &QueueName, tokens: Vec<String>) -> Result<()>;
 
-    /// Returns the random id by which outboxes know this store. A store that has none takes `proposed`.
-    async fn identity(&self, proposed: &str) -> Result<String>;
+    /// Returns the random id by which outboxes know this store. A store that has none takes `proposed`, if given.
+    /// A Postgres store has an id from its creation.
+    async fn identity(&self, proposed: Option<&str>) -> Result<Option<String>>;
 }
 
 /// A row of an outbox.

@@ -49,7 +49,7 @@ impl OutboxStore for PostgresStore {
         self.call("release_receipts", tokens).in_queue(queue).send().await
     }
 
-    async fn identity(&self, proposed: &str) -> Result<String> {
+    async fn identity(&self, proposed: Option<&str>) -> Result<Option<String>> {
         self.call("identity", proposed).send().await
     }
 }

@@ -196,7 +196,7 @@ impl OutboxStore for RedisStore {
         outbox::release_receipts(self, queue, &tokens).await
     }
 
-    async fn identity(&self, proposed: &str) -> Result<String> {
+    async fn identity(&self, proposed: Option<&str>) -> Result<Option<String>> {
         outbox::identity(self, proposed).await
     }
 }

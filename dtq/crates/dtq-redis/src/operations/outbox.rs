@@ -92,7 +92,7 @@ pub(super) async fn release_receipts(store: &RedisStore, queue: &QueueName, toke
     enqueue::repeat_once(|| request.send(&store.router)).await.map(drop)
 }
 
-pub(super) async fn identity(store: &RedisStore, proposed: &str) -> Result<String> {
+pub(super) async fn identity(store: &RedisStore, proposed: Option<&str>) -> Result<Option<String>> {
     let request = store.fleet_request(&LIBRARY.identity).with(json!({ "proposed": proposed }));
-    request.send(&store.router).await?.read("the id of the store", |reply| reply.get("id"))
+    request.send(&store.router).await?.read("the id of the store", |reply| Some(reply.get("id")))
 }

@@ -73,11 +73,15 @@ pub(super) async fn keep_checking(
 async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Result<Ownership, DatabaseError> {
     let location = location(store);
     let owner = outbox.owner().await?;
-    let local_owner = owner.as_ref().filter(|owner| owner.location == location && store.location().is_local);
-    let former_id = own_id.or(local_owner.map(|owner| owner.store.as_str()));
-    let proposed = former_id.map_or_else(|| unique_id().simple().to_string(), str::to_owned);
+    let proposed = match (own_id, &owner) {
+        (Some(id), _) => Some(id.to_owned()),
+        (None, None) => Some(unique_id().simple().to_string()),
+        (None, Some(owner)) if owner.location == location && store.location().is_local => Some(owner.store.clone()),
+        // The store may have lost its data. A new id would keep a running relay from restoring the old one.
+        (None, Some(_)) => None,
+    };
     // The store adopts the proposed id only if it has none.
-    let id = if let Ok(Ok(id)) = timeout(TIMEOUT, store.identity(&proposed)).await {
+    let id = if let Ok(Ok(id)) = timeout(TIMEOUT, store.identity(proposed.as_deref())).await {
         id
     } else if own_id.is_some() {
         // On a cluster, only the node with the id may be down, while the others still accept rows. Only an id that the
@@ -87,22 +91,34 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
         return Ok(Ownership::Unknown);
     };
 
-    let own = Owner { store: id, location };
-    let owner = match owner {
-        Some(owner) => owner,
-        None => outbox.get_or_insert_owner(&own).await?,
+    let owner = match (owner, &id) {
+        (Some(owner), _) => owner,
+        (None, Some(id)) => {
+            outbox.get_or_insert_owner(&Owner { store: id.clone(), location: location.clone() }).await?
+        }
+        (None, None) => return Ok(Ownership::Unknown),
     };
-    // The earlier id also counts: after a data loss, the store may adopt a new id before this relay restores the old
-    // one.
-    if owner.store == own.store || own_id == Some(&owner.store) {
-        return Ok(Ownership::Own(owner.store));
+    if id.as_ref() == Some(&owner.store) {
+        Ok(Ownership::Own(owner.store))
+    } else {
+        Ok(Ownership::Foreign(describe_other_owner(&owner, &location)))
     }
-    Ok(Ownership::Foreign(build!(DatabaseProblem {
-        message: format!("the outbox belongs to another store ({}), not to this one ({})", owner.location, own.location),
+}
+
+fn describe_other_owner(owner: &Owner, own_location: &str) -> DatabaseProblem {
+    let message = if owner.location == own_location {
+        format!(
+            "the outbox belongs to another store with the same address ({own_location}), or this one has lost its data"
+        )
+    } else {
+        format!("the outbox belongs to another store ({}), not to this one ({own_location})", owner.location)
+    };
+    build!(DatabaseProblem {
+        message,
         remedy: "give each store its own outbox, in another database or schema; if the other store is retired or has lost its \
                  data, stop its relays, then run `DELETE FROM dtq_outbox_owner`"
             .to_owned(),
-    })))
+    })
 }
 
 /// Returns the location of a store in ASCII, with the name of this host if it is local.

@@ -265,9 +265,9 @@ impl OutboxStore for SqliteStore {
         self.write("release_receipts", move |txn| outbox::release_receipts(txn, &tokens)).await
     }
 
-    async fn identity(&self, proposed: &str) -> Result<String> {
-        let proposed = proposed.to_owned();
-        self.write("identity", move |txn| outbox::identity(txn.conn, &proposed)).await
+    async fn identity(&self, proposed: Option<&str>) -> Result<Option<String>> {
+        let proposed = proposed.map(str::to_owned);
+        self.write("identity", move |txn| outbox::identity(txn.conn, proposed.as_deref())).await
     }
 }
 

@@ -189,7 +189,9 @@ pub(super) fn release_receipts(txn: &mut Txn<'_>, tokens: &[String]) -> JobResul
 }
 
 /// Returns the id of the store, which is `proposed` if it had none.
-pub(super) fn identity(conn: &Connection, proposed: &str) -> JobResult<String> {
-    conn.execute("INSERT INTO identity (id) SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM identity)", [proposed])?;
-    conn.query_one("SELECT id FROM identity", (), |row| row.get(0))
+pub(super) fn identity(conn: &Connection, proposed: Option<&str>) -> JobResult<Option<String>> {
+    if let Some(id) = proposed {
+        conn.execute("INSERT INTO identity (id) SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM identity)", [id])?;
+    }
+    conn.query_optional("SELECT id FROM identity", (), |row| row.get(0))
 }

@@ -1,6 +1,6 @@
 -- identity.lua: returns the id by which outboxes know this store.
--- Request  proposed (the id to take if the store has none)
--- Reply    id
+-- Request  proposed (optional: the id to take if the store has none)
+-- Reply    id, if the store has one
 --
 --   identity   string
 
@@ -8,6 +8,6 @@ local protocol = require('protocol')
 
 return protocol.operation(function(q, request)
   local id = redis.call('GET', q.root .. 'identity')
-  if not id then redis.call('SET', q.root .. 'identity', request.proposed) end
+  if not id and request.proposed then redis.call('SET', q.root .. 'identity', request.proposed) end
   return { id = id or request.proposed }
 end)
