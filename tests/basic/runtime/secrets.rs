@@ -219,7 +219,17 @@ async fn a_requeue_with_the_shown_arguments_changes_nothing(w: &World) {
     }
 }
 
+async fn a_requeue_with_the_same_arguments_encrypts_a_plain_secret(w: &World) {
+    let plain = r#"{"login":{"user":1,"password":"hunter2"}}"#;
+    let delivery = w.running(dtq_tests::task("logs_in").payload(plain)).await;
+    w.fail(&delivery).await;
+
+    with_keys(w, "a").requeue([delivery.lease.task_id]).arguments(plain).send("edited").await.unwrap();
+    assert!(!String::from_utf8_lossy(&w.claim_one().await.payload).contains("hunter2"));
+}
+
 on_all_stores! {
+    a_requeue_with_the_same_arguments_encrypts_a_plain_secret,
     a_requeue_with_the_shown_arguments_changes_nothing,
     a_requeue_refuses_a_first_secret_that_it_cannot_find_by_its_type,
     debug_output_of_a_record_redacts_secrets,

@@ -68,8 +68,9 @@ pub(super) fn merge_secrets(
         Some(signature) => signature.protect_secrets(client, payload),
         None => definition.reject_plain_secrets(&changed).map(|()| payload),
     }?;
+    let protects_plain_secret = stored_secrets::any(&payload) && !stored_secrets::any(stored);
     // The checks of a requeue compare bytes, which differ after a new encryption or with other whitespace.
-    Ok(if is_shown_as(stored, edited) { Bytes::copy_from_slice(stored) } else { payload })
+    Ok(if is_shown_as(stored, edited) && !protects_plain_secret { Bytes::copy_from_slice(stored) } else { payload })
 }
 
 fn encode(arguments: &Arguments<'_>) -> Bytes {
