@@ -1,8 +1,11 @@
 //! An outbox belongs to one store.
 
+use std::time::Duration;
+
 use dtq::outbox::{DatabaseProblem, Relay};
 use dtq::{App, Worker, WorkerError};
 use dtq_tests::{WorkerFixture, World, eventually, on_all_stores};
+use tokio::time::sleep;
 
 use crate::fixture::Fixture;
 use crate::tasks::echo;
@@ -13,6 +16,11 @@ async fn refusal(w: &World) -> DatabaseProblem {
     let problem = eventually("the relay refuses", reported).await;
     assert!(problem.message.contains("belongs to another store"), "{problem:?}");
     problem
+}
+
+async fn let_a_check_time_out(w: &World) {
+    w.server().command::<()>(&["CLIENT", "PAUSE", "4000"]);
+    sleep(Duration::from_secs(5)).await;
 }
 
 async fn another_store_gets_no_rows_until_it_takes_the_outbox_over(w: &World) {
@@ -67,9 +75,7 @@ async fn an_outage_does_not_give_the_outbox_to_another_store_at_the_same_address
 
     let outage = async {
         refusal(&w).await;
-        // This is long enough for one check of the owner to time out.
-        w.server().command::<()>(&["CLIENT", "PAUSE", "4000"]);
-        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        let_a_check_time_out(&w).await;
     };
     Relay::new(fixture.db.pool.clone(), w.client()).run_until(outage).await;
     assert_eq!(fixture.db.due_rows().await, 1);
@@ -85,9 +91,15 @@ async fn a_running_relay_refuses_another_store_at_the_same_address() {
         fixture.db.relayed().await;
         let key = w.server().keys().into_iter().find(|key| key.ends_with(":identity")).unwrap();
         w.server().command::<()>(&["SET", &key, "another"]);
+        // The relay checks the owner at this interval.
+        sleep(Duration::from_secs(10)).await;
         refusal(&w).await;
+
+        fixture.commit(echo::enqueue("second".into(), 2)).await;
+        let_a_check_time_out(&w).await;
     };
     fixture.relay_until(replace_store).await;
+    assert_eq!(fixture.records::<echo>().await.len(), 1);
 }
 
 async fn a_refused_relay_gives_its_store_no_id(w: &World) {

@@ -3,7 +3,8 @@
 //! The first relay records the store's random id and its location in the database. A store that loses its data also
 //! loses its id. A relay gives the id back if it has been running since before the loss, or if the store is on the
 //! relay's own host, at the recorded location. The address of another host proves nothing, because a name such as
-//! `redis` means different servers in different networks.
+//! `redis` means different servers in different networks. A Postgres store is created with an id, so it never takes
+//! an old one.
 
 use std::time::Duration;
 
@@ -58,6 +59,7 @@ pub(super) async fn keep_checking(
                 sleep(INTERVAL - RETRY_PAUSE).await;
             }
             Some(Ownership::Foreign(problem)) => {
+                own_id = None;
                 status.set_other_owner(Some(problem));
                 is_owner.send_replace(false);
             }
