@@ -221,10 +221,10 @@ mod redis_only {
         assert_eq!(reads(), 0);
         let handle = listens::enqueue("finish".into()).on(&fixture.client).await.unwrap();
         fixture.probe.wait_for("runs", 1).await;
+        let readers = || w.server().command::<String>(&["CLIENT", "LIST"]).matches("cmd=xread").count();
+        eventually("the worker waits for cancellations", || async { (readers() > 0).then_some(()) }).await;
         lasting(Duration::from_secs(1)).await;
-        let clients: String = w.server().command(&["CLIENT", "LIST"]);
-        let blocked = clients.lines().filter(|client| client.contains("cmd=xread")).count();
-        assert_eq!(blocked, 1, "{clients}");
+        assert_eq!(readers(), 1);
         assert_eq!(reads(), 1);
         handle.cancel("enough").await.unwrap();
         handle.result(TIMEOUT).await.unwrap();
