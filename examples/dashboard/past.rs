@@ -13,9 +13,6 @@ use dtq::{Client, SqliteOptions, Synchronous};
 use dtq_core::internal::clock::{Clock, ManualClock};
 use dtq_core::store::{Claim, Heartbeat, Measurement, Member, Settlement, Transition, sampling};
 use dtq_core::types::{Delivery, ErrorKind, Failure};
-use dtq_core::types::{HistogramInternals, WorkerInfoInternals};
-use dtq_runtime::client::ClientInternals;
-use dtq_sqlite::SqliteOptionsInternals;
 
 use crate::shop::{self, BROKEN, CONNECT_TIMEOUT, LOAD, STABLE};
 

@@ -6,7 +6,6 @@ use std::process::{Command, Output};
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::store::{Settlement, StoreError, TaskStore, TelemetryStore, Transition};
 use dtq::types::Status;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     PostgresServer, ProgramFixture, Reply, SqlSession, assert_sound, claim_request, drains, queue, stdout_of, task,
     temp_dir, workspace_dir,

@@ -1,7 +1,6 @@
 //! Helpers for schedules.
 
 use dtq_core::store::{Declaration, ManifestPart, QueueManifest};
-use dtq_core::types::ScheduleSpecInternals;
 use std::time::Duration;
 
 use dtq::types::schedule::{Schedule, ScheduleId, ScheduleSpec, Timing};

@@ -9,7 +9,6 @@ use dtq::types::{
     Timestamp, Unique, UniqueMode,
 };
 use dtq_core::store::Claim;
-use dtq_core::types::{PolicyInternals, TaskIdInternals, WorkerInfoInternals};
 
 /// The default queue of checks.
 pub const DEFAULT: &str = QueueName::DEFAULT;

@@ -8,11 +8,7 @@ use dtq::types::Timestamp;
 use dtq::{Client, ClientLimits};
 use dtq_core::internal::clock::{Clock, ManualClock};
 use dtq_core::store::Store;
-#[cfg(feature = "standard")]
-use dtq_postgres::PostgresOptionsInternals;
 use dtq_redis::{RedisOptions, RedisStore};
-use dtq_runtime::client::ClientInternals;
-use dtq_sqlite::SqliteOptionsInternals;
 use dtq_sqlite::{SqliteOptions, SqliteStore};
 use tempfile::TempDir;
 

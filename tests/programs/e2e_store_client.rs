@@ -3,9 +3,7 @@
 
 use std::sync::Arc;
 
-use dtq_core::internal::ids::WorkerIdInternals;
 use dtq_core::store::{Claim, Settlement, Store, Transition};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Reply, claim_request, task};
 
 #[tokio::main(flavor = "current_thread")]

@@ -8,7 +8,6 @@ use dtq::admin::{ActionOutcome, ChangeRefusal, TaskChanges, Tasks};
 use dtq::store::Transition;
 use dtq::types::{ErrorKind, Failure, Status, TaskId};
 use dtq::web::Role;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{ProgramFixture, World, on_all_stores, task};
 use serde_json::{Value, json};
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 use dtq::Client;
 use dtq::store::{ActionOutcome, BATCH, EnqueueOutcome, PruneReport, PruneRequest, Settlement, Transition};
 use dtq::types::{AuditAction, Status, TaskId};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{TaskBuilder, World, existing, on_all_stores, queue, task};
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -6,7 +6,6 @@ use std::alloc::System;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dtq::{App, Client, Worker, WorkerConfig};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{World, eventually, queue};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, Stats, StatsAlloc};
 

@@ -18,8 +18,6 @@ from pathlib import Path
 # Users may match or build these types in full, so only a breaking release can extend them.
 CLOSED_TYPES = {"Body", "Bytes", "Json", "Limit", "NoError", "PriorityError", "Status"}
 CLOSED_VARIANTS = {"Timing::Cron", "ActionOutcome::Superseded"}
-# Only dtq and its macros implement these traits, so they may have hidden members.
-GENERATED_TRAITS = {"Calls", "Implementation", "Subscriber", "Task"}
 # Sealed traits, which appear in bounds although users cannot name them.
 UNNAMEABLE = {"dtq_ops::cli::set_up::SetUpResult", "dtq_runtime::testing::harness::TestReturn"}
 HEADER = """\
@@ -86,7 +84,7 @@ def shape_of(item):
 
 
 def problems(crate, number, name):
-    """Yields the mistakes in an exported item and its members."""
+    """Yields the exported types and variants that a compatible release could not extend."""
     item = item_of(crate, number)
     ((kind, body),) = item["inner"].items()
     members = []
@@ -100,17 +98,7 @@ def problems(crate, number, name):
     elif kind == "enum":
         members = body["variants"]
         is_closed = True
-    elif kind == "impl":
-        if body["trait"]:
-            return
-        members = body["items"]
-    elif kind == "trait" and name not in GENERATED_TRAITS:
-        members = body["items"]
-    if kind in ("struct", "enum"):
-        members = members + body["impls"]
 
-    if is_hidden(item):
-        yield f"{name} is hidden, but users can reach it: make it private, or move it to an `Internals` trait"
     if is_closed and "non_exhaustive" not in item["attrs"] and name not in CLOSED_TYPES | CLOSED_VARIANTS:
         yield f"{name} cannot grow: add #[non_exhaustive]"
     for member in members:

@@ -6,7 +6,6 @@ use std::time::Duration;
 use dtq::store::Transition;
 use dtq::types::Status;
 use dtq::{Client, NewSchedule, Recurrence};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     ProgramFixture, TIMEOUT, World, claim_request, eventually, failure, http, info, on_all_stores, stdout_of, task,
     temp_dir, with,

@@ -10,7 +10,6 @@ use dtq::store::{
 };
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::{CallStamp, Delivery, NewTask, OnDeadLetter};
-use dtq_core::types::NewTaskInternals;
 use dtq_tests::{DEFAULT, RedisServer, ServerConfig, TaskBuilder, claim_request, eventually, failure, queue, task};
 
 const TASKS: usize = 2048;

@@ -5,8 +5,6 @@ use std::time::Duration;
 use dtq::Client;
 use dtq::store::Claim;
 use dtq::types::Status;
-use dtq_core::store::StoreErrorInternals;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     Cluster, Probe, ProgramFixture, ServerConfig, TIMEOUT, Topology, World, claim_request, eventually, http, lasting,
     queue, task,

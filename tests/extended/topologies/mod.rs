@@ -12,7 +12,6 @@ use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{EnqueueOutcome, Store, StoreError};
 use dtq::types::TaskId;
 use dtq::{App, Client, RunningWorker, Worker, WorkerConfig};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, eventually, queue, task};
 
 /// Queues that a new cluster of three nodes has on different nodes.

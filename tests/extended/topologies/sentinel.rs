@@ -4,7 +4,6 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use dtq::Client;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     DEFAULT, PRIMARY_NAME, Probe, RedisServer, Sentinels, ServerConfig, TIMEOUT, World, eventually, promptly,
 };

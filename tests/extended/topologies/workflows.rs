@@ -5,7 +5,6 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::types::{QueueStats, Status};
 use dtq::{EnqueueError, RunningWorker};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Cluster, Probe, TIMEOUT, WorkerFixture, World, eventually, replication};
 
 use super::{QUEUES, config, gated_anywhere, store, worker};

@@ -4,8 +4,6 @@ use std::process::Child;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 
-use dtq_runtime::client::ClientInternals;
-
 use super::pgbouncer::PgBouncer;
 use super::{PostgresServer, SqlSession};
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use dtq::simulation::{Fate, Process};
 use dtq::{App, Client, RunningWorker, Worker, WorkerConfig};
 use dtq_core::store::Store;
-use dtq_runtime::client::ClientInternals;
 use tokio::time::Instant;
 
 use crate::World;

@@ -14,7 +14,6 @@ use std::time::Duration;
 use dtq::types::event::EventCursor;
 use dtq::types::{TaskId, TaskSummary};
 use dtq::{Client, SignalCall, SignalError};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::SimulatedDatabase;
 use futures_util::FutureExt;
 use serde::Serialize;

@@ -1,8 +1,6 @@
 //! The actions of an operator.
 
 use dtq::store::ActionOutcome;
-use dtq_runtime::admin::TasksInternals;
-use dtq_runtime::client::ClientInternals;
 use std::time::Duration;
 
 use dtq::admin::{BulkError, BulkReport, TaskChanges};

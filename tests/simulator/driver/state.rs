@@ -4,7 +4,6 @@ use dtq::EventQuery;
 use dtq::admin::Tasks;
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, Status, TaskId, TaskSummary};
-use dtq_runtime::admin::TasksInternals;
 use dtq_tests::queue;
 
 use super::Driver;

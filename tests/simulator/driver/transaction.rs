@@ -7,7 +7,6 @@ use dtq::database::ActionError;
 use dtq::types::event::EventKind;
 use dtq::types::{Status, TaskId, TaskSummary, Timestamp};
 use dtq::{Handle, KeyLookup, SignalError, Task, TaskList};
-use dtq_runtime::client::ClientInternals;
 
 use super::Driver;
 use super::operator::REASON;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use dtq::clock::{Clock, ManualClock};
 use dtq::store::postgres::CallCounts;
 use dtq::{Client, PostgresOptions};
-use dtq_postgres::PostgresOptionsInternals;
 use dtq_tests::{PostgresSchema, SqlSession};
 
 use super::real_time::{Connection, PATIENCE, Server};

@@ -8,8 +8,6 @@ use dtq::simulation::{self, Fate};
 use dtq::store::sqlite::SqliteStore;
 use dtq::types::Timestamp;
 use dtq::{Client, SqliteOptions, StoreError, WorkerConfig};
-use dtq_runtime::client::ClientInternals;
-use dtq_sqlite::SqliteOptionsInternals;
 use dtq_tests::{SimulatedDatabase, SimulatedProcess};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;

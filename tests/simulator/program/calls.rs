@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dtq::types::{Metadata, TaskId, Timestamp};
 use dtq::{CallMany, Client, EnqueueError, Handle, Idempotency, Task};
-use dtq_runtime::client::CallInternals;
 use dtq_tests::SimulatedDatabase;
 use serde::{Deserialize, Serialize};
 

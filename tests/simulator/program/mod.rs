@@ -17,7 +17,6 @@ use dtq::types::limits::Rate;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
 use dtq::types::{Backoff, OnDeadLetter, TaskId, UniqueMode};
 use dtq::{App, Task, TaskDef};
-use dtq_runtime::worker::app::AppInternals;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use calls::{Input, Prepared, identify};

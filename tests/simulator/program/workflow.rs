@@ -8,7 +8,6 @@ use dtq::prelude::*;
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 use dtq::{KeyLookup, StepError};
-use dtq_runtime::client::CallInternals;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 

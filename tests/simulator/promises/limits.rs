@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use dtq::types::TaskId;
 use dtq::types::event::EventKind;
 use dtq::types::limits::Rate;
-use dtq_core::types::RateInternals;
 
 use super::{Promise, Violation};
 use crate::ledger::{Event, Ledger};

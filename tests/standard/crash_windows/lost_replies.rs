@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dtq::types::Status;
 use dtq::types::event::EventKind::{Queued, Started, Succeeded};
-use dtq_core::types::TaskIdInternals;
 use dtq_tests::{Monitor, World, task};
 
 use super::scene::{KEY, NOTHING, Scene, reached, view};

@@ -10,7 +10,6 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::store::{Claim, ClaimKind, ScheduleAction, Settlement, SignalRequest, TaskAction, TaskQuery, Transition};
 use dtq::types::{Delivery, ErrorKind, Status};
-use dtq_core::types::TaskIdInternals;
 use dtq_tests::{
     DEFAULT, Damage, LEASE, WorkerFixture, World, cases, claim_request, eventually, every, failure, first_seed,
     on_all_stores, queue, task,

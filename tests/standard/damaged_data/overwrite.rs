@@ -2,7 +2,6 @@
 
 use dtq::types::TaskId;
 use dtq::types::schedule::ScheduleId;
-use dtq_core::types::TaskIdInternals;
 use dtq_tests::{Damage, SqlSession, Tables, World};
 use fastrand::Rng;
 use redis::Commands;

@@ -5,7 +5,6 @@ use std::time::Duration;
 use dtq::store::{DeclaredLimits, Suspension, Transition};
 use dtq::types::limits::GroupLimits;
 use dtq::types::{Delivery, FailureHandler, NewTask, OnDeadLetter, Status, TaskId, WorkflowStep};
-use dtq_core::types::NewTaskInternals;
 use dtq_tests::{TaskBuilder, World, task};
 use fastrand::Rng;
 
@@ -130,7 +129,7 @@ async fn waiting_for_step(w: &World, workflow: TaskBuilder, step: TaskBuilder) -
     let delivery = w.running(workflow).await;
     let id = delivery.lease.task_id.clone();
     let mut step: NewTask = step.delay(DELAY).build();
-    step.set_step(Some(WorkflowStep::new(id.clone(), 0)));
+    step.step = Some(WorkflowStep::new(id.clone(), 0));
     assert!(w.store().advance(first_advance(&delivery.lease, vec![step])).await.unwrap());
 
     let suspension = Suspension { writes: 1, waits_for: "its step".into(), ..Suspension::default() };

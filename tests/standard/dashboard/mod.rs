@@ -20,8 +20,6 @@ use dtq::store::{Claim, Measurement, Settlement, Transition};
 use dtq::types::TaskId;
 use dtq::types::metrics::AttemptCounts;
 use dtq::web::{Access, Role, Site};
-use dtq_core::types::HistogramInternals;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{TaskBuilder, World, claim_request, failure, http, queue, with};
 use tower::ServiceExt;
 

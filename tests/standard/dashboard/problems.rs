@@ -5,7 +5,6 @@ use dtq::store::sampling::sample_queues;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::worker::RunningTask;
 use dtq::types::{ErrorKind, Failure, OnDeadLetter, Status};
-use dtq_core::types::RunningTaskInternals;
 use dtq_tests::{every, info, on_all_stores, task, with};
 
 use super::*;

@@ -1,7 +1,5 @@
 //! The counterpart of the model: a store.
 
-use dtq_core::types::NewTaskInternals;
-use dtq_runtime::client::ClientInternals;
 use futures_util::TryFutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -274,12 +272,12 @@ impl<'r> Store<'r> {
         let step = |(part, (number, new)): (u32, &(usize, New))| {
             let mut task = self.new_task(*number, new);
             task.policy.timeout = timeout(*number);
-            task.set_step(Some(WorkflowStep {
+            task.step = Some(WorkflowStep {
                 part: (call.steps.len() > 1).then_some(part),
                 previous: call.previous.filter(|_| part == 0).map(|previous| self.ids[previous].clone()),
                 first_after_requeue: call.first_after_requeue,
                 ..WorkflowStep::new(workflow.clone(), call.number)
-            }));
+            });
             task
         };
         let tasks = (0..).zip(&call.steps).map(step).collect();

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use dtq::{Client, NewSchedule, Recurrence};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     Fault, ProcessOutput, Program, ProgramFixture, Proxy, RedisServer, TIMEOUT, World, eventually, run, task, temp_dir,
 };

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use dtq::{Call, Client, ClientLimits, EnqueueError};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Fault, Proxy, RedisServer, World, lasting, promptly, task};
 use rusqlite::Connection;
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::{App, Client, NewSchedule, Recurrence, ResultError, Worker};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     Probe, Program, ProgramFixture, RedisServer, TIMEOUT, WorkerFixture, World, eventually, lasting, promptly, task,
 };

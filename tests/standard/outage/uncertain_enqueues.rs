@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use dtq::Client;
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Program, Proxy, RedisServer, World, run, task};
 
 const DOUBT: &str = "may have been stored";

@@ -5,8 +5,6 @@ use std::time::Duration;
 use dtq::clock::{Clock, ManualClock};
 use dtq::store::{BATCH, Claim, Settlement, Transition};
 use dtq::{Client, PostgresOptions};
-use dtq_postgres::PostgresOptionsInternals;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{PostgresServer, SqlSession, TaskBuilder, claim_request, eventually, task};
 
 use super::{KINDS, own_server, url_of};

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dtq::store::{HistoryCursor, SignalRequest};
 use dtq::{Client, PostgresOptions};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Fault, Forgotten, ProgramFixture, Proxy, SqlSession, TIMEOUT, World, drains, eventually, task};
 use futures_util::future::join_all;
 use tokio::time::timeout;

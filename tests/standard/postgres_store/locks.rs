@@ -5,7 +5,6 @@ use std::time::Duration;
 use dtq::store::{Claim, ClaimKind, HistoryCursor, RenewOutcome, Settlement, SignalRequest, Suspension, Transition};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, NewTask, OnDeadLetter, Status, WorkflowStep};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     Fault, Program, ProgramFixture, Proxy, Reply, TIMEOUT, TaskBuilder, World, claim_request, drains, eventually, info,
     lasting, promptly, task,

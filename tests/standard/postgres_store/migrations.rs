@@ -3,7 +3,6 @@
 use dtq::store::{Settlement, Transition};
 use dtq::types::OnDeadLetter;
 use dtq::types::limits::LimitChanges;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{ProgramFixture, SqlSession, World, claim_request, eventually, task};
 
 use super::{KINDS, assert_has, own_server, url_of};

@@ -1,7 +1,6 @@
 //! Statements find their rows through the right indexes, even if the statistics say that the tables are empty.
 
 use dtq::store::{BATCH, Settlement, Transition};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{claim_request, eventually};
 
 use super::{KINDS, own_server, url_of};

@@ -7,7 +7,6 @@ use dtq::PostgresOptions;
 use dtq::store::postgres::CallCounts;
 use dtq::store::{BATCH, Settlement, Transition};
 use dtq::types::{NewTask, WorkflowStep};
-use dtq_postgres::PostgresOptionsInternals;
 use dtq_tests::{World, claim_request, failure, task};
 
 use super::KINDS;

@@ -1,7 +1,6 @@
 //! dtq shares its database with the application and with other roles, and neither trusts nor hides their tables.
 
 use dtq::outbox::Dialect;
-use dtq_core::store::outbox_sql::DialectInternals;
 use dtq_tests::{ProgramFixture, SqlSession, TIMEOUT};
 
 use super::{assert_has, own_server, url_of};

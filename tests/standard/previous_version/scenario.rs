@@ -11,7 +11,6 @@ use dtq::store::{
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
 use dtq::types::{Delivery, Fraction, NewTask, Status, TaskId, TaskSummary, Timestamp, WorkflowStep};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{DEFAULT, NIGHTLY, TaskBuilder, World, claim_request, due_run, every, info, queue, task, with, worker};
 use futures_util::future::LocalBoxFuture;
 

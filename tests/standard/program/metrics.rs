@@ -10,8 +10,6 @@ use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::metrics::AttemptCounts;
 use dtq::types::outbox::{Backlog, RelayInfo};
 use dtq::{Client, NewSchedule, Recurrence};
-use dtq_core::types::HistogramInternals;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     DEFAULT, Program, ProgramFixture, RedisServer, TIMEOUT, World, claim_request, eventually, http, on_all_stores,
     queue, task, with,

@@ -8,7 +8,6 @@ use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{ErrorKind, NewTask, Status};
 use dtq::{RunningWorker, Worker, WorkerConfig};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, claim_request, eventually, failure, info,
     on_all_stores, queue, run, task, with,

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{DEFAULT, Program, ProgramFixture, TIMEOUT, TaskBuilder, World, on_all_stores, task};
 
 fn start(fixture: &ProgramFixture) -> Program {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dtq::store::TaskQuery;
 use dtq::types::{OnDeadLetter, Status, TaskId};
-use dtq_core::types::TaskIdInternals;
 use dtq_tests::{LEASE, World, queue, task};
 
 const STREAM: &str = "dtq:{default}:p5";

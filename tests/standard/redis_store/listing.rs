@@ -2,7 +2,6 @@
 
 use dtq::store::{BATCH, MAX_SCAN, Settlement, TaskQuery, Transition};
 use dtq::types::{OnDeadLetter, Status};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{World, claim_request, failure, queue, task};
 
 use super::actions::touched;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dtq::store::Claim;
 use dtq::{Client, RunningWorker, Worker, WorkerConfig};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     Monitor, Probe, TIMEOUT, WorkerFixture, World, claim_request, commands_sent, drains, eventually, queue, sized,
     worker,

@@ -3,7 +3,6 @@
 use std::sync::mpsc;
 
 use dtq::{Client, EnqueueError, Handle};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Fault, Proxy, RedisServer, World, eventually, promptly};
 use futures_util::future::join_all;
 

@@ -5,8 +5,6 @@ use std::time::{Duration, Instant};
 use dtq::Client;
 use dtq::store::messages::Disposition;
 use dtq::types::worker::WorkerId;
-use dtq_core::internal::ids::WorkerIdInternals;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{RedisServer, ServerVersion, eventually, lasting};
 
 use super::fixture::{claiming, with};

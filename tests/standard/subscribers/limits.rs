@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::{App, Client, Worker, WorkerConfig};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{World, eventually, lasting, on_all_stores};
 use tokio::sync::Semaphore;
 

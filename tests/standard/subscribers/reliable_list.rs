@@ -7,8 +7,6 @@ use dtq::store::messages::{AckOutcome, Consumer, Disposition};
 use dtq::types::Incoming;
 use dtq::types::worker::WorkerId;
 use dtq::{Client, WorkerConfig};
-use dtq_core::internal::ids::WorkerIdInternals;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{TIMEOUT, eventually};
 
 use super::fixture::{reliable, with};

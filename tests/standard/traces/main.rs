@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use dtq::{App, Client, Context, Flow, TaskError, Worker, WorkerConfig};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{World, eventually};
 use opentelemetry::KeyValue;
 use opentelemetry::trace::{SpanId, SpanKind, Status, TracerProvider};

@@ -5,7 +5,6 @@ use dtq::admin::{ChangeRefusal, TaskChanges};
 use dtq::database::ActionError;
 use dtq::store::BATCH;
 use dtq::types::Status;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{TIMEOUT, claim_request};
 
 use crate::fixture::{Fixture, HOUR, PAID, assert_has, echo, hook, order, sync};

@@ -5,7 +5,6 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::store::{Claim, RenewOutcome, Renewal, TransactionRequest};
 use dtq::types::{Lease, Status, Timestamp};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{PostgresServer, Program, SqlSession, TIMEOUT, claim_request, connect_pool, drains, eventually, sized};
 use sqlx::AnyPool;
 

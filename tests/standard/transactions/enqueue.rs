@@ -4,7 +4,6 @@ use dtq::ActionOutcome;
 use dtq::prelude::*;
 use dtq::types::Status;
 use dtq::types::limits::LimitChanges;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{PostgresServer, ProgramFixture, SqlSession, TIMEOUT, connect_pool};
 
 use crate::fixture::{Fixture, HOUR, assert_has, echo, hook, sync};

@@ -7,8 +7,6 @@ use dtq::prelude::*;
 use dtq::store::BATCH;
 use dtq::store::postgres::CallCounts;
 use dtq::{ActionOutcome, PostgresOptions};
-use dtq_postgres::PostgresOptionsInternals;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{PostgresServer, SqlSession, claim_request, sized};
 
 use crate::fixture::{Fixture, echo, sync};

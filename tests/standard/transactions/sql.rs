@@ -3,7 +3,6 @@
 use dtq::prelude::*;
 use dtq::types::Status;
 use dtq::{Call, Task};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{PostgresServer, SqlSession, TIMEOUT};
 use serde_json::{Value, json};
 

@@ -3,7 +3,6 @@
 use dtq::prelude::*;
 use dtq::store::BATCH;
 use dtq::types::Status;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::claim_request;
 
 use crate::fixture::{Fixture, PAID, assert_has, echo, order, sync};

@@ -1,6 +1,5 @@
 //! Routes that change one task, queue or schedule.
 
-use dtq_core::types::ScheduleSpecInternals;
 use dtq_tests::unknown_id;
 
 use super::*;

@@ -1,7 +1,6 @@
 //! `POST /tasks` and `POST /tasks/batch`: each status, and tokens.
 
 use dtq::store::ManifestPart;
-use dtq_runtime::client::ClientInternals;
 use std::time::Duration;
 
 use dtq_tests::{RedisServer, claim_request, eventually, info, sized};

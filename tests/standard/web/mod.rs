@@ -20,7 +20,6 @@ use dtq::types::Status;
 use dtq::types::limits::LimitChanges;
 use dtq::web::{Access, Role, Site};
 use dtq::{NewSchedule, Recurrence};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{WorkerFixture, World, http, on_all_stores, task};
 use serde_json::{Value, json};
 

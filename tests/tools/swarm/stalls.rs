@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dtq::Client;
 use dtq::types::{Priority, QueueName, TaskId};
-use dtq_core::types::TaskIdInternals;
 use tokio::time::{sleep, timeout};
 
 use crate::ledger::{Ledger, Micros, now};

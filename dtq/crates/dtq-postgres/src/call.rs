@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dtq_core::internal::clock::Clock;
 use dtq_core::internal::failpoint;
 use dtq_core::store::call_counts::counted;
-use dtq_core::store::{BATCH, BATCH_BYTES, Result, StoreError, StoreErrorInternals};
+use dtq_core::store::{BATCH, BATCH_BYTES, Result, StoreError};
 use dtq_core::types::QueueName;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

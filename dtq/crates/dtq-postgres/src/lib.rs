@@ -14,10 +14,10 @@ mod schema;
 use std::sync::Arc;
 
 use connection::io_thread::IoThread;
-pub use connection::options::{CallCounts, PostgresOptions, PostgresOptionsInternals};
+pub use connection::options::{CallCounts, PostgresOptions};
 use connection::pool::Pool;
 use connection::url::Target;
-use dtq_core::store::{Result, StoreError, StoreErrorInternals, StoreKind, StoreLocation};
+use dtq_core::store::{Result, StoreError, StoreKind, StoreLocation};
 use notifications::Notifications;
 use tokio::sync::Mutex;
 use tokio::time::Instant;

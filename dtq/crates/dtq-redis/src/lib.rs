@@ -38,7 +38,7 @@ mod task_format;
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
-use dtq_core::store::{StoreError, StoreErrorInternals, StoreKind, StoreLocation};
+use dtq_core::store::{StoreError, StoreKind, StoreLocation};
 use dtq_core::types::QueueName;
 use tokio::runtime::Handle;
 

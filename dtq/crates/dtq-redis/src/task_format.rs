@@ -15,10 +15,9 @@ use dtq_core::build;
 use dtq_core::internal::canonical;
 pub(crate) use dtq_core::internal::codec::json;
 use dtq_core::types::{
-    Attempt, Buildable, DelayInternals, Delivery, ErrorKind, Failure, FailureHandler, Fields, Idempotency, Metadata,
-    NewTask, NewTaskInternals, OnDeadLetter, Policy, PolicyInternals, Priority, QueueName, Record, RecordInternals,
-    RequeueInfo, Status, StatusInternals, StepKind, TaskId, TaskIdInternals, TaskSummary, TaskSummaryInternals,
-    Timestamp, TimestampInternals, Unique, UniqueMode, UniqueModeInternals, WorkerId, WorkflowStep,
+    Attempt, Buildable, Delivery, ErrorKind, Failure, FailureHandler, Fields, Idempotency, Metadata, NewTask,
+    OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp,
+    Unique, UniqueMode, WorkerId, WorkflowStep,
 };
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -305,7 +304,7 @@ impl Options {
             payload_hash: if task.has_keys() { Some(payload_hash(&task.payload)) } else { None },
             aliases: task.aliases.clone(),
             group: task.group.clone(),
-            schedule: task.schedule().map(str::to_owned),
+            schedule: task.schedule.clone(),
             step: task.awaited_step().map(Step::of),
             step_kind: task.awaited_step().and_then(|step| unless_default(step.kind, StepKind::Run)),
             inherits_protection: task.awaited_step().is_some_and(|step| step.inherits_protection),
@@ -539,7 +538,7 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
         UniqueMode::Debounce { max_wait, .. } => Some(millis(max_wait)),
         _ => None,
     });
-    let step = task.step();
+    let step = task.step.as_ref();
     let previous = step.and_then(|step| step.previous.as_ref()).map(|id| (id.queue().to_string(), local_id(id)));
     let first_after_requeue = step.and_then(|step| unless_default(step.first_after_requeue, 0));
     let detached = step.filter(|step| step.kind == StepKind::Detached && task.idempotency.is_some()).map(Step::of);

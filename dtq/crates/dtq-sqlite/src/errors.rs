@@ -1,6 +1,6 @@
 //! The errors of jobs, and their conversion to errors of the store.
 
-use dtq_core::store::{StoreError, StoreErrorInternals};
+use dtq_core::store::StoreError;
 use rusqlite::{Error, ErrorCode};
 
 /// The error of a job.

@@ -11,7 +11,7 @@
 use std::ops::Range;
 
 use dtq_core::build;
-use dtq_core::types::{Event, EventKind, EventKindInternals, Priority, QueueName, Timestamp, WorkerId};
+use dtq_core::types::{Event, EventKind, Priority, QueueName, Timestamp, WorkerId};
 use rusqlite::params;
 
 use crate::database::connection::Connection;

@@ -7,7 +7,7 @@ use std::path::Path;
 use dtq_core::internal::canonical::payload_hash;
 use dtq_core::internal::ids::unique_id;
 use dtq_core::store::{ImportSource, Result, RowSink, SourceSummary};
-use dtq_core::types::{RateInternals, Status, Timestamp, TimestampInternals, stored_secrets};
+use dtq_core::types::{Status, Timestamp, stored_secrets};
 use rusqlite::types::{FromSql, ValueRef};
 use rusqlite::{Connection, ErrorCode, OpenFlags, Row, Statement};
 use serde_json::{Value, json};

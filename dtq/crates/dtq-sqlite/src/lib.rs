@@ -29,7 +29,7 @@ use database::{Database, Location};
 use dtq_core::store::{BATCH, Result, StoreError, StoreKind, StoreLocation};
 use errors::{JobResult, unusable};
 pub use export::Export;
-pub use options::{SqliteOptions, SqliteOptionsInternals, Synchronous};
+pub use options::{SqliteOptions, Synchronous};
 use transaction::{Shared, Txn, View};
 
 /// A store that keeps tasks in a SQLite database. Clones share the same store; its threads end with the last clone.

@@ -5,7 +5,7 @@ use crate::errors::JobResult;
 
 use dtq_core::build;
 use dtq_core::store::{DeclaredLimits, QueueManifest};
-use dtq_core::types::{DeclaredQueueLimits, GroupLimits, GroupLimitsInternals, Limit, QueueName, Rate, RateInternals};
+use dtq_core::types::{DeclaredQueueLimits, GroupLimits, Limit, QueueName, Rate};
 
 /// The stored override that lifts a declared limit.
 pub(crate) const UNLIMITED: i64 = -1;

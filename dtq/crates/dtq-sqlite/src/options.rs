@@ -66,18 +66,11 @@ impl SqliteOptions {
     pub fn event_log_size(self, event_log_size: u64) -> Self {
         Self { event_log_size, ..self }
     }
-}
 
-/// The members of [`SqliteOptions`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait SqliteOptionsInternals {
     /// Sets the store's clock, for the project's own tests.
     #[must_use]
-    fn clock(self, clock: Clock) -> Self;
-}
-
-impl SqliteOptionsInternals for SqliteOptions {
-    fn clock(self, clock: Clock) -> Self {
+    #[doc(hidden)]
+    pub fn clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
 }

@@ -35,8 +35,7 @@ use dtq_core::build;
 use dtq_core::internal::codec::json;
 use dtq_core::store::{ActionOutcome, Report, Transition};
 use dtq_core::types::{
-    Delivery, ErrorKind, Lease, Metadata, NewTask, NewTaskInternals, OnDeadLetterInternals, Policy, PolicyInternals,
-    Priority, QueueName, Status, StatusInternals, StepKind, TaskId, TaskIdInternals, Timestamp, TimestampInternals,
+    Delivery, ErrorKind, Lease, Metadata, NewTask, Policy, Priority, QueueName, Status, StepKind, TaskId, Timestamp,
     WorkerId, WorkflowStep,
 };
 
@@ -191,7 +190,7 @@ impl TaskFlags {
         };
         flags.set(Self::KNOWN_AS_WORKFLOW, task.policy.workflow);
         flags.set(Self::GROUPED, task.group.is_some());
-        flags.set(Self::SCHEDULED, task.schedule().is_some());
+        flags.set(Self::SCHEDULED, task.schedule.is_some());
         flags.set(Self::ON_FAILURE, task.on_failure.is_some());
         flags
     }
@@ -569,7 +568,7 @@ impl NewRow<'_> {
             on_failure: task.on_failure.as_deref().map(json),
             ttl_from: if ttl_began_earlier { Some(now.minus(task.age()).as_millis()) } else { None },
             max_crashes: policy.max_crashes,
-            schedule: task.schedule(),
+            schedule: task.schedule.as_deref(),
             names: stored_names(task),
         })?;
         Ok(conn.raw.last_insert_rowid())

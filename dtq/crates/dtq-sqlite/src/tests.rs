@@ -12,7 +12,7 @@ use dtq_core::store::{
 };
 use dtq_core::types::{
     Actor, Delivery, ErrorKind, EventCursor, EventKind, Failure, NewTask, Policy, Priority, QueueName, Status, TaskId,
-    TaskIdInternals, Timestamp, Unique, UniqueMode, WorkerId,
+    Timestamp, Unique, UniqueMode, WorkerId,
 };
 use futures_util::FutureExt;
 use uuid::Uuid;

@@ -6,7 +6,6 @@ use dtq::admin::{BulkError, ChangeError, ChangeRefusal, TaskChanges};
 use dtq::store::{ActionOutcome, Claim};
 use dtq::types::event::EventKind;
 use dtq::types::{AuditAction, OnDeadLetter, Status, TaskId, Timestamp};
-use dtq_runtime::admin::TasksInternals;
 use dtq_tests::{DEFAULT, TaskBuilder, World, claim_request, existing, on_all_stores, task};
 
 const HOUR: Duration = Duration::from_secs(3600);

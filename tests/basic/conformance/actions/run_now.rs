@@ -5,7 +5,6 @@ use std::time::Duration;
 use dtq::store::{ActionOutcome, TaskAction};
 use dtq::types::event::EventKind;
 use dtq::types::{AuditAction, Status};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{DEFAULT, World, existing, on_all_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -7,7 +7,6 @@ use dtq::admin::BulkReport;
 use dtq::store::{ActionOutcome, AuditQuery, BATCH, RenewOutcome, TaskAction};
 use dtq::types::event::EventKind;
 use dtq::types::{AuditAction, Status, Timestamp};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{DEFAULT, World, applied, on_all_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -6,7 +6,6 @@ use std::time::Duration;
 use dtq::admin::Tasks;
 use dtq::store::{MAX_SCAN, Settlement, TaskAction, TaskQuery, Transition};
 use dtq::types::{ErrorKind, Failure, Status, TaskId};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{DEFAULT, World, failure, on_all_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);

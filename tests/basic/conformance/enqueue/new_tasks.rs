@@ -6,7 +6,6 @@ use std::time::Duration;
 use dtq::store::EnqueueOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::{Policy, Priority, Status, Timestamp};
-use dtq_core::types::{PolicyInternals, TaskIdInternals};
 use dtq_tests::{World, claim_request, in_progress, on_all_stores, task};
 
 async fn a_new_task_is_queued_with_all_it_was_given(w: &World) {

@@ -8,7 +8,6 @@ use dtq::Client;
 use dtq::admin::Tasks;
 use dtq::store::{Claim, MAX_SCAN, TaskQuery, Transition};
 use dtq::types::{OnDeadLetter, Status, TaskId, TaskSummary};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{DEFAULT, World, all_pages, claim_request, failure, on_all_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use dtq::types::{QueueName, Status, TaskId};
-use dtq_core::types::TaskIdInternals;
 use dtq_tests::{World, on_all_stores, promptly, queue, task, unknown_id};
 
 async fn queues(w: &World) -> Vec<QueueName> {

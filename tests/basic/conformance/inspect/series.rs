@@ -5,8 +5,6 @@ use std::time::Duration;
 use dtq::Client;
 use dtq::store::{Measurement, sampling};
 use dtq::types::metrics::{AttemptCounts, QueueSample, SeriesPoint, SeriesSpan};
-use dtq_core::types::HistogramInternals;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{DEFAULT, World, on_all_stores, queue, task, with};
 
 const MINUTE: Duration = Duration::from_secs(60);

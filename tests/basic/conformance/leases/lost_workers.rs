@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dtq::store::{BATCH, Claim, Renewal, SettleOutcome, Transition};
 use dtq::types::{Delivery, ErrorKind, Status};
-use dtq_core::types::PolicyInternals;
 use dtq_tests::{LEASE, World, claim_request, info, on_all_stores, queue, task, worker};
 
 const SECOND: Duration = Duration::from_secs(1);

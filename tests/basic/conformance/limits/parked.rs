@@ -7,7 +7,6 @@ use dtq::store::{ActionOutcome, Claim, ListOrder, TaskAction, TaskQuery};
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, Status, TaskId, UniqueMode};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     DEFAULT, LEASE, NIGHTLY, TaskBuilder, World, claim_request, due_run, every, existing, on_all_stores, queue, task,
     worker,

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dtq::store::TaskAction;
 use dtq::types::{QueueStats, Status};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{DEFAULT, RETENTION, World, on_all_stores, queue, task, with};
 
 async fn a_queue_that_never_was_counts_nothing(w: &World) {

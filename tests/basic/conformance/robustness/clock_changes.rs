@@ -5,7 +5,6 @@ use std::time::Duration;
 use dtq::store::{BATCH, Claim, DECLARATION_TTL, DeclaredLimits, RunOutcome};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{Status, UniqueMode};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{LEASE, NIGHTLY, World, claim_request, due_run, every, info, on_all_stores, task, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);

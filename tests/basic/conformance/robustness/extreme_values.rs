@@ -8,7 +8,6 @@ use dtq::store::{
 use dtq::types::event::EventCursor;
 use dtq::types::worker::WorkerInfo;
 use dtq::types::{Actor, Status, UniqueMode};
-use dtq_core::types::WorkerInfoInternals;
 use dtq_tests::{World, claim_request, failure, on_all_stores, promptly, queue, task, with, worker};
 
 fn info(name: &str) -> WorkerInfo {

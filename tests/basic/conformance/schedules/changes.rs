@@ -5,7 +5,6 @@ use std::time::Duration;
 use dtq::store::{AuditQuery, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRun};
 use dtq::types::Actor;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy, ScheduleId, Timing};
-use dtq_core::types::ScheduleSpecInternals;
 use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, on_all_stores, queue};
 
 const MINUTE: Duration = Duration::from_secs(60);

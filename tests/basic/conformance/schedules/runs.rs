@@ -8,7 +8,6 @@ use dtq::store::{
 use dtq::types::event::EventKind;
 use dtq::types::schedule::OverlapPolicy;
 use dtq::types::{Actor, Status};
-use dtq_core::types::ScheduleSpecInternals;
 use dtq_tests::{DEFAULT, NIGHTLY, World, claim_request, due_run, every, on_all_stores, promptly, queue, task};
 use futures_util::future::join_all;
 

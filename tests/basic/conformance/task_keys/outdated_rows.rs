@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dtq::store::{EnqueueOutcome, OutboxRow, RelayOutcome, RowAction};
 use dtq::types::{CallOrigin, CallStamp, NewTask, RowPosition, Status, TaskId};
-use dtq_core::types::NewTaskInternals;
 use dtq_tests::{DEFAULT, TaskBuilder, World, on_all_stores, queue, task};
 
 use super::successors::{call, runs, secret};

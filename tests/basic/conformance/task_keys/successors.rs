@@ -5,7 +5,6 @@ use std::time::Duration;
 use dtq::store::{SettleOutcome, TaskQuery, Transition};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, Record, Status, TaskId, UniqueMode};
-use dtq_core::types::RecordInternals;
 use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, failure, on_all_stores, queue, task};
 
 const MINUTE: Duration = Duration::from_secs(60);

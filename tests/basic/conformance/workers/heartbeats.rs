@@ -5,7 +5,6 @@ use std::time::Duration;
 use dtq::types::Timestamp;
 use dtq::types::event::EventKind;
 use dtq::types::worker::{ProgramVersion, WorkerInfo};
-use dtq_core::types::WorkerInfoInternals;
 use dtq_tests::{World, on_all_stores, queue, task, with, worker};
 
 const TTL: Duration = Duration::from_secs(60);

@@ -6,7 +6,6 @@ use dtq::admin::{BulkError, BulkReport, RequeueError};
 use dtq::store::{ActionOutcome, AuditQuery, BATCH, RequeueFrom, Settlement, TaskAction, Transition};
 use dtq::types::{AuditAction, AuditEntry, ErrorKind, Failure, Status, TaskId};
 use dtq::{Client, ClientLimits};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{DEFAULT, World, applied, on_all_stores, queue, sized, task, unknown_id};
 
 pub(super) fn client(w: &World) -> Client {

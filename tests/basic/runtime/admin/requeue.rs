@@ -6,7 +6,6 @@ use dtq::Client;
 use dtq::admin::BulkReport;
 use dtq::store::{ActionOutcome, BATCH, Settlement, Transition};
 use dtq::types::{Status, TaskId, UniqueMode};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{DEFAULT, WorkerFixture, World, applied, claim_request, existing, in_progress, on_all_stores, task};
 
 use super::bulk::{client, die};

@@ -7,7 +7,6 @@ use dtq::prelude::*;
 use dtq::store::{HistoryCursor, Transition};
 use dtq::types::Status;
 use dtq::{ActionOutcome, TaskList};
-use dtq_runtime::admin::TasksInternals;
 use dtq_tests::{World, on_all_stores, task};
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -3,7 +3,6 @@
 use std::sync::Barrier;
 
 use dtq::prelude::*;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, on_all_stores};
 use tokio::runtime::{Builder, Handle};
 use tokio::task::{spawn, spawn_blocking};

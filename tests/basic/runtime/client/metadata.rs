@@ -3,7 +3,6 @@
 use dtq::Worker;
 use dtq::prelude::*;
 use dtq::types::Status;
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     CapturedLog, LEASE, Probe, TIMEOUT, WorkerFixture, World, lasting, on_all_stores, on_simulated_time, queue,
 };

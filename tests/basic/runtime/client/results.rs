@@ -5,8 +5,6 @@ use std::time::Duration;
 use dtq::ResultError;
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
-#[cfg(feature = "standard")]
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     DEFAULT, Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, promptly, queue, unknown_id,
 };

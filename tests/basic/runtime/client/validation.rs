@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dtq::types::{QueueName, Status};
 use dtq::{Client, ClientLimits, EnqueueError};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{TIMEOUT, WorkerFixture, World, on_all_stores, task};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};

@@ -5,8 +5,6 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::store::Claim;
 use dtq::types::{ErrorKind, Fraction, Status};
-#[cfg(feature = "standard")]
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{
     Probe, TIMEOUT, WorkerFixture, World, claim_request, eventually, failures, on_all_stores, on_simulated_time,
     worker as named,

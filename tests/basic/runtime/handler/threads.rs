@@ -7,7 +7,6 @@ use dtq::prelude::*;
 use dtq::types::Status;
 use dtq::types::limits::LimitChanges;
 use dtq::{RunningWorker, Worker, WorkerConfig};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, promptly};
 use tokio::runtime::{Builder, Runtime};
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use dtq::registry::Registration;
-use dtq_runtime::client::ClientInternals;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dtq::types::UniqueMode;
 use dtq::{Client, EnqueueError};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Reply, World, existing, on_all_stores, task};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);

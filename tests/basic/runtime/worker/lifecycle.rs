@@ -5,7 +5,6 @@ use std::time::Duration;
 use dtq::types::event::EventKind;
 use dtq::types::worker::WorkerId;
 use dtq::{Worker, WorkerConfig};
-use dtq_runtime::worker::lifecycle::WorkerInternals;
 use dtq_tests::{Probe, WorkerFixture, World, eventually, on_all_stores, queue};
 
 async fn event(w: &World, kind: EventKind, id: &WorkerId) {

@@ -6,7 +6,6 @@ use std::collections::{HashMap, HashSet};
 use anyhow::ensure;
 use dtq::types::TaskId;
 use dtq::types::event::EventKind::{DuplicateAbsorbed, Queued, Reclaimed, Released, Started};
-use dtq_core::types::TaskIdInternals;
 
 use super::concurrency::CUSTOMER_LIMIT;
 use super::evidence::{Change, Evidence};

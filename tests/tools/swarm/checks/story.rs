@@ -2,7 +2,6 @@
 
 use dtq::types::event::EventKind;
 use dtq::types::{Priority, QueueName, Record, Status, TaskId};
-use dtq_core::types::{RecordInternals, TaskIdInternals};
 
 use super::Check;
 use super::evidence::{Change, Evidence, Snapshot};

@@ -13,15 +13,10 @@ pub fn unique_id() -> Uuid {
     if simulation::is_active() { Uuid::from_u128(fastrand::u128(..)) } else { Uuid::new_v4() }
 }
 
-/// The members of [`WorkerId`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait WorkerIdInternals {
+impl WorkerId {
     /// Creates the id of a new worker on this host.
-    fn random() -> Self;
-}
-
-impl WorkerIdInternals for WorkerId {
-    fn random() -> Self {
+    #[doc(hidden)]
+    pub fn random() -> Self {
         worker_id("")
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::{ChangeRefusal, CheckedChanges, Result, Store};
-use crate::types::{Actor, AuditAction, Effect, QueueName, Status, StatusInternals, TaskId, Timestamp};
+use crate::types::{Actor, AuditAction, Effect, QueueName, Status, TaskId, Timestamp};
 
 /// A request to act on tasks of one queue.
 #[derive(Debug, Clone)]

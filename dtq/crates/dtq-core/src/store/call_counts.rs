@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{Result, StoreError};
 use crate::internal::lock;
-use crate::types::{Histogram, HistogramInternals};
+use crate::types::Histogram;
 
 /// Each thread uses one shard, so that threads rarely wait for each other.
 static SHARDS: [Mutex<BTreeMap<&str, Calls>>; 32] = [const { Mutex::new(BTreeMap::new()) }; _];

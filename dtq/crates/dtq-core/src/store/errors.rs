@@ -141,56 +141,40 @@ impl StoreError {
     pub const fn may_be_applied(&self) -> bool {
         matches!(self, Self::Unreachable { sent: true, .. } | Self::Timeout { .. } | Self::PartiallyApplied(_))
     }
-}
 
-/// The members of [`StoreError`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait StoreErrorInternals {
     /// Creates [`StoreError::Corrupt`].
-    fn corrupt(operation: &'static str, store: String, detail: String) -> Self;
-
-    /// Creates [`StoreError::InvalidGroup`].
-    fn invalid_group(group: String, rule: &'static str) -> Self;
-
-    /// Creates [`StoreError::Refused`].
-    fn refused(operation: &'static str, store: String, detail: String, remedy: &'static str) -> Self;
-
-    /// Creates [`StoreError::Rejected`].
-    fn rejected(operation: &'static str, store: String, detail: String) -> Self;
-
-    /// Creates [`StoreError::Unusable`].
-    fn unusable(store: String, detail: String) -> Self;
-
-    /// Returns the cluster node that has an outage. The address of a node ends with `(node HOST:PORT)`.
-    fn node(&self) -> Option<&str>;
-
-    /// Returns true if the call or the stored data is at fault. Other calls may succeed, but repeating this one does
-    /// not help.
-    fn is_call_specific(&self) -> bool;
-}
-
-impl StoreErrorInternals for StoreError {
-    fn corrupt(operation: &'static str, store: String, detail: String) -> Self {
+    #[doc(hidden)]
+    pub fn corrupt(operation: &'static str, store: String, detail: String) -> Self {
         Self::Corrupt { operation, store, detail }
     }
 
-    fn invalid_group(group: String, rule: &'static str) -> Self {
+    /// Creates [`StoreError::InvalidGroup`].
+    #[doc(hidden)]
+    pub fn invalid_group(group: String, rule: &'static str) -> Self {
         Self::InvalidGroup { group, rule }
     }
 
-    fn refused(operation: &'static str, store: String, detail: String, remedy: &'static str) -> Self {
+    /// Creates [`StoreError::Refused`].
+    #[doc(hidden)]
+    pub fn refused(operation: &'static str, store: String, detail: String, remedy: &'static str) -> Self {
         Self::Refused { operation, store, detail, remedy }
     }
 
-    fn rejected(operation: &'static str, store: String, detail: String) -> Self {
+    /// Creates [`StoreError::Rejected`].
+    #[doc(hidden)]
+    pub fn rejected(operation: &'static str, store: String, detail: String) -> Self {
         Self::Rejected { operation, store, detail }
     }
 
-    fn unusable(store: String, detail: String) -> Self {
+    /// Creates [`StoreError::Unusable`].
+    #[doc(hidden)]
+    pub fn unusable(store: String, detail: String) -> Self {
         Self::Unusable { store, detail }
     }
 
-    fn node(&self) -> Option<&str> {
+    /// Returns the cluster node that has an outage. The address of a node ends with `(node HOST:PORT)`.
+    #[doc(hidden)]
+    pub fn node(&self) -> Option<&str> {
         match self {
             Self::PartiallyApplied(error) => error.node(),
             Self::Unreachable { store, .. }
@@ -201,7 +185,10 @@ impl StoreErrorInternals for StoreError {
         }
     }
 
-    fn is_call_specific(&self) -> bool {
+    /// Returns true if the call or the stored data is at fault. Other calls may succeed, but repeating this one does
+    /// not help.
+    #[doc(hidden)]
+    pub fn is_call_specific(&self) -> bool {
         match self {
             Self::PartiallyApplied(error) => error.is_call_specific(),
             _ => matches!(

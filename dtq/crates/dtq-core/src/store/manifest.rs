@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::types::{DeclaredQueueLimits, GroupLimits, QueueName, Rate, RateInternals, ScheduleSpec, Timestamp};
+use crate::types::{DeclaredQueueLimits, GroupLimits, QueueName, Rate, ScheduleSpec, Timestamp};
 
 /// How often the store asks for a manifest. It asks only one of the workers that have it.
 pub const DECLARATION_INTERVAL: Duration = Duration::from_secs(10);

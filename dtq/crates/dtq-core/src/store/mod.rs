@@ -55,7 +55,7 @@ pub use admin::{
 };
 use async_trait::async_trait;
 pub use changes::{ChangeRefusal, CheckedChanges};
-pub use errors::{Result, StoreError, StoreErrorInternals};
+pub use errors::{Result, StoreError};
 pub use listing::{ListOrder, ListedTasks, MAX_SCAN, TaskPredicate, TaskQuery};
 pub use manifest::{
     DECLARATION_INTERVAL, DECLARATION_TTL, Declaration, DeclareOutcome, DeclareReply, DeclaredLimits, ManifestPart,
@@ -198,15 +198,10 @@ pub struct StoreWarning {
     pub remedy: String,
 }
 
-/// The members of [`StoreWarning`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait StoreWarningInternals {
+impl StoreWarning {
     /// Creates a warning.
-    fn new(message: impl Into<String>, remedy: impl Into<String>) -> Self;
-}
-
-impl StoreWarningInternals for StoreWarning {
-    fn new(message: impl Into<String>, remedy: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn new(message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { message: message.into(), remedy: remedy.into() }
     }
 }

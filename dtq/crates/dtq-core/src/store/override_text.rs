@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Actor, GroupOverride, Limit, PauseInfo, Rate, RateInternals, Timestamp};
+use crate::types::{Actor, GroupOverride, Limit, PauseInfo, Rate, Timestamp};
 
 /// The name under which the limit of every task is stored.
 pub const EVERY_TASK: &str = "";

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use super::telemetry::Measurement;
-use crate::types::{AttemptCounts, Histogram, QueueSample, SeriesPoint, SeriesSpan, SeriesSpanInternals, Timestamp};
+use crate::types::{AttemptCounts, Histogram, QueueSample, SeriesPoint, SeriesSpan, Timestamp};
 
 /// The number of leading numbers that belong to the sample.
 const SAMPLE: usize = 5;

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::internal::canonical;
 use crate::types::{
-    FailureHandler, Metadata, MissedRunPolicy, MissedRunPolicyInternals, OverlapPolicy, OverlapPolicyInternals, Policy,
-    Priority, ScheduleId, ScheduleSpec, Timing, TimingInternals, check_task_name,
+    FailureHandler, Metadata, MissedRunPolicy, OverlapPolicy, Policy, Priority, ScheduleId, ScheduleSpec, Timing,
+    check_task_name,
 };
 
 /// The stored fields. Unknown fields are ignored, because a newer version may have written them.

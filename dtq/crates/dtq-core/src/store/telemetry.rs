@@ -7,8 +7,8 @@ use async_trait::async_trait;
 
 use super::errors::Result;
 use crate::types::{
-    AttemptCounts, EventCursor, EventPage, QueueName, QueueSample, QueueStats, SeriesPoint, SeriesSpan,
-    SeriesSpanInternals, Timestamp, buildable,
+    AttemptCounts, EventCursor, EventPage, QueueName, QueueSample, QueueStats, SeriesPoint, SeriesSpan, Timestamp,
+    buildable,
 };
 
 /// The operations that record and report what happens in the queues.

@@ -119,17 +119,10 @@ impl AuditAction {
             Self::Other => "other",
         }
     }
-}
 
-/// The members of [`AuditAction`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait AuditActionInternals {
     /// Returns the action with that name. Unknown names, which a newer version wrote, give [`AuditAction::Other`].
-    fn from_name(name: &str) -> Self;
-}
-
-impl AuditActionInternals for AuditAction {
-    fn from_name(name: &str) -> Self {
+    #[doc(hidden)]
+    pub fn from_name(name: &str) -> Self {
         Self::ALL.into_iter().find(|action| action.as_str() == name).unwrap_or(Self::Other)
     }
 }

@@ -65,17 +65,10 @@ impl Histogram {
         }
         Duration::try_from_secs_f64((sum_above / longer).max(lower)).ok()
     }
-}
 
-/// The members of [`Histogram`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait HistogramInternals {
     /// Records one duration.
-    fn record(&mut self, time: Duration);
-}
-
-impl HistogramInternals for Histogram {
-    fn record(&mut self, time: Duration) {
+    #[doc(hidden)]
+    pub fn record(&mut self, time: Duration) {
         let seconds = time.as_secs_f64();
         self.buckets[Self::BOUNDS.partition_point(|limit| *limit < seconds)] += 1;
         self.sum = self.sum.saturating_add(time);

@@ -38,6 +38,10 @@ pub enum EffectKind {
 }
 
 impl Effect {
+    /// A placeholder for the name of a parent whose record is gone.
+    #[doc(hidden)]
+    pub const PARENT: &str = "parent";
+
     /// Returns the text that confirms this effect: `ran:TASK`, `skip:TASK`, `shared:TASK`, `abandon:TASK` or `unknown:TASK`.
     pub fn confirmation(&self) -> String {
         let prefix = match self.kind {
@@ -49,22 +53,10 @@ impl Effect {
         };
         format!("{prefix}:{}", self.task)
     }
-}
-
-/// The members of [`Effect`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait EffectInternals {
-    /// A placeholder for the name of a parent whose record is gone.
-    const PARENT: &str;
 
     /// Creates an effect.
-    fn new(kind: EffectKind, task: impl Into<String>) -> Self;
-}
-
-impl EffectInternals for Effect {
-    const PARENT: &str = "parent";
-
-    fn new(kind: EffectKind, task: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn new(kind: EffectKind, task: impl Into<String>) -> Self {
         Self { kind, task: task.into() }
     }
 }

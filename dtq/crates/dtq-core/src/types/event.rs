@@ -92,20 +92,10 @@ impl EventKind {
     pub const fn is_terminal(self) -> bool {
         matches!(self, Self::Succeeded | Self::DeadLettered | Self::Failed | Self::Cancelled | Self::Expired)
     }
-}
 
-/// The members of [`EventKind`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait EventKindInternals: Sized {
     /// Returns the letter that stores use for this kind.
-    fn code(self) -> char;
-
-    /// Returns the kind for a stored letter.
-    fn from_code(code: char) -> Option<Self>;
-}
-
-impl EventKindInternals for EventKind {
-    fn code(self) -> char {
+    #[doc(hidden)]
+    pub fn code(self) -> char {
         match self {
             Self::Queued => 'Q',
             Self::Started => 'B',
@@ -126,7 +116,9 @@ impl EventKindInternals for EventKind {
         }
     }
 
-    fn from_code(code: char) -> Option<Self> {
+    /// Returns the kind for a stored letter.
+    #[doc(hidden)]
+    pub fn from_code(code: char) -> Option<Self> {
         Self::ALL.iter().copied().find(|kind| kind.code() == code)
     }
 }
@@ -160,6 +152,10 @@ buildable!(
 pub struct EventCursor(String);
 
 impl EventCursor {
+    /// The text of [`EventCursor::end`].
+    #[doc(hidden)]
+    pub const END: &str = "$";
+
     /// Returns the position before the oldest event that is still kept.
     pub fn start() -> Self {
         Self::default()
@@ -179,23 +175,11 @@ impl EventCursor {
     pub fn as_str(&self) -> &str {
         &self.0
     }
-}
-
-/// The members of [`EventCursor`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait EventCursorInternals {
-    /// The text of [`EventCursor::end`].
-    const END: &'static str;
 
     /// Returns the same position, from which a queue that is added to the query is read from its start. On Redis, the
     /// cursors that follow [`EventCursor::end`] would read it from its end.
-    fn with_new_queues(&self) -> Self;
-}
-
-impl EventCursorInternals for EventCursor {
-    const END: &'static str = "$";
-
-    fn with_new_queues(&self) -> Self {
+    #[doc(hidden)]
+    pub fn with_new_queues(&self) -> Self {
         // A Redis cursor looks like `$;default=1796025140123-4`. The `$` makes queues without a position start at their end.
         Self::from_text(self.0.strip_prefix("$;").unwrap_or(&self.0))
     }

@@ -27,39 +27,28 @@ impl TaskId {
     pub const fn queue(&self) -> &QueueName {
         &self.queue
     }
-}
-
-/// The members of [`TaskId`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait TaskIdInternals {
-    /// Creates an id from its parts; `time` is in milliseconds since the Unix epoch. Only a store creates ids of new
-    /// tasks.
-    fn new(queue: QueueName, priority: Priority, time: u64, number: u64) -> Self;
 
     /// Returns the priority with which the task was enqueued.
-    fn priority(&self) -> Priority;
-
-    /// Returns when the task was enqueued, by the store's clock, in milliseconds since the Unix epoch.
-    fn time(&self) -> u64;
-
-    /// Returns the number, which distinguishes tasks with the same queue, priority and time.
-    fn number(&self) -> u64;
-}
-
-impl TaskIdInternals for TaskId {
-    fn new(queue: QueueName, priority: Priority, time: u64, number: u64) -> Self {
-        Self { queue, priority, time, number }
-    }
-
-    fn priority(&self) -> Priority {
+    pub const fn priority(&self) -> Priority {
         self.priority
     }
 
-    fn time(&self) -> u64 {
+    /// Creates an id from its parts; `time` is in milliseconds since the Unix epoch. Only a store creates ids of new
+    /// tasks.
+    #[doc(hidden)]
+    pub fn new(queue: QueueName, priority: Priority, time: u64, number: u64) -> Self {
+        Self { queue, priority, time, number }
+    }
+
+    /// Returns when the task was enqueued, by the store's clock, in milliseconds since the Unix epoch.
+    #[doc(hidden)]
+    pub fn time(&self) -> u64 {
         self.time
     }
 
-    fn number(&self) -> u64 {
+    /// Returns the number, which distinguishes tasks with the same queue, priority and time.
+    #[doc(hidden)]
+    pub fn number(&self) -> u64 {
         self.number
     }
 }

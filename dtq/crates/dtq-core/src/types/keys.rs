@@ -109,17 +109,10 @@ impl UniqueMode {
     pub const fn debounce_at_most(wait: Duration, max_wait: Duration) -> Self {
         Self::Debounce { wait, max_wait }
     }
-}
 
-/// The members of [`UniqueMode`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait UniqueModeInternals {
     /// Returns true if a call changes the task that waits.
-    fn merges_calls(self) -> bool;
-}
-
-impl UniqueModeInternals for UniqueMode {
-    fn merges_calls(self) -> bool {
+    #[doc(hidden)]
+    pub fn merges_calls(self) -> bool {
         matches!(self, Self::Latest | Self::Debounce { .. })
     }
 }

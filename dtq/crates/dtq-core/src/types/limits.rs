@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::audit::Actor;
+use super::buildable;
 use super::id::TaskId;
 pub use super::rate::Rate;
 use super::timestamp::Timestamp;
-use super::{RateInternals, buildable};
 
 buildable!(
     /// When, by whom and why a queue or a group was paused.
@@ -202,38 +202,28 @@ impl LimitChanges {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
-}
 
-/// The members of [`LimitChanges`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait LimitChangesInternals {
     /// Creates changes from their contents.
-    fn from_overrides(overrides: LimitOverrides) -> Self;
-
-    /// Returns the changed limits.
-    fn overrides(&self) -> &LimitOverrides;
-
-    /// Returns the changed limits, to edit them.
-    fn overrides_mut(&mut self) -> &mut LimitOverrides;
-
-    /// Returns the names of the tasks whose limits change.
-    fn task_names(&self) -> impl Iterator<Item = &str>;
-}
-
-impl LimitChangesInternals for LimitChanges {
-    fn from_overrides(overrides: LimitOverrides) -> Self {
+    #[doc(hidden)]
+    pub fn from_overrides(overrides: LimitOverrides) -> Self {
         Self(overrides)
     }
 
-    fn overrides(&self) -> &LimitOverrides {
+    /// Returns the changed limits.
+    #[doc(hidden)]
+    pub fn overrides(&self) -> &LimitOverrides {
         &self.0
     }
 
-    fn overrides_mut(&mut self) -> &mut LimitOverrides {
+    /// Returns the changed limits, to edit them.
+    #[doc(hidden)]
+    pub fn overrides_mut(&mut self) -> &mut LimitOverrides {
         &mut self.0
     }
 
-    fn task_names(&self) -> impl Iterator<Item = &str> {
+    /// Returns the names of the tasks whose limits change.
+    #[doc(hidden)]
+    pub fn task_names(&self) -> impl Iterator<Item = &str> {
         self.0.tasks.keys().chain(self.0.rates.keys()).map(String::as_str)
     }
 }
@@ -271,32 +261,23 @@ impl GroupLimits {
     pub const fn new(concurrency: Option<u32>, rate: Option<Rate>) -> Self {
         Self { concurrency, rate }
     }
-}
 
-/// The members of [`GroupLimits`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait GroupLimitsInternals {
     /// Formats the limits for a store.
-    fn write(self) -> String;
-
-    /// Returns the stored numbers: the concurrency limit and the parts of the rate, with zeros for no limit.
-    fn parts(self) -> [u32; 4];
-
-    /// Returns the limits from their stored numbers.
-    fn read(parts: [u32; 4]) -> Self;
-}
-
-impl GroupLimitsInternals for GroupLimits {
-    fn write(self) -> String {
+    #[doc(hidden)]
+    pub fn write(self) -> String {
         self.parts().map(|part| part.to_string()).join(" ")
     }
 
-    fn parts(self) -> [u32; 4] {
+    /// Returns the stored numbers: the concurrency limit and the parts of the rate, with zeros for no limit.
+    #[doc(hidden)]
+    pub fn parts(self) -> [u32; 4] {
         let [starts, seconds, burst] = self.rate.map_or([0; 3], Rate::parts);
         [self.concurrency.unwrap_or(0), starts, seconds, burst]
     }
 
-    fn read([concurrency, starts, seconds, burst]: [u32; 4]) -> Self {
+    /// Returns the limits from their stored numbers.
+    #[doc(hidden)]
+    pub fn read([concurrency, starts, seconds, burst]: [u32; 4]) -> Self {
         let rate = if starts == 0 { None } else { Some(Rate::of_parts([starts, seconds, burst])) };
         let concurrency = if concurrency == 0 { None } else { Some(concurrency) };
         Self::new(concurrency, rate)
@@ -328,17 +309,14 @@ impl GroupOverride {
     pub fn limits_of(&self, task: &str, declared: GroupLimits) -> GroupLimits {
         self.limits_of_any(&std::iter::once(task), declared)
     }
-}
 
-/// The members of [`GroupOverride`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait GroupOverrideInternals {
     /// The same for a task with several names. The first name that has a limit decides.
-    fn limits_of_any<'a>(&self, names: &(impl Iterator<Item = &'a str> + Clone), declared: GroupLimits) -> GroupLimits;
-}
-
-impl GroupOverrideInternals for GroupOverride {
-    fn limits_of_any<'a>(&self, names: &(impl Iterator<Item = &'a str> + Clone), declared: GroupLimits) -> GroupLimits {
+    #[doc(hidden)]
+    pub fn limits_of_any<'a>(
+        &self,
+        names: &(impl Iterator<Item = &'a str> + Clone),
+        declared: GroupLimits,
+    ) -> GroupLimits {
         let concurrency = match self.paused {
             Some(_) => Some(Limit::AtMost(0)),
             None => names.clone().find_map(|name| self.task_concurrency.get(name)).copied().or(self.concurrency),
@@ -379,15 +357,10 @@ buildable!(
     }
 );
 
-/// The members of [`QueuedGroup`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait QueuedGroupInternals {
+impl QueuedGroup {
     /// How many groups each list in [`QueueLimits`] contains at most.
-    const LISTED: u32;
-}
-
-impl QueuedGroupInternals for QueuedGroup {
-    const LISTED: u32 = 20;
+    #[doc(hidden)]
+    pub const LISTED: u32 = 20;
 }
 
 buildable!(

@@ -44,6 +44,10 @@ impl Metadata {
     /// The key of the span that enqueued the task, in the format of W3C Trace Context. The `otel` feature sets it.
     pub const TRACEPARENT: &'static str = "traceparent";
 
+    /// The key for the number of seconds that a workflow has spent in an outbox, if that was long. It does not count as a pair.
+    #[doc(hidden)]
+    pub const OUTBOX_DELAY: &str = "outbox.delay_seconds";
+
     /// Creates metadata without pairs.
     pub const fn new() -> Self {
         Self(None)
@@ -87,31 +91,18 @@ impl Metadata {
         }
         other.iter().for_each(|(key, value)| self.insert(key, value));
     }
-}
-
-/// The members of [`Metadata`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait MetadataInternals {
-    /// The key for the number of seconds that a workflow has spent in an outbox, if that was long. It does not count as a pair.
-    const OUTBOX_DELAY: &'static str;
 
     /// Returns the field for a log line, which is left out if there are no pairs.
     ///
     /// It is a string because log formatters quote strings. Otherwise each pair would look like a field of the line.
-    fn log_field(&self) -> Option<String>;
-
-    /// Returns the rule that the pairs break, if any.
-    fn validation_error(&self) -> Option<&'static str>;
-}
-
-impl MetadataInternals for Metadata {
-    const OUTBOX_DELAY: &'static str = "outbox.delay_seconds";
-
-    fn log_field(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn log_field(&self) -> Option<String> {
         if self.is_empty() { None } else { Some(self.to_string()) }
     }
 
-    fn validation_error(&self) -> Option<&'static str> {
+    /// Returns the rule that the pairs break, if any.
+    #[doc(hidden)]
+    pub fn validation_error(&self) -> Option<&'static str> {
         let counted_pairs =
             self.iter().filter(|(key, _)| ![Self::TRACEPARENT, Self::OUTBOX_DELAY].contains(key)).count();
         if counted_pairs > Self::MAX_PAIRS {

@@ -90,28 +90,20 @@ impl SeriesSpan {
     pub const fn length(self) -> Duration {
         self.interval().saturating_mul(self.points() as u32)
     }
-}
 
-/// The members of [`SeriesSpan`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait SeriesSpanInternals {
     /// Returns the stored span that covers this one for a single task name. Stores keep fewer series for a name than
     /// for a queue.
-    fn of_tasks(self) -> Self;
-
-    /// Returns the start of the interval that is `back` intervals before the current one.
-    fn interval_start(self, now: Timestamp, back: usize) -> Timestamp;
-}
-
-impl SeriesSpanInternals for SeriesSpan {
-    fn of_tasks(self) -> Self {
+    #[doc(hidden)]
+    pub fn of_tasks(self) -> Self {
         match self {
             Self::Hour | Self::EightHours => Self::EightHours,
             Self::Day | Self::Week => Self::Week,
         }
     }
 
-    fn interval_start(self, now: Timestamp, back: usize) -> Timestamp {
+    /// Returns the start of the interval that is `back` intervals before the current one.
+    #[doc(hidden)]
+    pub fn interval_start(self, now: Timestamp, back: usize) -> Timestamp {
         let interval = self.interval().as_millis() as i64;
         Timestamp::from_millis((now.as_millis().div_euclid(interval) - back as i64) * interval)
     }

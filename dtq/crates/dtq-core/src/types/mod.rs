@@ -38,37 +38,33 @@ mod timestamp;
 pub mod worker;
 mod workflow;
 
-pub use audit::{Actor, AuditAction, AuditActionInternals, AuditEntry};
+pub use audit::{Actor, AuditAction, AuditEntry};
 pub use call_origin::{CallOrigin, CallStamp, RowPosition};
-pub use counts::HistogramInternals;
-pub use effect::{Effect, EffectInternals, EffectKind};
+pub use effect::{Effect, EffectKind};
 pub use event::*;
 pub use fields::{Buildable, Fields, buildable};
-pub use id::{ParseTaskIdError, TaskId, TaskIdInternals};
-pub use keys::{Idempotency, MAX_KEY_LEN, Unique, UniqueMode, UniqueModeInternals};
+pub use id::{ParseTaskIdError, TaskId};
+pub use keys::{Idempotency, MAX_KEY_LEN, Unique, UniqueMode};
 pub use lease::{Delivery, Lease};
 pub use limits::*;
 #[cfg(feature = "subscribers")]
 pub use message::{Incoming, header};
-pub use metadata::{Metadata, MetadataInternals};
+pub use metadata::Metadata;
 pub use metrics::*;
 pub use name::{NameError, Priority, PriorityError, QueueName, check_task_name};
-pub use on_failure::{FailureHandler, FailureHandlerInternals};
-pub use options::{Backoff, Delay, DelayInternals, NewTask, NewTaskInternals, OnDeadLetter, OnDeadLetterInternals};
+pub use on_failure::FailureHandler;
+pub use options::{Backoff, Delay, NewTask, OnDeadLetter};
 pub use outbox::*;
-pub use policy::{Policy, PolicyInternals, UNLIMITED_ATTEMPTS, attempt_limit};
-pub use progress::{Fraction, FractionInternals, LogLine, Progress};
-pub use rate::{RateInternals, RateUsage};
-pub use record::{
-    Attempt, ErrorKind, ErrorKindInternals, Failure, FailureInternals, QueueStats, QueueStatsInternals, Record,
-    RecordInternals, RequeueInfo, cut,
-};
+pub use policy::{Policy, UNLIMITED_ATTEMPTS, attempt_limit};
+pub use progress::{Fraction, LogLine, Progress};
+pub use rate::RateUsage;
+pub use record::{Attempt, ErrorKind, Failure, QueueStats, Record, RequeueInfo, cut};
 pub use record_json::{RawJson, RecordJson};
 pub use schedule::*;
-pub use status::{Status, StatusInternals};
+pub use status::Status;
 #[cfg(feature = "subscribers")]
 pub use subscriber::*;
-pub use summary::{TaskSummary, TaskSummaryInternals};
-pub use timestamp::{Timestamp, TimestampInternals, millis};
+pub use summary::TaskSummary;
+pub use timestamp::{Timestamp, millis};
 pub use worker::*;
 pub use workflow::{StepKind, WorkflowStep};

@@ -36,18 +36,11 @@ impl FailureHandler {
     pub fn new(task: impl Into<String>, argument: impl Into<String>) -> Self {
         Self { task: task.into(), argument: argument.into(), priority: Priority::default(), policy: Policy::DEFAULT }
     }
-}
 
-/// The members of [`FailureHandler`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait FailureHandlerInternals {
     /// Returns the task to enqueue for a failed task with these encoded arguments. `lua/on_failure.lua` does the same
     /// on Redis.
-    fn task_for(&self, id: &TaskId, arguments: &[u8], error: &Failure) -> NewTask;
-}
-
-impl FailureHandlerInternals for FailureHandler {
-    fn task_for(&self, id: &TaskId, arguments: &[u8], error: &Failure) -> NewTask {
+    #[doc(hidden)]
+    pub fn task_for(&self, id: &TaskId, arguments: &[u8], error: &Failure) -> NewTask {
         let argument = serde_json::Value::from(self.argument.as_str());
         let error = serde_json::json!(error);
         let opening = format!(r#"{{{argument}:{{"id":"{id}","error":{error},"args":"#);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::buildable;
 use super::call_origin::CallOrigin;
 use super::keys::{Idempotency, Unique, UniqueMode};
 use super::metadata::Metadata;
@@ -14,7 +15,6 @@ use super::on_failure::FailureHandler;
 use super::policy::Policy;
 use super::timestamp::Timestamp;
 use super::workflow::WorkflowStep;
-use super::{UniqueModeInternals, buildable};
 
 /// When a task becomes ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -39,17 +39,10 @@ impl Delay {
     pub const fn instant(self) -> Option<Timestamp> {
         if let Self::At(instant) = self { Some(instant) } else { None }
     }
-}
 
-/// The members of [`Delay`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait DelayInternals {
     /// Returns the duration or the instant, as they are stored.
-    fn parts(self) -> (Option<Duration>, Option<Timestamp>);
-}
-
-impl DelayInternals for Delay {
-    fn parts(self) -> (Option<Duration>, Option<Timestamp>) {
+    #[doc(hidden)]
+    pub fn parts(self) -> (Option<Duration>, Option<Timestamp>) {
         match self {
             Self::None => (None, None),
             Self::After(delay) => (Some(delay), None),
@@ -72,15 +65,10 @@ pub enum OnDeadLetter {
     Hold,
 }
 
-/// The members of [`OnDeadLetter`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait OnDeadLetterInternals {
+impl OnDeadLetter {
     /// Returns true if a dead letter stops its group. This is all that the stores record.
-    fn holds_group(self) -> bool;
-}
-
-impl OnDeadLetterInternals for OnDeadLetter {
-    fn holds_group(self) -> bool {
+    #[doc(hidden)]
+    pub fn holds_group(self) -> bool {
         match self {
             Self::Release => false,
             Self::Hold => true,
@@ -118,13 +106,16 @@ buildable!(
         /// its status is [`Waiting`](super::Status::Waiting).
         pub ordered: Option<OnDeadLetter>,
         /// True if its name has a concurrency limit or a rate, which no worker may have declared yet.
-        pub(crate) is_limited: bool,
+        #[doc(hidden)]
+        pub is_limited: bool,
         /// The task to enqueue if this one fails permanently.
         pub on_failure: Option<Arc<FailureHandler>>,
         /// The step of a workflow that the task performs.
-        pub(crate) step: Option<WorkflowStep>,
+        #[doc(hidden)]
+        pub step: Option<WorkflowStep>,
         /// The name of the schedule whose later runs supersede this task's retries.
-        pub(crate) schedule: Option<String>,
+        #[doc(hidden)]
+        pub schedule: Option<String>,
         /// How long the call has waited in an outbox. That counts towards its time to live, but not after a requeue.
         pub(crate) age: Duration,
         /// Where the call comes from.
@@ -167,118 +158,67 @@ impl NewTask {
         self.idempotency = Some(key);
         self
     }
-}
-
-/// The members of [`NewTask`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait NewTaskInternals {
-    /// Returns true if its name has a concurrency limit or a rate.
-    fn is_limited(&self) -> bool;
-
-    /// Returns the workflow step that the task performs.
-    fn step(&self) -> Option<&WorkflowStep>;
-
-    /// Sets the workflow step.
-    fn set_step(&mut self, step: Option<WorkflowStep>);
-
-    /// Returns the schedule whose later runs supersede this task's retries.
-    fn schedule(&self) -> Option<&str>;
-
-    /// Sets the schedule.
-    fn set_schedule(&mut self, schedule: Option<String>);
 
     /// Returns how long the call has waited in an outbox.
-    fn age(&self) -> Duration;
-
-    /// Sets the age.
-    fn set_age(&mut self, age: Duration);
-
-    /// Returns where the call comes from.
-    fn origin(&self) -> CallOrigin;
-
-    /// Returns the origin, to change it.
-    fn origin_mut(&mut self) -> &mut CallOrigin;
-
-    /// Returns its step, unless the task is detached.
-    fn awaited_step(&self) -> Option<&WorkflowStep>;
-
-    /// Returns true if the task has an idempotency key or a unique key.
-    fn has_keys(&self) -> bool;
-
-    /// Returns the unique key, if calls with it are [merged](UniqueMode::merges_calls).
-    fn merge_key(&self) -> Option<&str>;
-
-    /// Returns true if the task has a unique key, and its time to live has ended in an outbox. See
-    /// [`OutboxStore::relay`](crate::store::OutboxStore::relay).
-    fn expires_on_arrival(&self) -> bool;
-
-    /// Returns true if the task waits for an instant beyond its time to live, when it is enqueued at `now`.
-    fn expires_before_start(&self, now: Timestamp) -> bool;
-
-    /// Returns when the task becomes ready. A debounced task waits although its call has no delay.
-    fn effective_delay(&self) -> Delay;
-}
-
-impl NewTaskInternals for NewTask {
-    fn is_limited(&self) -> bool {
-        self.is_limited
-    }
-
-    fn step(&self) -> Option<&WorkflowStep> {
-        self.step.as_ref()
-    }
-
-    fn set_step(&mut self, step: Option<WorkflowStep>) {
-        self.step = step;
-    }
-
-    fn schedule(&self) -> Option<&str> {
-        self.schedule.as_deref()
-    }
-
-    fn set_schedule(&mut self, schedule: Option<String>) {
-        self.schedule = schedule;
-    }
-
-    fn age(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn age(&self) -> Duration {
         self.age
     }
 
-    fn set_age(&mut self, age: Duration) {
+    /// Sets the age.
+    #[doc(hidden)]
+    pub fn set_age(&mut self, age: Duration) {
         self.age = age;
     }
 
-    fn origin(&self) -> CallOrigin {
+    /// Returns where the call comes from.
+    #[doc(hidden)]
+    pub fn origin(&self) -> CallOrigin {
         self.origin
     }
 
-    fn origin_mut(&mut self) -> &mut CallOrigin {
+    /// Returns the origin, to change it.
+    #[doc(hidden)]
+    pub fn origin_mut(&mut self) -> &mut CallOrigin {
         &mut self.origin
     }
 
-    fn awaited_step(&self) -> Option<&WorkflowStep> {
+    /// Returns its step, unless the task is detached.
+    #[doc(hidden)]
+    pub fn awaited_step(&self) -> Option<&WorkflowStep> {
         self.step.as_ref().filter(|step| step.kind != super::StepKind::Detached)
     }
 
-    fn has_keys(&self) -> bool {
+    /// Returns true if the task has an idempotency key or a unique key.
+    #[doc(hidden)]
+    pub fn has_keys(&self) -> bool {
         self.idempotency.is_some() || self.unique.is_some()
     }
 
-    fn merge_key(&self) -> Option<&str> {
+    /// Returns the unique key, if calls with it are [merged](UniqueMode::merges_calls).
+    #[doc(hidden)]
+    pub fn merge_key(&self) -> Option<&str> {
         let unique = self.unique.as_ref()?;
         if unique.mode.merges_calls() { Some(unique.key.as_str()) } else { None }
     }
 
-    fn expires_on_arrival(&self) -> bool {
+    /// Returns true if the task has a unique key, and its time to live has ended in an outbox. See
+    /// [`OutboxStore::relay`](crate::store::OutboxStore::relay).
+    #[doc(hidden)]
+    pub fn expires_on_arrival(&self) -> bool {
         self.unique.is_some() && !self.age.is_zero() && self.policy.ttl.is_some_and(|ttl| ttl <= self.age)
     }
 
-    fn expires_before_start(&self, now: Timestamp) -> bool {
+    /// Returns true if the task waits for an instant beyond its time to live, when it is enqueued at `now`.
+    #[doc(hidden)]
+    pub fn expires_before_start(&self, now: Timestamp) -> bool {
         let Delay::At(at) = self.delay else { return false };
         self.policy.ttl.is_some_and(|ttl| at >= now.plus(ttl))
     }
 
-    fn effective_delay(&self) -> Delay {
+    /// Returns when the task becomes ready. A debounced task waits although its call has no delay.
+    #[doc(hidden)]
+    pub fn effective_delay(&self) -> Delay {
         match (self.delay, self.unique.as_ref().map(|unique| unique.mode)) {
             (Delay::None, Some(UniqueMode::Debounce { wait, .. })) => Delay::After(wait),
             (delay, _) => delay,

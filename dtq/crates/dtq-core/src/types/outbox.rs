@@ -66,18 +66,10 @@ buildable!(
     }
 );
 
-/// The members of [`DatabaseProblem`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait DatabaseProblemInternals {
+impl DatabaseProblem {
     /// Creates a problem with this message.
-    fn new(message: String) -> Self;
-
-    /// Returns the problem of a database that stays locked.
-    fn locked() -> Self;
-}
-
-impl DatabaseProblemInternals for DatabaseProblem {
-    fn new(message: String) -> Self {
+    #[doc(hidden)]
+    pub fn new(message: String) -> Self {
         let remedy = table_remedy(&message).unwrap_or(
             "check that the database is reachable; give `app.outbox` its own small pool instead of the \
              application's, and compare the tables with the output of the `store outbox-schema` command",
@@ -85,7 +77,9 @@ impl DatabaseProblemInternals for DatabaseProblem {
         Self { message, remedy: remedy.to_owned() }
     }
 
-    fn locked() -> Self {
+    /// Returns the problem of a database that stays locked.
+    #[doc(hidden)]
+    pub fn locked() -> Self {
         Self {
             message: "its statements are waiting for a lock on `dtq_outbox` or `dtq_inbox`".into(),
             remedy: "end the transaction that holds the lock, or wait for it; `pg_blocking_pids` finds it".into(),
@@ -125,29 +119,22 @@ pub struct DatabaseError {
     remedy: Option<&'static str>,
 }
 
-/// The members of [`DatabaseError`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait DatabaseErrorInternals {
+impl DatabaseError {
     /// Wraps an error of the application's database.
-    fn new(source: BoxError) -> Self;
-
-    /// Wraps the error of a Postgres store's statement that ran on the application's connection.
-    fn of_store(source: BoxError) -> Self;
-
-    /// Returns the error as a relay reports it.
-    fn problem(&self) -> DatabaseProblem;
-}
-
-impl DatabaseErrorInternals for DatabaseError {
-    fn new(source: BoxError) -> Self {
+    #[doc(hidden)]
+    pub fn new(source: BoxError) -> Self {
         Self { remedy: table_remedy(&with_causes(&*source)), source: source.into() }
     }
 
-    fn of_store(source: BoxError) -> Self {
+    /// Wraps the error of a Postgres store's statement that ran on the application's connection.
+    #[doc(hidden)]
+    pub fn of_store(source: BoxError) -> Self {
         Self { remedy: store_remedy(&with_causes(&*source)), source: source.into() }
     }
 
-    fn problem(&self) -> DatabaseProblem {
+    /// Returns the error as a relay reports it.
+    #[doc(hidden)]
+    pub fn problem(&self) -> DatabaseProblem {
         DatabaseProblem::new(with_causes(&*self.source))
     }
 }

@@ -74,28 +74,20 @@ impl Policy {
     pub fn is_last_attempt(&self, attempt: u32) -> bool {
         self.max_attempts.is_some_and(|limit| attempt >= limit)
     }
-}
 
-/// The members of [`Policy`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait PolicyInternals {
     /// Returns this policy for a workflow. Only its function ends a workflow, so it has no limit of attempts or time.
     #[must_use]
-    fn for_workflow(self) -> Self;
+    #[doc(hidden)]
+    pub fn for_workflow(self) -> Self {
+        Self { max_attempts: None, timeout: None, workflow: true, ..self }
+    }
 
     /// Returns true if the loss of this attempt may end a task that has lost `crashes` attempts before.
     ///
     /// No number of crashes ends a workflow, but it counts too, so that one that keeps crashing workers is isolated like a task.
     /// suspects.sql and suspects.lua have the same rule.
-    fn is_last_chance(&self, attempt: u32, crashes: u32) -> bool;
-}
-
-impl PolicyInternals for Policy {
-    fn for_workflow(self) -> Self {
-        Self { max_attempts: None, timeout: None, workflow: true, ..self }
-    }
-
-    fn is_last_chance(&self, attempt: u32, crashes: u32) -> bool {
+    #[doc(hidden)]
+    pub fn is_last_chance(&self, attempt: u32, crashes: u32) -> bool {
         self.is_last_attempt(attempt) || crashes.saturating_add(1) >= self.max_crashes
     }
 }

@@ -47,24 +47,16 @@ impl Fraction {
     pub fn as_f64(self) -> f64 {
         f64::from(self.0) / f64::from(Self::WHOLE)
     }
-}
 
-/// The members of [`Fraction`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait FractionInternals {
     /// Creates a fraction from millionths; values above one million are clamped.
-    fn from_millionths(millionths: u32) -> Self;
-
-    /// Returns the stored form.
-    fn millionths(self) -> u32;
-}
-
-impl FractionInternals for Fraction {
-    fn from_millionths(millionths: u32) -> Self {
+    #[doc(hidden)]
+    pub fn from_millionths(millionths: u32) -> Self {
         Self(millionths.min(Self::WHOLE))
     }
 
-    fn millionths(self) -> u32 {
+    /// Returns the stored form.
+    #[doc(hidden)]
+    pub fn millionths(self) -> u32 {
         self.0
     }
 }

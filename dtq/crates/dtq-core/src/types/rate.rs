@@ -90,6 +90,55 @@ impl Rate {
     fn interval(self) -> i64 {
         (i64::from(self.seconds) * 1_000_000 / i64::from(self.starts)).max(1)
     }
+
+    /// Returns the number of starts, the seconds of the period, and the burst.
+    #[doc(hidden)]
+    pub fn parts(self) -> [u32; 3] {
+        [self.starts, self.seconds, self.burst]
+    }
+
+    /// Formats the rate for a store.
+    #[doc(hidden)]
+    pub fn write(self) -> String {
+        self.parts().map(|part| part.to_string()).join(" ")
+    }
+
+    /// Returns true if recent starts count for at least another millisecond.
+    #[doc(hidden)]
+    pub fn is_in_use(&self, usage: RateUsage, now: Timestamp) -> bool {
+        self.bucket(usage, now).used >= 1000
+    }
+
+    /// Returns when the next task may start: `now` or later, rounded up to a millisecond.
+    #[doc(hidden)]
+    pub fn next_start(self, usage: RateUsage, now: Timestamp) -> Timestamp {
+        let bucket = self.bucket(usage, now);
+        let wait = (bucket.interval - bucket.free()).max(0);
+        Timestamp::from_millis(now.as_millis().saturating_add((wait + 999) / 1000))
+    }
+
+    /// Returns how many tasks may start now.
+    #[doc(hidden)]
+    pub fn permitted(self, usage: RateUsage, now: Timestamp) -> u64 {
+        let bucket = self.bucket(usage, now);
+        u64::try_from(bucket.free() / bucket.interval).unwrap_or(0)
+    }
+
+    /// Returns the usage after `count` more starts.
+    #[doc(hidden)]
+    pub fn start(self, usage: RateUsage, now: Timestamp, count: u64) -> RateUsage {
+        let interval = self.interval();
+        let bucket = self.bucket(usage, now);
+        let earlier = rescale(bucket.used, bucket.interval, interval);
+        let added = i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(interval);
+        RateUsage { used_at: now, tat: micros(now).saturating_add(earlier).saturating_add(added), interval }
+    }
+
+    /// Creates a rate from the result of `parts`.
+    #[doc(hidden)]
+    pub fn of_parts([starts, seconds, burst]: [u32; 3]) -> Self {
+        Self::new(starts, seconds).burst(burst)
+    }
 }
 
 fn micros(time: Timestamp) -> i64 {
@@ -133,68 +182,6 @@ impl RateUsage {
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
         if other.tat > self.tat { other } else { self }
-    }
-}
-
-/// The members of [`Rate`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait RateInternals {
-    /// Returns the number of starts, the seconds of the period, and the burst.
-    fn parts(self) -> [u32; 3];
-
-    /// Formats the rate for a store.
-    fn write(self) -> String;
-
-    /// Returns true if recent starts count for at least another millisecond.
-    fn is_in_use(&self, usage: RateUsage, now: Timestamp) -> bool;
-
-    /// Returns when the next task may start: `now` or later, rounded up to a millisecond.
-    fn next_start(self, usage: RateUsage, now: Timestamp) -> Timestamp;
-
-    /// Returns how many tasks may start now.
-    fn permitted(self, usage: RateUsage, now: Timestamp) -> u64;
-
-    /// Returns the usage after `count` more starts.
-    fn start(self, usage: RateUsage, now: Timestamp, count: u64) -> RateUsage;
-
-    /// Creates a rate from the result of `parts`.
-    fn of_parts(parts: [u32; 3]) -> Self;
-}
-
-impl RateInternals for Rate {
-    fn parts(self) -> [u32; 3] {
-        [self.starts, self.seconds, self.burst]
-    }
-
-    fn write(self) -> String {
-        self.parts().map(|part| part.to_string()).join(" ")
-    }
-
-    fn is_in_use(&self, usage: RateUsage, now: Timestamp) -> bool {
-        self.bucket(usage, now).used >= 1000
-    }
-
-    fn next_start(self, usage: RateUsage, now: Timestamp) -> Timestamp {
-        let bucket = self.bucket(usage, now);
-        let wait = (bucket.interval - bucket.free()).max(0);
-        Timestamp::from_millis(now.as_millis().saturating_add((wait + 999) / 1000))
-    }
-
-    fn permitted(self, usage: RateUsage, now: Timestamp) -> u64 {
-        let bucket = self.bucket(usage, now);
-        u64::try_from(bucket.free() / bucket.interval).unwrap_or(0)
-    }
-
-    fn start(self, usage: RateUsage, now: Timestamp, count: u64) -> RateUsage {
-        let interval = self.interval();
-        let bucket = self.bucket(usage, now);
-        let earlier = rescale(bucket.used, bucket.interval, interval);
-        let added = i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(interval);
-        RateUsage { used_at: now, tat: micros(now).saturating_add(earlier).saturating_add(added), interval }
-    }
-
-    fn of_parts([starts, seconds, burst]: [u32; 3]) -> Self {
-        Self::new(starts, seconds).burst(burst)
     }
 }
 

@@ -117,17 +117,10 @@ impl ErrorKind {
     pub fn from_name(name: &str) -> Self {
         Self::ALL.into_iter().find(|kind| kind.as_str() == name).unwrap_or(Self::Error)
     }
-}
 
-/// The members of [`ErrorKind`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait ErrorKindInternals {
     /// Returns true if another worker may be able to run the task, so that it waits without using an attempt.
-    fn postpones(self) -> bool;
-}
-
-impl ErrorKindInternals for ErrorKind {
-    fn postpones(self) -> bool {
+    #[doc(hidden)]
+    pub fn postpones(self) -> bool {
         matches!(self, Self::MissingKey | Self::Undecodable)
     }
 }
@@ -199,17 +192,10 @@ impl Failure {
     pub fn error(&self) -> Option<&TaskError> {
         self.original.as_deref()
     }
-}
 
-/// The members of [`Failure`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait FailureInternals {
     /// Creates a failure that keeps the original error.
-    fn of_error(kind: ErrorKind, error: TaskError) -> Self;
-}
-
-impl FailureInternals for Failure {
-    fn of_error(kind: ErrorKind, error: TaskError) -> Self {
+    #[doc(hidden)]
+    pub fn of_error(kind: ErrorKind, error: TaskError) -> Self {
         let failure = Self::new(kind, error.to_string());
         Self { original: Some(Arc::new(error)), ..failure }
     }
@@ -405,6 +391,14 @@ buildable!(
 );
 
 impl Record {
+    /// The value of [`Record::waits_for`] for a task in an ordered group.
+    #[doc(hidden)]
+    pub const WAITS_FOR_GROUP: &str = "the earlier tasks of its group";
+
+    /// The value of [`Record::waits_for`] for a task whose call arrived during a run.
+    #[doc(hidden)]
+    pub const WAITS_FOR_KEY: &str = "the previous task with its unique key";
+
     /// Returns the task that runs instead of this one, because it has a later call with the same unique key.
     pub fn superseded_by(&self) -> Option<TaskId> {
         // A requeued task keeps its attempts.
@@ -423,27 +417,10 @@ impl Record {
     pub fn last_failure(&self) -> Option<&Failure> {
         self.attempts.last().map(|attempt| &attempt.failure)
     }
-}
-
-/// The members of [`Record`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait RecordInternals {
-    /// The value of [`Record::waits_for`] for a task in an ordered group.
-    const WAITS_FOR_GROUP: &'static str;
-
-    /// The value of [`Record::waits_for`] for a task whose call arrived during a run.
-    const WAITS_FOR_KEY: &'static str;
 
     /// Returns the record of a queued task with default options and no arguments, as a test fixture.
-    fn new(id: TaskId, task: impl Into<String>) -> Self;
-}
-
-impl RecordInternals for Record {
-    const WAITS_FOR_GROUP: &'static str = "the earlier tasks of its group";
-
-    const WAITS_FOR_KEY: &'static str = "the previous task with its unique key";
-
-    fn new(id: TaskId, task: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn new(id: TaskId, task: impl Into<String>) -> Self {
         Self {
             id,
             task: task.into(),
@@ -543,17 +520,10 @@ impl QueueStats {
     pub const fn backlog(&self) -> u64 {
         self.delayed + self.queued + self.retrying + self.waiting
     }
-}
 
-/// The members of [`QueueStats`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait QueueStatsInternals {
     /// Returns how many tasks with a status the store can have now. The number is exact for unfinished tasks.
-    fn at_most(&self, status: Status) -> u64;
-}
-
-impl QueueStatsInternals for QueueStats {
-    fn at_most(&self, status: Status) -> u64 {
+    #[doc(hidden)]
+    pub fn at_most(&self, status: Status) -> u64 {
         if matches!(status, Status::DeadLettered) { self.dead_letters } else { self.of(status) }
     }
 }

@@ -85,17 +85,10 @@ pub enum Timing {
 impl Timing {
     /// The default time zone.
     pub const UTC: &'static str = "UTC";
-}
 
-/// The members of [`Timing`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait TimingInternals {
     /// Returns the cron expression and its time zone, or the interval in milliseconds.
-    fn parts(&self) -> (Option<String>, Option<String>, Option<u64>);
-}
-
-impl TimingInternals for Timing {
-    fn parts(&self) -> (Option<String>, Option<String>, Option<u64>) {
+    #[doc(hidden)]
+    pub fn parts(&self) -> (Option<String>, Option<String>, Option<u64>) {
         match self {
             Self::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
             Self::Every(interval) => (None, None, Some(super::millis(*interval))),
@@ -123,6 +116,10 @@ impl MissedRunPolicy {
     /// The maximum number of missed runs that are enqueued at a time.
     pub const MAX_RUNS: usize = 100;
 
+    /// All policies.
+    #[doc(hidden)]
+    pub const ALL: [Self; 3] = [Self::Skip, Self::Once, Self::All];
+
     /// Returns the name used in options, stores and JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -131,17 +128,6 @@ impl MissedRunPolicy {
             Self::All => "all",
         }
     }
-}
-
-/// The members of [`MissedRunPolicy`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait MissedRunPolicyInternals: Sized {
-    /// All policies.
-    const ALL: [Self; 3];
-}
-
-impl MissedRunPolicyInternals for MissedRunPolicy {
-    const ALL: [Self; 3] = [Self::Skip, Self::Once, Self::All];
 }
 
 /// What happens when a run is due and the previous task of the schedule is not finished.
@@ -158,6 +144,10 @@ pub enum OverlapPolicy {
 }
 
 impl OverlapPolicy {
+    /// All policies.
+    #[doc(hidden)]
+    pub const ALL: [Self; 2] = [Self::Allow, Self::Skip];
+
     /// Returns the name used in options, stores and JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -165,17 +155,6 @@ impl OverlapPolicy {
             Self::Skip => "skip",
         }
     }
-}
-
-/// The members of [`OverlapPolicy`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait OverlapPolicyInternals: Sized {
-    /// All policies.
-    const ALL: [Self; 2];
-}
-
-impl OverlapPolicyInternals for OverlapPolicy {
-    const ALL: [Self; 2] = [Self::Allow, Self::Skip];
 }
 
 buildable!(
@@ -208,26 +187,14 @@ buildable!(
     }
 );
 
-/// The members of [`ScheduleSpec`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait ScheduleSpecInternals: Sized {
+impl ScheduleSpec {
     /// Creates the schedule of a task, which has no delay and no keys. The schedule belongs to the queue of the task.
     ///
     /// # Errors
     /// Returns a [`NameError`] unless the name has 1 to 64 letters, digits, `_`, `-`, `.` or `:`, and starts with a
     /// letter, a digit or `_`.
-    fn new(name: &str, timing: Timing, task: NewTask) -> Result<Self, NameError>;
-
-    /// Returns the task to enqueue for one run.
-    fn new_task(&self) -> NewTask;
-
-    /// Returns the task of a run, if the next run follows after this time. With the default retention, the task is kept
-    /// until then, at most 7 days, so that the last run has a result.
-    fn task_before(&self, next_run: Duration) -> NewTask;
-}
-
-impl ScheduleSpecInternals for ScheduleSpec {
-    fn new(name: &str, timing: Timing, task: NewTask) -> Result<Self, NameError> {
+    #[doc(hidden)]
+    pub fn new(name: &str, timing: Timing, task: NewTask) -> Result<Self, NameError> {
         Ok(Self {
             id: ScheduleId::new(task.queue, name)?,
             timing,
@@ -243,7 +210,9 @@ impl ScheduleSpecInternals for ScheduleSpec {
         })
     }
 
-    fn new_task(&self) -> NewTask {
+    /// Returns the task to enqueue for one run.
+    #[doc(hidden)]
+    pub fn new_task(&self) -> NewTask {
         let queue = self.id.queue.clone();
         let may_be_superseded = self.missed != MissedRunPolicy::All && !self.policy.workflow;
         NewTask {
@@ -257,7 +226,10 @@ impl ScheduleSpecInternals for ScheduleSpec {
         }
     }
 
-    fn task_before(&self, next_run: Duration) -> NewTask {
+    /// Returns the task of a run, if the next run follows after this time. With the default retention, the task is kept
+    /// until then, at most 7 days, so that the last run has a result.
+    #[doc(hidden)]
+    pub fn task_before(&self, next_run: Duration) -> NewTask {
         const MAX_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
         let mut task = self.new_task();
         if task.policy.retention == Policy::DEFAULT.retention {

@@ -5,8 +5,8 @@ use utoipa::openapi::schema::{AnyOfBuilder, KnownFormat, ObjectBuilder, Schema, 
 use utoipa::{PartialSchema, ToSchema};
 
 use super::{
-    ErrorKind, Fraction, MissedRunPolicy, MissedRunPolicyInternals, OverlapPolicy, OverlapPolicyInternals, Priority,
-    QueueName, RawJson, SeriesSpan, Status, TaskId, Timestamp,
+    ErrorKind, Fraction, MissedRunPolicy, OverlapPolicy, Priority, QueueName, RawJson, SeriesSpan, Status, TaskId,
+    Timestamp,
 };
 
 /// Defines the schemas of types that implement `Serialize` by hand.

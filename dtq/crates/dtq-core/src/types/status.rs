@@ -77,24 +77,16 @@ impl Status {
 
     /// The statuses of tasks that a claim promotes to `queued` when they are due.
     pub(crate) const WITH_DUE_TIME: [Self; 3] = [Self::Delayed, Self::Retrying, Self::Waiting];
-}
 
-/// The members of [`Status`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait StatusInternals {
     /// Returns true if the task has ended in any way but success.
-    fn is_unsuccessful(&self) -> bool;
-
-    /// Returns true if the status is `delayed`, `retrying` or `waiting`.
-    fn has_due_time(self) -> bool;
-}
-
-impl StatusInternals for Status {
-    fn is_unsuccessful(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_unsuccessful(&self) -> bool {
         self.is_terminal() && !matches!(self, Self::Succeeded)
     }
 
-    fn has_due_time(self) -> bool {
+    /// Returns true if the status is `delayed`, `retrying` or `waiting`.
+    #[doc(hidden)]
+    pub fn has_due_time(self) -> bool {
         Self::WITH_DUE_TIME.contains(&self)
     }
 }

@@ -165,8 +165,6 @@ impl SubscriberDef {
     }
 }
 
-// These two functions are not in an `Internals` trait, because the methods of a trait cannot be `const`.
-
 /// Creates a definition with default options.
 #[track_caller]
 pub const fn subscriber_def(name: &'static str, form: SubscriptionForm, source: &'static str) -> SubscriberDef {

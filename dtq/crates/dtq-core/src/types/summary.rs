@@ -72,17 +72,10 @@ impl TaskSummary {
     pub fn key(&self) -> Option<&str> {
         self.unique_key.as_deref().or(self.idempotency_key.as_deref())
     }
-}
 
-/// The members of [`TaskSummary`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait TaskSummaryInternals {
     /// Returns the start of a payload, up to the last whole character.
-    fn start_of(payload: &[u8]) -> String;
-}
-
-impl TaskSummaryInternals for TaskSummary {
-    fn start_of(payload: &[u8]) -> String {
+    #[doc(hidden)]
+    pub fn start_of(payload: &[u8]) -> String {
         let start = &payload[..payload.len().min(Self::PAYLOAD_PREVIEW)];
         stored_secrets::redacted_text(start.utf8_chunks().next().map_or("", |chunk| chunk.valid()))
     }

@@ -153,24 +153,16 @@ impl TaskError {
             source,
         }))
     }
-}
 
-/// The members of [`TaskError`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait TaskErrorInternals {
     /// Returns an error for a secret whose encryption key is missing.
-    fn missing_key(message: String) -> Self;
-
-    /// Returns what the worker does with the task.
-    fn directive(&self) -> Directive;
-}
-
-impl TaskErrorInternals for TaskError {
-    fn missing_key(message: String) -> Self {
+    #[doc(hidden)]
+    pub fn missing_key(message: String) -> Self {
         Self::new(message).with(Directive::MissingKey)
     }
 
-    fn directive(&self) -> Directive {
+    /// Returns what the worker does with the task.
+    #[doc(hidden)]
+    pub fn directive(&self) -> Directive {
         self.0.directive
     }
 }

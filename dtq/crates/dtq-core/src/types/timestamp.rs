@@ -13,6 +13,11 @@ impl Timestamp {
     /// The latest timestamp that this type can represent.
     pub const MAX: Self = Self(i64::MAX);
 
+    /// The due time of a workflow that has no timer: in the year 5138, the last instant that every store
+    /// keeps exactly. On Redis, Lua writes only 14 digits of a number.
+    #[doc(hidden)]
+    pub const NEVER: Self = Self(99_999_999_999_999);
+
     /// Creates a timestamp from milliseconds since the Unix epoch.
     pub const fn from_millis(millis: i64) -> Self {
         Self(millis)
@@ -37,18 +42,6 @@ impl Timestamp {
     pub fn minus(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)))
     }
-}
-
-/// The members of [`Timestamp`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait TimestampInternals {
-    /// The due time of a workflow that has no timer: in the year 5138, the last instant that every store
-    /// keeps exactly. On Redis, Lua writes only 14 digits of a number.
-    const NEVER: Self;
-}
-
-impl TimestampInternals for Timestamp {
-    const NEVER: Self = Self(99_999_999_999_999);
 }
 
 /// Converts to milliseconds, rounded up, so that a short duration does not become zero.

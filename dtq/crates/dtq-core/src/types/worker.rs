@@ -24,17 +24,10 @@ impl WorkerId {
     pub fn as_str(&self) -> &str {
         &self.0
     }
-}
 
-/// The members of [`WorkerId`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait WorkerIdInternals {
     /// Returns the host name with the first four digits of the number, or the whole id if it has another form.
-    fn short(&self) -> &str;
-}
-
-impl WorkerIdInternals for WorkerId {
-    fn short(&self) -> &str {
+    #[doc(hidden)]
+    pub fn short(&self) -> &str {
         let Some((host, number)) = self.0.rsplit_once('-') else { return &self.0 };
         if number.len() != 16 {
             return &self.0;
@@ -93,7 +86,8 @@ buildable!(
         /// The time of its latest heartbeat, by the store's clock. The store ignores the value that a worker sends.
         pub last_heartbeat_at: Timestamp,
         /// A hash of its tasks, limits, schedules and queues. It is equal for workers with the same code and queues.
-        pub(crate) manifest: String,
+        #[doc(hidden)]
+        pub manifest: String,
     }
 );
 
@@ -103,26 +97,10 @@ impl WorkerInfo {
 
     /// The maximum number of running tasks in a heartbeat.
     pub const MAX_LONGEST: usize = 5;
-}
 
-/// The members of [`WorkerInfo`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait WorkerInfoInternals {
     /// Returns the record of an idle worker with one slot, and without queues and tasks.
-    fn new(id: WorkerId) -> Self;
-
-    /// Returns the hash of its manifest.
-    fn manifest(&self) -> &str;
-
-    /// Returns true if it has a free slot, but no thread for another plain function.
-    fn lacks_threads(&self) -> bool;
-
-    /// Returns true when the worker has a task with this name, or does not report all its names.
-    fn may_have_task(&self, task: &str) -> bool;
-}
-
-impl WorkerInfoInternals for WorkerInfo {
-    fn new(id: WorkerId) -> Self {
+    #[doc(hidden)]
+    pub fn new(id: WorkerId) -> Self {
         Self {
             id,
             queues: Vec::new(),
@@ -141,16 +119,16 @@ impl WorkerInfoInternals for WorkerInfo {
         }
     }
 
-    fn manifest(&self) -> &str {
-        &self.manifest
-    }
-
-    fn lacks_threads(&self) -> bool {
+    /// Returns true if it has a free slot, but no thread for another plain function.
+    #[doc(hidden)]
+    pub fn lacks_threads(&self) -> bool {
         // `threads` is 0 if the stored heartbeat lacks the field. An idle worker must not count as busy then.
         self.busy_threads >= self.threads.max(1) && self.running < self.concurrency
     }
 
-    fn may_have_task(&self, task: &str) -> bool {
+    /// Returns true when the worker has a task with this name, or does not report all its names.
+    #[doc(hidden)]
+    pub fn may_have_task(&self, task: &str) -> bool {
         self.tasks.is_empty() || self.tasks.len() >= Self::MAX_TASKS || self.tasks.iter().any(|name| name == task)
     }
 }
@@ -170,15 +148,10 @@ buildable!(
     }
 );
 
-/// The members of [`RunningTask`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait RunningTaskInternals {
+impl RunningTask {
     /// Describes an attempt that began at `since`.
-    fn new(id: TaskId, task: impl Into<String>, since: Timestamp) -> Self;
-}
-
-impl RunningTaskInternals for RunningTask {
-    fn new(id: TaskId, task: impl Into<String>, since: Timestamp) -> Self {
+    #[doc(hidden)]
+    pub fn new(id: TaskId, task: impl Into<String>, since: Timestamp) -> Self {
         Self { id, task: task.into(), since }
     }
 }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use clap::Parser;
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::Client;
-use dtq_runtime::worker::app::{App, AppInternals};
+use dtq_runtime::worker::app::App;
 
 use super::commands::SessionCommand;
 use super::commands::tasks::Tasks;

@@ -33,9 +33,9 @@ use commands::SessionCommand;
 use dtq_core::internal::boxed_local;
 use dtq_runtime::Outbox;
 use dtq_runtime::admin::unavailable::Unavailable;
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::client::Client;
 use dtq_runtime::registry::{Registry, RegistryError};
-use dtq_runtime::worker::app::{App, AppInternals};
+use dtq_runtime::worker::app::App;
 use error::{CliError, CliResult};
 #[cfg(feature = "simulation")]
 pub use in_process::run_command;

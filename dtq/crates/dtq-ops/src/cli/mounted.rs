@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::client::Client;
 use dtq_runtime::worker::app::App;
 
 use super::args::{ProgramArgs, command_line};

@@ -4,8 +4,8 @@ use std::io::{IsTerminal, Write};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use dtq_runtime::admin::Tasks;
 use dtq_runtime::admin::scan::Progress;
-use dtq_runtime::admin::{Tasks, TasksInternals};
 use tokio::time::{Instant, interval_at};
 
 use crate::text::phrases::{count, number};

@@ -3,9 +3,9 @@
 use dtq_core::internal::suggest;
 use dtq_core::store::StoreError;
 use dtq_core::types::{QueueName, TaskId, Timestamp};
-use dtq_runtime::admin::unavailable::{ClientOutageInternals, FLEET, Unavailable};
+use dtq_runtime::admin::unavailable::{FLEET, Unavailable};
 use dtq_runtime::admin::{TaskFilter, Tasks};
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
 
 use super::error::{CliError, CliResult};

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::client::Client;
 use dtq_runtime::environment::config_file::ConfigFile;
 use dtq_runtime::environment::connect::{default_url, named_config_file};
 use dtq_runtime::environment::worker_settings::{SETTINGS, WorkerSetting};

@@ -1,7 +1,7 @@
 //! Finds the store that a command uses, and connects to it.
 
 use dtq_core::store::{SchemaState, ServerSchema};
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::client::Client;
 use dtq_runtime::environment::connect;
 
 use super::Connect;

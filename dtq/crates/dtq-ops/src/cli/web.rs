@@ -4,10 +4,10 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, OnceLock};
 
 use dtq_core::store::sampling;
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::client::Client;
 use dtq_runtime::environment::signals::Signals;
 use dtq_runtime::worker::RunningWorker;
-use dtq_runtime::worker::lifecycle::{Observed, RunningWorkerInternals};
+use dtq_runtime::worker::lifecycle::Observed;
 
 use super::args::KeyArgs;
 use super::error::{CliError, CliResult};

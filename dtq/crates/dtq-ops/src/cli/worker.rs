@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dtq_core::internal::boxed;
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::client::Client;
 use dtq_runtime::environment::signals::Signals;
 use dtq_runtime::worker::app::App;
 use dtq_runtime::worker::{RunningWorker, Worker};

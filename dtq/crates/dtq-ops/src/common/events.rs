@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use dtq_core::build;
 use dtq_core::store::{EventQuery, StoreError};
-use dtq_core::types::{Event, EventCursor, EventCursorInternals, QueueName};
+use dtq_core::types::{Event, EventCursor, QueueName};
 use dtq_runtime::client::Client;
-#[cfg(feature = "web")]
-use dtq_runtime::client::ClientInternals;
 
 use crate::common::queues::queues_or_all;
 

@@ -7,10 +7,8 @@ use std::collections::hash_map::Entry;
 use dtq_core::build;
 use dtq_core::store::StoreError;
 use dtq_core::types::{
-    GroupLimits, GroupOverride, GroupOverrideInternals, LimitChanges, LimitChangesInternals, PausedGroup, QueueLimits,
-    QueuedGroup, QueuedGroupInternals, Rate, RateInternals, Record, Status, TaskLimit,
+    GroupLimits, GroupOverride, LimitChanges, PausedGroup, QueueLimits, QueuedGroup, Rate, Record, Status, TaskLimit,
 };
-use dtq_runtime::client::ClientInternals;
 use dtq_runtime::registry::definition::all_names;
 use dtq_runtime::{Client, Group, Queue};
 

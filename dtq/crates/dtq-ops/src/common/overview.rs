@@ -10,8 +10,8 @@ use dtq_core::types::{
     AttemptCounts, Backlog, Limit, ProgramVersion, QueueLimits, QueueName, QueueStats, RelayInfo, SeriesPoint,
     SeriesSpan, TaskLimit, Timestamp, WorkerInfo,
 };
-use dtq_runtime::admin::unavailable::{ClientOutageInternals, FLEET, Unavailable};
-use dtq_runtime::client::{Client, ClientInternals, ScheduleInfo};
+use dtq_runtime::admin::unavailable::{FLEET, Unavailable};
+use dtq_runtime::client::{Client, ScheduleInfo};
 use futures_util::FutureExt;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{AuditEntry, QueueName, QueueStats, TaskId};
-use dtq_runtime::admin::unavailable::{ClientOutageInternals, Unavailable};
-use dtq_runtime::client::ClientInternals;
+use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::{Client, Queue, ScheduleInfo};
 use futures_util::FutureExt;
 

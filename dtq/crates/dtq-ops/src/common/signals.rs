@@ -4,7 +4,7 @@ use dtq_core::types::{Record, stored_secrets};
 use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
 use dtq_runtime::registry::definition::Definition;
-use dtq_runtime::workflow::{Signal, SignalError, SignalErrorInternals};
+use dtq_runtime::workflow::{Signal, SignalError};
 use serde_json::value::RawValue;
 
 /// Why a signal was not sent.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{QueueName, QueueStats, Status, TaskId, TaskSummary, Timestamp, WorkerInfo, WorkerInfoInternals};
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_core::types::{QueueName, QueueStats, Status, TaskId, TaskSummary, Timestamp, WorkerInfo};
+use dtq_runtime::client::Client;
 use dtq_runtime::registry::definition::{Definition, aliases_of};
 
 use super::overview::read_each;

@@ -5,11 +5,8 @@ use std::time::Duration;
 
 use dtq_core::internal::ids;
 use dtq_core::store::StoreError;
-use dtq_core::types::{
-    AuditAction, ProgramVersion, QueueName, Record, SeriesSpanInternals, Status, TaskId, Timestamp, WorkerId,
-    WorkerInfoInternals,
-};
-use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals, TasksInternals};
+use dtq_core::types::{AuditAction, ProgramVersion, QueueName, Record, Status, TaskId, Timestamp, WorkerId};
+use dtq_runtime::admin::ErrorGroup;
 use dtq_runtime::client::Client;
 
 use super::incident::{Cause, MAX_SCAN, MIN_FAILURE_PERCENT, span_since};

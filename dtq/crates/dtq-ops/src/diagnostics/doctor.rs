@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dtq_core::internal::clock::Clock;
 use dtq_core::store::{StoreError, StoreInfo};
-use dtq_core::types::{Timestamp, WorkerInfo, WorkerInfoInternals};
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_core::types::{Timestamp, WorkerInfo};
+use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
 use tokio::time::Instant;
 

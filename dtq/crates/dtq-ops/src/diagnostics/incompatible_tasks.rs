@@ -5,16 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use dtq_core::internal::decode_errors::without_values;
 use dtq_core::store::{RowAction, StoreError};
 use dtq_core::types::{
-    ErrorKind, Failure, FailureHandler, FailureHandlerInternals, QueueName, Record, ScheduleOrigin, Status, TaskId,
-    TaskSummary,
+    ErrorKind, Failure, FailureHandler, QueueName, Record, ScheduleOrigin, Status, TaskId, TaskSummary,
 };
 use dtq_runtime::admin::Tasks;
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::client::Client;
 use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::registry::signature::Signature;
 use dtq_runtime::registry::{Registration, Registry};
-use dtq_runtime::task::definition::TaskDefInternals;
-use dtq_runtime::workflow::ClientHistoryInternals;
 use dtq_runtime::workflow::runtime::Runtime;
 use dtq_runtime::{handler, secret};
 use futures_util::{StreamExt, TryStreamExt, stream};

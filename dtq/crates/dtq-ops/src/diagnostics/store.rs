@@ -1,9 +1,8 @@
 //! Problems of the store itself, and their remedies on each kind of store.
 
-use dtq_core::internal::ids::WorkerIdInternals;
 use dtq_core::store::{StoreError, StoreKind, StoreLocation, StoreWarning};
 use dtq_core::types::{QueueName, WorkerId};
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::client::Client;
 
 use super::{Finding, Kind};
 use crate::common::overview::{CheckDepth, Overview};

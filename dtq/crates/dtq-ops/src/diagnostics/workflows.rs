@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{AttemptCounts, ErrorKind, QueueName, TaskId, TaskSummary, Timestamp};
-use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals};
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::admin::ErrorGroup;
+use dtq_runtime::client::Client;
 use dtq_runtime::workflow::{HistoryEventState, StepError};
 
 use super::incident::{Cause, MAX_SCAN, MIN_FAILURES, by_frequency};

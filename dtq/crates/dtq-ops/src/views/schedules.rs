@@ -1,8 +1,6 @@
 //! Views of schedules.
 
-use dtq_core::types::{
-    MissedRunPolicy, OverlapPolicy, QueueName, RawJson, ScheduleId, TaskId, Timestamp, TimingInternals,
-};
+use dtq_core::types::{MissedRunPolicy, OverlapPolicy, QueueName, RawJson, ScheduleId, TaskId, Timestamp};
 use dtq_runtime::client::ScheduleInfo;
 use serde::Serialize;
 

@@ -64,7 +64,7 @@ use dtq_core::internal::labels::Labels;
 use dtq_core::store::StoreError;
 use dtq_core::types::{Record, TaskId, Timestamp};
 use dtq_runtime::admin::requeue_guard::RequeueGuard;
-use dtq_runtime::client::{Client, ClientInternals, enqueue_counts};
+use dtq_runtime::client::{Client, enqueue_counts};
 use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::registry::{Registry, payload_check};
 use dtq_runtime::worker::lifecycle::Observed;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use dtq_runtime::client::ClientInternals;
 
 use super::ReadinessSource;
 use super::extract::SiteState;

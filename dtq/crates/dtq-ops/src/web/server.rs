@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use axum::Router;
-use dtq_runtime::client::{Client, ClientInternals};
+use dtq_runtime::client::Client;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;

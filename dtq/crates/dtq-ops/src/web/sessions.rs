@@ -11,7 +11,6 @@ use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
 use axum::http::request::Parts;
 use dtq_core::store::{SessionId, StoreError};
-use dtq_runtime::client::ClientInternals;
 
 use super::access::{Key, hash, protect_connection, random_token};
 use super::{Access, Site};

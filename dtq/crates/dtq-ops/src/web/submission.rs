@@ -7,13 +7,10 @@ use std::time::Duration;
 
 use dtq_core::internal::canonical::payload_hash;
 use dtq_core::store::StoreError;
-use dtq_core::types::{Idempotency, NewTask, Record, TaskId, UniqueModeInternals, WorkerInfo};
+use dtq_core::types::{Idempotency, NewTask, Record, TaskId, WorkerInfo};
 use dtq_runtime::admin::enqueue_by_name::unknown_task_hint;
-use dtq_runtime::admin::unavailable::ClientOutageInternals;
-use dtq_runtime::client::validation::{ClientLimitsInternals, RESERVED_KEY_PREFIX};
-use dtq_runtime::client::{
-    Client, ClientInternals, ClientMetadataInternals, EnqueueError, EnqueueErrorInternals, Handle,
-};
+use dtq_runtime::client::validation::RESERVED_KEY_PREFIX;
+use dtq_runtime::client::{Client, EnqueueError, Handle};
 use dtq_runtime::registry::definition::Definition;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use std::error::Error as _;
 
-use dtq_core::store::{StoreError, StoreErrorInternals};
+use dtq_core::store::StoreError;
 use tokio_postgres::Error;
 use tokio_postgres::error::{Severity, SqlState};
 

@@ -104,26 +104,18 @@ impl PostgresOptions {
     pub fn event_log_size(self, event_log_size: u64) -> Self {
         Self { event_log_size, ..self }
     }
-}
 
-/// The members of [`PostgresOptions`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait PostgresOptionsInternals {
     /// Counts the calls, for the project's own tests.
     #[must_use]
-    fn count_calls(self, counts: Arc<CallCounts>) -> Self;
-
-    /// Replaces the server's clock, for the project's own tests.
-    #[must_use]
-    fn clock(self, clock: Clock) -> Self;
-}
-
-impl PostgresOptionsInternals for PostgresOptions {
-    fn count_calls(self, counts: Arc<CallCounts>) -> Self {
+    #[doc(hidden)]
+    pub fn count_calls(self, counts: Arc<CallCounts>) -> Self {
         Self { counts, ..self }
     }
 
-    fn clock(self, clock: Clock) -> Self {
+    /// Replaces the server's clock, for the project's own tests.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
 }

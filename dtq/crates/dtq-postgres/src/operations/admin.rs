@@ -6,7 +6,7 @@ use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AuditQuery, BATCH, DEFAULT_RETENTION_SIZE, ListedTasks, OverrideQuery,
     PruneReply, PruneReport, PruneRequest, QueueChange, QueueRequest, Result, StoreError, TaskQuery,
 };
-use dtq_core::types::{Actor, AuditAction, AuditActionInternals, AuditEntry, GroupOverride, QueueLimits, QueueName};
+use dtq_core::types::{Actor, AuditAction, AuditEntry, GroupOverride, QueueLimits, QueueName};
 use serde::Deserialize;
 use serde_json::Value;
 

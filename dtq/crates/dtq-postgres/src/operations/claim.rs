@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::store::{BATCH, Claim, ClaimReply, DueSchedule, LostAttempt, RenewOutcome, Renewal, Result, StoreError};
-use dtq_core::types::{
-    Delivery, Lease, Metadata, Policy, PolicyInternals, Priority, Status, TaskId, TaskIdInternals, Timestamp,
-};
+use dtq_core::types::{Delivery, Lease, Metadata, Policy, Priority, Status, TaskId, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;

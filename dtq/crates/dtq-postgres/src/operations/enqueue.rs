@@ -5,8 +5,7 @@ use std::collections::HashSet;
 use dtq_core::internal::canonical;
 use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, Result};
 use dtq_core::types::{
-    CallOrigin, NewTask, NewTaskInternals, OnDeadLetterInternals, Policy, Priority, QueueName, TaskId, Timestamp,
-    UniqueMode, stored_secrets,
+    CallOrigin, NewTask, Policy, Priority, QueueName, TaskId, Timestamp, UniqueMode, stored_secrets,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -78,7 +77,7 @@ pub(super) fn call_json(task: &NewTask) -> Value {
         "group_name": task.group,
         "metadata": if task.metadata.is_empty() { None } else { Some(&task.metadata) },
         "on_failure": on_failure,
-        "schedule": task.schedule(),
+        "schedule": task.schedule,
         "delay_ms": task.effective_delay().duration().map(millis),
         "due_at_ms": task.effective_delay().instant().map(Timestamp::as_millis),
         "age_ms": if task.age().is_zero() { None } else { Some(millis(task.age())) },

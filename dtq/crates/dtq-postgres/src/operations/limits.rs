@@ -6,8 +6,8 @@ use dtq_core::build;
 use dtq_core::store::override_text::{EVERY_TASK, Pause};
 use dtq_core::store::{DeclaredLimits, QueueManifest, schedule_text};
 use dtq_core::types::{
-    DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, LimitChangesInternals,
-    PausedGroup, QueueLimits, QueueStats, QueuedGroup, Rate, RateInternals, TaskId, TaskLimit, Timestamp,
+    DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, PausedGroup, QueueLimits,
+    QueueStats, QueuedGroup, Rate, TaskId, TaskLimit, Timestamp,
 };
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};

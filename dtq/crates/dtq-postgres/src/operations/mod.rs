@@ -21,8 +21,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use dtq_core::store::{
-    Result, ServerSchema, SessionId, SessionStore, Store, StoreInfo, StoreLocation, StoreWarning,
-    StoreWarningInternals, TransactionStore,
+    Result, ServerSchema, SessionId, SessionStore, Store, StoreInfo, StoreLocation, StoreWarning, TransactionStore,
 };
 use dtq_core::types::Timestamp;
 use serde::Deserialize;

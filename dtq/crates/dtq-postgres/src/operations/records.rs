@@ -6,9 +6,8 @@ use dtq_core::store::{
     BATCH, ListOrder, ListedTasks, Result, SearchRange, SearchStore, StoreError, TaskQuery, TaskSearch,
 };
 use dtq_core::types::{
-    Attempt, ErrorKind, Failure, FailureHandler, Fraction, FractionInternals, LogLine, Metadata, Policy, Priority,
-    Progress, QueueName, Record, RecordInternals, RequeueInfo, Status, StatusInternals, StepKind, TaskId,
-    TaskIdInternals, TaskSummary, TaskSummaryInternals, Timestamp, WorkerId,
+    Attempt, ErrorKind, Failure, FailureHandler, Fraction, LogLine, Metadata, Policy, Priority, Progress, QueueName,
+    Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp, WorkerId,
 };
 use serde::Deserialize;
 use serde_json::Value;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use dtq_core::store::{Result, SettleOutcome, Settlement, Suspension, Transition};
-use dtq_core::types::{ErrorKind, Failure, QueueName, Status, Timestamp, TimestampInternals};
+use dtq_core::types::{ErrorKind, Failure, QueueName, Status, Timestamp};
 use serde_json::Value;
 
 use super::claim::{concerns_others, lease_json};

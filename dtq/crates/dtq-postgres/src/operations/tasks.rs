@@ -8,7 +8,7 @@ use dtq_core::store::{
     OncePage, OnceState, RenewOutcome, Renewal, Report, Result, SettleOutcome, Settlement, TaskStore, WaitRequest,
     WorkQuery,
 };
-use dtq_core::types::{Delivery, FractionInternals, NewTask, QueueName, Record, TaskId};
+use dtq_core::types::{Delivery, NewTask, QueueName, Record, TaskId};
 use serde::Deserialize;
 use serde_json::Value;
 

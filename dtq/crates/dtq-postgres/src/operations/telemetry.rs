@@ -10,9 +10,7 @@ use dtq_core::store::positions::Positions;
 use dtq_core::store::{
     EventQuery, Measurement, QueueStatus, Result, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore,
 };
-use dtq_core::types::{
-    Event, EventCursor, EventCursorInternals, EventKind, EventPage, QueueName, QueueStats, Timestamp, WorkerId,
-};
+use dtq_core::types::{Event, EventCursor, EventKind, EventPage, QueueName, QueueStats, Timestamp, WorkerId};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;

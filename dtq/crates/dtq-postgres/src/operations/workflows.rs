@@ -9,7 +9,7 @@ use dtq_core::store::{
     AdvanceRequest, BATCH, CancelStepsRequest, History, HistoryCursor, HistoryEntry, KeptStep, Result, SignalOutcome,
     SignalRequest, WorkflowStore,
 };
-use dtq_core::types::{Lease, NewTask, NewTaskInternals, QueueName, TaskId, Timestamp, WorkflowStep};
+use dtq_core::types::{Lease, NewTask, QueueName, TaskId, Timestamp, WorkflowStep};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -68,7 +68,7 @@ impl WorkflowStore for PostgresStore {
 
     async fn advance(&self, advance: AdvanceRequest) -> Result<bool> {
         let AdvanceRequest { lease, tasks, .. } = &advance;
-        let previous_queues = tasks.iter().filter_map(|task| Some(task.step()?.previous.as_ref()?.queue()));
+        let previous_queues = tasks.iter().filter_map(|task| Some(task.step.as_ref()?.previous.as_ref()?.queue()));
         let progress = object! {
             "read": advance.read,
             "writes": bigint(advance.writes),
@@ -173,7 +173,7 @@ fn batch_json(tasks: &[NewTask]) -> Value {
         "queue": tasks[0].queue,
         "is_plain": is_plain_step(&tasks[0]),
         "calls": Value::from_iter(tasks.iter().map(call)),
-        "steps": Value::from_iter(tasks.iter().map(|task| task.step().map(step_json))),
+        "steps": Value::from_iter(tasks.iter().map(|task| task.step.as_ref().map(step_json))),
     }
 }
 

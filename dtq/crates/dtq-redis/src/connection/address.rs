@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
+use dtq_core::store::StoreError;
 use dtq_core::store::credentials::{self, CredentialsProvider};
-use dtq_core::store::{StoreError, StoreErrorInternals};
 use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion, RedisConnectionInfo};
 
 use super::tls::Tls;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use dtq_core::internal::{boxed, lock};
-use dtq_core::store::{Result, StoreError, StoreErrorInternals};
+use dtq_core::store::{Result, StoreError};
 use futures_util::stream::FuturesUnordered;
 use tokio::runtime;
 use tokio_util::task::AbortOnDropHandle;

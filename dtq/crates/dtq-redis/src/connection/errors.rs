@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_core::store::{StoreError, StoreErrorInternals};
+use dtq_core::store::StoreError;
 use futures_util::{Stream, StreamExt};
 use redis::{ErrorKind, RedisError};
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dtq_core::internal::{boxed, failpoint, lock};
 use dtq_core::store::call_counts::counted;
-use dtq_core::store::{Result, StoreError, StoreErrorInternals};
+use dtq_core::store::{Result, StoreError};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
 use redis::aio::AsyncPushSender;

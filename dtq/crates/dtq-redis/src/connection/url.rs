@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use dtq_core::internal::is_loopback;
-use dtq_core::store::{Result, StoreError, StoreErrorInternals, credentials};
+use dtq_core::store::{Result, StoreError, credentials};
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
 use super::address::{Address, Host};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dtq_core::store::messages::{Body, Destination, OutgoingMessage, PublishReceipt};
-use dtq_core::store::{Result, StoreError, StoreErrorInternals};
+use dtq_core::store::{Result, StoreError};
 use redis::{Cmd, Pipeline, Value};
 
 use super::headers;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use dtq_core::store::messages::{AckOutcome, CleanupReport, Consumer, Disposition};
-use dtq_core::store::{Result, StoreError, StoreErrorInternals};
+use dtq_core::store::{Result, StoreError};
 use dtq_core::types::{Incoming, SubscriberDef, SubscriptionForm};
 use redis::aio::{AsyncPushSender, SendError};
 use redis::{PushInfo, PushKind, Value};

@@ -3,7 +3,7 @@
 use std::iter::zip;
 
 use dtq_core::store::{RenewOutcome, Renewal, Report, Result};
-use dtq_core::types::{Delivery, FractionInternals, Lease};
+use dtq_core::types::{Delivery, Lease};
 use serde_json::{Value, json};
 
 use super::calls::{self, Call, Item};

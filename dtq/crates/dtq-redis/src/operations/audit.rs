@@ -2,7 +2,7 @@
 
 use dtq_core::build;
 use dtq_core::store::{AuditQuery, Result};
-use dtq_core::types::{Actor, AuditAction, AuditActionInternals, AuditEntry, QueueName};
+use dtq_core::types::{Actor, AuditAction, AuditEntry, QueueName};
 use redis::Value;
 
 use crate::{RedisStore, reply, task_format};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq_core::store::{BATCH, Claim, ClaimKind, ClaimReply, LostAttempt, Result, WorkQuery};
-use dtq_core::types::{Delivery, Lease, PolicyInternals, QueueName, Timestamp, TimestampInternals};
+use dtq_core::types::{Delivery, Lease, QueueName, Timestamp};
 use redis::Value;
 use serde::Serialize;
 use serde_json::json;

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use dtq_core::internal::lock;
 use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, Result, StoreError};
-use dtq_core::types::{NewTask, NewTaskInternals, QueueName};
+use dtq_core::types::{NewTask, QueueName};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use redis::Cmd;
@@ -168,7 +168,7 @@ struct RunHeader<'a> {
 fn write_runs<'a>(command: &mut Cmd, tasks: impl Iterator<Item = &'a NewTask>) {
     let header = |task: &'a NewTask| {
         let (options, how) = task_format::enqueue_arguments(task);
-        let how = if task.is_limited() && task.group.is_none() { format!("limited {how}").into() } else { how };
+        let how = if task.is_limited && task.group.is_none() { format!("limited {how}").into() } else { how };
         RunHeader { priority: task.priority.level(), name: &task.task, options, how }
     };
     let tasks: Vec<_> = tasks.map(|task| (header(task), &task.payload[..])).collect();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::store::{EventQuery, Result};
-use dtq_core::types::{Event, EventCursor, EventCursorInternals, EventKind, EventPage, QueueName, Timestamp, WorkerId};
+use dtq_core::types::{Event, EventCursor, EventKind, EventPage, QueueName, Timestamp, WorkerId};
 use redis::Value;
 
 use crate::connection::router::poll;
@@ -260,7 +260,6 @@ async fn block(server: &Connections, logs: &[Log], cursor: &Cursor, wait: Durati
 
 #[cfg(test)]
 mod tests {
-    use dtq_core::types::TaskIdInternals;
 
     use super::*;
 

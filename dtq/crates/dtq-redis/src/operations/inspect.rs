@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use dtq_core::build;
 use dtq_core::store::{KeyMatches, QueueStatus, Result};
-use dtq_core::types::{
-    Fraction, FractionInternals, LogLine, Progress, QueueName, QueueStats, Record, TaskId, Timestamp,
-};
+use dtq_core::types::{Fraction, LogLine, Progress, QueueName, QueueStats, Record, TaskId, Timestamp};
 use redis::Value;
 use serde_json::json;
 

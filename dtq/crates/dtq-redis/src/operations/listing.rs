@@ -1,7 +1,7 @@
 //! Lists the tasks that have one queue and status.
 
 use dtq_core::store::{ListOrder, ListedTasks, Result, StoreError, TaskQuery};
-use dtq_core::types::{Status, StatusInternals, Timestamp};
+use dtq_core::types::{Status, Timestamp};
 use serde_json::json;
 
 use crate::RedisStore;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dtq_core::internal::lock;
 use dtq_core::store::{Declaration, DeclareOutcome, DeclareReply, DeclaredLimits, ManifestPart, QueueManifest, Result};
-use dtq_core::types::{GroupLimits, GroupLimitsInternals, Rate, RateInternals};
+use dtq_core::types::{GroupLimits, Rate};
 use serde_json::{Value, json};
 
 use super::{enqueue, schedules};

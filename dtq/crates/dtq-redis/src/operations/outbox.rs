@@ -4,7 +4,7 @@ use dtq_core::store::{
     HistoryEntry, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, Result, RowAction,
     WorkflowRef,
 };
-use dtq_core::types::{NewTaskInternals, QueueName};
+use dtq_core::types::QueueName;
 use serde_json::{Value, json};
 
 use super::calls::{self, Call, Item};

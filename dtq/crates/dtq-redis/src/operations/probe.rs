@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dtq_core::store::{Result, StoreError, StoreInfo, StoreWarning, StoreWarningInternals};
+use dtq_core::store::{Result, StoreError, StoreInfo, StoreWarning};
 use dtq_core::types::Timestamp;
 use redis::Value;
 

@@ -3,9 +3,8 @@
 use dtq_core::build;
 use dtq_core::store::{OverrideQuery, QueueChange, QueueRequest, Result, override_text};
 use dtq_core::types::{
-    Actor, DeclaredQueueLimits, GroupLimits, GroupLimitsInternals, GroupOverride, HeldGroup, Limit, LimitChanges,
-    LimitChangesInternals, PauseInfo, PausedGroup, QueueLimits, QueueName, QueuedGroup, QueuedGroupInternals, Rate,
-    RateInternals, TaskLimit,
+    Actor, DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, PauseInfo, PausedGroup,
+    QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit,
 };
 use serde_json::{Value, json};
 

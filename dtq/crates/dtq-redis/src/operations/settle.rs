@@ -7,7 +7,7 @@
 //! The server replies only for attempts that did not end as requested.
 
 use dtq_core::store::{Result, SettleOutcome, Settlement, Suspension, Transition};
-use dtq_core::types::{QueueName, Timestamp, TimestampInternals};
+use dtq_core::types::{QueueName, Timestamp};
 use redis::{Cmd, Value};
 
 use super::calls::{self, Call, Item};

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use super::filter::TaskFilter;
 use super::scan::Scan;
 use super::tasks::Tasks;
+use crate::client::Client;
 use crate::client::changes::InvalidChanges;
-use crate::client::{Client, ClientInternals};
 
 /// How many tasks an action reads at once.
 const PAGE_SIZE: usize = 512;
@@ -194,20 +194,10 @@ impl BulkReport {
         self.skipped += 1;
         *self.skip_reasons.entry(reason.to_owned()).or_default() += 1;
     }
-}
 
-/// The members of [`BulkReport`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait BulkReportInternals {
     /// Counts the outcome for one task.
-    fn add(&mut self, id: TaskId, outcome: ActionOutcome);
-
-    /// Describes the result in one line, such as `309 requeued, 3 skipped (key in use)`.
-    fn summary(&self, action: Action) -> String;
-}
-
-impl BulkReportInternals for BulkReport {
-    fn add(&mut self, id: TaskId, outcome: ActionOutcome) {
+    #[doc(hidden)]
+    pub fn add(&mut self, id: TaskId, outcome: ActionOutcome) {
         match outcome {
             ActionOutcome::Done => self.done += 1,
             ActionOutcome::Requested => self.requested += 1,
@@ -234,7 +224,9 @@ impl BulkReportInternals for BulkReport {
         }
     }
 
-    fn summary(&self, action: Action) -> String {
+    /// Describes the result in one line, such as `309 requeued, 3 skipped (key in use)`.
+    #[doc(hidden)]
+    pub fn summary(&self, action: Action) -> String {
         let mut parts = vec![format!("{} {}", self.done, action.past_participle())];
         if self.requested > 0 {
             parts.push(format!("cancellation requested for {}", self.requested));

@@ -13,7 +13,7 @@ use crate::admin::edited_arguments;
 use crate::client::action_call::Targets;
 use crate::client::changes::{ChangeError, TaskChanges};
 use crate::client::validation::{TOO_DEEP, is_too_deep};
-use crate::client::{ActionCall, Client, ClientInternals};
+use crate::client::{ActionCall, Client};
 use crate::registry::definition::Definition;
 
 /// The error returned by [`Requeue::send`]. Tasks that were requeued before the error stay requeued.
@@ -193,17 +193,10 @@ impl Requeue {
         }
         Ok(payloads)
     }
-}
 
-/// The members of [`Requeue`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait RequeueInternals {
     /// Replaces the checks that precede a requeue.
-    fn set_guard(&mut self, guard: RequeueGuard);
-}
-
-impl RequeueInternals for Requeue {
-    fn set_guard(&mut self, guard: RequeueGuard) {
+    #[doc(hidden)]
+    pub fn set_guard(&mut self, guard: RequeueGuard) {
         self.guard = guard;
     }
 }
@@ -328,32 +321,10 @@ impl Client {
             Err(error) => Err(RequeueError::NotJson(error.to_string())),
         }
     }
-}
 
-/// The members of [`Client`] that `dtq` does not export.
-#[doc(hidden)]
-#[allow(async_fn_in_trait, reason = "no caller is generic")]
-pub trait ClientActionInternals {
     /// Applies an action to one task.
-    async fn act_on(
-        &self,
-        id: &TaskId,
-        action: TaskAction,
-        reason: impl Into<String>,
-    ) -> Result<ActionOutcome, StoreError>;
-
-    /// Applies an action to tasks, queue by queue. Returns the outcomes in the order of the ids.
-    async fn act_on_ids(
-        &self,
-        ids: &[TaskId],
-        action: &TaskAction,
-        guard: &RequeueGuard,
-        reason: &str,
-    ) -> Result<Vec<ActionOutcome>, StoreError>;
-}
-
-impl ClientActionInternals for Client {
-    async fn act_on(
+    #[doc(hidden)]
+    pub async fn act_on(
         &self,
         id: &TaskId,
         action: TaskAction,
@@ -364,7 +335,9 @@ impl ClientActionInternals for Client {
         Ok(outcomes.into_iter().next().unwrap_or(ActionOutcome::NotFound))
     }
 
-    async fn act_on_ids(
+    /// Applies an action to tasks, queue by queue. Returns the outcomes in the order of the ids.
+    #[doc(hidden)]
+    pub async fn act_on_ids(
         &self,
         ids: &[TaskId],
         action: &TaskAction,

@@ -11,8 +11,7 @@ use dtq_core::types::{Actor, QueueName, TaskId, TaskSummary};
 use super::BulkReport;
 use super::requeue_guard::RequeueGuard;
 use super::unavailable::{FLEET, Unavailable};
-use crate::admin::bulk::BulkReportInternals;
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::registry::definition::Definition;
 
 /// A dry run of one action, over any number of calls.
@@ -90,21 +89,10 @@ impl DryRun {
     }
 }
 
-/// The members of [`Client`] that `dtq` does not export.
-#[doc(hidden)]
-#[allow(async_fn_in_trait, reason = "no caller is generic")]
-pub trait ClientDryRunInternals {
+impl Client {
     /// Returns the outcome that an action would have for each of these tasks.
-    async fn dry_run_on_ids(
-        &self,
-        ids: &[TaskId],
-        action: &TaskAction,
-        guard: &RequeueGuard,
-    ) -> Result<BTreeMap<TaskId, ActionOutcome>, StoreError>;
-}
-
-impl ClientDryRunInternals for Client {
-    async fn dry_run_on_ids(
+    #[doc(hidden)]
+    pub async fn dry_run_on_ids(
         &self,
         ids: &[TaskId],
         action: &TaskAction,

@@ -7,7 +7,7 @@ use dtq_core::internal::canonical;
 use dtq_core::types::stored_secrets::{self, REDACTED};
 use serde_json::value::RawValue;
 
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::registry::definition::Definition;
 use crate::registry::payload_check;
 

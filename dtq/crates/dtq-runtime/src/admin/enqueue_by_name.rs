@@ -5,7 +5,7 @@ use dtq_core::build;
 use dtq_core::types::{NewTask, stored_secrets};
 
 use crate::client::overrides::Overrides;
-use crate::client::{Client, ClientInternals, EnqueueError};
+use crate::client::{Client, EnqueueError};
 use crate::registry::Keys;
 use crate::registry::definition::Definition;
 use crate::registry::payload_check::{self, PayloadError};

@@ -123,20 +123,13 @@ impl ErrorGroup {
         let pattern = Self::pattern_of(message);
         pattern == other || pattern == Self::pattern_of(other)
     }
-}
 
-/// The members of [`ErrorGroup`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait ErrorGroupInternals {
     /// Returns the first line of a message with `#` in place of each number and each word of hexadecimal digits, such
     /// as UUIDs, hashes and addresses. HTTP status codes stay, as in `status 503` or `404 Not Found`.
     ///
     /// The text is truncated to [`ErrorGroup::MAX_PATTERN`] bytes.
-    fn pattern_of(message: &str) -> String;
-}
-
-impl ErrorGroupInternals for ErrorGroup {
-    fn pattern_of(message: &str) -> String {
+    #[doc(hidden)]
+    pub fn pattern_of(message: &str) -> String {
         let mut out = String::new();
         let mut rest = message.lines().next().unwrap_or_default();
         while let Some(first) = rest.chars().next() {

@@ -100,30 +100,6 @@ impl TaskFilter {
     }
 }
 
-/// The members of [`TaskFilter`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait TaskFilterInternals: Sized {
-    /// Restricts the filter to dead letters. Returns an error if it names another status.
-    fn for_dead_letters(self) -> Result<Self, String>;
-
-    /// Returns true if the matches of the filter reveal something about payloads.
-    fn reveals_payloads(&self) -> bool;
-}
-
-impl TaskFilterInternals for TaskFilter {
-    fn for_dead_letters(mut self) -> Result<Self, String> {
-        if let Some(status) = self.status.iter().find(|&&status| status != Status::DeadLettered) {
-            return Err(format!("{status} tasks are not dead letters: leave out the status, or list tasks instead"));
-        }
-        self.status = vec![Status::DeadLettered];
-        Ok(self)
-    }
-
-    fn reveals_payloads(&self) -> bool {
-        self.search.is_some()
-    }
-}
-
 /// One field of a [`TaskFilter`], as text.
 pub struct Field {
     /// The name in the HTTP API and the dashboard. The CLI flag has dashes in place of underscores.
@@ -337,6 +313,22 @@ impl TaskFilter {
             return Err(format!("{name}: give it only once, and put a value with spaces in double quotes"));
         }
         (field.set)(self, value).map_err(|error| format!("{name}: {error}"))
+    }
+
+    /// Restricts the filter to dead letters. Returns an error if it names another status.
+    #[doc(hidden)]
+    pub fn for_dead_letters(mut self) -> Result<Self, String> {
+        if let Some(status) = self.status.iter().find(|&&status| status != Status::DeadLettered) {
+            return Err(format!("{status} tasks are not dead letters: leave out the status, or list tasks instead"));
+        }
+        self.status = vec![Status::DeadLettered];
+        Ok(self)
+    }
+
+    /// Returns true if the matches of the filter reveal something about payloads.
+    #[doc(hidden)]
+    pub fn reveals_payloads(&self) -> bool {
+        self.search.is_some()
     }
 }
 

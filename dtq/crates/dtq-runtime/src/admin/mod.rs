@@ -17,12 +17,11 @@ pub mod unavailable;
 
 pub use crate::client::changes::{ChangeError, InvalidChanges, TaskChanges};
 pub use bulk::{BulkError, BulkReport, KeyConflict, RefusedTask};
-pub use by_id::{ClientActionInternals, Requeue, RequeueError, RequeueInternals};
-pub use dry_run::ClientDryRunInternals;
+pub use by_id::{Requeue, RequeueError};
 pub use dtq_core::internal::times::TimeBound;
 pub use dtq_core::store::{ActionOutcome, ChangeRefusal};
-pub use error_groups::{ErrorGroup, ErrorGroupInternals, ErrorGroups};
+pub use error_groups::{ErrorGroup, ErrorGroups};
 pub use filter::{ParseFilterError, TaskFilter};
 pub use scan::TaskPage;
-pub use tasks::{Tasks, TasksInternals};
+pub use tasks::Tasks;
 pub use typed::{DecodeError, RowPage, TaskList, TaskRow};

@@ -19,11 +19,11 @@ use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, St
 use dtq_core::types::{Actor, ErrorKind, Record, Status, TaskId, TaskSummary, cut};
 use futures_util::future::try_join_all;
 
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::registry::{Registration, Registry, linked};
+use crate::workflow::Forecast;
 use crate::workflow::effects::{NOTHING_TO_SKIP, Survey};
 use crate::workflow::runtime::{Host, Runtime};
-use crate::workflow::{ClientHistoryInternals, Forecast};
 
 /// The number of tasks that are examined at the same time.
 const CONCURRENT_READS: usize = 16;

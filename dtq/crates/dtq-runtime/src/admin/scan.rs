@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use dtq_core::internal::boxed;
 use dtq_core::store::{ListOrder, MAX_SCAN, StoreError, TaskPredicate, TaskQuery};
-use dtq_core::types::{QueueName, QueueStats, QueueStatsInternals, Status, TaskSummary, Timestamp, buildable};
+use dtq_core::types::{QueueName, QueueStats, Status, TaskSummary, Timestamp, buildable};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::Tasks;
 use super::error_groups::{ErrorGroups, Grouper};
 use super::unavailable::Unavailable;
-use crate::client::ClientInternals;
 
 /// The order of a listing without a status filter.
 const STATUS_ORDER: [Status; 10] = [

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dtq_core::build;
 use dtq_core::store::{SeriesQuery, SeriesSelector, StoreError, StoredPoints};
-use dtq_core::types::{AttemptCounts, SeriesPoint, SeriesSpan, SeriesSpanInternals, check_task_name};
+use dtq_core::types::{AttemptCounts, SeriesPoint, SeriesSpan, check_task_name};
 
-use crate::client::{ClientInternals, Queue};
+use crate::client::Queue;
 
 impl Queue {
     /// Returns the attempts and the size of the queue over time: [`SeriesSpan::points`] points, oldest first. Each

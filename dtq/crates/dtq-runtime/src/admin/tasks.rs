@@ -68,33 +68,6 @@ impl Client {
     }
 }
 
-/// The members of [`Tasks`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait TasksInternals {
-    /// Returns the counters that scans and actions on this selection update.
-    fn progress(&self) -> Arc<Progress>;
-
-    /// Replaces the checks that precede a requeue.
-    fn set_guard(&mut self, guard: RequeueGuard);
-
-    /// Lets each call to the store examine fewer tasks, which bounds the cost of a page.
-    fn max_scan(self, max_scan: usize) -> Self;
-}
-
-impl TasksInternals for Tasks {
-    fn progress(&self) -> Arc<Progress> {
-        self.progress.clone()
-    }
-
-    fn set_guard(&mut self, guard: RequeueGuard) {
-        self.guard = guard;
-    }
-
-    fn max_scan(self, max_scan: usize) -> Self {
-        Self { max_scan, ..self }
-    }
-}
-
 impl Queue {
     /// Selects the tasks of this queue. Short for `client.tasks().queue(name)`.
     pub fn tasks(&self) -> Tasks {
@@ -404,5 +377,23 @@ impl Tasks {
         let as_of = None; // Now.
         let bulk = BulkAction::begin(self.clone(), action, as_of).await?;
         Ok(bulk.run(&reason).await?)
+    }
+
+    /// Returns the counters that scans and actions on this selection update.
+    #[doc(hidden)]
+    pub fn progress(&self) -> Arc<Progress> {
+        self.progress.clone()
+    }
+
+    /// Replaces the checks that precede a requeue.
+    #[doc(hidden)]
+    pub fn set_guard(&mut self, guard: RequeueGuard) {
+        self.guard = guard;
+    }
+
+    /// Lets each call to the store examine fewer tasks, which bounds the cost of a page.
+    #[doc(hidden)]
+    pub fn max_scan(self, max_scan: usize) -> Self {
+        Self { max_scan, ..self }
     }
 }

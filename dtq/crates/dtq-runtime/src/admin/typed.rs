@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 
 use super::{BulkError, BulkReport, TaskChanges, Tasks};
 use crate::client::action_call::{Place, Targets};
-use crate::client::{ActionCall, Client, ClientInternals};
+use crate::client::{ActionCall, Client};
 use crate::task::definition::Task;
 use crate::workflow::signals::Recipient;
 use crate::workflow::{Signal, SignalCall};

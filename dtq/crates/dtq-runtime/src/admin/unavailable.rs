@@ -3,7 +3,7 @@
 use dtq_core::store::StoreError;
 use dtq_core::types::QueueName;
 
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 
 /// The name of the data that belongs to no queue: the lists of queues and of workers. A queue cannot have this name.
 pub const FLEET: &str = "@fleet";
@@ -43,30 +43,22 @@ impl Unavailable {
     }
 }
 
-/// The members of [`Client`] that `dtq` does not export.
-#[doc(hidden)]
-#[allow(async_fn_in_trait, reason = "no caller is generic")]
-pub trait ClientOutageInternals {
+impl Client {
     /// Returns true if an error may concern only one node of a cluster.
-    fn is_node_outage(&self, error: &StoreError) -> bool;
-
-    /// Returns all queues, or `None` if the node with their list is down. Commands on one queue use it only for checks.
-    async fn queues_if_available(&self) -> Result<Option<Vec<QueueName>>, StoreError>;
-
-    /// Returns the live workers, or none if the node with their list is down. Listings of tasks use it only for hints.
-    async fn workers_if_available(&self) -> Result<Vec<dtq_core::types::WorkerInfo>, StoreError>;
-}
-
-impl ClientOutageInternals for Client {
-    fn is_node_outage(&self, error: &StoreError) -> bool {
+    #[doc(hidden)]
+    pub fn is_node_outage(&self, error: &StoreError) -> bool {
         error.is_transient() && self.store().location().is_cluster
     }
 
-    async fn queues_if_available(&self) -> Result<Option<Vec<QueueName>>, StoreError> {
+    /// Returns all queues, or `None` if the node with their list is down. Commands on one queue use it only for checks.
+    #[doc(hidden)]
+    pub async fn queues_if_available(&self) -> Result<Option<Vec<QueueName>>, StoreError> {
         Unavailable::default().skip(self, FLEET, self.queues().await)
     }
 
-    async fn workers_if_available(&self) -> Result<Vec<dtq_core::types::WorkerInfo>, StoreError> {
+    /// Returns the live workers, or none if the node with their list is down. Listings of tasks use it only for hints.
+    #[doc(hidden)]
+    pub async fn workers_if_available(&self) -> Result<Vec<dtq_core::types::WorkerInfo>, StoreError> {
         Ok(Unavailable::default().skip(self, FLEET, self.workers().await)?.unwrap_or_default())
     }
 }

@@ -11,7 +11,6 @@ use dtq_core::store::{Selection, StoreError};
 
 use super::action_call::{Place, Targets};
 use super::{Client, Handle};
-use crate::client::ClientInternals;
 use crate::task::definition::{Task, TaskDef};
 
 /// A lookup in flight. It is not generic over the task, so that it is compiled once.

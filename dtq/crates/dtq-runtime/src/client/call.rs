@@ -18,7 +18,6 @@ use super::payloads::Payloads;
 use super::request::{Reply, Request, enqueue, handles, into_handle, into_handles};
 use super::stamps::{Route, stamp};
 use super::{Client, Encoder, EnqueueError, Handle, current};
-use crate::client::ClientInternals;
 use crate::context::Context;
 use crate::task::arguments::Fields;
 use crate::task::definition::{Task, TaskDef};
@@ -396,6 +395,13 @@ impl<T: Task> Call<T> {
     pub fn args(&self) -> &T {
         &self.args
     }
+
+    /// Replaces the definition of the task, and resets all options. The simulator generates definitions at run time.
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    pub fn defined_as(self, def: &'static TaskDef) -> Self {
+        Self { options: Options::of(def), ..self }
+    }
 }
 
 // The arguments are never pinned.
@@ -488,6 +494,13 @@ impl<T: Task> CallMany<T> {
     pub(crate) fn len(&self) -> usize {
         self.calls.len()
     }
+
+    /// Replaces the definition of the task, and resets all options. The simulator generates definitions at run time.
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    pub fn defined_as(self, def: &'static TaskDef) -> Self {
+        Self { options: Options::of(def), ..self }
+    }
 }
 
 impl<T: Task> Unpin for CallMany<T> {}
@@ -517,27 +530,5 @@ fn unencodable(def: &TaskDef, error: &serde_json::Error, limit: usize) -> Enqueu
         EnqueueError::PayloadTooLarge { task, limit }
     } else {
         EnqueueError::Unencodable { task, detail: error.to_string() }
-    }
-}
-
-/// The members of [`Call`] and [`CallMany`] that `dtq` does not export.
-#[cfg(feature = "simulation")]
-#[doc(hidden)]
-pub trait CallInternals {
-    /// Replaces the definition of the task, and resets all options. The simulator generates definitions at run time.
-    fn defined_as(self, def: &'static TaskDef) -> Self;
-}
-
-#[cfg(feature = "simulation")]
-impl<T: Task> CallInternals for Call<T> {
-    fn defined_as(self, def: &'static TaskDef) -> Self {
-        Self { options: Options::of(def), ..self }
-    }
-}
-
-#[cfg(feature = "simulation")]
-impl<T: Task> CallInternals for CallMany<T> {
-    fn defined_as(self, def: &'static TaskDef) -> Self {
-        Self { options: Options::of(def), ..self }
     }
 }

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use dtq_core::store::{ActionOutcome, CheckedChanges, StoreError};
-use dtq_core::types::{Delay, Priority, Timestamp, TimestampInternals, millis};
+use dtq_core::types::{Delay, Priority, Timestamp, millis};
 
 use super::overrides::Overrides;
 use super::{ActionCall, Client, Handle, KeyLookup};
-use crate::client::ClientInternals;
 use crate::task::definition::Task;
 
 /// New options for tasks that are waiting to run: see [`Client::change`] and [`Tasks::change`](crate::admin::Tasks::change). A task keeps

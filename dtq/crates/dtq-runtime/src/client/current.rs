@@ -10,7 +10,6 @@ use tokio::task::futures::TaskLocalFuture;
 
 use super::Client;
 use super::defaults::{self, Purpose};
-use crate::client::ClientInternals;
 use crate::secret::{KEY_RING, KeyRing};
 
 tokio::task_local! {

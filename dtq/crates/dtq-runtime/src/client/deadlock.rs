@@ -1,9 +1,8 @@
 //! Detects that a task waits for a result that cannot exist until that task has finished.
 
-use dtq_core::types::{Record, RecordInternals, Status};
+use dtq_core::types::{Record, Status};
 
 use super::{Client, ResultError};
-use crate::client::ClientInternals;
 use crate::context::current;
 
 /// Returns an error if the caller is a task that keeps the unfinished task `awaited` from finishing.

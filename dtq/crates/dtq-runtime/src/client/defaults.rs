@@ -11,7 +11,6 @@ use dtq_core::store::StoreError;
 use tokio::runtime::{Handle, Id};
 
 use super::Client;
-use crate::client::ClientInternals;
 use crate::environment::connect;
 use crate::secret::KeyRing;
 

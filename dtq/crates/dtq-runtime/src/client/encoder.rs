@@ -6,7 +6,6 @@ use std::sync::atomic::AtomicBool;
 use dtq_core::types::{Metadata, NewTask};
 
 use super::{ClientLimits, EnqueueError, current};
-use crate::client::validation::ClientLimitsInternals;
 use crate::environment::traces;
 use crate::secret::{KEY_RING, KeyRing};
 

@@ -9,7 +9,6 @@ use serde_json::Value;
 use super::call::{Call, CallMany};
 use super::request::{handles, only_handle};
 use super::{Client, EnqueueError, Handle};
-use crate::client::ClientInternals;
 use crate::task::definition::Task;
 
 /// The result of each task of a call.

@@ -145,19 +145,6 @@ pub enum EnqueueError {
     Database(#[from] DatabaseError),
 }
 
-/// The members of [`EnqueueError`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait EnqueueErrorInternals {
-    /// Creates [`EnqueueError::Store`].
-    fn store(tasks: usize, cause: StoreError) -> Self;
-}
-
-impl EnqueueErrorInternals for EnqueueError {
-    fn store(tasks: usize, cause: StoreError) -> Self {
-        Self::Store { tasks, cause }
-    }
-}
-
 impl EnqueueError {
     /// Returns true if the store may have stored some of the tasks despite this error.
     pub fn may_be_stored(&self) -> bool {
@@ -167,6 +154,12 @@ impl EnqueueError {
     /// Adds the index of the invalid call when there are several.
     pub(super) fn of_many(self, index: usize, count: usize) -> Self {
         if count == 1 { self } else { Self::InvalidCall { index, count, cause: Box::new(self) } }
+    }
+
+    /// Creates [`EnqueueError::Store`].
+    #[doc(hidden)]
+    pub fn store(tasks: usize, cause: StoreError) -> Self {
+        Self::Store { tasks, cause }
     }
 }
 

@@ -1,11 +1,10 @@
 //! One group of a queue: its pause and its own limits.
 
-use dtq_core::store::{BATCH, OverrideQuery, QueueChange, StoreError, StoreErrorInternals};
-use dtq_core::types::{GroupOverride, LimitChanges, LimitChangesInternals};
+use dtq_core::store::{BATCH, OverrideQuery, QueueChange, StoreError};
+use dtq_core::types::{GroupOverride, LimitChanges};
 
 use super::Queue;
 use super::validation::has_valid_key_length;
-use crate::client::ClientInternals;
 
 /// A handle to one group of a queue, such as a tenant, for pausing it and giving it its own limits.
 ///

@@ -17,7 +17,6 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::{ActionCall, Client, ResultError, deadlock};
-use crate::client::ClientInternals;
 
 /// A handle to an enqueued task whose result type is `T`.
 ///

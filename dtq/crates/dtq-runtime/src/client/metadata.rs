@@ -72,17 +72,10 @@ impl Client {
         client.encoder.metadata.merge(metadata);
         client
     }
-}
 
-/// The members of [`Client`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait ClientMetadataInternals {
     /// Adds the inherited pairs and those of the hook to the metadata of tasks.
-    fn complete_metadata(&self, tasks: &mut [NewTask]);
-}
-
-impl ClientMetadataInternals for Client {
-    fn complete_metadata(&self, tasks: &mut [NewTask]) {
+    #[doc(hidden)]
+    pub fn complete_metadata(&self, tasks: &mut [NewTask]) {
         self.encoder.complete_metadata(tasks);
     }
 }

@@ -39,24 +39,19 @@ use action_call::Targets;
 use batching::Batcher;
 pub(crate) use by_key::KeyQuery;
 pub use by_key::{KeyLookup, lookup_of_call};
-#[cfg(feature = "simulation")]
-pub use call::CallInternals;
 pub use call::{Call, CallMany};
 use completion::CompletionWatcher;
 pub use current::ClientScope;
 pub(crate) use defaults::RuntimeUser;
 use dtq_core::build;
 use dtq_core::internal::failpoint;
-use dtq_core::store::{
-    ActionOutcome, ActionRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreErrorInternals, StoreWarning,
-};
+use dtq_core::store::{ActionOutcome, ActionRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreWarning};
 use dtq_core::types::{Actor, EventPage, NewTask, ProgramVersion, QueueName, Record, RelayInfo, TaskId, WorkerInfo};
 pub(crate) use encoder::Encoder;
 pub use enqueue_all::Calls;
-pub use errors::{EnqueueError, EnqueueErrorInternals, ResultError};
+pub use errors::{EnqueueError, ResultError};
 pub use group::Group;
 pub use handle::Handle;
-pub use metadata::ClientMetadataInternals;
 pub use queue::Queue;
 pub(crate) use request::CallGuard;
 pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
@@ -451,81 +446,50 @@ impl Client {
     pub async fn events(&self, query: EventQuery) -> Result<EventPage, StoreError> {
         self.inner.store.events(query).await
     }
-}
 
-/// The members of [`Client`] that `dtq` does not export.
-#[doc(hidden)]
-#[allow(async_fn_in_trait, reason = "no caller is generic")]
-pub trait ClientInternals: Sized {
     /// Creates a client of an open store.
-    fn with_store(store: Arc<dyn Store>) -> Self;
-
-    /// Returns the same client with another connection to its store.
-    #[cfg(all(feature = "cli", feature = "web"))]
-    async fn dedicated(&self) -> Result<Self, StoreError>;
-
-    /// Runs a function that encodes or decodes values, whose secrets use the keys of this client.
-    fn with_secrets<R>(&self, function: impl FnOnce() -> R) -> R;
-
-    /// Sets the process-wide client, whatever the settings are. Returns false, and changes nothing, if there is one.
-    fn set_for_process(&self) -> bool;
-
-    /// Returns the process-wide client, unless it would have to be created.
-    fn of_process() -> Option<Self>;
-
-    /// Returns the URL from which the client was created, with its password. It is empty if there was none.
-    fn url(&self) -> &str;
-
-    /// Returns an error if a setting has a different URL from this client. An empty URL counts as not set.
-    fn check_url(&self, url: &str, source: &str) -> Result<(), StoreError>;
-
-    /// Returns the store.
-    fn store(&self) -> &Arc<dyn Store>;
-
-    /// Returns the limits for new tasks.
-    fn limits(&self) -> &ClientLimits;
-
-    /// Enqueues tasks whose metadata is complete, and that the caller has checked against the client's limits.
-    async fn enqueue_checked(
-        &self,
-        tasks: Vec<NewTask>,
-    ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError>;
-
-    /// Returns the record of a task when it is finished, or after `wait`. If the task ends without success and is deleted at once,
-    /// as in a purge, returns its earlier record with the final status.
-    async fn get_after(&self, earlier: Record, wait: Duration) -> Result<Option<Record>, StoreError>;
-}
-
-impl ClientInternals for Client {
-    fn with_store(store: Arc<dyn Store>) -> Self {
+    #[doc(hidden)]
+    pub fn with_store(store: Arc<dyn Store>) -> Self {
         Self::new(store, None)
     }
 
+    /// Returns the same client with another connection to its store.
     #[cfg(all(feature = "cli", feature = "web"))]
-    async fn dedicated(&self) -> Result<Self, StoreError> {
+    #[doc(hidden)]
+    pub async fn dedicated(&self) -> Result<Self, StoreError> {
         let Inner { store, recorder, .. } = &*self.inner;
         let inner = Self::new(store.dedicated().await?, recorder.clone()).inner;
         inner.url.get_or_init(|| self.url().to_owned());
         Ok(Self { inner, ..self.clone() })
     }
 
-    fn with_secrets<R>(&self, function: impl FnOnce() -> R) -> R {
+    /// Runs a function that encodes or decodes values, whose secrets use the keys of this client.
+    #[doc(hidden)]
+    pub fn with_secrets<R>(&self, function: impl FnOnce() -> R) -> R {
         self.encoder.with_secrets(function)
     }
 
-    fn set_for_process(&self) -> bool {
+    /// Sets the process-wide client, whatever the settings are. Returns false, and changes nothing, if there is one.
+    #[doc(hidden)]
+    pub fn set_for_process(&self) -> bool {
         defaults::choose(self)
     }
 
-    fn of_process() -> Option<Self> {
+    /// Returns the process-wide client, unless it would have to be created.
+    #[doc(hidden)]
+    pub fn of_process() -> Option<Self> {
         defaults::process_client()
     }
 
-    fn url(&self) -> &str {
+    /// Returns the URL from which the client was created, with its password. It is empty if there was none.
+    #[doc(hidden)]
+    pub fn url(&self) -> &str {
         self.inner.url.get().map_or("", String::as_str)
     }
 
-    fn check_url(&self, url: &str, source: &str) -> Result<(), StoreError> {
+    /// Returns an error if a setting has a different URL from this client. An empty URL counts as not set.
+    #[doc(hidden)]
+    pub fn check_url(&self, url: &str, source: &str) -> Result<(), StoreError> {
         if url.is_empty() || url == self.url() {
             return Ok(());
         }
@@ -535,15 +499,21 @@ impl ClientInternals for Client {
         )))
     }
 
-    fn store(&self) -> &Arc<dyn Store> {
+    /// Returns the store.
+    #[doc(hidden)]
+    pub fn store(&self) -> &Arc<dyn Store> {
         &self.inner.store
     }
 
-    fn limits(&self) -> &ClientLimits {
+    /// Returns the limits for new tasks.
+    #[doc(hidden)]
+    pub fn limits(&self) -> &ClientLimits {
         &self.encoder.limits
     }
 
-    async fn enqueue_checked(
+    /// Enqueues tasks whose metadata is complete, and that the caller has checked against the client's limits.
+    #[doc(hidden)]
+    pub async fn enqueue_checked(
         &self,
         mut tasks: Vec<NewTask>,
     ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
@@ -570,7 +540,10 @@ impl ClientInternals for Client {
         Ok(replies::into_results(self, replies, names.as_ref()))
     }
 
-    async fn get_after(&self, earlier: Record, wait: Duration) -> Result<Option<Record>, StoreError> {
+    /// Returns the record of a task when it is finished, or after `wait`. If the task ends without success and is deleted at once,
+    /// as in a purge, returns its earlier record with the final status.
+    #[doc(hidden)]
+    pub async fn get_after(&self, earlier: Record, wait: Duration) -> Result<Option<Record>, StoreError> {
         if wait.is_zero() || earlier.status.is_terminal() {
             return Ok(Some(earlier));
         }
@@ -593,7 +566,7 @@ impl fmt::Debug for Client {
 #[cfg(test)]
 #[cfg(all(feature = "cli", feature = "web", feature = "sqlite"))]
 mod tests {
-    use super::{Client, ClientInternals};
+    use super::Client;
 
     #[tokio::test]
     async fn a_dedicated_client_keeps_its_url() {

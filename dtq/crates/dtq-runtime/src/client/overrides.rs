@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::types::{
-    Delay, Limit, Metadata, NewTask, Policy, PolicyInternals, Priority, QueueName, Unique, UniqueMode, attempt_limit,
+    Delay, Limit, Metadata, NewTask, Policy, Priority, QueueName, Unique, UniqueMode, attempt_limit,
 };
 
 use super::EnqueueError;

@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use dtq_core::store::{AuditQuery, PruneReport, PruneRequest, QueueChange, QueueRequest, StoreError};
 use dtq_core::types::{
-    AuditEntry, LimitChanges, LimitChangesInternals, NameError, QueueLimits, QueueName, QueueStats, TaskId,
-    check_task_name,
+    AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, check_task_name,
 };
 
 use super::{Client, ScheduleInfo};
-use crate::client::ClientInternals;
 
 /// A handle to one queue, for reading its statistics, pausing it and changing its limits.
 ///

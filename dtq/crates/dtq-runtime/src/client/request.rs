@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
 
-use dtq_core::store::{StoreError, StoreErrorInternals};
+use dtq_core::store::StoreError;
 use dtq_core::types::NewTask;
 use serde_json::Value;
 

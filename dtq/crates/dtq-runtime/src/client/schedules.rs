@@ -5,13 +5,11 @@ use std::fmt;
 use dtq_core::schedule::{Recurrence, RecurrenceError};
 use dtq_core::store::{RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun, StoreError};
 use dtq_core::types::{
-    Delay, MissedRunPolicy, NameError, NewTask, OverlapPolicy, Schedule, ScheduleId, ScheduleSpec,
-    ScheduleSpecInternals, Timestamp, stored_secrets,
+    Delay, MissedRunPolicy, NameError, NewTask, OverlapPolicy, Schedule, ScheduleId, ScheduleSpec, Timestamp,
+    stored_secrets,
 };
 
 use super::{Call, Client, EnqueueError, Handle};
-use crate::client::ClientInternals;
-use crate::client::validation::ClientLimitsInternals;
 use crate::secret::{KEY_RING, KeyRing};
 use crate::task::definition::Task;
 

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{LazyLock, Mutex};
 
 use dtq_core::internal::lock;
-use dtq_core::types::{CallOrigin, CallStamp, NewTask, NewTaskInternals};
+use dtq_core::types::{CallOrigin, CallStamp, NewTask};
 
 /// How a call reaches the store.
 #[derive(Clone, Copy, PartialEq, Eq)]

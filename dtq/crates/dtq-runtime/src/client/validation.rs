@@ -5,10 +5,7 @@ use std::time::Duration;
 use dtq_core::internal::clock::Clock;
 use dtq_core::internal::codec;
 use dtq_core::store::BATCH;
-use dtq_core::types::{
-    Delay, MAX_KEY_LEN, MetadataInternals, NewTask, NewTaskInternals, OnDeadLetter, Policy, Timestamp,
-    TimestampInternals, UniqueMode, check_task_name,
-};
+use dtq_core::types::{Delay, MAX_KEY_LEN, NewTask, OnDeadLetter, Policy, Timestamp, UniqueMode, check_task_name};
 
 use super::EnqueueError;
 
@@ -133,17 +130,10 @@ impl ClientLimits {
             _ => Ok(()),
         }
     }
-}
 
-/// The members of [`ClientLimits`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait ClientLimitsInternals {
     /// Checks that a task is valid and within the limits.
-    fn check(&self, task: &NewTask) -> Result<(), EnqueueError>;
-}
-
-impl ClientLimitsInternals for ClientLimits {
-    fn check(&self, task: &NewTask) -> Result<(), EnqueueError> {
+    #[doc(hidden)]
+    pub fn check(&self, task: &NewTask) -> Result<(), EnqueueError> {
         self.check_storable(task)?;
         check_timing(task)
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use completion::Completion;
 use dtq_core::store::Store;
 use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
-use dtq_core::types::{Delivery, Lease, Metadata, Priority, QueueName, TaskId, TaskIdInternals, Timestamp};
+use dtq_core::types::{Delivery, Lease, Metadata, Priority, QueueName, TaskId, Timestamp};
 use once::{OnceFuture, OnceResults, OnceStore, OnceValue};
 use progress::{Reporting, SendResult};
 use serde::Serialize;

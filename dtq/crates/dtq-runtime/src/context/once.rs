@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::internal::{backoff, codec, lock};
-use dtq_core::store::{BeginOnceRequest, EndOnceRequest, OnceState, Result as StoreResult, Store, StoreErrorInternals};
+use dtq_core::store::{BeginOnceRequest, EndOnceRequest, OnceState, Result as StoreResult, Store};
 use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
 use dtq_core::types::{Lease, MAX_KEY_LEN};
 use futures_util::TryFutureExt;

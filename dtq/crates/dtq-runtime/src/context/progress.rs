@@ -237,7 +237,7 @@ fn permanent(message: String) -> ClassifiedError {
 
 #[cfg(test)]
 mod tests {
-    use dtq_core::types::{Priority, QueueName, TaskId, TaskIdInternals};
+    use dtq_core::types::{Priority, QueueName, TaskId};
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dtq_core::store::{
     ChangeRefusal, QueueFull, Selection, SignalOutcome, StoreError, TransactionOutcome, TransactionRequest,
 };
-use dtq_core::types::{DatabaseError, DatabaseErrorInternals, MAX_KEY_LEN, NewTask};
+use dtq_core::types::{DatabaseError, MAX_KEY_LEN, NewTask};
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use serde::Serialize;
@@ -14,7 +14,7 @@ use super::drivers::{BlockingTransaction, Transaction};
 use super::statement::{Connection, Statement, run, run_blocking};
 use crate::client::action_call::{DeferredAction, Targets};
 use crate::client::validation::has_valid_key_length;
-use crate::client::{ActionCall, Call, CallMany, Client, ClientInternals, EnqueueError, Handle, enqueue_counts};
+use crate::client::{ActionCall, Call, CallMany, Client, EnqueueError, Handle, enqueue_counts};
 use crate::task::definition::Task;
 use crate::workflow::signals::{EncodedSignal, signal_result};
 use crate::workflow::{SignalCall, SignalError};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dtq_core::store::outbox_sql::Dialect;
 use dtq_core::store::{Store, TransactionOutcome, TransactionRequest, TransactionStore};
 use dtq_core::types::task_error::BoxError;
-use dtq_core::types::{DatabaseError, DatabaseErrorInternals, QueueName};
+use dtq_core::types::{DatabaseError, QueueName};
 use futures_util::future::BoxFuture;
 
 use super::drivers::{BlockingTransaction, Transaction};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 #[cfg(feature = "subscribers")]
 use dtq_core::store::messages::Broker;
-use dtq_core::store::{ImportSource, Store, StoreError, StoreErrorInternals};
+use dtq_core::store::{ImportSource, Store, StoreError};
 #[cfg(feature = "postgres")]
 pub use dtq_postgres::PostgresOptions;
 #[cfg(feature = "redis")]
@@ -14,8 +14,6 @@ pub use dtq_redis::RedisOptions;
 use dtq_redis::RedisStore;
 #[cfg(feature = "sqlite")]
 pub use dtq_sqlite::SqliteOptions;
-#[cfg(feature = "sqlite")]
-use dtq_sqlite::SqliteOptionsInternals;
 #[cfg(feature = "sqlite")]
 use dtq_sqlite::SqliteStore;
 #[cfg(feature = "sqlite")]

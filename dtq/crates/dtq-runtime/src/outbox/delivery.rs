@@ -12,9 +12,9 @@ use std::time::Duration;
 use dtq_core::internal::boxed;
 use dtq_core::store::{
     EnqueueOutcome, MAX_UNREAD_SIGNALS, OutboxRow, Refusal, RelayOutcome, RowAction, SignalOutcome, StoreError,
-    StoreErrorInternals, WorkflowRef,
+    WorkflowRef,
 };
-use dtq_core::types::{DatabaseError, NewTaskInternals, QueueName};
+use dtq_core::types::{DatabaseError, QueueName};
 use futures_util::future::BoxFuture;
 
 use super::clocks::Reading;
@@ -22,7 +22,7 @@ use super::expiry::SIGNAL_TTL;
 use super::order::Order;
 use super::resolve::{ResolveError, Resolver};
 use super::table::{DueRow, FailingRow, Outbox, RowState};
-use crate::client::{Client, ClientInternals, enqueue_counts};
+use crate::client::{Client, enqueue_counts};
 use crate::registry::Registry;
 
 /// Why the rows of a queue must all be sent again.

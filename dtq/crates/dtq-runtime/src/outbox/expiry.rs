@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dtq_core::store::{Store, StoreError};
-use dtq_core::types::{Metadata, MetadataInternals, NewTask, NewTaskInternals, QueueName};
+use dtq_core::types::{Metadata, NewTask, QueueName};
 
 /// How much later than a signal its workflow may start. This covers a workflow that is enqueued just after the commit, and one that a
 /// second delivery restores.

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use super::delivery::{self, Answered, DeliveryError};
 use super::status::RETRY_PAUSE;
 use super::table::{DueRow, Outbox};
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::registry::Registry;
 
 /// How long after their read rows may still be sent. Later, another relay may have deleted them and released their

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dtq_core::store::outbox_sql::DialectInternals;
 use dtq_core::types::{DatabaseError, MAX_KEY_LEN};
 use futures_util::future::BoxFuture;
 

@@ -1,7 +1,6 @@
 //! Inserts calls and signals into the outbox, inside the application's transaction.
 
 use dtq_core::internal::codec::json;
-use dtq_core::store::outbox_sql::DialectInternals;
 use dtq_core::types::{DatabaseError, NewTask};
 use futures_util::future::BoxFuture;
 use serde::Serialize;

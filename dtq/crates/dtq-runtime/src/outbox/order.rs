@@ -4,7 +4,7 @@
 use dtq_core::internal::canonical::text_hash;
 use dtq_core::internal::codec::json;
 use dtq_core::store::{RowAction, WorkflowRef};
-use dtq_core::types::{NewTask, NewTaskInternals, QueueName, UniqueModeInternals};
+use dtq_core::types::{NewTask, QueueName};
 use serde_json::Value;
 
 use super::resolve::{ResolveError, Resolver};

@@ -8,7 +8,7 @@ use dtq_core::types::task_error::BoxError;
 
 use super::resolve::{ResolveError, Resolver};
 use super::table::{DueRow, Outbox};
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::registry::Registry;
 
 /// A row, as a relay of this program would read it.

@@ -29,7 +29,7 @@ use super::locked_rows::LockedRows;
 use super::ownership;
 use super::status::{Activity, RETRY_PAUSE, RelayStatus};
 use super::table::{Batch, Omit, Outbox, Postponement, RowState};
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::database::drivers::Database;
 use crate::environment::worker_config::DEFAULT_OUTBOX_POLL;
 use crate::registry::{Registry, RegistryError};

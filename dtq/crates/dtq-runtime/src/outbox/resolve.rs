@@ -7,16 +7,15 @@ use std::time::Duration;
 
 use dtq_core::internal::decode_errors::without_values;
 use dtq_core::internal::suggest;
-use dtq_core::store::{RowAction, StoreError, StoreErrorInternals, WorkflowRef};
-use dtq_core::types::{Delay, NewTask, NewTaskInternals, QueueName, TaskId, stored_secrets};
+use dtq_core::store::{RowAction, StoreError, WorkflowRef};
+use dtq_core::types::{Delay, NewTask, QueueName, TaskId, stored_secrets};
 use serde_json::value::RawValue;
 
 use super::expiry::{self, SIGNAL_TTL};
 use super::row_format::{Options, Resolved, SignalOptions, field_names};
 use super::table::Content;
 use crate::admin::enqueue_by_name::{CallError, NamedCall};
-use crate::client::validation::ClientLimitsInternals;
-use crate::client::{Client, ClientInternals, ClientMetadataInternals, EnqueueError};
+use crate::client::{Client, EnqueueError};
 use crate::registry::definition::Definition;
 use crate::registry::{PayloadError, Registry};
 use crate::workflow::signals;

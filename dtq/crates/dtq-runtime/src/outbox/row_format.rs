@@ -10,8 +10,8 @@ use std::time::Duration;
 use dtq_core::build;
 use dtq_core::internal::codec::json;
 use dtq_core::types::{
-    Buildable, CallOrigin, CallStamp, Delay, DelayInternals, FailureHandler, Fields, Idempotency, MAX_KEY_LEN,
-    Metadata, NewTask, OnDeadLetter, Policy, Priority, QueueName, TaskId, Timestamp, Unique, millis,
+    Buildable, CallOrigin, CallStamp, Delay, FailureHandler, Fields, Idempotency, MAX_KEY_LEN, Metadata, NewTask,
+    OnDeadLetter, Policy, Priority, QueueName, TaskId, Timestamp, Unique, millis,
 };
 use serde::de::{DeserializeOwned, Error, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};

@@ -4,12 +4,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use dtq_core::build;
-use dtq_core::internal::ids::WorkerIdInternals;
 use dtq_core::internal::lock;
 use dtq_core::store::{Heartbeat, Member, Store};
-use dtq_core::types::{
-    Backlog, DatabaseError, DatabaseErrorInternals, DatabaseProblem, DatabaseProblemInternals, RelayInfo, WorkerId,
-};
+use dtq_core::types::{Backlog, DatabaseError, DatabaseProblem, RelayInfo, WorkerId};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 

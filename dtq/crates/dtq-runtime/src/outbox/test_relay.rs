@@ -8,7 +8,7 @@ use dtq_core::types::NewTask;
 
 use super::delivery::{self, Accepted, Answered};
 use super::table::{Omit, Outbox};
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::registry::Registry;
 
 /// Relays all due rows as if they had just been inserted, and deletes them at once. Calls `record` for each task. Returns the

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dtq_core::internal::boxed;
-use dtq_core::store::{Store, StoreError, StoreErrorInternals};
+use dtq_core::store::{Store, StoreError};
 use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, TaskSummary, UniqueMode, millis};
 use futures_util::future::BoxFuture;
 use serde::de::IgnoredAny;
@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Registry;
 use super::signature::Signature;
-use crate::client::{Client, ClientInternals};
-use crate::task::definition::{Defaults, TaskDef, TaskDefInternals};
+use crate::client::Client;
+use crate::task::definition::{Defaults, TaskDef};
 
 /// The options and arguments of a task function.
 // A worker of another version may have stored it, so a new field must be optional.

@@ -16,8 +16,8 @@ use dtq_core::build;
 use dtq_core::schedule::RecurrenceError;
 use dtq_core::store::Strictest;
 use dtq_core::types::{
-    DeclaredQueueLimits, NameError, NewTask, Priority, PriorityError, QueueName, ScheduleSpec, ScheduleSpecInternals,
-    TaskSummary, check_task_name,
+    DeclaredQueueLimits, NameError, NewTask, Priority, PriorityError, QueueName, ScheduleSpec, TaskSummary,
+    check_task_name,
 };
 
 use self::definition::Definition;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dtq_core::internal::decode_errors::without_values;
 
 use super::linked;
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::secret::decoding::Observer;
 use crate::task::definition::{Task, TaskDef};
 use crate::task::erased::{self, Decoder};

@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use dtq_core::types::task_error::{ClassifiedError, TaskError, TaskErrorInternals};
+use dtq_core::types::task_error::{ClassifiedError, TaskError};
 use dtq_core::types::{ErrorKind, Failure};
 
 use super::key_ring::OpenError;

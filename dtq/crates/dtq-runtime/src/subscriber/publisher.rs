@@ -23,9 +23,9 @@ use std::sync::Arc;
 
 use dtq_core::store::messages::Broker;
 pub use dtq_core::store::messages::{Body, Destination, OutgoingMessage, PublishReceipt};
-use dtq_core::store::{BATCH, StoreError, StoreErrorInternals};
+use dtq_core::store::{BATCH, StoreError};
 
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::environment::connect;
 
 /// A connection to a Redis or Valkey server, for publishing messages. Clones share the connection.

@@ -10,7 +10,7 @@ use dtq_core::internal::decode_errors::without_values;
 use dtq_core::schedule::{Recurrence, RecurrenceError};
 use dtq_core::types::{
     Backoff, DeclaredQueueLimits, FailureHandler, Idempotency, MissedRunPolicy, OnDeadLetter, OverlapPolicy, Policy,
-    PolicyInternals, Priority, QueueName, Rate, UniqueMode,
+    Priority, QueueName, Rate, UniqueMode,
 };
 
 use super::arguments::{Fields, Payload};
@@ -293,20 +293,10 @@ impl TaskDef {
             on_failure: self.failure_handler(),
         }
     }
-}
 
-/// The members of [`TaskDef`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait TaskDefInternals {
     /// Returns what is stored with each task for the `on_failure` option.
-    fn failure_handler(&self) -> Option<Arc<FailureHandler>>;
-
-    /// Returns the options that are stored with a task, for a call that overrides none.
-    fn stored_policy(&self) -> Policy;
-}
-
-impl TaskDefInternals for TaskDef {
-    fn failure_handler(&self) -> Option<Arc<FailureHandler>> {
+    #[doc(hidden)]
+    pub fn failure_handler(&self) -> Option<Arc<FailureHandler>> {
         let handler = self.on_failure?;
         Some(Arc::new(build!(FailureHandler {
             priority: Priority::new(handler.priority).unwrap_or_default(),
@@ -316,7 +306,9 @@ impl TaskDefInternals for TaskDef {
         })))
     }
 
-    fn stored_policy(&self) -> Policy {
+    /// Returns the options that are stored with a task, for a call that overrides none.
+    #[doc(hidden)]
+    pub fn stored_policy(&self) -> Policy {
         if self.workflow { self.policy.for_workflow() } else { self.policy }
     }
 }

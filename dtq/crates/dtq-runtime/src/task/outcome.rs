@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use dtq_core::internal::codec;
 use dtq_core::store::Suspension;
-use dtq_core::types::task_error::{Directive, IntoTaskError, TaskError, TaskErrorInternals};
-use dtq_core::types::{ErrorKind, Failure, FailureInternals, binary};
+use dtq_core::types::task_error::{Directive, IntoTaskError, TaskError};
+use dtq_core::types::{ErrorKind, Failure, binary};
 use serde::Serialize;
 
 use crate::context::completion::check_result_size;

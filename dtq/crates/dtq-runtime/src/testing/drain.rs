@@ -16,7 +16,6 @@ use super::{TestApp, format_duration};
 use crate::client::RuntimeUser;
 use crate::context::shared_state::States;
 use crate::registry::{Registry, RegistryError};
-use crate::worker::app::AppInternals;
 use crate::worker::{Amount, Claimed, ManualWorker, WorkerConfig};
 
 /// How long handlers may run, in real time, before the test fails.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq_core::internal::suggest;
 use dtq_core::store;
 use dtq_core::types::stored_secrets::redacted_text;
-use dtq_core::types::{Delay, Delivery, Metadata, NewTask, Priority, Record, TaskId, TaskIdInternals};
+use dtq_core::types::{Delay, Delivery, Metadata, NewTask, Priority, Record, TaskId};
 
 use super::{TestApp, format_duration};
 use crate::task::definition::Task;

@@ -65,14 +65,14 @@ use schedules::Schedules;
 #[cfg(feature = "test-util")]
 pub use snapshot::{assert_snapshot, assert_snapshot_of};
 
-use crate::client::{Client, ClientInternals, RuntimeUser};
+use crate::client::{Client, RuntimeUser};
 use crate::context::Context;
 use crate::environment::connect;
 use crate::registry::Registration;
 use crate::task::definition::Task;
 use crate::task::implementation::Implementation;
 use crate::task::outcome::{AttemptOutcome, Storable, settled};
-use crate::worker::app::{App, AppInternals};
+use crate::worker::app::App;
 use crate::worker::declare_for_producers;
 
 /// The environment of one test: an in-memory store, a manual clock, and the program's tasks with their shared state.

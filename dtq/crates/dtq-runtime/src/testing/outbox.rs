@@ -8,7 +8,6 @@ use dtq_core::internal::lock;
 use super::TestApp;
 use super::drain::Caller;
 use crate::outbox::{Database, relay_for_test};
-use crate::worker::app::AppInternals;
 
 const NO_OUTBOX: &str = "the test has no outbox: call `t.outbox(pool.clone())` first";
 

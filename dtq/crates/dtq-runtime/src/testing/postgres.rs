@@ -4,12 +4,9 @@ use std::sync::Mutex;
 
 use dtq_core::internal::lock;
 use dtq_core::store::{Result, SearchRange, Store, TaskSearch};
-#[cfg(feature = "postgres")]
-use dtq_postgres::PostgresOptionsInternals;
 
 use super::TestApp;
 use super::enqueued::CallLog;
-use crate::client::ClientInternals;
 use crate::database::statement::block_on;
 
 #[allow(clippy::panic, reason = "a test fails by panicking")]

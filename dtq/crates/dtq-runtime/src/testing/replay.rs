@@ -1,7 +1,6 @@
 //! Replays the exported history of a workflow, in a test.
 
 use super::TestApp;
-use crate::worker::app::AppInternals;
 use crate::workflow::runtime::{Host, Runtime};
 use crate::workflow::{HistoryExport, ReplayError};
 

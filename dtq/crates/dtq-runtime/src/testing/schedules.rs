@@ -10,8 +10,6 @@ use dtq_core::store::Store;
 use dtq_core::types::ScheduleSpec;
 
 use super::TestApp;
-use crate::client::ClientInternals;
-use crate::worker::app::AppInternals;
 use crate::worker::run_due_schedules;
 
 /// The shortest advance of the clock: stores count in milliseconds.

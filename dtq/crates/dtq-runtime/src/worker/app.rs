@@ -222,33 +222,21 @@ impl App {
         registry.check_state(&self.states)?;
         Ok((registry, subscribers, self.states))
     }
-}
 
-/// The members of [`App`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait AppInternals {
     /// Registers a function under a definition that the simulator has generated.
     #[cfg(feature = "simulation")]
-    fn register_as<T: Implementation>(&mut self, def: &crate::task::definition::TaskDef) -> &mut Self;
+    #[doc(hidden)]
+    pub fn register_as<T: Implementation>(&mut self, def: &crate::task::definition::TaskDef) -> &mut Self {
+        self.explicit.push(Registration { def: *def, ..Registration::of::<T>() });
+        self
+    }
 
     /// Returns the tasks of this program.
     ///
     /// # Errors
     /// See [`RegistryError`].
-    fn registry(&self) -> Result<Registry, RegistryError>;
-
-    /// Returns the configured outboxes.
-    fn outboxes(&self) -> Vec<Outbox>;
-}
-
-impl AppInternals for App {
-    #[cfg(feature = "simulation")]
-    fn register_as<T: Implementation>(&mut self, def: &crate::task::definition::TaskDef) -> &mut Self {
-        self.explicit.push(Registration { def: *def, ..Registration::of::<T>() });
-        self
-    }
-
-    fn registry(&self) -> Result<Registry, RegistryError> {
+    #[doc(hidden)]
+    pub fn registry(&self) -> Result<Registry, RegistryError> {
         let mut tasks: Vec<Registration> = Vec::new();
         if !self.only_explicit {
             tasks.extend(linked::tasks());
@@ -270,7 +258,9 @@ impl AppInternals for App {
         Ok(registry.with_hooks(&self.middleware, &self.redaction))
     }
 
-    fn outboxes(&self) -> Vec<Outbox> {
+    /// Returns the configured outboxes.
+    #[doc(hidden)]
+    pub fn outboxes(&self) -> Vec<Outbox> {
         self.outboxes.clone()
     }
 }

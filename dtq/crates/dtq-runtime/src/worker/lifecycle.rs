@@ -28,13 +28,12 @@ use super::services::Service;
 use super::state::WorkerState;
 use super::state::capacity::Capacity;
 use super::subscriptions::{self, Subscriptions};
-use crate::client::{Client, ClientInternals, RuntimeUser};
+use crate::client::{Client, RuntimeUser};
 use crate::context::shared_state::States;
 use crate::environment::worker_config::WorkerConfig;
 use crate::handler::panics;
 use crate::outbox::{self, Outbox, Relay};
 use crate::registry::Registry;
-use crate::worker::app::AppInternals;
 use crate::workflow::relay_progress::RelayProgress;
 use crate::workflow::runtime::Host;
 
@@ -161,17 +160,10 @@ impl Worker {
             Err(error) => Err(error),
         }
     }
-}
 
-/// The members of [`Worker`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait WorkerInternals {
     /// Returns the tasks that this worker runs.
-    fn registry(&self) -> &Registry;
-}
-
-impl WorkerInternals for Worker {
-    fn registry(&self) -> &Registry {
+    #[doc(hidden)]
+    pub fn registry(&self) -> &Registry {
         &self.registry
     }
 }
@@ -393,17 +385,10 @@ impl RunningWorker {
             service_failed: self.service_failed.is_cancelled(),
         }
     }
-}
 
-/// The members of [`RunningWorker`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait RunningWorkerInternals {
     /// Returns what the HTTP API shows of the worker.
-    fn observed(&self) -> Observed;
-}
-
-impl RunningWorkerInternals for RunningWorker {
-    fn observed(&self) -> Observed {
+    #[doc(hidden)]
+    pub fn observed(&self) -> Observed {
         let counts = self.worker.counts.clone();
         let slots = self.worker.slots.clone();
         Observed {

@@ -1,7 +1,6 @@
 //! A worker without background loops, for tests. The caller decides when it claims, settles and renews.
 //! Attempts run the same code as in other workers.
 
-use dtq_core::internal::ids::WorkerIdInternals;
 use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::sync::Mutex;
@@ -23,7 +22,7 @@ use super::state::WorkerState;
 use super::state::capacity::{Capacity, Permits};
 use super::state::isolation::Admission;
 use super::state::manifest::Part;
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::environment::worker_config::WorkerConfig;
 use crate::registry::Registry;

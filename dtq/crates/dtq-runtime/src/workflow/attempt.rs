@@ -14,9 +14,7 @@ use dtq_core::store::{
     AdvanceRequest, CancelMode, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Milestone, Replacement,
     Store, StoreError, Suspension,
 };
-use dtq_core::types::{
-    ErrorKind, Failure, Lease, MetadataInternals, NewTask, NewTaskInternals, Record, Timestamp, UniqueModeInternals,
-};
+use dtq_core::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp};
 
 use super::errors::Stop;
 use super::execution::{Execution, KeyedCall, Next};
@@ -26,8 +24,8 @@ use super::relay_progress::Watermark;
 use super::runtime::Runtime;
 use super::saga::Ending;
 use super::{effects, requeue};
+use crate::client::Client;
 use crate::client::stamps::note_outbox_use;
-use crate::client::{Client, ClientMetadataInternals};
 use crate::context::Context;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
 use crate::task::implementation::Implementation;
@@ -515,7 +513,7 @@ fn keyed_detached_names(tasks: &[NewTask]) -> BTreeMap<Number, String> {
         let is_detached = task.awaited_step().is_none();
         if is_detached
             && task.idempotency.is_some()
-            && let Some(step) = task.step()
+            && let Some(step) = &task.step
         {
             names.insert(step.number, task.task.clone());
         }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::mem::take;
 
 use dtq_core::store::{HistoryCursor, RequeueMode, Store, StoreError};
-use dtq_core::types::{Effect, EffectInternals, EffectKind, Record, Status, StatusInternals, TaskId};
+use dtq_core::types::{Effect, EffectKind, Record, Status, TaskId};
 
 use super::commands::Command;
 use super::journal::{CommandTasks, Journal, Recorded};

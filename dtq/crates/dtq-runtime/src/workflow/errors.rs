@@ -79,15 +79,10 @@ pub enum SignalError {
     Database(#[from] DatabaseError),
 }
 
-/// The members of [`SignalError`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait SignalErrorInternals {
+impl SignalError {
     /// Creates [`SignalError::Invalid`].
-    fn invalid(name: String, detail: String) -> Self;
-}
-
-impl SignalErrorInternals for SignalError {
-    fn invalid(name: String, detail: String) -> Self {
+    #[doc(hidden)]
+    pub fn invalid(name: String, detail: String) -> Self {
         Self::Invalid { name, detail }
     }
 }

@@ -14,7 +14,7 @@ use super::function::{self, EntryPoint, Program};
 use super::journal::{Journal, Requeue};
 use super::requeue;
 use super::runtime::Runtime;
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::secret;
 
 /// The arguments and the complete history of a workflow, in the form that the `get ID --history` command prints as
@@ -171,23 +171,10 @@ impl Client {
             record = later;
         }
     }
-}
 
-/// The members of [`Client`] that `dtq` does not export.
-#[doc(hidden)]
-#[allow(async_fn_in_trait, reason = "no caller is generic")]
-pub trait ClientHistoryInternals {
     /// Returns the history of a finished task as it would be after a requeue, or `None` if the task has not started as a workflow.
-    async fn requeued_history(
-        &self,
-        task: &Record,
-        arguments: Option<&Bytes>,
-        cancel: bool,
-    ) -> Result<Option<HistoryExport>, StoreError>;
-}
-
-impl ClientHistoryInternals for Client {
-    async fn requeued_history(
+    #[doc(hidden)]
+    pub async fn requeued_history(
         &self,
         task: &Record,
         arguments: Option<&Bytes>,

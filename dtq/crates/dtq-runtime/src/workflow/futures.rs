@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use dtq_core::internal::codec;
-use dtq_core::types::{NewTask, NewTaskInternals, Timestamp, UniqueMode};
+use dtq_core::types::{NewTask, Timestamp, UniqueMode};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Display;
 
-use dtq_core::store::{HistoryCursor, StoreError, StoreErrorInternals};
+use dtq_core::store::{HistoryCursor, StoreError};
 use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{Status, TaskId, Timestamp};
 use serde::Serialize;
@@ -12,7 +12,7 @@ use super::commands::{Command, Invocation, Role};
 use super::errors::StepError;
 use super::journal::{Cancellation, CommandTasks, Journal, Number, Received, Recorded};
 use super::saga::{Cleanup, CleanupRun, CleanupState};
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 
 /// What a workflow has done since it started, or since it last continued as new.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -191,21 +191,11 @@ impl HistoryEvent {
         self.state = end.map_or(HistoryEventState::Open, |(state, _)| state);
         self.ended_at = end.map(|(_, at)| at.max(self.started_at));
     }
-}
 
-/// The members of [`HistoryEvent`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait HistoryEventInternals {
     /// Returns the event without the application's data. Every field is named, so that a new one needs a decision.
     #[must_use]
-    fn without_data(self) -> Self;
-
-    /// Returns its state in the words of its kind, such as `fired` for a timer.
-    fn state_name(&self) -> &'static str;
-}
-
-impl HistoryEventInternals for HistoryEvent {
-    fn without_data(self) -> Self {
+    #[doc(hidden)]
+    pub fn without_data(self) -> Self {
         let Self {
             kind,
             name,
@@ -240,7 +230,9 @@ impl HistoryEventInternals for HistoryEvent {
         }
     }
 
-    fn state_name(&self) -> &'static str {
+    /// Returns its state in the words of its kind, such as `fired` for a timer.
+    #[doc(hidden)]
+    pub fn state_name(&self) -> &'static str {
         use HistoryEventKind as Kind;
         use HistoryEventState as State;
 

@@ -12,7 +12,7 @@ use std::mem::take;
 
 use dtq_core::internal::codec;
 use dtq_core::store::{FailureStage, History, HistoryCursor, HistoryEntry, StepEnd};
-use dtq_core::types::{NewTask, NewTaskInternals, Status, TaskId, Timestamp, UniqueMode, stored_secrets};
+use dtq_core::types::{NewTask, Status, TaskId, Timestamp, UniqueMode, stored_secrets};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 

@@ -53,19 +53,18 @@ use commands::{Command, Invocation, Timer};
 use dtq_core::internal::lock;
 use dtq_core::types::{Delay, Metadata, NewTask, TaskId, Timestamp};
 use errors::Stop;
-pub use errors::{ReplayError, SignalError, SignalErrorInternals, StepError};
+pub use errors::{ReplayError, SignalError, StepError};
 pub(crate) use export::Forecast;
-pub use export::{ClientHistoryInternals, HistoryExport};
+pub use export::HistoryExport;
 pub use futures::FlowFuture;
 use futures::{Issued, Read, Shared};
-pub use history::{HistoryEvent, HistoryEventInternals, HistoryEventKind, HistoryEventState, WorkflowHistory};
+pub use history::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
 pub(crate) use journal::first_number;
 use serde::de::DeserializeOwned;
 pub use signals::{Signal, SignalCall};
 use step::CleanupCalls;
 pub use step::{Step, Steps};
 
-use crate::client::validation::ClientLimitsInternals;
 use crate::client::{Call, CallMany, Calls, ClientLimits};
 use crate::task::definition::{StepTask, Task, TaskDef};
 

@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 
 use super::errors::SignalError;
 use crate::client::action_call::{Place, Targets};
-use crate::client::{Client, ClientInternals, Encoder, Handle, KeyQuery};
+use crate::client::{Client, Encoder, Handle, KeyQuery};
 
 const MAX_NAME: usize = 256;
 /// The maximum size of a value in bytes. A workflow carries all unread signals over in one transition when it continues

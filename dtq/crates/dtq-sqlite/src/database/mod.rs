@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use dtq_core::store::{Result, StoreInfo, StoreWarning, StoreWarningInternals};
+use dtq_core::store::{Result, StoreInfo, StoreWarning};
 use job::Job;
 use opening::Opening;
 use writer::{Message, Writer, WriterHandle};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dtq_core::types::{LimitChanges, LimitChangesInternals};
+use dtq_core::types::LimitChanges;
 use rusqlite::params;
 
 use crate::errors::JobResult;

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use dtq_core::types::{Priority, RateInternals, RateUsage, Timestamp, WorkerId};
+use dtq_core::types::{Priority, RateUsage, Timestamp, WorkerId};
 
 use super::config::{Rules, priorities};
 use super::lane;

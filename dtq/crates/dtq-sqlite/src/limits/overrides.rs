@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use dtq_core::build;
 use dtq_core::store::{OverrideQuery, QueueChange, override_text};
-use dtq_core::types::{
-    Actor, GroupOverride, LimitChangesInternals, PauseInfo, PausedGroup, QueueLimits, QueuedGroup, QueuedGroupInternals,
-};
+use dtq_core::types::{Actor, GroupOverride, PauseInfo, PausedGroup, QueueLimits, QueuedGroup};
 use rusqlite::params;
 
 use crate::database::connection::Connection;

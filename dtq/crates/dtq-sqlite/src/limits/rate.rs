@@ -3,7 +3,7 @@
 //! [`Rate`] has the arithmetic. The [`RateUsage`] of a limit is in the columns `tat`, `rate_used_at` and `rate_interval` of
 //! `queue_states`, `limits` and `group_rates`.
 
-use dtq_core::types::{Rate, RateInternals, RateUsage, Timestamp};
+use dtq_core::types::{Rate, RateUsage, Timestamp};
 use rusqlite::params;
 
 use super::config::Rules;

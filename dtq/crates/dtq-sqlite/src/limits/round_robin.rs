@@ -8,9 +8,7 @@
 //! may be too late, claims compute them again in batches, which is called *rescoring*.
 
 use dtq_core::store::{BATCH, override_text};
-use dtq_core::types::{
-    GroupLimits, GroupOverrideInternals, Priority, RateInternals, RateUsage, Timestamp, TimestampInternals, WorkerId,
-};
+use dtq_core::types::{GroupLimits, Priority, RateUsage, Timestamp, WorkerId};
 use rusqlite::params;
 
 use super::config::{Rules, priorities};

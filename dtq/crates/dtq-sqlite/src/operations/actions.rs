@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use dtq_core::store::{ActionOutcome, ActionRequest, HistoryEntry, RequeueFrom, RequeueMode, Target, TaskAction};
-use dtq_core::types::{
-    AuditAction, ErrorKind, EventKind, Failure, Status, StatusInternals, Timestamp, TimestampInternals,
-};
+use dtq_core::types::{AuditAction, ErrorKind, EventKind, Failure, Status, Timestamp};
 use rusqlite::{named_params, params};
 
 use super::cancellations;

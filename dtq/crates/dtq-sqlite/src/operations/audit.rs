@@ -2,7 +2,7 @@
 
 use dtq_core::build;
 use dtq_core::store::AuditQuery;
-use dtq_core::types::{Actor, AuditAction, AuditActionInternals, AuditEntry, Timestamp};
+use dtq_core::types::{Actor, AuditAction, AuditEntry, Timestamp};
 use rusqlite::{named_params, params};
 
 use crate::database::row::Row;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq_core::store::{Claim, ClaimKind, ClaimReply};
-use dtq_core::types::{EventKind, Status, Timestamp, TimestampInternals};
+use dtq_core::types::{EventKind, Status, Timestamp};
 
 use super::deliveries::Deliveries;
 use super::transitions::TaskEnd;

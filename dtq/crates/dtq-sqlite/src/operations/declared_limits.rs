@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dtq_core::store::{Claim, DECLARATION_TTL, DeclaredLimits, QueueManifest, Strictest};
-use dtq_core::types::{DeclaredQueueLimits, GroupLimits, GroupLimitsInternals, QueueName, Rate, RateInternals};
+use dtq_core::types::{DeclaredQueueLimits, GroupLimits, QueueName, Rate};
 use rusqlite::params;
 
 use crate::database::columns::insert_row;

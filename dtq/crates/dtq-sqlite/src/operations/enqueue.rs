@@ -5,10 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::store::{EnqueueOutcome, HistoryEntry, QueueFull, Refusal};
-use dtq_core::types::{
-    Delay, DelayInternals, EventKind, Failure, FailureHandler, FailureHandlerInternals, Metadata, NewTask,
-    NewTaskInternals, Status, TaskId, Timestamp, TimestampInternals, UniqueModeInternals,
-};
+use dtq_core::types::{Delay, EventKind, Failure, FailureHandler, Metadata, NewTask, Status, TaskId, Timestamp};
 use rusqlite::params;
 
 use super::task_keys::Kind;
@@ -114,11 +111,11 @@ fn prepare_lane(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<bool> {
         return Ok(true);
     }
     // The caller knows that the name has a limit, although no worker may have declared it yet.
-    if task.is_limited() && !txn.has_name(&task.task)? {
+    if task.is_limited && !txn.has_name(&task.task)? {
         txn.add_name(&task.task)?;
     }
-    txn.queue.state.by_name |= task.is_limited();
-    Ok(task.is_limited())
+    txn.queue.state.by_name |= task.is_limited;
+    Ok(task.is_limited)
 }
 
 /// Stores a task and its keys.

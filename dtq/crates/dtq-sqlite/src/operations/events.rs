@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::store::{EventQuery, Result};
-use dtq_core::types::{EventCursor, EventCursorInternals, EventPage, Timestamp};
+use dtq_core::types::{EventCursor, EventPage, Timestamp};
 use rusqlite::params;
 
 use super::positions::{queue_ids, read_positions};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dtq_core::internal::canonical;
-use dtq_core::types::{CallOrigin, CallStamp, NewTask, NewTaskInternals, TaskId, Timestamp, stored_secrets};
+use dtq_core::types::{CallOrigin, CallStamp, NewTask, TaskId, Timestamp, stored_secrets};
 use rusqlite::params;
 
 use super::order;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::store::{ListOrder, ListedTasks, MAX_SCAN, TaskQuery};
-use dtq_core::types::{Failure, Status, TaskSummary, TaskSummaryInternals, Timestamp};
+use dtq_core::types::{Failure, Status, TaskSummary, Timestamp};
 use rusqlite::params;
 
 use super::inspect::read_failure;

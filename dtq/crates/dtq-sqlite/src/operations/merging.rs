@@ -7,8 +7,7 @@ use bytes::Bytes;
 use dtq_core::internal::codec::json;
 use dtq_core::store::{EnqueueOutcome, Transition};
 use dtq_core::types::{
-    ErrorKind, EventKind, NewTask, NewTaskInternals, Priority, Status, StatusInternals, Timestamp, TimestampInternals,
-    UniqueMode, attempt_limit, stored_secrets,
+    ErrorKind, EventKind, NewTask, Priority, Status, Timestamp, UniqueMode, attempt_limit, stored_secrets,
 };
 use rusqlite::params;
 

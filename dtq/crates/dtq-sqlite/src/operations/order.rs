@@ -13,9 +13,7 @@ use std::collections::BTreeMap;
 
 use dtq_core::build;
 use dtq_core::store::BATCH;
-use dtq_core::types::{
-    HeldGroup, NewTask, NewTaskInternals, QueueName, QueuedGroup, QueuedGroupInternals, Status, TaskId, Timestamp,
-};
+use dtq_core::types::{HeldGroup, NewTask, QueueName, QueuedGroup, Status, TaskId, Timestamp};
 use rusqlite::{ToSql, params};
 
 use super::claim::promote_task;

@@ -9,7 +9,7 @@ use dtq_core::store::{
     EnqueueOutcome, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, SignalOutcome,
     SignalRequest, WorkflowRef,
 };
-use dtq_core::types::{NewTask, NewTaskInternals, Policy, QueueName, Status, TaskId, Timestamp};
+use dtq_core::types::{NewTask, Policy, QueueName, Status, TaskId, Timestamp};
 use rusqlite::params;
 
 use super::latest_calls::LatestCall;

@@ -1,7 +1,7 @@
 //! The limits of a whole queue. Workers declare them, and an operator can override each.
 
 use dtq_core::build;
-use dtq_core::types::{DeclaredQueueLimits, Limit, LimitChanges, LimitChangesInternals, Rate, RateInternals};
+use dtq_core::types::{DeclaredQueueLimits, Limit, LimitChanges, Rate};
 use rusqlite::params;
 
 use crate::database::connection::Connection;

@@ -3,8 +3,8 @@
 use dtq_core::build;
 use dtq_core::store::{QueueChange, QueueRequest};
 use dtq_core::types::{
-    Actor, AuditAction, GroupLimits, Limit, LimitChanges, LimitChangesInternals, PauseInfo, QueueLimits, QueueName,
-    QueuedGroup, QueuedGroupInternals, Rate, RateInternals, TaskLimit, Timestamp,
+    Actor, AuditAction, GroupLimits, Limit, LimitChanges, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate,
+    TaskLimit, Timestamp,
 };
 use rusqlite::params;
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::store::Report;
-use dtq_core::types::{Fraction, FractionInternals, LogLine, Progress, Timestamp};
+use dtq_core::types::{Fraction, LogLine, Progress, Timestamp};
 use rusqlite::params;
 
 use crate::database::connection::Connection;

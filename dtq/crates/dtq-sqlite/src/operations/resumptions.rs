@@ -4,7 +4,7 @@
 //! (`workflows.timer`), so that they never wait behind other tasks.
 
 use dtq_core::store::{BATCH, Claim, ClaimReply};
-use dtq_core::types::{Status, StatusInternals, Timestamp, TimestampInternals};
+use dtq_core::types::{Status, Timestamp};
 use rusqlite::params;
 
 use super::claim::promote_task;

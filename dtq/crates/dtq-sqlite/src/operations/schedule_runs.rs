@@ -3,7 +3,7 @@
 use dtq_core::store::{
     BATCH, DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleRun, UNDECLARED_RETENTION, schedule_text,
 };
-use dtq_core::types::{AuditAction, NewTaskInternals, OverlapPolicy, QueueName, Status, TaskId, Timestamp};
+use dtq_core::types::{AuditAction, OverlapPolicy, QueueName, Status, TaskId, Timestamp};
 use rusqlite::params;
 
 use super::enqueue;
@@ -54,7 +54,7 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
         Some(id) => unfinished(&queue_txn, id)?,
         None => None,
     };
-    let supersedes = run.tasks.first().is_some_and(|task| task.schedule().is_some());
+    let supersedes = run.tasks.first().is_some_and(|task| task.schedule.is_some());
     // The new run replaces a retrying one, which therefore does not count as an overlap.
     let retrying =
         previous.take_if(|head| supersedes && head.status == Status::Retrying && head.yields_to_later_runs());

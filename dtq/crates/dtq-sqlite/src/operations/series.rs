@@ -2,7 +2,7 @@
 
 use dtq_core::store::point_text::{self, Addition};
 use dtq_core::store::{BATCH, Measurement, SeriesQuery, SeriesSelector, StoredPoints};
-use dtq_core::types::{QueueName, SeriesSpan, SeriesSpanInternals, Timestamp};
+use dtq_core::types::{QueueName, SeriesSpan, Timestamp};
 use rusqlite::params;
 use serde_json::Value;
 

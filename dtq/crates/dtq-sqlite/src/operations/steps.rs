@@ -10,10 +10,7 @@ use bytes::Bytes;
 use dtq_core::store::{
     CancelMode, EnqueueOutcome, FailureStage, HistoryEntry, MAX_STEPS_PER_TASK, Refusal, RequeueMode, StepEnd,
 };
-use dtq_core::types::{
-    ErrorKind, EventKind, Lease, NewTask, NewTaskInternals, QueueName, Status, StatusInternals, StepKind, TaskId,
-    WorkflowStep,
-};
+use dtq_core::types::{ErrorKind, EventKind, Lease, NewTask, QueueName, Status, StepKind, TaskId, WorkflowStep};
 use rusqlite::params;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -368,7 +365,7 @@ impl QueueTxn<'_> {
     }
 
     fn create_detached(&mut self, call: &NewTask) -> JobResult<()> {
-        if let Some(step) = call.step()
+        if let Some(step) = &call.step
             && let Some(
                 EnqueueOutcome::Existing { id, other_arguments: true }
                 | EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments: true }),

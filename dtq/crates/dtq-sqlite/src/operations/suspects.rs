@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use dtq_core::store::BATCH;
-use dtq_core::types::{PolicyInternals, Priority, Status, Timestamp};
+use dtq_core::types::{Priority, Status, Timestamp};
 
 use super::deliveries::Deliveries;
 use super::transitions::TaskEnd;

@@ -4,10 +4,7 @@
 use std::collections::BTreeMap;
 
 use dtq_core::store::KeyMatches;
-use dtq_core::types::{
-    Idempotency, NewTask, NewTaskInternals, QueueName, Status, TaskId, Timestamp, TimestampInternals, Unique,
-    UniqueMode, UniqueModeInternals,
-};
+use dtq_core::types::{Idempotency, NewTask, QueueName, Status, TaskId, Timestamp, Unique, UniqueMode};
 use rusqlite::params;
 
 use super::order;

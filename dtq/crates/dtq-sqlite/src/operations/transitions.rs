@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::store::BATCH;
-use dtq_core::types::{
-    Attempt, ErrorKind, ErrorKindInternals, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp,
-};
+use dtq_core::types::{Attempt, ErrorKind, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp};
 use rusqlite::params;
 
 use super::listing::last_failure;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq_core::store::{ClaimKind, Result, WaitRequest, WorkQuery};
-use dtq_core::types::{QueueName, RateInternals, Status, Timestamp};
+use dtq_core::types::{QueueName, Status, Timestamp};
 use tokio::time::Instant;
 
 use super::claim::RECLAIM_INTERVAL;

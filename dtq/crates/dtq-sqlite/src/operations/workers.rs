@@ -5,9 +5,7 @@ use std::time::Duration;
 use dtq_core::build;
 use dtq_core::internal::codec::json;
 use dtq_core::store::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, read_relay};
-use dtq_core::types::{
-    EventKind, ProgramVersion, QueueName, RelayInfo, Timestamp, WorkerId, WorkerInfo, WorkerInfoInternals,
-};
+use dtq_core::types::{EventKind, ProgramVersion, QueueName, RelayInfo, Timestamp, WorkerId, WorkerInfo};
 use rusqlite::params;
 
 use super::manifest;
@@ -77,7 +75,7 @@ fn register_worker(txn: &mut Txn<'_>, worker: &WorkerInfo, ttl: Duration) -> Job
         stalled: stalled,
         threads: threads,
         busy_threads: busy_threads,
-        manifest: worker.manifest(),
+        manifest: &worker.manifest,
         active_at: now,
     })
 }

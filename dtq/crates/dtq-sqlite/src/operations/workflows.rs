@@ -14,7 +14,7 @@ use dtq_core::store::{
     AdvanceRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, Milestone, Replacement, SignalOutcome,
     Suspension,
 };
-use dtq_core::types::{EventKind, QueueName, Record, RecordInternals, Status, TaskId, Timestamp, TimestampInternals};
+use dtq_core::types::{EventKind, QueueName, Record, Status, TaskId, Timestamp};
 use rusqlite::params;
 use serde_json::value::RawValue;
 

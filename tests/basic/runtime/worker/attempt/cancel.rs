@@ -1,7 +1,6 @@
 //! Cancelling tasks.
 
 use dtq::store::{ActionOutcome, ActionRequest};
-use dtq_runtime::client::ClientInternals;
 use std::time::{Duration, Instant};
 
 use dtq::prelude::*;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dtq::Client;
 use dtq::types::{Status, Timestamp};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{TIMEOUT, WorkerFixture, World, on_all_stores};
 
 use super::order::says;

@@ -7,7 +7,6 @@ use dtq::prelude::*;
 use dtq::store::{BATCH, ClaimKind, DECLARATION_TTL, ManifestPart, QueueManifest, WaitRequest};
 use dtq::types::Status;
 use dtq::types::limits::{DeclaredQueueLimits, Limit, LimitChanges};
-use dtq_core::store::StoreErrorInternals;
 use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, queue, with};
 
 /// The queue of the limited task. Only the workers of this test read it, so the limit affects no other test.

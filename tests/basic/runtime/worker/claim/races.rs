@@ -6,7 +6,6 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::types::event::EventKind;
 use dtq::{RunningWorker, Worker};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{LEASE, Probe, SimulatedProcess, WorkerFixture, World, eventually, on_all_stores, on_simulated_time};
 use futures_util::future::join_all;
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::store::{Claim, Store};
 use dtq::{Worker, WorkerConfig};
-use dtq_runtime::client::ClientInternals;
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, claim_request, eventually, on_all_stores, worker as named};
 use tokio::sync::oneshot;
 

@@ -6,11 +6,8 @@ use std::time::{Duration, Instant};
 
 use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::{Client, WorkerConfig};
-use dtq_core::internal::ids::WorkerIdInternals;
 use dtq_core::store::{Claim, ClaimKind, Heartbeat, Member, Renewal, Settlement, Transition, WaitRequest};
-use dtq_core::types::WorkerInfoInternals;
 use dtq_core::types::{Delivery, Lease, QueueName, Timestamp};
-use dtq_runtime::client::ClientInternals;
 use tokio::time::sleep;
 
 use crate::ledger::Ledger;

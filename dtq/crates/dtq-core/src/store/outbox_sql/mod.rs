@@ -32,17 +32,10 @@ impl Dialect {
             Self::Sqlite => include_str!("sqlite.sql"),
         }
     }
-}
 
-/// The members of [`Dialect`] that `dtq` does not export.
-#[doc(hidden)]
-pub trait DialectInternals {
     /// Returns the SQL statements for the outbox tables.
-    fn statements(self) -> &'static Statements;
-}
-
-impl DialectInternals for Dialect {
-    fn statements(self) -> &'static Statements {
+    #[doc(hidden)]
+    pub fn statements(self) -> &'static Statements {
         match self {
             Self::Postgres => &POSTGRES,
             Self::Sqlite => &SQLITE,

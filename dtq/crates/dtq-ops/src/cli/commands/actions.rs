@@ -15,7 +15,6 @@ use dtq_core::store::TaskAction;
 use dtq_core::types::{QueueName, Status, TaskId};
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::admin::bulk::Action;
-use dtq_runtime::admin::filter::TaskFilterInternals;
 pub(super) use requeue::{Requeue, RequeueSelection};
 
 use crate::cli::call_options::ChangeOptionArgs;

@@ -2,7 +2,6 @@
 
 use clap::{Args, Subcommand};
 use dtq_runtime::admin::bulk::Action;
-use dtq_runtime::admin::filter::TaskFilterInternals;
 use dtq_runtime::admin::scan::Scan;
 
 use super::actions::{RequeueSelection, Selection};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use dtq_core::types::{Delay, NewTask, NewTaskInternals};
+use dtq_core::types::{Delay, NewTask};
 use dtq_runtime::Client;
 use dtq_runtime::admin::enqueue_by_name::{CallError, EXAMPLE, NamedCall, unknown_task_hint};
 use dtq_runtime::client::EnqueueError;

@@ -6,8 +6,7 @@ use clap::{ArgGroup, Args};
 use dtq_core::internal::times::duration;
 use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{Attempt, Progress, QueueName, RawJson, Record, RequeueInfo, Status, TaskId, Timestamp};
-use dtq_runtime::client::ClientInternals;
-use dtq_runtime::workflow::{HistoryEvent, HistoryEventInternals, HistoryEventState};
+use dtq_runtime::workflow::{HistoryEvent, HistoryEventState};
 use tokio::time::Instant;
 
 use crate::cli::error::{CliError, CliResult, exit};

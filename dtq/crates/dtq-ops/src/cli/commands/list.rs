@@ -3,9 +3,7 @@
 use clap::Args;
 use dtq_core::types::{Status, TaskSummary, Timestamp};
 use dtq_runtime::admin::TaskFilter;
-use dtq_runtime::admin::filter::TaskFilterInternals;
 use dtq_runtime::admin::scan::Scan;
-use dtq_runtime::admin::unavailable::ClientOutageInternals;
 
 use super::get::{attempts_of_max, is_attempt_started, style};
 use crate::cli::error::{CliError, CliResult};

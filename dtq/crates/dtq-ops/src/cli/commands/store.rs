@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use clap::{Subcommand, ValueEnum};
 use dtq_core::store::{ImportOutcome, ImportProgress, MigrationOutcome, ServerSchema};
-use dtq_runtime::client::ClientInternals;
 use dtq_runtime::environment::connect;
 use dtq_runtime::outbox::Dialect;
 

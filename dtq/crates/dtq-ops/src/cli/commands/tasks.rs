@@ -9,7 +9,7 @@ use dtq_runtime::__private::ALL_ARGUMENTS;
 use dtq_runtime::Outbox;
 use dtq_runtime::registry::Registry;
 use dtq_runtime::registry::definition::{self, Definition};
-use dtq_runtime::task::definition::{TaskDef, TaskDefInternals};
+use dtq_runtime::task::definition::TaskDef;
 
 use super::check;
 use crate::cli::error::CliResult;

@@ -1,6 +1,6 @@
 //! Turns the errors that need attention into findings.
 
-use dtq_core::types::{ErrorKind, ErrorKindInternals, Timestamp};
+use dtq_core::types::{ErrorKind, Timestamp};
 
 use super::{ErrorState, Failures, OngoingError};
 use crate::common::overview::{Overview, QueueState};

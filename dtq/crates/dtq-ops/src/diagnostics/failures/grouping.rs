@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, TaskSummary};
-use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals};
+use dtq_runtime::admin::ErrorGroup;
 use dtq_runtime::client::Client;
 
 use super::sample::{RecentSuccesses, Sample, failed_at};

@@ -12,9 +12,9 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, ErrorKindInternals, QueueName, Status, TaskId, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, QueueName, Status, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::admin::unavailable::Unavailable;
-use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals, TaskFilter};
+use dtq_runtime::admin::{ErrorGroup, TaskFilter};
 use dtq_runtime::client::Client;
 use grouping::Alike;
 use sample::{RecentSuccesses, Sample, failed_at};

@@ -4,10 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{
-    ErrorKind, ErrorKindInternals, Limit, Record, RecordInternals, Status, TaskId, TaskLimit, TaskSummary, Timestamp,
-};
-use dtq_runtime::admin::TasksInternals;
+use dtq_core::types::{ErrorKind, Limit, Record, Status, TaskId, TaskLimit, TaskSummary, Timestamp};
 use dtq_runtime::client::Client;
 use dtq_runtime::worker::MAX_UNDECODABLE_DELAY;
 

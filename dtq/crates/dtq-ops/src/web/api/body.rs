@@ -6,7 +6,6 @@ use axum::body::HttpBody;
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use dtq_runtime::client::ClientInternals;
 use futures_util::StreamExt;
 use serde_json::value::RawValue;
 

@@ -8,8 +8,8 @@ use axum::{Extension, Json};
 use dtq_core::build;
 use dtq_core::internal::times::{duration, rfc3339};
 use dtq_core::types::{Status, Timestamp};
+use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::admin::bulk::{Action, BulkAction};
-use dtq_runtime::admin::{TaskFilter, TasksInternals};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

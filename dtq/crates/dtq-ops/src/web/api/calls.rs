@@ -5,7 +5,6 @@ use std::marker::PhantomData;
 use dtq_core::types::schemas::{integer, string};
 use dtq_core::types::{MAX_KEY_LEN, Priority, QueueName, check_task_name};
 use dtq_runtime::admin::enqueue_by_name::NamedCall;
-use dtq_runtime::client::ClientInternals;
 use dtq_runtime::client::named_options::{NamedOption, OfCall, OfChange, OfSchedule, OptionSet, ValueKind};
 use dtq_runtime::client::overrides::Overrides;
 use serde::Deserialize;

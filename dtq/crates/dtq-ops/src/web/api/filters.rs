@@ -1,7 +1,7 @@
 //! The task filter in a query and in a JSON body. Both have the [`FIELDS`] of the filter, with texts as values.
 
 use dtq_runtime::admin::TaskFilter;
-use dtq_runtime::admin::filter::{FIELDS, Field, TaskFilterInternals};
+use dtq_runtime::admin::filter::{FIELDS, Field};
 use serde_json::Value;
 use utoipa::openapi::path::{Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::schema::{AdditionalProperties, AnyOfBuilder, ArrayBuilder, ObjectBuilder, Type};

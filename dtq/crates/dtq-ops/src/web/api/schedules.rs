@@ -6,9 +6,7 @@ use axum::{Extension, Json};
 use dtq_core::internal::suggest;
 use dtq_core::internal::times::duration;
 use dtq_core::schedule::{Recurrence, RecurrenceError};
-use dtq_core::types::{
-    MissedRunPolicy, MissedRunPolicyInternals, OverlapPolicy, OverlapPolicyInternals, QueueName, ScheduleId, Timing,
-};
+use dtq_core::types::{MissedRunPolicy, OverlapPolicy, QueueName, ScheduleId, Timing};
 use dtq_runtime::admin::enqueue_by_name::NamedCall;
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::{NewSchedule, ScheduleError, Schedules};

@@ -4,8 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use dtq_core::store::QueueStatus;
-use dtq_core::types::{SeriesSpan, SeriesSpanInternals};
-use dtq_runtime::client::ClientInternals;
+use dtq_core::types::SeriesSpan;
 use serde::Deserialize;
 use utoipa::IntoParams;
 

@@ -7,8 +7,6 @@ use axum::{Extension, Json};
 use dtq_core::store::ActionOutcome;
 use dtq_core::types::{RawJson, Status, TaskId};
 use dtq_runtime::admin::bulk::Action;
-use dtq_runtime::admin::{ClientActionInternals, RequeueInternals};
-use dtq_runtime::client::ClientInternals;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};

@@ -4,11 +4,9 @@ use axum::response::{IntoResponse, Redirect, Response};
 use dtq_core::internal::times::duration;
 use dtq_core::schedule::Recurrence;
 use dtq_core::store::{RequeueFrom, RequeueMode, TaskAction};
-use dtq_core::types::{
-    Limit, LimitChanges, LimitChangesInternals, LimitOverrides, QueueName, ScheduleId, ScheduleSpecInternals, TaskId,
-};
-use dtq_runtime::admin::bulk::{Action, BulkReportInternals};
-use dtq_runtime::admin::{ActionOutcome, BulkReport, ClientActionInternals, RequeueInternals};
+use dtq_core::types::{Limit, LimitChanges, LimitOverrides, QueueName, ScheduleId, TaskId};
+use dtq_runtime::admin::bulk::Action;
+use dtq_runtime::admin::{ActionOutcome, BulkReport};
 use dtq_runtime::client::{NewSchedule, ScheduleError};
 
 use super::bulk::Progress;

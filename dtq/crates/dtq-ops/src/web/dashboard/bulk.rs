@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::response::{IntoResponse, Response};
 use dtq_core::types::Timestamp;
 use dtq_runtime::admin::bulk::{Action, BulkAction, skipped_by_reason};
-use dtq_runtime::admin::{ActionOutcome, BulkReport, TasksInternals};
+use dtq_runtime::admin::{ActionOutcome, BulkReport};
 use maud::html;
 
 use super::confirmation::{self, Unconfirmed};

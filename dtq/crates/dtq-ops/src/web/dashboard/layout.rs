@@ -4,7 +4,6 @@ use axum::http::StatusCode;
 use axum::response::Html;
 use bytes::Bytes;
 use dtq_core::store::StoreError;
-use dtq_runtime::client::ClientInternals;
 use maud::{DOCTYPE, Markup, html};
 
 use super::parts::{Severity, fact, sentence};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_core::types::{SeriesPoint, SeriesSpan, SeriesSpanInternals, Timestamp};
+use dtq_core::types::{SeriesPoint, SeriesSpan, Timestamp};
 use maud::{Markup, html};
 
 use super::charts::{self, Bars, Path, Row};

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::types::{AuditAction, AuditEntry, ErrorKind, Failure, Record, TaskSummary};
-use dtq_runtime::workflow::{HistoryEvent, HistoryEventInternals, HistoryEventKind, WorkflowHistory};
+use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, WorkflowHistory};
 
 use crate::diagnostics::Kind;
 use crate::web::Role;

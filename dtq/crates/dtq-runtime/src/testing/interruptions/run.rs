@@ -11,7 +11,7 @@ use tracing::instrument::WithSubscriber;
 
 use super::Interruptions;
 use super::point::{Fault, Point};
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::context::Context;
 use crate::hooks::awaits;
 use crate::hooks::log::Collector;

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dtq_core::types::UniqueModeInternals;
 use serde_json::{Map, Value, json};
 
 use super::format::{Field, Fields, IfMissing, Key, KeyKind, Snapshot, TaskShape, Type};

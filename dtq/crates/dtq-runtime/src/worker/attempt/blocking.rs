@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use dtq_core::internal::{lock, simulation};
-use dtq_core::types::{Metadata, MetadataInternals};
+use dtq_core::types::Metadata;
 
 use crate::worker::health::outage::format_millis;
 

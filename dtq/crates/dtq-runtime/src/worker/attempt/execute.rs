@@ -20,8 +20,7 @@ use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, StoreError, Transition};
 use dtq_core::types::{
-    Backoff, Delivery, ErrorKind, Failure, GroupLimits, GroupOverrideInternals, Lease, Metadata, MetadataInternals,
-    PolicyInternals, Record, Status, StepKind, TaskId,
+    Backoff, Delivery, ErrorKind, Failure, GroupLimits, Lease, Metadata, Record, Status, StepKind, TaskId,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -33,7 +32,6 @@ use super::batches::{Batches, Member};
 use super::blocking::Handler;
 use super::settle::Finished;
 use super::{policy, run_handler};
-use crate::client::ClientInternals;
 use crate::context::completion::Completion;
 use crate::context::once::OnceStore;
 use crate::context::progress::Reporting;

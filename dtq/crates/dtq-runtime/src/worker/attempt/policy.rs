@@ -2,7 +2,7 @@
 
 use dtq_core::internal::backoff::delay;
 use dtq_core::store::Transition;
-use dtq_core::types::{Backoff, ErrorKindInternals, Policy};
+use dtq_core::types::{Backoff, Policy};
 
 use crate::handler::batch;
 use crate::secret::POSTPONE_DELAY;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtq_core::internal::failpoint;
 use dtq_core::store::{BATCH, Result, SettleOutcome, Settlement, Transition};
-use dtq_core::types::{MetadataInternals, Status};
+use dtq_core::types::Status;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;

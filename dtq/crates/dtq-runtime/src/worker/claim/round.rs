@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtq_core::internal::failpoint;
 use dtq_core::store::{Claim, ClaimReply, LostAttempt, Quota, Result, StoreError, WorkQuery};
-use dtq_core::types::{Delivery, MetadataInternals, Status};
+use dtq_core::types::{Delivery, Status};
 use tokio::time::Instant;
 
 use super::ClaimLoop;

@@ -6,9 +6,7 @@ use std::sync::Mutex;
 use dtq_core::internal::{failpoint, join_boxed, lock};
 use dtq_core::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
 use dtq_core::store::{ActionRequest, BATCH, DueSchedule, RunOutcome, ScheduleRun, Store, StoreError};
-use dtq_core::types::{
-    MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, ScheduleSpecInternals, Status, StepKind, TaskId, Timestamp,
-};
+use dtq_core::types::{MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, Status, StepKind, TaskId, Timestamp};
 
 /// How many unfinished steps of the previous run are checked when a run is skipped.
 const MAX_CHECKED_STEPS: usize = 1024;

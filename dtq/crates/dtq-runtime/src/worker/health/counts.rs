@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtq_core::internal::{join_boxed, lock};
 use dtq_core::store::{LostAttempt, Measurement, Store, Transition};
-use dtq_core::types::{AttemptCounts, Delivery, HistogramInternals, QueueName, Status};
+use dtq_core::types::{AttemptCounts, Delivery, QueueName, Status};
 use tokio_util::sync::CancellationToken;
 
 /// How often a worker sends its counts.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq_core::internal::{backoff, lock};
-use dtq_core::store::{Result, StoreError, StoreErrorInternals};
+use dtq_core::store::{Result, StoreError};
 use tokio::time::Instant;
 
 /// The longest pause between two retries. A loop continues within two such pauses after the store's return.
@@ -252,7 +252,6 @@ impl Drop for Outage {
 
 #[cfg(test)]
 mod tests {
-    use dtq_core::store::StoreErrorInternals;
 
     use super::*;
 

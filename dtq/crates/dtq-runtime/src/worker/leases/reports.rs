@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq_core::store::{BATCH, Report, Result, Store};
-use dtq_core::types::MetadataInternals;
 use tokio::sync::mpsc;
 
 use crate::context::progress::{ReportBuffer, SendResult};

@@ -254,7 +254,7 @@ impl OwnedLeases {
 
 #[cfg(test)]
 mod tests {
-    use dtq_core::types::{Priority, TaskIdInternals};
+    use dtq_core::types::Priority;
 
     use super::*;
 

@@ -18,7 +18,7 @@ use dtq_core::store::{
     ClaimReply, Declaration, DeclareOutcome, DeclaredLimits, ManifestPart, QueueManifest, Result, Settlement, Store,
     Transition,
 };
-use dtq_core::types::{Delivery, GroupLimits, QueueName, Rate, ScheduleId, Timestamp, WorkerInfoInternals};
+use dtq_core::types::{Delivery, GroupLimits, QueueName, Rate, ScheduleId, Timestamp};
 use fnv::FnvHasher;
 
 use crate::registry::Registry;
@@ -66,7 +66,7 @@ impl Manifest {
     ///
     /// If a worker with this manifest starts meanwhile, its next claim finds out that it must declare its limits again.
     pub(crate) async fn withdraw_if_last(&self, store: &dyn Store) -> Result<()> {
-        if store.fleet().await?.workers.iter().any(|other| other.manifest() == self.hash) {
+        if store.fleet().await?.workers.iter().any(|other| other.manifest == self.hash) {
             return Ok(());
         }
         let strays = self.strays.values().filter(|part| part.is_declared());

@@ -32,7 +32,7 @@ use super::health::counts::AttemptMetrics;
 use super::health::liveness::Liveness;
 use super::health::outage::{Outage, SharedOutage};
 use super::pruning::Pruner;
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::context::progress::PendingReports;
 use crate::context::shared_state::States;
 use crate::environment::worker_config::WorkerConfig;

@@ -7,10 +7,7 @@ use std::time::Duration;
 
 use dtq_core::internal::lock;
 use dtq_core::store::Result;
-use dtq_core::types::{
-    Attempt, Delivery, ErrorKind, ErrorKindInternals, GroupOverrideInternals, QueueName, Rate, RateInternals, Record,
-    Timestamp,
-};
+use dtq_core::types::{Attempt, Delivery, ErrorKind, QueueName, Rate, Record, Timestamp};
 use tokio::time::Instant;
 
 use super::WorkerState;

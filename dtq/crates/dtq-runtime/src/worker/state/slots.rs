@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dtq_core::internal::boxed;
 use dtq_core::internal::simulation::in_process;
-use dtq_core::types::{Metadata, MetadataInternals};
+use dtq_core::types::Metadata;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

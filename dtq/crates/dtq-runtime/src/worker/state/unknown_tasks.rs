@@ -11,12 +11,11 @@ use std::time::Duration;
 use dtq_core::internal::lock;
 use dtq_core::store::{BATCH, Result, Store, Transition};
 use dtq_core::types::{
-    Delivery, ErrorKind, Failure, GroupLimits, GroupOverrideInternals, MetadataInternals, QueueLimits, QueueName,
-    Status, TaskId, TaskSummary, WorkerInfo, WorkerInfoInternals,
+    Delivery, ErrorKind, Failure, GroupLimits, QueueLimits, QueueName, Status, TaskId, TaskSummary, WorkerInfo,
 };
 use tokio::time::Instant;
 
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::registry::Registry;
 use crate::registry::definition::Definition;
 use crate::worker::health::outage::format_millis;

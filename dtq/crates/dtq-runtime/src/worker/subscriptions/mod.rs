@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 
 use self::read::Reader;
 use self::subscription::Subscription;
-use crate::client::{Client, ClientInternals};
+use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::environment::connect;
 use crate::environment::worker_config::WorkerConfig;

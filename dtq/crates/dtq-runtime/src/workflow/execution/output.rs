@@ -5,7 +5,7 @@ use std::mem::take;
 
 use dtq_core::build;
 use dtq_core::store::BATCH;
-use dtq_core::types::{NewTask, NewTaskInternals, Status, StepKind, Timestamp, WorkflowStep};
+use dtq_core::types::{NewTask, Status, StepKind, Timestamp, WorkflowStep};
 
 use super::Execution;
 use crate::workflow::futures::Issued;

@@ -3,11 +3,9 @@
 use clap::Args;
 use dtq_core::store::TaskAction;
 use dtq_core::types::TaskId;
-use dtq_runtime::admin::bulk::{Action, BulkAction, BulkReportInternals};
+use dtq_runtime::admin::bulk::{Action, BulkAction};
 use dtq_runtime::admin::requeue_guard::RequeueGuard;
-use dtq_runtime::admin::{
-    ActionOutcome, BulkError, BulkReport, ClientActionInternals, ClientDryRunInternals, TaskFilter, TasksInternals,
-};
+use dtq_runtime::admin::{ActionOutcome, BulkError, BulkReport, TaskFilter};
 use serde::Serialize;
 
 use super::explain::{describe_ids, describe_preview, note_refusal, note_refusals, workflow_hint};

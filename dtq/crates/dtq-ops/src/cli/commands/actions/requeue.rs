@@ -2,9 +2,9 @@
 
 use clap::Args;
 use dtq_core::types::TaskId;
+use dtq_runtime::admin::RequeueError;
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::admin::requeue_guard::RequeueGuard;
-use dtq_runtime::admin::{RequeueError, RequeueInternals};
 use dtq_runtime::registry::payload_check;
 use dtq_runtime::registry::signature::Signature;
 

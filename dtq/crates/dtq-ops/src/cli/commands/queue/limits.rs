@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use dtq_core::types::{
-    GroupLimits, GroupOverride, GroupOverrideInternals, HeldGroup, Limit, LimitChanges, LimitChangesInternals,
-    LimitOverrides, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
+    GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, LimitOverrides, PauseInfo, QueueLimits, QueueName,
+    QueuedGroup, Rate, TaskLimit, Timestamp,
 };
-use dtq_runtime::client::ClientInternals;
 use dtq_runtime::registry::definition::all_names;
 
 use super::overrides;

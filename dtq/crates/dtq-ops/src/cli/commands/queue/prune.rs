@@ -5,7 +5,6 @@ use clap::Args;
 use dtq_core::build;
 use dtq_core::store::PruneReport;
 use dtq_core::types::QueueName;
-use dtq_runtime::client::ClientInternals;
 use dtq_runtime::environment::worker_settings::size;
 
 use crate::cli::confirm::Confirmation;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq_core::build;
 use dtq_core::store::{EventQuery, StoreError};
-use dtq_core::types::{AuditAction, AuditEntry, Event, EventCursor, QueueName, WorkerIdInternals};
+use dtq_core::types::{AuditAction, AuditEntry, Event, EventCursor, QueueName};
 use dtq_runtime::admin::unavailable::Unavailable;
 use maud::{Markup, html};
 use tokio::sync::Mutex;

@@ -3,7 +3,6 @@
 use axum::response::{IntoResponse, Redirect, Response};
 use dtq_core::types::{MAX_KEY_LEN, TaskId, TaskSummary};
 use dtq_runtime::admin::TaskFilter;
-use dtq_runtime::admin::filter::TaskFilterInternals;
 
 use super::tasks::table;
 use crate::common::queues::find_by_key;

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use dtq_core::build;
 use dtq_core::store::CheckedChanges;
-use dtq_core::types::{QueueName, QueueStatsInternals, Status, TaskSummary};
+use dtq_core::types::{QueueName, Status, TaskSummary};
 use dtq_runtime::admin::bulk::Action;
-use dtq_runtime::admin::filter::TaskFilterInternals;
 use dtq_runtime::admin::scan::Scan;
 use dtq_runtime::admin::{TaskFilter, TaskPage};
 use maud::{Markup, html};

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use dtq_core::types::{QueueName, WorkerIdInternals, WorkerInfo, WorkerInfoInternals};
+use dtq_core::types::{QueueName, WorkerInfo};
 use maud::{Markup, html};
 
 use crate::diagnostics::Kind;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq_core::build;
 use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, SeriesSpan, Status, TaskSummary, Timestamp};
-use dtq_runtime::admin::{ErrorGroup, ErrorGroupInternals, TaskFilter};
+use dtq_runtime::admin::{ErrorGroup, TaskFilter};
 use maud::{Markup, html};
 
 use crate::common::overview::{QueueState, read_each};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_core::types::{Attempt, Record, Status, Timestamp, WorkerIdInternals};
+use dtq_core::types::{Attempt, Record, Status, Timestamp};
 use maud::{Markup, html};
 
 use crate::common::attempts::has_started;

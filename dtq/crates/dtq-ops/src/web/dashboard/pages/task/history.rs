@@ -7,9 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use dtq_core::types::{Record, Timestamp};
-use dtq_runtime::workflow::{
-    HistoryEvent, HistoryEventInternals, HistoryEventKind, HistoryEventState, WorkflowHistory,
-};
+use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
 use maud::{Markup, html};
 
 use crate::common::workflows::task_counts;
