@@ -8,6 +8,7 @@ mod jobs_table;
 mod locks;
 mod migrations;
 mod plans;
+mod privileges;
 mod round_trips;
 mod set_up;
 mod shared_database;

@@ -17,6 +17,7 @@ DECLARE
     _shadowing text;
     _error text;
     _statement text;
+    _routines text;
     _user text;
 BEGIN
 SET LOCAL search_path = pg_catalog, pg_temp;
@@ -102,6 +103,9 @@ END IF;
 IF _users <> '{}' AND NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = 'schema_version'::regclass), 'USAGE') THEN
     RAISE SQLSTATE 'DQ000' USING MESSAGE = 'only the owner of dtq''s tables can grant rights on them: connect as that user';
 END IF;
+-- A trigger function needs no grant to fire. With one, a role could attach it to a table of its own.
+SELECT string_agg(oid::regprocedure::text, ', ') INTO _routines FROM pg_proc
+WHERE pronamespace = '@schema@'::regnamespace AND proname = ANY ('@routines@'::name[] || '@stable_routines@') AND prorettype <> 'trigger'::regtype;
 FOREACH _user IN ARRAY _users LOOP
     IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = _user) THEN
         RAISE SQLSTATE 'DQ000' USING MESSAGE = format('the role %I does not exist: create it, or correct --grant', _user);
@@ -110,8 +114,8 @@ FOREACH _user IN ARRAY _users LOOP
 GRANT USAGE ON SCHEMA @schema@ TO %1$I;
 GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA @schema@ TO %1$I;
 GRANT SELECT, UPDATE ON ALL SEQUENCES IN SCHEMA @schema@ TO %1$I;
-GRANT EXECUTE ON ALL ROUTINES IN SCHEMA @schema@ TO %1$I;
-', _user);
+GRANT EXECUTE ON ROUTINE %2$s TO %1$I;
+', _user, _routines);
 END LOOP;
 
 PERFORM set_config('lock_timeout', _callers_timeout, true), set_config('search_path', _callers_path, true);

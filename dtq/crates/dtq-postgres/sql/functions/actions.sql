@@ -39,8 +39,8 @@ RETURN coalesce(from_millis(_change.due_at_ms), _now + millis(_change.delay_ms))
 -- Returns why a task cannot be changed, as a `ChangeRefusal`, or NULL if it can.
 CREATE FUNCTION refusal_of_change(_task tasks, _change action) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
-    _due_at timestamptz := new_due_time(_change, clock());
-    _reason text := CASE
+    _due_at pg_catalog.timestamptz := new_due_time(_change, clock());
+    _reason pg_catalog.text := CASE
         WHEN _task.workflow_started THEN 'started_workflow'
         WHEN _task.is_reclaimed THEN 'reclaimed'
         WHEN _change.max_attempts IS NOT NULL AND _task.workflow THEN 'workflow_attempts'

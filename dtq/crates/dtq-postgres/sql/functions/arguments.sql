@@ -13,7 +13,7 @@ CREATE FUNCTION expected_value(_type text, _value jsonb) RETURNS text LANGUAGE p
 DECLARE
     _count numeric;
     _least numeric;
-    _kind text := CASE WHEN _type = 'String' THEN 'string' WHEN _type = 'bool' THEN 'boolean'
+    _kind pg_catalog.text := CASE WHEN _type = 'String' THEN 'string' WHEN _type = 'bool' THEN 'boolean'
                        WHEN _type IN ('f32', 'f64') THEN 'number' WHEN _type LIKE 'Vec<%' THEN 'array' END;
 BEGIN
     IF is_integer_type(_type) THEN
@@ -33,9 +33,9 @@ END $$;
 CREATE FUNCTION checked_arguments(_definition jsonb, _given jsonb, OUT _arguments argument[]) LANGUAGE plpgsql AS $$
 DECLARE
     _max_payload constant int := 1 << 20;  -- the default of `ClientLimits::max_payload`
-    _prefix text := format('task %s: ', _definition -> 'name');
-    _declared record;
-    _argument argument;
+    _prefix pg_catalog.text := format('task %s: ', _definition -> 'name');
+    _declared pg_catalog.record;
+    _argument @schema@.argument;
     _count int;
 BEGIN
     PERFORM reject(_prefix || CASE
@@ -73,7 +73,7 @@ RETURN CASE WHEN octet_length(_value::text) > _max_bytes THEN format('the JSON e
 CREATE FUNCTION float_text(_number float8) RETURNS text LANGUAGE plpgsql IMMUTABLE SET extra_float_digits = 1 AS $$
 DECLARE
     _shortest numeric := _number::text;
-    _parts text[] := string_to_array(trim(to_char(_shortest, '9.9999999999999999EEEE')), 'e');
+    _parts pg_catalog.text[] := string_to_array(trim(to_char(_shortest, '9.9999999999999999EEEE')), 'e');
 BEGIN
     RETURN CASE WHEN _number = trunc(_number) AND abs(_number) < 2 ^ 53 THEN _shortest::text
                 ELSE rtrim(rtrim(_parts[1], '0'), '.') || 'e' || _parts[2]::int END;
@@ -97,7 +97,7 @@ END $$;
 CREATE FUNCTION payload_hash(_arguments jsonb) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _mask constant bigint := (1::bigint << 32) - 1;
-    _bytes bytea := convert_to(canonical_text(_arguments) || chr(10), 'UTF8');
+    _bytes pg_catalog.bytea := convert_to(canonical_text(_arguments) || chr(10), 'UTF8');
     _high bigint := x'cbf29ce4'::bigint;
     _low bigint := x'84222325'::bigint;
 BEGIN
@@ -112,7 +112,7 @@ END $$;
 -- Like `key_of_arguments` in keys.rs. Returns NULL if only Rust can build the key.
 CREATE FUNCTION key_of_arguments(_arguments argument[]) RETURNS text LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    _text text := canonical_text(coalesce(jsonb_object_agg(name, value), '{}')) FROM unnest(_arguments);
+    _text pg_catalog.text := canonical_text(coalesce(jsonb_object_agg(name, value), '{}')) FROM unnest(_arguments);
 BEGIN
     IF EXISTS (SELECT FROM unnest(_arguments) WHERE NOT is_plain_type(type) OR value IS NULL AND NOT is_nullable) THEN
         RETURN NULL;
@@ -126,11 +126,11 @@ END $$;
 -- Like `key` in keys.rs. Returns NULL if only Rust can build the key.
 CREATE FUNCTION key_of_template(_template text, _arguments argument[]) RETURNS text LANGUAGE plpgsql STABLE STRICT AS $$
 DECLARE
-    _backslash constant text := chr(92);
-    _parts text[] := regexp_split_to_array(_template, '[{}]');
-    _key text := _parts[1];
-    _text text;
-    _separator text;
+    _backslash constant pg_catalog.text := chr(92);
+    _parts pg_catalog.text[] := regexp_split_to_array(_template, '[{}]');
+    _key pg_catalog.text := _parts[1];
+    _text pg_catalog.text;
+    _separator pg_catalog.text;
 BEGIN
     IF _template = '{..}' THEN
         RETURN key_of_arguments(_arguments);

@@ -3,6 +3,9 @@
 -- They run with the rights of their owner, so that each needs only its own grant. Their callers are not trusted: an invalid request
 -- could not be applied, and would stop its queue. They use CREATE OR REPLACE, so an upgrade keeps their grants (src/schema.rs).
 --
+-- Every function that they or `commit_request` reach names the schema of its variables' types. A session resolves these only once, so
+-- a caller could otherwise compile the function first, with a type of its own whose check would then run as the owner.
+--
 -- `reject(NULL)` does nothing, so `PERFORM reject(prefix || problem)` raises an error only if there is a problem.
 
 CREATE FUNCTION definition_of(_task text, OUT _definition jsonb) LANGUAGE plpgsql AS $$
@@ -28,7 +31,7 @@ END $$;
 -- Returns the key that the caller has passed, or else fills in the task's template.
 CREATE FUNCTION key_of_call(_parameter text, _given text, _template text, _arguments argument[]) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-    _key text := coalesce(_given, key_of_template(_template, _arguments));
+    _key pg_catalog.text := coalesce(_given, key_of_template(_template, _arguments));
 BEGIN
     IF _key IS NULL AND _template IS NOT NULL THEN
         PERFORM reject(format('SQL can fill in the template "%s" only with integers, booleans, strings and UUIDs that the call has; '
@@ -40,7 +43,7 @@ END $$;
 -- Gives a call that has its keys the options that belong to them, like `key_fields` in enqueue.rs.
 CREATE FUNCTION add_key_options(INOUT _call call, _definition jsonb, _arguments jsonb) LANGUAGE plpgsql AS $$
 DECLARE
-    _mode jsonb := CASE WHEN _call.unique_key IS NOT NULL THEN _definition -> 'unique_mode' END;
+    _mode pg_catalog.jsonb := CASE WHEN _call.unique_key IS NOT NULL THEN _definition -> 'unique_mode' END;
 BEGIN
     _call.ordering := coalesce(CASE WHEN _mode = '"latest"' OR _mode ? 'debounce' THEN 'merge' END, _definition ->> 'ordered');
     _call.unique_period_ms := _mode -> 'period_ms';
@@ -92,13 +95,13 @@ CREATE OR REPLACE FUNCTION enqueue(
 @settings@
 AS $$
 DECLARE
-    _definition jsonb := definition_of(task);
-    _queue queues := begin_request(_definition ->> 'queue');
-    _arguments argument[] := checked_arguments(_definition, arguments);
+    _definition pg_catalog.jsonb := definition_of(task);
+    _queue @schema@.queues := begin_request(_definition ->> 'queue');
+    _arguments @schema@.argument[] := checked_arguments(_definition, arguments);
     -- A definition has the priority and the policy under the same names. Both also have a `schedule`, but in a call that is the
     -- schedule that created it.
-    _call call := jsonb_populate_record(NULL::call, _definition - 'schedule');
-    _outcome jsonb;
+    _call @schema@.call := jsonb_populate_record(NULL::call, _definition - 'schedule');
+    _outcome pg_catalog.jsonb;
 BEGIN
     _call.name := task;
     _call.names := nullif(names_of(task, _definition), ARRAY[task]);
@@ -126,7 +129,7 @@ END $$;
 -- Returns a request with its queue and the tasks that it names.
 CREATE FUNCTION request_for(_kind text, _id text, _task text, _key text, _group text, OUT _request requests) LANGUAGE plpgsql AS $$
 DECLARE
-    _definition jsonb;
+    _definition pg_catalog.jsonb;
 BEGIN
     PERFORM reject(CASE
         WHEN num_nonnulls(_id, _key, _group) <> 1 OR num_nonnulls(_id, _task) <> 1 THEN 'pass either id, or task with key or group_name; none may be NULL'
@@ -156,9 +159,9 @@ CREATE OR REPLACE FUNCTION cancel(
 @settings@
 AS $$
 DECLARE
-    _request requests := request_for('cancel', id, task, key, group_name);
-    _reason text := left(coalesce(reason, ''), 1000);
-    _target text := concat_ws(' ', id, 'task:' || task, 'key:' || key, 'group:' || group_name);
+    _request @schema@.requests := request_for('cancel', id, task, key, group_name);
+    _reason pg_catalog.text := left(coalesce(reason, ''), 1000);
+    _target pg_catalog.text := concat_ws(' ', id, 'task:' || task, 'key:' || key, 'group:' || group_name);
 BEGIN
     -- The statuses up to `running` are the unfinished ones.
     _request.body := jsonb_build_object(
@@ -174,9 +177,9 @@ CREATE OR REPLACE FUNCTION signal(
 @settings@
 AS $$
 DECLARE
-    _prefix constant text := 'the signal was not sent: ';
-    _request requests := request_for('signal', id, task, key, group_name);
-    _refusal jsonb;
+    _prefix constant pg_catalog.text := 'the signal was not sent: ';
+    _request @schema@.requests := request_for('signal', id, task, key, group_name);
+    _refusal pg_catalog.jsonb;
 BEGIN
     PERFORM reject(_prefix || CASE WHEN octet_length(name) BETWEEN 1 AND 256 THEN json_error(value, 64 << 10)
                                    ELSE 'its name must be 1 to 256 bytes long' END);

@@ -19,8 +19,8 @@ END $$;
 CREATE FUNCTION announce_work(_queue queues, _claims text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _silence constant interval := '500 ms';  -- see `SILENCE` in src/notifications.rs
-    _quiet_until timestamptz := (SELECT quiet_until FROM notifications WHERE queue = _queue.id AND claims = _claims);
-    _now timestamptz := clock_timestamp();
+    _quiet_until pg_catalog.timestamptz := (SELECT quiet_until FROM notifications WHERE queue = _queue.id AND claims = _claims);
+    _now pg_catalog.timestamptz := clock_timestamp();
     _is_busy boolean := _now BETWEEN _quiet_until AND _quiet_until + interval '50 ms';
 BEGIN
     -- A time much further ahead is ignored, because the clock was set back.

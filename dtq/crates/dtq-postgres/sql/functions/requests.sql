@@ -29,7 +29,7 @@ $$;
 CREATE FUNCTION owners_of(_queue int, _names text[], _idempotency_key text, _unique_key text, _at timestamptz) RETURNS SETOF bigint
 LANGUAGE plpgsql AS $$
 DECLARE
-    _owner text := owner_of(_queue, '{idempotency}', _idempotency_key, _names, _now => _at);
+    _owner pg_catalog.text := owner_of(_queue, '{idempotency}', _idempotency_key, _names, _now => _at);
 BEGIN
     IF _owner IS NOT NULL THEN
         RETURN NEXT id_of(_owner);
@@ -44,8 +44,8 @@ END $$;
 -- and a change to the latter. A cancellation ends the successor first, so that it never becomes ready.
 CREATE FUNCTION named_targets(_queue int, _request requests) RETURNS bigint[] LANGUAGE plpgsql AS $$
 DECLARE
-    _at timestamptz := time_of(_request.committed_at);
-    _id text := resolve_id(_request.task);
+    _at pg_catalog.timestamptz := time_of(_request.committed_at);
+    _id pg_catalog.text := resolve_id(_request.task);
 BEGIN
     IF _id IS NOT NULL THEN
         RETURN ARRAY(SELECT id FROM find_task(_id, _at));

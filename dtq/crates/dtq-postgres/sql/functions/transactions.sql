@@ -37,9 +37,9 @@ END $$;
 -- Each call has its `payload` as text. Returns their ids as `enqueued`, or else `full`.
 CREATE FUNCTION submit_calls(_queue queues, _calls jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
-    _now timestamptz := clock();
-    _full jsonb := CASE WHEN _queue.max_depth IS NOT NULL THEN refusal_of_depth(_queue, _calls) END;
-    _ids jsonb;
+    _now pg_catalog.timestamptz := clock();
+    _full pg_catalog.jsonb := CASE WHEN _queue.max_depth IS NOT NULL THEN refusal_of_depth(_queue, _calls) END;
+    _ids pg_catalog.jsonb;
 BEGIN
     IF _full IS NOT NULL THEN
         RETURN jsonb_build_object('full', _full);
@@ -60,8 +60,8 @@ END $$;
 CREATE FUNCTION refusal_of_signal(_signal requests) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _pending bigint := 0;
-    _task tasks;
-    _requested text;
+    _task @schema@.tasks;
+    _requested pg_catalog.text;
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
         _pending := count(*) FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key, _signal.group_name)) WHERE kind = 'signal';
@@ -91,7 +91,7 @@ END $$;
 -- Records a cancellation, a change or a signal. Returns NULL, or why a task that it names cannot take it.
 CREATE FUNCTION submit_action(_queue queues, _action requests) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
-    _refusal jsonb;
+    _refusal pg_catalog.jsonb;
 BEGIN
     _action.queue := _queue.name;
     _action.task := resolve_id(_action.task);
@@ -187,9 +187,12 @@ CREATE OR REPLACE FUNCTION commit_request() RETURNS trigger LANGUAGE plpgsql SEC
 AS $$
 DECLARE
     _position bigint := nullif(current_setting('dtq.position', true), '');
-    _queue queues;
+    _queue @schema@.queues;
 BEGIN
-    IF _position IS NULL AND current_query() ~* 'set[[:space:]]+constraints' AND NEW.committed_at IS DISTINCT FROM statement_timestamp() THEN
+    IF TG_RELID <> to_regclass('requests') THEN
+        -- Default privileges may let others attach this function. The casts of their columns would then run with its rights.
+        RAISE insufficient_privilege USING MESSAGE = 'commit_request works only on dtq''s own table';
+    ELSIF _position IS NULL AND current_query() ~* 'set[[:space:]]+constraints' AND NEW.committed_at IS DISTINCT FROM statement_timestamp() THEN
         -- SET CONSTRAINTS fires the trigger early, so this schedules it again. It does so only once, because the query may also commit.
         SET CONSTRAINTS commit_request DEFERRED;
         UPDATE requests SET kind = kind, committed_at = statement_timestamp() WHERE ctid = NEW.ctid;

@@ -4,7 +4,7 @@
 -- Like `stored_secrets::redact`. Returns NULL for what `jsonb` cannot represent, such as U+0000, so that one task cannot fail a query.
 CREATE OR REPLACE FUNCTION redacted_json(_stored bytea) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE STRICT SET search_path FROM CURRENT AS $$
 DECLARE
-    _field constant text := '"[$]secret":"[^"]*"';
+    _field constant pg_catalog.text := '"[$]secret":"[^"]*"';
 BEGIN
     RETURN regexp_replace(regexp_replace(convert_from(_stored, 'UTF8'), '[{]' || _field || '[}]', '"[redacted]"', 'g'),
                           '(?<=[{,])' || _field, '"$secret":"[redacted]"', 'g')::jsonb;
