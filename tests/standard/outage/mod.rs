@@ -118,9 +118,6 @@ impl<'p> Use<'p> {
         let passed = began.elapsed();
         assert!(used < passed / 10 + Duration::from_millis(150), "{used:?} of {passed:?}\n{}", program.log());
         let lines = program.log().lines().count() - lines;
-        // On a busy machine, an outage can last so long that the worker also logs "not ready", and then "ready".
-        let was_not_ready = passed >= Duration::from_secs(10) && program.log().contains("not ready: ");
-        let most_lines = if was_not_ready { most_lines + 2 } else { most_lines };
         assert!(lines <= most_lines, "{lines} lines:\n{}", program.log());
     }
 }
