@@ -21,10 +21,10 @@
 //! ```
 
 pub use dtq_core::types::{
-    Actor, Attempt, AuditAction, AuditEntry, Backoff, Delay, Effect, EffectKind, ErrorKind, Failure, FailureHandler,
-    Fraction, Idempotency, LogLine, MAX_KEY_LEN, Metadata, NameError, NewTask, OnDeadLetter, ParseTaskIdError, Policy,
-    Priority, PriorityError, Progress, QueueName, QueueStats, Record, RequeueInfo, Status, StepKind, TaskId,
-    TaskSummary, Timestamp, Unique, UniqueMode,
+    Actor, Attempt, AuditAction, AuditEntry, Backoff, Delay, ErrorKind, Failure, FailureHandler, Fraction, Idempotency,
+    LogLine, MAX_KEY_LEN, Metadata, NameError, NewTask, OnDeadLetter, ParseTaskIdError, Policy, Priority,
+    PriorityError, Progress, QueueName, QueueStats, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary,
+    Timestamp, Unique, UniqueMode,
 };
 
 /// Events: what happened to tasks and workers. The store writes an event in the same transition as the change. See

@@ -29,8 +29,8 @@ pub(crate) struct Ledger {
     pub(crate) events: usize,
     /// The commands that workflows have reached, and when each was first reached.
     pub(crate) reached: BTreeMap<Label, Tick>,
-    /// When an operator first confirmed the effects of a requeue.
-    pub(crate) first_confirmation: Option<Tick>,
+    /// When an operator first forced a requeue.
+    pub(crate) first_forced_requeue: Option<Tick>,
     /// The workflows that have polled a race in random order.
     pub(crate) in_unbiased_race: BTreeSet<TaskId>,
     /// The results that workflows have received: the label of the step, and its task.
@@ -152,7 +152,7 @@ pub(crate) struct TaskEntry {
     pub(crate) forced: Option<Tick>,
     /// The cancellations that an operator has asked for.
     pub(crate) cancellations: Vec<(Tick, Cancellation)>,
-    /// When an operator restarted it, and whether that was with a confirmation.
+    /// When an operator restarted it, and whether that was with force.
     pub(crate) restarts: Vec<(Tick, bool)>,
     /// When an operator skipped its failed cleanups and its steps in doubt.
     pub(crate) skips: Vec<Tick>,
@@ -342,12 +342,12 @@ impl Ledger {
         workflow.events.iter().filter(|event| event.kind == EventKind::Requeued).count() + workflow.revivals
     }
 
-    /// Returns true if a workflow has started again, or was requeued after a confirmation that tasks may run again.
+    /// Returns true if a workflow has started again, or may have been requeued with force.
     pub(crate) fn may_repeat_successes(&self, workflow: &TaskId) -> bool {
-        let is_confirmed_requeue = |event: &Event| {
-            event.kind == EventKind::Requeued && self.first_confirmation.is_some_and(|at| at < event.seen)
+        let may_be_forced = |event: &Event| {
+            event.kind == EventKind::Requeued && self.first_forced_requeue.is_some_and(|at| at < event.seen)
         };
-        self.tasks[workflow].was_restarted || self.tasks[workflow].events.iter().any(is_confirmed_requeue)
+        self.tasks[workflow].was_restarted || self.tasks[workflow].events.iter().any(may_be_forced)
     }
 
     /// Returns a tick by which a call had certainly reached the store.

@@ -201,6 +201,26 @@ fn a_bulk_requeue_leaves_a_failed_child_to_its_failed_parent() {
 }
 
 #[test]
+fn only_force_ships_a_refunded_order() {
+    let ship = Step(Call(2, vec![Does(FailPermanentlyOnce)]));
+    let order = || [Step(call(2)), Try(vec![ship.clone()], vec![Step(call(2)), Fail])];
+    for root in [workflow(0, order()), workflow(0, [Step(call(1))])] {
+        for requeue in [One(Requeue, Fitting(0)), Bulk(Requeue, Everything), Restart(Fitting(0)), Correct(Fitting(0))] {
+            let functions = [root.clone(), workflow(1, order()), task(2, [])];
+            let scenario =
+                |action| Scenario::new(functions.clone(), [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200), action]);
+            check(&scenario(Operate(requeue.clone())));
+
+            // The promise would notice if the same requeue passed without force.
+            let forced = crate::platform::simulated::run(&scenario(Insist(requeue)));
+            assert!(forced.ledger().first_forced_requeue.take().is_some());
+            crate::promises::check_at_end(&forced);
+            assert!(forced.ledger().violation_of(crate::promises::Promise::RefundedOrdersAreNotShipped).is_some());
+        }
+    }
+}
+
+#[test]
 fn a_restart_does_not_ship_an_order_whose_refund_has_failed() {
     let failing = || vec![Step(Call(1, vec![Does(FailPermanentlyOnce)]))];
     check(&Scenario::new(

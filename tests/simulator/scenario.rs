@@ -241,7 +241,7 @@ parts! {
         /// Sends the first signal with a value of the wrong type.
         SendMistyped(Target),
         Operate(Operation),
-        /// Performs a requeue. If it is refused because of its effects, confirms them and performs it again.
+        /// Performs a requeue. If it needs force, performs it again with force.
         Insist(Operation),
         /// Lets this many milliseconds pass.
         Wait(u64),
@@ -308,7 +308,7 @@ parts! {
         RequeueAndCancel(Target),
         SkipFailed(Target),
         RequeueSucceeded(Target),
-        /// Requeues a task with arguments that make it succeed.
+        /// Restarts a task with arguments that make it succeed.
         Correct(Target),
         PauseQueue(Queue),
         ResumeQueue(Queue),

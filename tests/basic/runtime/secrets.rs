@@ -204,19 +204,28 @@ async fn a_requeue_refuses_a_first_secret_that_it_cannot_find_by_its_type(w: &Wo
     assert_eq!(w.status(handle.id()).await, Status::DeadLettered);
 }
 
-async fn a_requeue_with_the_shown_arguments_changes_nothing(w: &World) {
-    let client = with_keys(w, "a");
-    for (password, shown) in [
-        (None, r#"{ "login": { "password": null, "user": 1 } }"#),
-        (Some(Secret::new("hunter2".to_owned())), r#"{"login":{"user":1,"password":"[redacted]"}}"#),
-    ] {
-        let handle = logs_in::enqueue(Login { user: 1, password }).on(&client).await.unwrap();
-        let first = w.claim_one().await;
-        w.fail(&first).await;
+#[dtq::task]
+async fn logs_in_twice(#[state] probe: &Probe, first: Secret<String>, second: Secret<String>) {
+    probe.note(format!("{} {}", first.expose(), second.expose()));
+}
 
-        client.requeue([handle.id().clone()]).arguments(shown).send("edited").await.unwrap();
-        assert_eq!(w.claim_one().await.payload, first.payload);
-    }
+async fn a_requeue_with_the_shown_arguments_encrypts_a_plain_secret_beside_an_encrypted_one(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let client = with_keys(w, "a");
+    logs_in_twice::enqueue(secret("abc"), secret("")).on(&client).await.unwrap();
+    let encrypted = w.claim_one().await;
+    w.succeed(&encrypted).await;
+    let mut arguments: serde_json::Value = serde_json::from_slice(&encrypted.payload).unwrap();
+    arguments["second"] = "hunter2".into();
+    let mixed = w.running(dtq_tests::task("logs_in_twice").payload(arguments.to_string())).await;
+    w.fail(&mixed).await;
+
+    let id = mixed.lease.task_id;
+    client.requeue([id.clone()]).arguments(r#"{"first":"[redacted]","second":"hunter2"}"#).send("").await.unwrap();
+    assert!(!String::from_utf8_lossy(&w.record(&id).await.payload).contains("hunter2"));
+    let worker = worker(&fixture, "a").await;
+    fixture.probe.wait_for("abc hunter2", 1).await;
+    worker.stop().await;
 }
 
 async fn a_requeue_with_the_same_arguments_encrypts_a_plain_secret(w: &World) {
@@ -230,7 +239,7 @@ async fn a_requeue_with_the_same_arguments_encrypts_a_plain_secret(w: &World) {
 
 on_all_stores! {
     a_requeue_with_the_same_arguments_encrypts_a_plain_secret,
-    a_requeue_with_the_shown_arguments_changes_nothing,
+    a_requeue_with_the_shown_arguments_encrypts_a_plain_secret_beside_an_encrypted_one,
     a_requeue_refuses_a_first_secret_that_it_cannot_find_by_its_type,
     debug_output_of_a_record_redacts_secrets,
     a_task_waits_for_its_key_and_uses_no_attempt,

@@ -11,7 +11,7 @@ use super::*;
 /// Starts a worker with one version of the workflow `versioned`.
 async fn deploy<T: dtq::Implementation>(fixture: &WorkerFixture<'_>) -> RunningWorker {
     let mut app = fixture.app();
-    app.only_registered().register::<T>().register::<step_note>();
+    app.only_registered().register::<T>().register::<step_note>().register::<step_gated>();
     Worker::new(fixture.client.clone(), app, WorkerFixture::config()).unwrap().start().await.unwrap()
 }
 
@@ -455,7 +455,7 @@ async fn a_patch_still_applies_after_a_requeue_has_taken_back_its_first_call(w: 
     handle.signal(GO, ()).await.unwrap();
     dead_letter(&fixture, &handle).await;
 
-    assert_eq!(outcome(requeue_of(&fixture, &handle).confirm(["ran:step_note"])).await, ActionOutcome::Done);
+    assert_eq!(outcome(requeue_of(&fixture, &handle).force()).await, ActionOutcome::Done);
     handle.signal(DELIVERED, ()).await.unwrap();
     handle.result(TIMEOUT).await.unwrap();
     assert_eq!(fixture.probe.notes(), ["new"]);
@@ -536,6 +536,38 @@ async fn a_requeue_that_meets_another_version_is_blocked_until_the_right_one_sta
     worker.stop().await;
 }
 
+version!(WrongNumber, |flow| {
+    if flow.run(step_gated::enqueue(1)).await.is_err() {
+        return too_late();
+    }
+});
+
+version!(RightNumber, |flow| {
+    flow.run(step_gated::enqueue(2)).await.unwrap();
+});
+
+version!(NamedRightNumber, |flow| {
+    flow.run(step_gated::enqueue(2)).named("step_gated").await.unwrap();
+});
+
+async fn a_new_version_corrects_the_arguments_of_a_failed_step_by_naming_it(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<WrongNumber>(&fixture).await;
+    let handle = Call::new(WrongNumber).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    worker.stop().await;
+
+    let worker = deploy::<RightNumber>(&fixture).await;
+    requeue(&fixture).await;
+    assert!(blocked(&handle).await.contains(r#"add `.named("step_gated")`"#));
+    worker.stop().await;
+
+    let worker = deploy::<NamedRightNumber>(&fixture).await;
+    handle.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes(), ["gated 1", "gated 2"]);
+    worker.stop().await;
+}
+
 version!(Refunding, |flow| {
     flow.run(step_note::enqueue("charge".into()).queue("unread"))
         .compensate_with(|_| step_note::enqueue("refund".into()))
@@ -612,6 +644,7 @@ async fn a_detached_task_that_has_become_a_step_is_named(w: &World) {
 }
 
 on_all_stores! {
+    a_new_version_corrects_the_arguments_of_a_failed_step_by_naming_it,
     a_detached_task_that_has_become_a_step_is_named,
     new_options_are_checked_only_for_steps_that_are_not_enqueued_yet,
     a_requeue_that_meets_another_version_is_blocked_until_the_right_one_starts,

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use dtq::admin::{ActionOutcome, Requeue};
 use dtq::prelude::*;
-use dtq::types::{Effect, ErrorKind, Status};
+use dtq::types::{ErrorKind, Status};
 use dtq::{HistoryEvent, HistoryEventKind, HistoryEventState, RunningWorker, Worker};
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, queue};
 
@@ -40,9 +40,19 @@ async fn outcome(requeue: Requeue) -> ActionOutcome {
     eventually("the steps have ended", send).await
 }
 
-/// Returns the effects because of which a requeue is refused.
-async fn unconfirmed(requeue: Requeue) -> Vec<String> {
-    outcome(requeue).await.unconfirmed_effects().iter().map(Effect::confirmation).collect()
+/// Returns why a requeue needs force.
+async fn risk(requeue: Requeue) -> String {
+    match outcome(requeue).await {
+        ActionOutcome::NeedsForce(risk) => risk,
+        other => panic!("the requeue does not ask for force: {other}"),
+    }
+}
+
+/// Returns the tasks because of which a requeue needs force.
+async fn started(requeue: Requeue) -> Vec<String> {
+    let risk = risk(requeue).await;
+    let (_, list) = risk.split_once("started ").expect(&risk);
+    list.split('`').skip(1).step_by(2).filter(|name| *name != "--restart").map(str::to_owned).collect()
 }
 
 fn requeue_of<T>(fixture: &WorkerFixture<'_>, handle: &Handle<T>) -> Requeue {

@@ -89,7 +89,7 @@ async fn a_purge_deletes_a_step_that_was_requeued(w: &World) {
     worker.stop().await;
 
     let step = task_of_step(&fixture, handle.id(), 0).await;
-    fixture.client.requeue([step]).send("").await.unwrap();
+    fixture.client.requeue([step]).force().send("").await.unwrap();
     assert_eq!(w.tasks().purge_backlog("").await.unwrap().done, 1);
     assert!(!step_pay::enqueue(13).on(&fixture.client).await.unwrap().is_duplicate(), "its key is free");
 }

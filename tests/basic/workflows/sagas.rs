@@ -76,10 +76,10 @@ async fn a_late_success_is_undone_and_the_workflow_never_resumes(w: &World) {
     assert_eq!(fixture.reaches(&handle, Status::Cancelled).await.last_failure().unwrap().message, "withdrawn");
     assert_eq!(fixture.probe.notes(), ["reserve", "charge", "refund charge", "release", "archive"]);
 
-    assert!(outcome(requeue_of(&fixture, &handle)).await.to_string().contains("cannot resume"));
+    assert!(outcome(requeue_of(&fixture, &handle).force()).await.to_string().contains("cannot resume"));
     let restart = requeue_of(&fixture, &handle).restart();
-    assert_eq!(unconfirmed(restart.clone()).await, ["ran:step_note", "ran:step_slow"]);
-    assert_eq!(outcome(restart.confirm(["ran:step_note", "ran:step_slow"])).await, ActionOutcome::Done);
+    assert_eq!(started(restart.clone()).await, ["step_note", "step_slow"]);
+    assert_eq!(outcome(restart.force()).await, ActionOutcome::Done);
     fixture.probe.wait_for("charge", 2).await;
     fixture.probe.open(2);
     worker.stop().await;
@@ -156,9 +156,9 @@ async fn after_its_pivot_a_workflow_only_goes_forward(w: &World) {
     dead_letter(&fixture, &handle).await;
     let requeue = requeue_of(&fixture, &handle);
     assert_eq!(outcome(requeue.clone().cancel()).await, ActionOutcome::TooLate);
-    assert_eq!(unconfirmed(requeue.clone()).await, ["ran:step_note"], "its final step has run");
+    assert_eq!(started(requeue.clone()).await, ["step_note"], "its final step has run");
     fixture.probe.note("opened");
-    assert_eq!(outcome(requeue.confirm(["ran:step_note"])).await, ActionOutcome::Done);
+    assert_eq!(outcome(requeue.force()).await, ActionOutcome::Done);
     handle.result(TIMEOUT).await.unwrap();
     assert_eq!(fixture.probe.notes()[3..], ["gated 1", "archive", "opened", "gated 1", "archive"]);
     worker.stop().await;
@@ -331,7 +331,7 @@ async fn an_undoable_step_is_not_shared_and_a_restart_repeats_it(w: &World) {
 
     owner.signal(GO, ()).await.unwrap();
     dead_letter(&fixture, &owner).await;
-    assert_eq!(outcome(requeue_of(&fixture, &owner).restart().confirm(["ran:step_pay"])).await, ActionOutcome::Done);
+    assert_eq!(outcome(requeue_of(&fixture, &owner).restart().force()).await, ActionOutcome::Done);
     owner.signal(GO, ()).await.unwrap();
     dead_letter(&fixture, &owner).await;
     assert_eq!(fixture.probe.count("pays"), 4);
@@ -367,7 +367,6 @@ enum Plot {
     CannotRefund,
     CannotClose,
     MakesAnInvalidCall,
-    MakesAnotherInvalidCall,
     HasAnInvalidRefund,
     ReturnsTooMuch,
     RefundsByKey,
@@ -395,11 +394,6 @@ async fn saga_child(flow: &Flow, plot: Plot) -> Result<String, TaskError> {
             flow.run(note("charge")).await?;
             flow.finally(note("close"));
             flow.run(invalid()).await?;
-        }
-        Plot::MakesAnotherInvalidCall => {
-            flow.run(note("charge")).await?;
-            flow.finally(note("close"));
-            flow.run(note("never").queue("another bad queue")).await?;
         }
         Plot::HasAnInvalidRefund => {
             flow.finally(note("close"));
@@ -498,7 +492,7 @@ async fn after_force_the_child_must_be_undone_before_its_parent(w: &World) {
     fixture.reaches(&parent, Status::Cancelled).await;
     fixture.reaches(&child, Status::Cancelled).await;
     let refusal = outcome(requeue_of(&fixture, &parent).cancel()).await.to_string();
-    assert!(refusal.contains(&format!("workflow {} has not finished", child.id())), "{refusal}");
+    assert!(refusal.contains(&format!("`requeue {} --cancel`", child.id())), "{refusal}");
     for handle in [&child, &parent] {
         assert_eq!(outcome(requeue_of(&fixture, handle).cancel()).await, ActionOutcome::Done);
         fixture.reaches(handle, Status::Cancelled).await;
@@ -513,9 +507,10 @@ async fn no_requeue_abandons_a_failed_compensation(w: &World) {
     let (parent, child) = parent_and_child(&fixture, Plot::CannotRefund).await;
     dead_letter(&fixture, &parent).await;
     for (requeue, refusal) in [
-        (requeue_of(&fixture, &parent).restart(), "has not finished its compensations"),
-        (requeue_of(&fixture, &child).restart(), "has not finished its compensations"),
-        (requeue_of(&fixture, &child).arguments(r#"{"plot":"Waits"}"#), "could undo the wrong work"),
+        (requeue_of(&fixture, &parent).force(), "has not finished its compensations"),
+        (requeue_of(&fixture, &parent).restart().force(), "has not finished its compensations"),
+        (requeue_of(&fixture, &child).restart().force(), "or add `--skip-failed` if you have done"),
+        (requeue_of(&fixture, &child).arguments(r#"{"plot":"Waits"}"#), "need `--restart`"),
     ] {
         assert!(outcome(requeue).await.to_string().contains(refusal));
     }
@@ -537,17 +532,14 @@ async fn cleanups_run_despite_invalid_calls_and_results(w: &World) {
     }
 }
 
-async fn a_requeue_that_would_repeat_an_invalid_call_is_refused(w: &World) {
+async fn a_requeue_that_repeats_an_invalid_call_fails_again(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = saga_child::enqueue(Plot::MakesAnInvalidCall).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
-    let refusal = outcome(requeue_of(&fixture, &handle).confirm(["ran:step_note"])).await.to_string();
-    assert!(refusal.contains("would fail again") && refusal.contains("no such queue"), "{refusal}");
-
-    let corrected = requeue_of(&fixture, &handle).arguments(r#"{"plot":"MakesAnotherInvalidCall"}"#);
-    let refusal = outcome(corrected.confirm(["ran:step_note"])).await.to_string();
-    assert!(refusal.contains("would fail again") && refusal.contains("another bad queue"), "{refusal}");
+    assert_eq!(outcome(requeue_of(&fixture, &handle).force()).await, ActionOutcome::Done);
+    assert!(dead_letter(&fixture, &handle).await.contains("no such queue"));
+    assert_eq!(fixture.probe.notes(), ["charge", "close"]);
     worker.stop().await;
 }
 
@@ -640,12 +632,7 @@ async fn a_step_without_an_answer_is_left_to_an_operator(w: &World) {
         assert!(dead_letter(&fixture, &handle).await.starts_with(&doubt));
         assert_eq!(states(&fixture, &handle, HistoryEventKind::Step).await, [InDoubt]);
 
-        assert!(
-            outcome(requeue_of(&fixture, &charge).confirm(["ran:step_note"]))
-                .await
-                .to_string()
-                .contains("none of them runs again")
-        );
+        assert!(risk(requeue_of(&fixture, &charge)).await.contains(&format!("a step of workflow {}", handle.id())));
         let requeue = requeue_of(&fixture, &handle);
         for refused in [requeue.clone(), requeue.clone().cancel(), requeue.clone().restart()] {
             assert!(outcome(refused).await.to_string().contains(&doubt));
@@ -690,16 +677,15 @@ async fn nothing_is_undone_while_a_pivot_is_in_doubt(w: &World) {
     }
 }
 
-async fn a_pivot_that_has_succeeded_by_itself_cannot_be_skipped(w: &World) {
+async fn a_pivot_that_has_succeeded_by_itself_is_not_repeated(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = saga_unanswered::enqueue("ship".into(), 1).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
     let pivot: Handle<()> = fixture.client.handle(task_of_step(&fixture, handle.id(), 0).await);
     fixture.probe.note("repaired");
-    assert_eq!(outcome(requeue_of(&fixture, &pivot)).await, ActionOutcome::Done);
+    assert_eq!(outcome(requeue_of(&fixture, &pivot).force()).await, ActionOutcome::Done);
     pivot.result(TIMEOUT).await.unwrap();
-    assert!(outcome(requeue_of(&fixture, &handle).skip_failed()).await.to_string().contains("has since taken effect"));
     requeue(&fixture).await;
     handle.result(TIMEOUT).await.unwrap();
     assert_eq!(fixture.probe.notes(), ["ship", "repaired", "ship"]);
@@ -748,9 +734,7 @@ async fn an_operator_skips_a_compensation_that_cannot_succeed(w: &World) {
     // Its step in doubt needs a decision of its own.
     let failing = saga_many::enqueue().on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &failing).await;
-    let skip = requeue_of(&fixture, &failing).skip_failed();
-    assert_eq!(unconfirmed(skip.clone()).await, ["abandon:step_gated"]);
-    assert_eq!(outcome(skip.confirm(["abandon:step_gated"])).await, ActionOutcome::Done);
+    assert_eq!(outcome(requeue_of(&fixture, &failing).skip_failed()).await, ActionOutcome::Done);
     assert!(dead_letter(&fixture, &failing).await.contains("undo any effect by hand"));
     assert_eq!(states(&fixture, &failing, HistoryEventKind::Compensation).await, [Skipped, Done]);
     assert_eq!(["gated 3", "undo 10"].map(|note| fixture.probe.count(note)), [1, 1]);
@@ -850,7 +834,7 @@ on_all_stores! {
     a_step_that_has_lost_its_reply_is_retried_and_undone,
     a_step_without_an_answer_is_left_to_an_operator,
     nothing_is_undone_while_a_pivot_is_in_doubt,
-    a_pivot_that_has_succeeded_by_itself_cannot_be_skipped,
+    a_pivot_that_has_succeeded_by_itself_is_not_repeated,
     a_pivot_that_cancels_itself_has_answered,
     a_child_whose_final_step_fails_is_in_doubt,
     an_operator_skips_a_compensation_that_cannot_succeed,
@@ -862,7 +846,7 @@ on_all_stores! {
     after_force_the_child_must_be_undone_before_its_parent,
     no_requeue_abandons_a_failed_compensation,
     cleanups_run_despite_invalid_calls_and_results,
-    a_requeue_that_would_repeat_an_invalid_call_is_refused,
+    a_requeue_that_repeats_an_invalid_call_fails_again,
     a_compensation_does_not_share_a_success_from_before_its_declaration,
     a_cancellation_spares_the_steps_of_a_cleanup,
     a_late_success_is_undone_and_the_workflow_never_resumes,

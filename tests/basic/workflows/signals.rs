@@ -177,7 +177,7 @@ async fn a_dead_letter_keeps_signals_for_its_requeue(w: &World) {
 
         fixture.probe.note("opened");
         let requeue = fixture.client.requeue([handle.id().clone()]);
-        if restart { requeue.restart().confirm(["ran:step_gated"]) } else { requeue }.send("").await.unwrap();
+        if restart { requeue.restart().force() } else { requeue }.send("").await.unwrap();
         assert_eq!(handle.result(TIMEOUT).await.unwrap(), 17);
         worker.stop().await;
     }

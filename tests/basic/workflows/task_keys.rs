@@ -1,6 +1,5 @@
 //! Steps with idempotency keys and unique keys.
 
-use dtq::store::ActionOutcome;
 use dtq::types::UniqueMode;
 
 use super::*;
@@ -46,7 +45,8 @@ async fn a_step_does_not_revive_a_cancelled_task(w: &World) {
     let handle = flow_pay::enqueue(18).on(&fixture.client).await.unwrap();
     assert_eq!(dead_letter(&fixture, &handle).await, "step `step_pay` was cancelled: fraud");
 
-    assert!(matches!(outcome(requeue_of(&fixture, &handle)).await, ActionOutcome::CannotContinue(_)));
+    requeue(&fixture).await;
+    assert_eq!(dead_letter(&fixture, &handle).await, "step `step_pay` was cancelled: fraud");
     assert_eq!((w.status(owner.id()).await, fixture.probe.count("pays")), (Status::Cancelled, 0));
     worker.stop().await;
 }

@@ -40,7 +40,7 @@ pub(crate) async fn drive(platform: &dyn Platform, database: &SimulatedDatabase,
         limits: LimitMonitor::default(),
         schedules: ScheduleMonitor::default(),
         witnesses: BTreeSet::new(),
-        confirmed: Vec::new(),
+        forces: false,
     };
     match driver.run_script().await {
         Ok(()) => promises::check_at_end(run),
@@ -67,8 +67,8 @@ struct Driver<'a> {
     schedules: ScheduleMonitor,
     /// The witnesses at the latest inspection.
     witnesses: BTreeSet<Witness>,
-    /// The effects that the operator confirms in the current action.
-    confirmed: Vec<String>,
+    /// True if the operator forces the current requeue.
+    forces: bool,
 }
 
 impl Driver<'_> {

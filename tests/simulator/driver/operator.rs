@@ -28,8 +28,8 @@ struct Answer {
     announced: Option<u64>,
     /// Whether a requeue said that it discarded superseded dead letters.
     has_discarded: bool,
-    /// The effects that must be confirmed.
-    unconfirmed: Vec<String>,
+    /// Whether a requeue was refused because it needs force.
+    needs_force: bool,
     /// The task that a change by id has been applied to.
     amended: Option<TaskId>,
 }
@@ -84,14 +84,14 @@ impl Driver<'_> {
     }
 
     pub(super) async fn insist(&mut self, operation: &Operation) -> Checked {
-        self.confirmed = self.checked_answer(operation).await?.unconfirmed;
-        if self.confirmed.is_empty() {
+        if !self.checked_answer(operation).await?.needs_force {
             return Ok(());
         }
-        let now = self.run.ledger().note(format!("the operator confirms {:?}", self.confirmed));
-        self.run.ledger().first_confirmation.get_or_insert(now);
+        let now = self.run.ledger().note("the operator forces the requeue".to_owned());
+        self.run.ledger().first_forced_requeue.get_or_insert(now);
+        self.forces = true;
         self.checked_answer(operation).await?;
-        self.confirmed.clear();
+        self.forces = false;
         Ok(())
     }
 
@@ -117,7 +117,8 @@ impl Driver<'_> {
             let after = self.listing.iter().find(|after| after.id == task.id);
             may_have_expired |= after.is_none() && task.status.is_terminal() && task.status != Status::DeadLettered;
             let mut ledger = self.run.ledger();
-            let restarts = matches!(operation, Operation::Restart(_) | Operation::RequeueSucceeded(_));
+            let restarts =
+                matches!(operation, Operation::Restart(_) | Operation::RequeueSucceeded(_) | Operation::Correct(_));
             if restarts && after.is_some_and(|after| after.requeued_at != task.requeued_at) {
                 promises::check_restart(&mut ledger, &task.id);
             }
@@ -150,8 +151,7 @@ impl Driver<'_> {
                 format!("{operation:?} was refused, but tasks or schedules changed"),
             );
         }
-        // A requeue runs the function to see whether it would fail again.
-        if answer.announced.is_some() && answer.announced != answer.changed && !self.run.scenario.tosses_coin() {
+        if answer.announced.is_some() && answer.announced != answer.changed {
             self.report(Promise::DryRunCountsWhatTheActionDoes, format!("{operation:?}: {answer:?}"));
         }
         Ok(answer)
@@ -261,7 +261,7 @@ impl Driver<'_> {
 
     async fn dry_run(&self, command: &str, selection: &str) -> Checked<Option<u64>> {
         let output = self
-            .command(&format!("{command} {selection} {} --dry-run", self.confirm_option().unwrap_or_default()))
+            .command(&format!("{command} {selection} {} --dry-run", self.force_option().unwrap_or_default()))
             .await?;
         Ok(output[0]["selected"].as_u64())
     }
@@ -361,8 +361,8 @@ impl Driver<'_> {
         bulk_answer(self.client.queue(name).tasks().purge_backlog(REASON).await, announced)
     }
 
-    fn confirm_option(&self) -> Option<String> {
-        (!self.confirmed.is_empty()).then(|| format!("--confirm={}", self.confirmed.join(",")))
+    fn force_option(&self) -> Option<&'static str> {
+        self.forces.then_some("--force")
     }
 
     /// Requeues with the command line, which has the functions of the latest version.
@@ -373,25 +373,23 @@ impl Driver<'_> {
         if answer.changed == Some(1) && (has_succeeded || options.contains(&"--restart")) {
             let mut ledger = self.run.ledger();
             let now = ledger.note(format!("{id} is restarted"));
-            ledger.task(&id).restarts.push((now, !self.confirmed.is_empty()));
+            ledger.task(&id).restarts.push((now, self.forces));
         }
         Ok(answer)
     }
 
     /// Runs the command of an action on one task or on a selection.
     async fn act(&self, arguments: &[&str]) -> Checked<Answer> {
-        let confirm = self.confirm_option();
-        let reply = self.command_with(&[arguments, confirm.as_deref().as_slice()].concat()).await?.remove(0);
+        let reply = self.command_with(&[arguments, self.force_option().as_slice()].concat()).await?.remove(0);
         self.run.ledger().note(reply.to_string());
-        let tasks = reply["refused"].as_array().into_iter().flatten().chain([&reply]);
-        let effects = tasks.filter_map(|task| task["effects"].as_array()).flatten();
+        let mut tasks = reply["refused"].as_array().into_iter().flatten().chain([&reply]);
         Ok(Answer {
             changed: reply["done"].as_u64().or(Some((reply["outcome"] == "done").into())),
             announced: None,
             amended: None,
             has_discarded: reply["discarded"].as_u64() > Some(0)
                 || reply["message"].as_str().is_some_and(|message| message.starts_with("discarded")),
-            unconfirmed: effects.map(|effect| effect["confirmation"].as_str().unwrap().to_owned()).collect(),
+            needs_force: tasks.any(|task| task["outcome"] == "needs_force"),
         })
     }
 
@@ -402,7 +400,7 @@ impl Driver<'_> {
         if let Some(behaviour) = arguments.pointer_mut("/input/behaviour") {
             behaviour.take();
         }
-        match self.requeue(Some(id), &["--arguments", &arguments.to_string()]).await {
+        match self.requeue(Some(id), &["--restart", "--arguments", &arguments.to_string()]).await {
             // The latest version has rejected the arguments.
             Err(error) if error.detail.contains(&format!("task {:?}: ", record.task)) => Ok(Answer::of(false)),
             answer => answer,

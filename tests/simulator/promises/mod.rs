@@ -83,7 +83,7 @@ pub(crate) enum Promise {
     SucceededStepsKeepTheirResult,
     /// Whichever branch of a race is polled first, a replay has the effects of the live run, or is blocked.
     PollingOrderDecidesNothing,
-    /// No sequence of unconfirmed operator actions runs a task after a fallback or an `on_failure` task has made up for its failure.
+    /// No requeue without force runs a step after a fallback or an `on_failure` task has made up for its failure.
     RefundedOrdersAreNotShipped,
 
     /// Each compensation and final step that applies succeeds before its workflow ends, or a dead letter says that it is left.

@@ -1,6 +1,6 @@
-//! No sequence of unconfirmed operator actions ships a refunded order.
+//! No sequence of requeues without force ships a refunded order.
 //!
-//! A *shipment* is any task but a cleanup. Its *refund* is written by hand: a task that one of its workflows has started in response to
+//! A *shipment* is any step but a cleanup. Its *refund* is written by hand: a task that one of its workflows has started in response to
 //! its failure, or an `on_failure` task. `sagas.rs` checks the compensations that a workflow declares.
 
 use dtq::types::TaskId;
@@ -34,24 +34,25 @@ pub(crate) fn check_restart(ledger: &mut Ledger, workflow: &TaskId) {
             && !call.is_ambiguous
     };
     if let Some((label, _)) =
-        ledger.results.iter().find(is_skipped).filter(|_| !has_continued && ledger.first_confirmation.is_none())
+        ledger.results.iter().find(is_skipped).filter(|_| !has_continued && ledger.first_forced_requeue.is_none())
     {
-        ledger.report(Promise::RefundedOrdersAreNotShipped, format!("an unconfirmed restart skips {label}"));
+        ledger.report(Promise::RefundedOrdersAreNotShipped, format!("a restart without force skips {label}"));
     }
 }
 
-/// Returns a refund that preceded an unconfirmed requeue, which then caused a shipment.
+/// Returns a refund that preceded a requeue without force, which then caused a shipment.
 fn refund_before<'a>(ledger: &'a Ledger, shipment: &TaskId) -> Option<&'a TaskId> {
     let chain: Vec<_> = ledger.lineage(shipment).map(|id| &ledger.tasks[id]).collect();
     let labels: Vec<_> =
         chain[..chain.len() - 1].iter().filter_map(|task| task.label.as_ref()?.split_once('/')).collect();
     let is_cleanup = ledger.lineage(shipment).filter_map(|id| ledger.call_of(id)).any(|call| call.role.is_cleanup());
-    if is_cleanup || ledger.call_of(shipment)?.function.is_workflow() {
+    let is_step = chain.len() > 1;
+    if !is_step || is_cleanup || ledger.call_of(shipment)?.function.is_workflow() {
         return None;
     }
 
-    let is_unconfirmed = |at: &Tick| ledger.first_confirmation.is_none_or(|confirmed| *at < confirmed);
-    let enqueued = ticks(chain[0], EventKind::Queued).chain(requeues_to_run(chain[0])).filter(is_unconfirmed).max()?;
+    let is_unforced = |at: &Tick| ledger.first_forced_requeue.is_none_or(|forced| *at < forced);
+    let enqueued = ticks(chain[0], EventKind::Queued).chain(requeues_to_run(chain[0])).filter(is_unforced).max()?;
     let requeued = chain.iter().flat_map(|task| ticks(task, EventKind::Requeued)).filter(|&at| at <= enqueued).max()?;
 
     let mut refund_paths = Vec::new();

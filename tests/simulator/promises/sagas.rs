@@ -198,7 +198,7 @@ impl Saga<'_> {
     fn resumption(&self) -> Option<String> {
         let first = self.compensations().min_by_key(|member| member.enqueued.seen)?;
         if self.workflow.restarts.contains(&(self.period.end, false)) {
-            return Some(format!("{} was restarted without a confirmation after {}", self.id, first.label));
+            return Some(format!("{} was restarted without force after {}", self.id, first.label));
         }
         if self.ends().any(|end| end.kind == EventKind::Succeeded)
             || self.round_at(self.period.end) > round_of(first.label)
@@ -206,16 +206,16 @@ impl Saga<'_> {
             return Some(format!("{} completed its round after {}", self.id, first.label));
         }
         let is_late = |step: &&Member<'_>| {
-            // An operator may confirm the requeue of the step itself.
-            let is_confirmed = |event: &Event| {
+            // An operator may force the requeue of the step itself.
+            let is_forced = |event: &Event| {
                 event.kind == EventKind::Requeued
                     && step
                         .task
                         .operations
                         .iter()
-                        .any(|&at| self.ledger.first_confirmation.is_some_and(|first| first < at))
+                        .any(|&at| self.ledger.first_forced_requeue.is_some_and(|first| first < at))
             };
-            let mut events = step.task.events.iter().take_while(|event| !is_confirmed(event));
+            let mut events = step.task.events.iter().take_while(|event| !is_forced(event));
             first.enqueued.precedes(step.enqueued)
                 || self.owns(step)
                     && round_of(step.label) == round_of(first.label)

@@ -65,7 +65,7 @@ fn decisions(ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
-/// A requeue repeats only what has not succeeded, unless it is a restart or the operator has confirmed that.
+/// A requeue repeats only what has not succeeded, unless it is a restart or the operator has forced it.
 fn repeated_steps(ledger: &Ledger) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (label, call) in &ledger.calls {

@@ -63,25 +63,46 @@ async fn a_requeue_announces_and_discards_superseded_dead_letters(w: &World) {
     assert_eq!(w.stats().await.dead_letters, 0);
 }
 
-async fn a_refused_requeue_names_the_option_that_confirms_it(w: &World) {
+async fn a_refused_requeue_lists_what_has_started_and_offers_force(w: &World) {
     let fixture = ProgramFixture::new(w);
     let id = refunded_order(w).await.to_string();
     refunded_order(w).await;
     let edited = fixture.dtq(&["requeue", &id, r#"--arguments={"new":1}"#]);
-    assert!(edited.code == Some(1) && edited.err.contains("only a program with the workflow's function"), "{edited:?}");
+    assert!(edited.code == Some(1) && edited.err.contains("need `--restart`"), "{edited:?}");
 
     for command in [&["requeue", &id, "--yes"][..], &["dlq", "requeue", "--queue", "default", "--yes"]] {
         let refused = fixture.dtq(command);
-        assert!(refused.code == Some(1) && refused.err.contains("add `--confirm ran:sample_refund`"), "{refused:?}");
-        assert!(fixture.stdout(&[command, &["--confirm", "ran:sample_refund"]].concat()).contains("requeued"));
+        assert!(refused.code == Some(1) && refused.err.contains("add `--force`"), "{refused:?}");
+        assert!(refused.err.contains("it has started `sample_refund`"), "{refused:?}");
+        assert!(fixture.stdout(&[command, &["--force"]].concat()).contains("requeued"));
     }
     assert_eq!(w.dead_letters().await, []);
 }
 
+#[dtq::task(on_failure = cli_parcel_lost)]
+async fn cli_parcel() {}
+
+#[dtq::task]
+async fn cli_parcel_lost(_failed: dtq::FailedTask<cli_parcel>) {}
+
+async fn a_requeue_mentions_an_on_failure_task(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let id = cli_parcel::enqueue().on(&w.client()).await.unwrap().id().to_string();
+    cli_parcel::enqueue().on(&w.client()).await.unwrap();
+    for delivery in [w.claim_one().await, w.claim_one().await] {
+        w.fail(&delivery).await;
+    }
+    let one = fixture.dtq(&["requeue", &id]);
+    assert!(one.code == Some(0) && one.err.contains("`on_failure` task `cli_parcel_lost`"), "{one:?}");
+    let all = fixture.stdout(&["dlq", "requeue", "--queue", "default", "--yes"]);
+    assert!(all.starts_with("1 requeued, 1 of them after their `on_failure` task"), "{all}");
+}
+
 on_all_stores! {
+    a_requeue_mentions_an_on_failure_task,
     some_run_again_by_id,
     new_arguments_are_held_against_the_task,
     a_requeue_names_the_tasks_whose_key_is_owned,
     a_requeue_announces_and_discards_superseded_dead_letters,
-    a_refused_requeue_names_the_option_that_confirms_it,
+    a_refused_requeue_lists_what_has_started_and_offers_force,
 }

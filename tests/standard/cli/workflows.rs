@@ -70,7 +70,7 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
     for option in ["--cancel", "--skip-failed", "--restart", "--include-succeeded", "--arguments={}"] {
         assert_eq!(fixture.dtq(&["requeue", &id, option, "--dry-run"]).code, Some(2), "{option}");
     }
-    fixture.stdout(&["requeue", &id, "--restart", "--confirm=ran:sample_charge", "--confirm=ran:sample_slow_refund"]);
+    fixture.stdout(&["requeue", &id, "--restart", "--force"]);
     run_until(w, order.id(), "approved").await;
     assert_ne!(first_step(), before);
     for (command, option) in [("cancel", "--force"), ("requeue", "--restart")] {

@@ -3,7 +3,7 @@
 use dtq::types::Status;
 use dtq_tests::{on_all_stores, task};
 
-use super::workflows::{CONFIRM, path};
+use super::workflows::{FORCE, path};
 use super::*;
 use crate::sample_workflows::refunded_order;
 
@@ -40,16 +40,32 @@ async fn a_task_is_requeued_with_every_digit_of_another_payload(w: &World) {
     ready.press("Cancel task", &[("reason", "ordered twice")]).await.shows("a was cancelled at").shows("ordered twice");
 }
 
-async fn a_requeue_asks_to_confirm_each_effect(w: &World) {
+async fn a_refused_requeue_offers_force(w: &World) {
     let id = refunded_order(w).await;
     let question = open(w, &path(&id)).await.press("Requeue", &[]).await;
-    question.press(CONFIRM, &[]).await.shows("sample_refund has already run");
+    question.shows("it has started sample_refund");
     assert_eq!(w.status(&id).await, Status::DeadLettered);
-    question.press(CONFIRM, &[("effect", "ran:sample_refund")]).await.shows("sample_saga is queued.");
+    question.press(FORCE, &[]).await.shows("sample_saga is queued.");
+}
+
+async fn a_bulk_requeue_offers_force_for_the_workflows_that_it_has_refused(w: &World) {
+    let id = refunded_order(w).await;
+    let question = open(w, "/tasks?filter=status:dead_lettered").await.press("Requeue all", &[]).await;
+    assert_eq!(question.shows("it has started sample_refund").headline(), "0 requeued.");
+    assert_eq!(question.press(FORCE, &[]).await.headline(), "1 requeued.");
+    assert_eq!(w.status(&id).await, Status::Queued);
+}
+
+async fn a_workflow_is_restarted_with_another_payload(w: &World) {
+    let id = refunded_order(w).await;
+    let question = open(w, &path(&id)).await.press("Requeue with this payload", &[("payload", "{}")]).await;
+    question.shows("a restart repeats its tasks").press(FORCE, &[]).await.shows("sample_saga is queued.");
 }
 
 on_all_stores! {
+    a_bulk_requeue_offers_force_for_the_workflows_that_it_has_refused,
+    a_workflow_is_restarted_with_another_payload,
     a_row_of_failures_requeues_only_what_it_showed,
     a_task_is_requeued_with_every_digit_of_another_payload,
-    a_requeue_asks_to_confirm_each_effect,
+    a_refused_requeue_offers_force,
 }

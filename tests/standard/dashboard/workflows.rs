@@ -94,7 +94,7 @@ async fn a_long_history_is_folded_around_its_failure(w: &World) {
     assert_eq!(rows(&open(w, &format!("{}&from=900&to=0", path(import.id()))).await), folded);
 }
 
-pub(super) const CONFIRM: &str = "Requeue despite the checked effects";
+pub(super) const FORCE: &str = "Force requeue";
 
 async fn a_dead_letter_gets_a_signal_and_is_restarted(w: &World) {
     let order = started_order(w, 100).await;
@@ -105,7 +105,7 @@ async fn a_dead_letter_gets_a_signal_and_is_restarted(w: &World) {
 
     page.press("Send", &[("signal", "approved"), ("value", "\"ann\"")]).await.shows("unread \"ann\"");
     let question = page.press("Restart workflow", &[]).await;
-    question.press(CONFIRM, &[("effect", "ran:sample_charge")]).await.shows("sample_order is queued.");
+    question.shows("already started sample_charge").press(FORCE, &[]).await.shows("sample_order is queued.");
     let export = serde_json::to_string(&w.client().export_history(order.id()).await.unwrap()).unwrap();
     assert!(export.contains(r#""restart":true"#), "{export}");
 }

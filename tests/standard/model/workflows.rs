@@ -15,7 +15,6 @@ pub(super) struct Flow {
     writes: u32,
     wakes: usize,
     signals: u64,
-    has_continued: bool,
     pub(super) links: Vec<Link>,
 }
 
@@ -100,7 +99,6 @@ impl Model {
     pub(super) fn continue_as_new(&mut self, grant: usize) -> Option<Vec<usize>> {
         let workflow = self.advance(grant)?;
         self.task(workflow).payload = COMMON_ARGUMENTS;
-        self.flow_mut(workflow).has_continued = true;
         let entries = &mut self.flow_mut(workflow).entries;
         entries.retain(|entry| *entry == Entry::Signal);
         entries.insert(0, Entry::Worker);
@@ -126,15 +124,11 @@ impl Model {
     /// Returns false if the step needs a new task.
     fn continue_previous(&mut self, workflow: usize, link: Link, new: &New, previous: usize) -> bool {
         let Some(task) = &self.tasks[previous] else { return false };
-        let keys = |new: &New| (new.key, new.unique.map(|unique| unique.key));
-        let has_continued = task.flow.as_ref().is_some_and(|flow| flow.has_continued);
-        let payload = if has_continued { task.payload } else { new.payload(link.task) };
         let link = Link { task: previous, ..link };
         if !task.has_failed() {
             self.share(workflow, link);
         } else if !task.has_started()
             || task.status == Status::Cancelled && self.has_lost_key(previous, task.new.queue, new)
-            || task.payload != payload && keys(&task.new) != keys(new)
         {
             return false;
         } else if self.has_steps(previous) {
@@ -142,7 +136,6 @@ impl Model {
         } else if let Some(owner) = self.other_owner(previous) {
             self.refuse(workflow, Link { task: owner, ..link });
         } else {
-            self.task(previous).payload = payload;
             self.requeue(previous);
             self.own(workflow, link);
         }

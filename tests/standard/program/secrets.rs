@@ -370,19 +370,13 @@ async fn check_requeue(w: &World, front_end: FrontEnd, first_token: &str, edited
     service.await_status(&id, Status::DeadLettered).await;
 
     let arguments = json!({ "token": edited_token, "is_declined": false });
-    let command =
-        ["requeue", &id.to_string(), "--arguments", &arguments.to_string(), "--yes", "--confirm=ran:charge_failed"];
+    let command = ["requeue", &id.to_string(), "--arguments", &arguments.to_string(), "--yes"];
     let assert_done = |output: ProcessOutput| assert_eq!(output.code, Some(0), "{output:?}");
     match front_end {
         FrontEnd::Standalone => assert_done(service.dtq(&command)),
         FrontEnd::Program => assert_done(service.app(&command)),
         FrontEnd::Api => {
-            let reply = worker
-                .post(
-                    &format!("/api/v1/tasks/{id}/requeue"),
-                    &json!({ "payload": arguments, "confirm": ["ran:charge_failed"] }),
-                )
-                .await;
+            let reply = worker.post(&format!("/api/v1/tasks/{id}/requeue"), &json!({ "payload": arguments })).await;
             assert_eq!(reply.status, 200, "{reply:?}");
         }
     }

@@ -73,25 +73,25 @@ async fn a_group_is_requeued_by_its_pattern(w: &World) {
     assert_eq!(api.get("/audit").await["items"][0]["target"], "status:dead_lettered error_pattern:\"late by # s\"");
 }
 
-async fn a_refused_requeue_lists_the_effects_to_confirm(w: &World) {
+async fn a_refused_requeue_says_why_it_needs_force(w: &World) {
     let api = Api::new(w).await;
     let one = format!("POST /tasks/{}/requeue", refunded_order(w).await);
     refunded_order(w).await;
-    let effects = json!([{ "kind": "ran", "task": "sample_refund", "confirmation": "ran:sample_refund" }]);
-    assert_eq!(api.expect(409, &one, json!({})).await["effects"], effects);
-    api.expect(200, &one, json!({ "confirm": ["ran:sample_refund"] })).await;
+    let refusal = api.expect(409, &one, json!({})).await;
+    assert!(refusal["outcome"] == "needs_force" && refusal.to_string().contains("`sample_refund`"), "{refusal}");
+    api.expect(200, &one, json!({ "force": true })).await;
 
-    let all = async |confirm: &[&str]| {
-        api.expect(200, "POST /dead-letters/requeue", json!({ "filter": { "queue": ["default"] }, "confirm": confirm }))
+    let all = async |force: bool| {
+        api.expect(200, "POST /dead-letters/requeue", json!({ "filter": { "queue": ["default"] }, "force": force }))
             .await
     };
-    assert_eq!(all(&[]).await["refused"][0]["effects"], effects);
-    assert_eq!(all(&["ran:sample_refund"]).await["done"], 1);
+    assert_eq!(all(false).await["refused"][0]["outcome"], "needs_force");
+    assert_eq!(all(true).await["done"], 1);
 }
 
 on_all_stores! {
     a_task_is_requeued_with_a_checked_payload,
     tasks_that_fail_again_are_requeued_once_although_replies_are_lost,
     a_group_is_requeued_by_its_pattern,
-    a_refused_requeue_lists_the_effects_to_confirm,
+    a_refused_requeue_says_why_it_needs_force,
 }

@@ -85,8 +85,7 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
     let reply = api.expect(200, &format!("POST /tasks/{id}/cancel"), json!({ "force": true })).await;
     assert_eq!(reply["outcome"], "cancelled", "it has no unfinished steps, so it needs no worker");
 
-    api.expect(200, &format!("POST /tasks/{id}/requeue"), json!({ "restart": true, "confirm": ["ran:sample_charge"] }))
-        .await;
+    api.expect(200, &format!("POST /tasks/{id}/requeue"), json!({ "restart": true, "force": true })).await;
     run_until(w, &id, "approved").await;
     assert_ne!(first_step().await, before);
 }

@@ -142,6 +142,7 @@ async fn new_arguments_are_kept_byte_for_byte(w: &World) {
             from: RequeueFrom::DeadLetters,
             payload: Some(Bytes::from_static(payload)),
             mode: RequeueMode::Continue,
+            force: false,
         };
         assert_eq!(w.act_on(&dead.lease.task_id, action).await, ActionOutcome::Done);
         assert_eq!(w.record(&dead.lease.task_id).await.payload, payload);

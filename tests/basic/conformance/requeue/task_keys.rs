@@ -61,7 +61,8 @@ async fn a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter(
     w.fail(&old).await;
     let by = w.enqueue(call(2)).await;
     let payload = Some("{}".into());
-    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload, mode: RequeueMode::Continue };
+    let requeue =
+        TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload, mode: RequeueMode::Continue, force: false };
     assert_eq!(w.act_on(&old.lease.task_id, requeue).await, ActionOutcome::Superseded { by, discarded: false });
     assert_eq!(w.stats().await.dead_letters, 1);
 }

@@ -1,4 +1,4 @@
 //! Requeuing workflows.
 
-mod confirmations;
+mod force;
 mod repeated_steps;

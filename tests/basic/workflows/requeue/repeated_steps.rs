@@ -72,7 +72,7 @@ async fn a_failed_step_that_a_person_has_repeated_counts(w: &World) {
     fixture.reaches(&handle, Status::DeadLettered).await;
     let inner = steps(&fixture, handle.id()).await.remove(0).task.unwrap();
     fixture.probe.note("opened");
-    fixture.client.requeue([inner.clone()]).send("first this").await.unwrap();
+    fixture.client.requeue([inner.clone()]).force().send("first this").await.unwrap();
     assert_eq!(fixture.client.handle::<u32>(inner).result(TIMEOUT).await.unwrap(), 6);
     w.advance(24 * HOUR);
     requeue(&fixture).await;
@@ -215,44 +215,19 @@ async fn flow_address(flow: &Flow, order: u32, street: String) -> Result<String,
     Ok(flow.run(step_note::enqueue(parcel)).await?)
 }
 
-async fn a_requeue_with_corrected_arguments_keeps_what_is_done(w: &World) {
+async fn new_arguments_need_a_restart(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = flow_address::enqueue(17, String::new()).on(&fixture.client).await.unwrap();
     fixture.reaches(&handle, Status::DeadLettered).await;
-    let requeue = fixture.client.requeue([handle.id().clone()]).arguments(r#"{"order":17,"street":"Elm St"}"#);
-    requeue.send("street added").await.unwrap();
-    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "17 to Elm St!");
-    assert_eq!((fixture.probe.count("charge 17"), fixture.probe.count("ships")), (1, 2));
-    let handle = flow_address::enqueue(18, String::new()).on(&fixture.client).await.unwrap();
-    fixture.reaches(&handle, Status::DeadLettered).await;
-    let requeue = fixture.client.requeue([handle.id().clone()]).arguments(r#"{"order":19,"street":"Elm St"}"#);
-    let refusal = outcome(requeue).await.to_string();
-    assert!(refusal.contains("called it with different arguments (what)"), "{refusal}");
+    let requeue = requeue_of(&fixture, &handle).arguments(r#"{"order":17,"street":"Elm St"}"#);
+    assert!(outcome(requeue.clone().force()).await.to_string().contains("need `--restart`"));
+    assert_eq!(started(requeue.clone().restart()).await, ["step_note", "step_ship"]);
     assert_eq!(handle.record().await.unwrap().unwrap().requeued, None);
-    worker.stop().await;
-}
 
-#[dtq::task]
-async fn flow_sizes(flow: &Flow, sizes: Vec<u32>) -> Result<Vec<u32>, TaskError> {
-    Ok(flow.run_many(step_gated::enqueue_many(sizes)).await.into_iter().collect::<Result<_, _>>()?)
-}
-
-async fn corrected_arguments_never_give_old_results(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let handle = flow_sizes::enqueue(vec![2, 1]).on(&fixture.client).await.unwrap();
-    fixture.reaches(&handle, Status::DeadLettered).await;
-    fixture.probe.note("opened");
-    let correct = |sizes: &str| {
-        let request = fixture.client.requeue([handle.id().clone()]).arguments(format!(r#"{{"sizes":{sizes}}}"#));
-        async move { request.send("").await.unwrap() }
-    };
-    // The first task has succeeded with another argument.
-    let refusal = correct("[4,3]").await[0].to_string();
-    assert!(refusal.contains("called it with different arguments (n)"), "{refusal}");
-    correct("[2,1]").await;
-    assert_eq!(handle.result(TIMEOUT).await.unwrap(), [2, 1]);
+    assert_eq!(outcome(requeue.restart().force()).await, ActionOutcome::Done);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "17 to Elm St!");
+    assert_eq!((fixture.probe.count("charge 17"), fixture.probe.count("ships")), (2, 2));
     worker.stop().await;
 }
 
@@ -262,7 +237,15 @@ async fn corrected_arguments_have_their_own_key(w: &World) {
     assert_eq!(step_pay::enqueue(18).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap(), 18);
     let handle = flow_pay::enqueue(13).on(&fixture.client).await.unwrap();
     fixture.reaches(&handle, Status::DeadLettered).await;
-    fixture.client.requeue([handle.id().clone()]).arguments(r#"{"order":18}"#).send("").await.unwrap();
+    fixture
+        .client
+        .requeue([handle.id().clone()])
+        .arguments(r#"{"order":18}"#)
+        .restart()
+        .force()
+        .send("")
+        .await
+        .unwrap();
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 18);
     assert_eq!(fixture.probe.count("pays"), 2);
     worker.stop().await;
@@ -316,7 +299,7 @@ async fn a_failure_is_repeated_although_another_branch_went_on(w: &World) {
     dead_letter(&fixture, &handle).await;
 
     fixture.probe.note("opened");
-    outcome(requeue_of(&fixture, &handle).confirm(["ran:step_note"])).await;
+    outcome(requeue_of(&fixture, &handle).force()).await;
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
     assert_eq!(["gated 1", "b", "c"].map(|note| fixture.probe.count(note)), [2, 1, 1]);
     worker.stop().await;
@@ -362,7 +345,7 @@ async fn a_requeue_repeats_no_detached_task_that_followed_later(w: &World) {
     handle.signal(GO, ()).await.unwrap();
     dead_letter(&fixture, &handle).await;
 
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:step_note"]);
+    assert_eq!(started(requeue_of(&fixture, &handle)).await, ["step_note"]);
     assert_eq!(fixture.probe.count("gated 1"), 1);
     worker.stop().await;
 }
@@ -372,14 +355,7 @@ async fn a_succeeded_workflow_runs_from_the_beginning(w: &World) {
     let worker = fixture.worker().await;
     let handle = flow_chain::enqueue("a".into()).on(&fixture.client).await.unwrap();
     handle.result(TIMEOUT).await.unwrap();
-    fixture
-        .client
-        .requeue([handle.id().clone()])
-        .include_succeeded()
-        .confirm(["ran:step_note"])
-        .send("")
-        .await
-        .unwrap();
+    fixture.client.requeue([handle.id().clone()]).include_succeeded().force().send("").await.unwrap();
     fixture.probe.wait_for("a 1! 2", 2).await;
     worker.stop().await;
 }
@@ -468,18 +444,11 @@ async fn a_requeue_and_a_restart_repeat_a_failed_step_that_owns_its_key(w: &Worl
     let worker = fixture.worker().await;
     let handle = flow_pay_all::enqueue(vec![13, 2, 13]).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
-    assert_eq!(outcome(requeue_of(&fixture, &handle).confirm(["shared:step_pay"])).await, ActionOutcome::Done);
+    assert_eq!(outcome(requeue_of(&fixture, &handle).force()).await, ActionOutcome::Done);
     dead_letter(&fixture, &handle).await;
     assert_eq!(fixture.probe.count("pays"), 3);
 
-    fixture
-        .client
-        .requeue([handle.id().clone()])
-        .restart()
-        .confirm(["skip:step_pay", "shared:step_pay"])
-        .send("")
-        .await
-        .unwrap();
+    fixture.client.requeue([handle.id().clone()]).restart().force().send("").await.unwrap();
     dead_letter(&fixture, &handle).await;
     assert_eq!(fixture.probe.count("pays"), 4, "the task that has succeeded keeps its key");
     worker.stop().await;
@@ -496,8 +465,7 @@ on_all_stores! {
     a_workflow_is_requeued_only_when_its_steps_have_ended,
     a_deadline_begins_again_after_each_requeue,
     a_deadline_does_not_pass_while_the_workflow_is_a_dead_letter,
-    a_requeue_with_corrected_arguments_keeps_what_is_done,
-    corrected_arguments_never_give_old_results,
+    new_arguments_need_a_restart,
     corrected_arguments_have_their_own_key,
     a_bulk_requeue_leaves_failed_steps_to_their_workflow,
     the_failures_of_parallel_branches_are_taken_back_together,

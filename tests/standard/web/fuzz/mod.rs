@@ -84,7 +84,7 @@ fn valid_requests(now: &str) -> Vec<(&'static str, Value)> {
             "POST /tasks/{dead}/requeue",
             json!({ "payload": payload, "restart": true, "cancel": false, "skip_failed": false, "reason": "r" }),
         ),
-        ("POST /tasks/{dead}/requeue", json!({ "confirm": ["ran:refund"] })),
+        ("POST /tasks/{dead}/requeue", json!({ "force": true })),
         ("POST /tasks/{workflow}/drop-signals", reason.clone()),
         ("POST /tasks/{dead}/discard", reason.clone()),
         ("POST /tasks/{dead}/purge", reason.clone()),

@@ -33,7 +33,7 @@ pub(crate) enum Scenario {
     Booking,
     /// The same, but it is cancelled before its pivot is due.
     Compensation,
-    /// Fails, and is requeued with other arguments.
+    /// Fails, and is restarted with other arguments.
     Repair,
     /// Fails, and is requeued with the same arguments.
     Requeue,
@@ -134,12 +134,12 @@ async fn booking(flow: &Flow, steps: Steps, ship_after: Duration) -> Result<(), 
     Ok(())
 }
 
-/// Fails because of one of two parallel steps, until a requeue changes its arguments.
+/// Fails because of its first step, until a restart changes its arguments.
 #[dtq::task]
 async fn repair(flow: &Flow, steps: Steps, is_broken: bool) -> Result<(), TaskError> {
     let check = if is_broken { steps.behaving("broken", Behavior::Rejected) } else { steps.call("repaired") };
-    let (charged, checked) = join(flow.run(steps.call("charge")), flow.run(check)).await;
-    charged.and(checked)?;
+    flow.run(check).await?;
+    flow.run(steps.call("charge")).await?;
     flow.run(steps.call("ship")).await?;
     Ok(())
 }
@@ -295,7 +295,13 @@ impl Run {
             }
             (Repair, Status::DeadLettered) => {
                 let arguments = serde_json::json!({ "steps": self.steps(key), "is_broken": false });
-                self.client.requeue([id.clone()]).arguments(arguments.to_string()).send("swarm").await?;
+                self.client
+                    .requeue([id.clone()])
+                    .arguments(arguments.to_string())
+                    .restart()
+                    .force()
+                    .send("swarm")
+                    .await?;
             }
             (Requeue, Status::DeadLettered) => {
                 File::create(self.folder.join(key))?;

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::{ChangeRefusal, CheckedChanges, Result, Store};
-use crate::types::{Actor, AuditAction, Effect, QueueName, Status, TaskId, Timestamp};
+use crate::types::{Actor, AuditAction, QueueName, Status, TaskId, Timestamp};
 
 /// A request to act on tasks of one queue.
 #[derive(Debug, Clone)]
@@ -87,6 +87,8 @@ pub enum TaskAction {
         payload: Option<Bytes>,
         /// Where the tasks continue.
         mode: RequeueMode,
+        /// True if the client sends the request despite [`ActionOutcome::NeedsForce`]. The store ignores it.
+        force: bool,
     },
     /// Promotes delayed and retrying tasks to `queued` now, as a claim does when they are due, with the same event. It
     /// does not apply to a task whose time to live has ended. It also resumes a waiting workflow that has unreadable signals.
@@ -121,13 +123,23 @@ pub enum TaskAction {
 impl TaskAction {
     /// Returns a requeue without options.
     pub const fn requeue(from: RequeueFrom) -> Self {
-        Self::Requeue { from, payload: None, mode: RequeueMode::Continue }
+        Self::Requeue { from, payload: None, mode: RequeueMode::Continue, force: false }
     }
 
     /// Returns the target for the audit log, given a description of the tasks.
     pub fn audited_target(&self, tasks: String) -> String {
         match self {
             Self::Change(changes) => format!("{tasks} ({changes})"),
+            Self::Requeue { mode, force, .. } => {
+                let mode = match mode {
+                    RequeueMode::Continue => None,
+                    RequeueMode::Restart => Some("restart"),
+                    RequeueMode::Cancel => Some("cancel"),
+                    RequeueMode::SkipFailed => Some("skip failed"),
+                };
+                let options = Vec::from_iter(mode.into_iter().chain(force.then_some("force")));
+                if options.is_empty() { tasks } else { format!("{tasks} ({})", options.join(", ")) }
+            }
             _ => tasks,
         }
     }
@@ -221,12 +233,12 @@ pub enum ActionOutcome {
     },
     /// The workflow was not requeued: some of its steps have not ended.
     HasSteps,
-    /// The task was not requeued, because not all of these effects were
-    /// [confirmed].
+    /// The task was not requeued, because a workflow may have acted on its failure, for example with a refund. The text says what
+    /// has happened. If the requeue is still safe, [force] it.
     ///
-    /// [confirmed]: https://docs.rs/dtq/latest/dtq/admin/struct.Requeue.html#method.confirm
-    Unconfirmed(Vec<Effect>),
-    /// The workflow was not requeued, because it could not continue. The text has the reason and the remedy.
+    /// [force]: https://docs.rs/dtq/latest/dtq/admin/struct.Requeue.html#method.force
+    NeedsForce(String),
+    /// The workflow was not requeued, because it could not continue, even with force. The text has the reason and the remedy.
     CannotContinue(String),
     /// Nothing changed: the task cannot have one of the new options.
     Unchangeable(ChangeRefusal),
@@ -246,11 +258,6 @@ impl ActionOutcome {
     /// Returns true if the action was applied or requested.
     pub const fn is_applied(&self) -> bool {
         matches!(self, Self::Done | Self::Requested)
-    }
-
-    /// Returns the effects of [`ActionOutcome::Unconfirmed`], and none for any other outcome.
-    pub fn unconfirmed_effects(&self) -> &[Effect] {
-        if let Self::Unconfirmed(effects) = self { effects } else { &[] }
     }
 }
 
@@ -288,9 +295,8 @@ impl fmt::Display for ActionOutcome {
             Self::HasSteps => {
                 f.write_str("not requeued: some of its steps have not finished; try again when they have")
             }
-            Self::Unconfirmed(effects) => {
-                f.write_str("not requeued without confirmation")?;
-                effects.iter().try_for_each(|effect| write!(f, "; {effect}"))
+            Self::NeedsForce(reason) => {
+                write!(f, "not requeued: {reason}; check the history, and add `--force` if the requeue is still safe")
             }
             Self::CannotContinue(reason) => write!(f, "not requeued: {reason}"),
             Self::Unchangeable(reason) => write!(f, "not changed: {reason}"),
@@ -320,7 +326,7 @@ pub enum OutcomeName {
     KeyConflict,
     Superseded,
     HasSteps,
-    Unconfirmed,
+    NeedsForce,
     CannotContinue,
     Unchangeable,
     NoUnreadableSignals,
@@ -342,7 +348,7 @@ impl From<&ActionOutcome> for OutcomeName {
             ActionOutcome::KeyConflict(_) => Self::KeyConflict,
             ActionOutcome::Superseded { .. } => Self::Superseded,
             ActionOutcome::HasSteps => Self::HasSteps,
-            ActionOutcome::Unconfirmed(_) => Self::Unconfirmed,
+            ActionOutcome::NeedsForce(_) => Self::NeedsForce,
             ActionOutcome::CannotContinue(_) => Self::CannotContinue,
             ActionOutcome::Unchangeable(_) => Self::Unchangeable,
             ActionOutcome::NoUnreadableSignals => Self::NoUnreadableSignals,

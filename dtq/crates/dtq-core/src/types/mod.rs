@@ -5,7 +5,6 @@ pub mod binary;
 mod call_origin;
 pub mod const_text;
 mod counts;
-mod effect;
 pub mod event;
 mod fields;
 mod id;
@@ -40,7 +39,6 @@ mod workflow;
 
 pub use audit::{Actor, AuditAction, AuditEntry};
 pub use call_origin::{CallOrigin, CallStamp, RowPosition};
-pub use effect::{Effect, EffectKind};
 pub use event::*;
 pub use fields::{Buildable, Fields, buildable};
 pub use id::{ParseTaskIdError, TaskId};

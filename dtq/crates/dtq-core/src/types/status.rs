@@ -78,6 +78,12 @@ impl Status {
     /// The statuses of tasks that a claim promotes to `queued` when they are due.
     pub(crate) const WITH_DUE_TIME: [Self; 3] = [Self::Delayed, Self::Retrying, Self::Waiting];
 
+    /// Returns true if a task that ends with this status enqueues its `on_failure` task.
+    #[doc(hidden)]
+    pub const fn has_failed(self) -> bool {
+        matches!(self, Self::Failed | Self::DeadLettered | Self::Expired)
+    }
+
     /// Returns true if the task has ended in any way but success.
     #[doc(hidden)]
     pub fn is_unsuccessful(&self) -> bool {

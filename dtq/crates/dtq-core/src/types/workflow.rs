@@ -15,8 +15,7 @@ pub struct WorkflowStep {
     /// The position of the task, from 0, if the step has many tasks.
     pub part: Option<u32>,
     /// The task that performed the step before a requeue reopened it. If that task has been requeued by hand, the step waits
-    /// for it. If it is a failed workflow, it is requeued with these arguments, or with its own if it has continued as
-    /// new. Otherwise the step gets a new task.
+    /// for it. If it is a failed workflow, it is requeued with its own arguments. Otherwise the step gets a new task.
     pub previous: Option<TaskId>,
     /// The first number that the workflow used after its latest requeue. Its failed tasks with a lower number give up their
     /// keys to this one. For an undoable step and a cleanup, so do those that have succeeded.

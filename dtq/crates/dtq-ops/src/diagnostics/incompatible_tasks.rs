@@ -257,8 +257,7 @@ impl Checker<'_> {
         }
         let Some(function) = self.registry.get(&task.task) else { return Ok(None) };
         let history = if task.status.is_terminal() {
-            // A dead letter is replayed as after a plain requeue: with the same arguments, and without a cancellation.
-            self.client.requeued_history(task, None, false).await?
+            self.client.requeued_history(task).await?
         } else {
             self.client.export_history(&task.id).await?
         };

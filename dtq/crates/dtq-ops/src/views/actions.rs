@@ -1,7 +1,7 @@
 //! The results of manual actions on tasks.
 
 use dtq_core::store::OutcomeName;
-use dtq_core::types::{Effect, EffectKind, TaskId};
+use dtq_core::types::{Record, TaskId};
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::admin::{ActionOutcome, BulkReport};
 use serde::Serialize;
@@ -16,33 +16,18 @@ pub(crate) struct ActionView {
     pub outcome: OutcomeName,
     /// A description of the outcome.
     pub message: String,
-    /// For the outcome `unconfirmed`: what must be confirmed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub effects: Vec<EffectView>,
-}
-
-/// Something that may make the requeue of a workflow unsafe.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Effect))]
-pub(crate) struct EffectView {
-    kind: EffectKind,
-    /// The name of the task.
-    task: String,
-    /// Send this in `confirm` to requeue the workflow anyway.
-    confirmation: String,
-}
-
-impl From<&Effect> for EffectView {
-    fn from(effect: &Effect) -> Self {
-        Self { kind: effect.kind, task: effect.task.clone(), confirmation: effect.confirmation() }
-    }
 }
 
 impl ActionView {
     pub(crate) fn new(id: &TaskId, action: Action, outcome: &ActionOutcome) -> Self {
-        let effects = outcome.unconfirmed_effects().iter().map(EffectView::from).collect();
-        Self { id: id.clone(), outcome: outcome.into(), message: action.describe(outcome), effects }
+        Self { id: id.clone(), outcome: outcome.into(), message: action.describe(outcome) }
     }
+}
+
+/// Returns what an operator should know before a task runs again, if its failure has enqueued an `on_failure` task.
+pub(crate) fn on_failure_note(task: &Record) -> Option<String> {
+    let name = task.started_on_failure()?;
+    Some(format!("its failure has enqueued the `on_failure` task `{name}`, which a requeue does not undo"))
 }
 
 /// The result of a bulk action.
@@ -60,13 +45,15 @@ pub(crate) struct BulkReportView {
     /// The number of workflow steps that were not requeued. Requeue their workflows instead, which rerun the steps they
     /// need.
     skipped_steps: u64,
+    /// How many of the requeued tasks had already enqueued their `on_failure` task.
+    after_on_failure: u64,
     /// The number of tasks that were not requeued, because their unique key has a later call.
     superseded: u64,
     /// How many of those were dead letters that are now discarded.
     discarded: u64,
     /// The tasks that were not requeued because another task owns one of their keys.
     key_conflicts: Vec<KeyConflictView>,
-    /// The tasks that were not requeued because they have unconfirmed effects or could not continue, and those that
+    /// The tasks that were not requeued because they need force or could not continue, and those that
     /// cannot have the options of a change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     refused: Vec<ActionView>,
@@ -90,6 +77,7 @@ impl From<BulkReport> for BulkReportView {
             need_force,
             skipped,
             skipped_steps,
+            after_on_failure,
             superseded,
             discarded,
             key_conflicts,
@@ -106,6 +94,7 @@ impl From<BulkReport> for BulkReportView {
             need_force,
             skipped,
             skipped_steps,
+            after_on_failure,
             superseded,
             discarded,
             key_conflicts: conflicts.collect(),

@@ -14,7 +14,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::common::signals::SendError;
-use crate::views::EffectView;
 use crate::web::submission::{StoreFailure, SubmitError};
 
 /// When a client should repeat a request that may succeed later, in seconds.
@@ -66,9 +65,6 @@ pub(super) struct Extensions {
     /// Why an action was not applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) outcome: Option<OutcomeName>,
-    /// For the outcome `unconfirmed`: what must be confirmed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) effects: Vec<EffectView>,
     /// The line of a syntax error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) line: Option<usize>,

@@ -63,7 +63,6 @@ use dashboard::Dashboard;
 use dtq_core::internal::labels::Labels;
 use dtq_core::store::StoreError;
 use dtq_core::types::{Record, TaskId, Timestamp};
-use dtq_runtime::admin::requeue_guard::RequeueGuard;
 use dtq_runtime::client::{Client, enqueue_counts};
 use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::registry::{Registry, payload_check};
@@ -219,11 +218,6 @@ impl Site {
     /// Returns a client with the name of the visitor in the audit log.
     fn client_for(&self, access: &Access) -> Client {
         self.client.acting_as(if access.name().is_empty() { "http" } else { access.name() })
-    }
-
-    /// Returns the checks of a requeue for which the visitor has confirmed these effects.
-    fn requeue_guard(&self, confirmed: Vec<String>) -> RequeueGuard {
-        RequeueGuard { confirmed: confirmed.into_iter().collect(), registry: self.registry().cloned() }
     }
 
     /// Returns a task. A task that the visitor may not see has the same error as one that does not exist.

@@ -114,18 +114,13 @@ BEGIN
 END $$;
 
 -- Returns true if the unsuccessful task of a reopened step is a workflow that can continue for this call.
-CREATE FUNCTION can_continue(_task tasks, _call call, _payload bytea) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION can_continue(_task tasks, _call call) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    IF NOT _task.workflow_started OR _task.is_pruned THEN
-        RETURN false;
-    ELSIF _task.status = 'cancelled' AND owner_of(_task.queue, '{idempotency}', _call.idempotency_key, _call.names) <> _task.public_id THEN
+    IF _task.status = 'cancelled' AND owner_of(_task.queue, '{idempotency}', _call.idempotency_key, _call.names) <> _task.public_id THEN
         -- It has released its key, and another task has taken that.
         RETURN false;
     END IF;
-    -- Its group and its keys cannot change, so it accepts other arguments only if they yield the same ones.
-    RETURN (workflow_of(_task.id)).has_continued OR coalesce(_task.payload_hash = _call.payload_hash, _task.payload = _payload)
-        OR (_task.idempotency_key, _task.unique_key, _task.group_name)
-           IS NOT DISTINCT FROM (_call.idempotency_key, _call.unique_key, coalesce(_call.group_name, ''));
+    RETURN _task.workflow_started AND NOT _task.is_pruned;
 END $$;
 
 -- Runs a step again after its workflow was requeued, with its previous task if possible. See `WorkflowStep::previous`.
@@ -136,7 +131,7 @@ DECLARE
 BEGIN
     IF _previous.status <= 'succeeded' THEN
         RETURN share_task(_step, _previous);
-    ELSIF _previous.id IS NULL OR NOT can_continue(_previous, _call, _payload) THEN
+    ELSIF _previous.id IS NULL OR NOT can_continue(_previous, _call) THEN
         RETURN create_step(_queue, _call, _step, _payload);
     ELSIF has_steps(_previous.id) THEN
         RETURN refusal_of_step(_step, _previous.public_id, 'has steps that have not ended');
@@ -145,9 +140,7 @@ BEGIN
     END IF;
 
     _action.mode := 'continue';
-    _action.payload_hash := _call.payload_hash;
-    _action.has_secrets := _call.has_secrets IS TRUE;
-    PERFORM requeue(_previous, _action, CASE WHEN NOT (workflow_of(_previous.id)).has_continued THEN _payload END);
+    PERFORM requeue(_previous, _action, _payload => NULL);
     UPDATE tasks SET is_step = true WHERE id = _previous.id;
     PERFORM adopt_tasks(_previous.queue, ARRAY[_step], ARRAY[_previous.public_id]);
     RETURN NULL;

@@ -80,7 +80,7 @@ pub(super) fn action_json(action: &TaskAction) -> Value {
         TaskAction::DropSignals => on_unfinished("drop_signals", &Status::UNFINISHED),
         TaskAction::Discard => on_dead_letters("discard"),
         TaskAction::Purge => on_dead_letters("purge"),
-        TaskAction::Requeue { from, payload, mode } => {
+        TaskAction::Requeue { from, payload, mode, .. } => {
             let mode = match mode {
                 RequeueMode::Continue => "continue",
                 RequeueMode::Restart => "restart",

@@ -55,14 +55,6 @@ local function has_lost_key(q, task, call)
   return owner and owner.id ~= task.id
 end
 
--- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
-local function accepts_arguments(task, call)
-  local old = task.options
-  local new = call.options
-  if tasks.has_payload(task, call.payload, new) then return true end
-  return old.group == new.group and old.idempotency_key == new.idempotency_key and old.unique_key == new.unique_key
-end
-
 -- Continues a reopened step with its previous task, see `WorkflowStep::previous`. Returns nothing if it needs a new task.
 local function continue_previous(q, call, step, how)
   local to = workflows.queue(q, how.previous[1])
@@ -71,20 +63,13 @@ local function continue_previous(q, call, step, how)
   if not task then return end
   if not has_failed(task) then return share(to, step, task) end
   if not tasks.is_started_workflow(task) or has_lost_key(to, task, call) then return end
-  local has_continued = redis.call('HEXISTS', workflows.counters_key(to, id), 'continued') == 1
-  if not has_continued and not accepts_arguments(task, call) then return end
 
   local obstacle, owner = dead.obstacle(to, task)
   if obstacle == 'pruned' or obstacle == 'damaged' then return end
   if obstacle == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
   if obstacle then return refuse(to, step, owner, 'owns one of its keys') end
 
-  local payload -- A workflow that has continued as new keeps its latest arguments.
-  if not has_continued then payload = call.payload end
-  dead.requeue(to, task, {
-    payload = payload, payload_hash = call.options.payload_hash, step = step,
-    inherits_protection = call.options.inherits_protection,
-  })
+  dead.requeue(to, task, { step = step, inherits_protection = call.options.inherits_protection })
   return own(to, id)
 end
 

@@ -48,7 +48,7 @@ fn for_action(store: &RedisStore, request: &ActionRequest) -> Request {
     match &request.action {
         TaskAction::Cancel { statuses, force } => cancel(statuses).with(json!({ "force": force, "delete": false })),
         TaskAction::PurgeBacklog { statuses } => cancel(statuses).with(json!({ "force": false, "delete": true })),
-        TaskAction::Requeue { from, payload, mode } => {
+        TaskAction::Requeue { from, payload, mode, .. } => {
             let applies_to = |status: &Status| match from {
                 RequeueFrom::DeadLetters => *status == Status::DeadLettered,
                 RequeueFrom::Unsuccessful => status.is_terminal() && *status != Status::Succeeded,

@@ -9,14 +9,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dtq_core::store::{
-    ActionOutcome, ActionRequest, ChangeRefusal, CheckedChanges, ListOrder, RequeueFrom, StoreError, Target,
-    TaskAction, TaskQuery,
+    ActionOutcome, ActionRequest, ChangeRefusal, CheckedChanges, ListOrder, RequeueFrom, RequeueMode, StoreError,
+    Target, TaskAction, TaskQuery,
 };
-use dtq_core::types::{ErrorKind, Status, TaskId, TaskSummary, Timestamp};
+use dtq_core::types::{Status, TaskId, TaskSummary, Timestamp};
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::filter::TaskFilter;
+use super::requeue_guard;
 use super::scan::Scan;
 use super::tasks::Tasks;
 use crate::client::Client;
@@ -158,13 +159,15 @@ pub struct BulkReport {
     /// The number of workflow steps that were not requeued. Requeue their workflows, which repeat the steps that they
     /// need.
     pub skipped_steps: u64,
+    /// How many of the requeued tasks had already enqueued their `on_failure` task. A requeue does not undo its work.
+    pub after_on_failure: u64,
     /// The number of tasks that were not requeued, because their unique key has a later call. See [`ActionOutcome::Superseded`].
     pub superseded: u64,
     /// How many of those were dead letters that are now discarded.
     pub discarded: u64,
     /// The tasks that were not requeued because another task owns one of their keys.
     pub key_conflicts: Vec<KeyConflict>,
-    /// The tasks that were not requeued because they have unconfirmed effects or could not continue, and those that
+    /// The tasks that were not requeued because they need force or could not continue, and those that
     /// cannot have the options of a change.
     pub refused: Vec<RefusedTask>,
 }
@@ -175,7 +178,7 @@ pub struct BulkReport {
 pub struct RefusedTask {
     /// The task.
     pub id: TaskId,
-    /// [`ActionOutcome::Unconfirmed`], [`ActionOutcome::CannotContinue`] or [`ActionOutcome::Unchangeable`].
+    /// [`ActionOutcome::NeedsForce`], [`ActionOutcome::CannotContinue`] or [`ActionOutcome::Unchangeable`].
     pub outcome: ActionOutcome,
 }
 
@@ -210,7 +213,7 @@ impl BulkReport {
             }
             ActionOutcome::KeyConflict(owner) => self.key_conflicts.push(KeyConflict { id, owner }),
             ActionOutcome::Unchangeable(ChangeRefusal::StartedWorkflow) => self.skip("workflow has started"),
-            ActionOutcome::Unconfirmed(_) | ActionOutcome::CannotContinue(_) | ActionOutcome::Unchangeable(_) => {
+            ActionOutcome::NeedsForce(_) | ActionOutcome::CannotContinue(_) | ActionOutcome::Unchangeable(_) => {
                 self.refused.push(RefusedTask { id, outcome });
             }
             ActionOutcome::InvalidStatus(status) => self.skip(&format!("status is {status}")),
@@ -228,6 +231,9 @@ impl BulkReport {
     #[doc(hidden)]
     pub fn summary(&self, action: Action) -> String {
         let mut parts = vec![format!("{} {}", self.done, action.past_participle())];
+        if self.after_on_failure > 0 {
+            parts.push(format!("{} of them after their `on_failure` task", self.after_on_failure));
+        }
         if self.requested > 0 {
             parts.push(format!("cancellation requested for {}", self.requested));
         }
@@ -423,7 +429,7 @@ impl BulkAction {
         reason: &str,
         report: &mut BulkReport,
     ) -> Result<usize, StoreError> {
-        report.skipped_steps += self.remove_steps(&mut tasks).await?;
+        report.skipped_steps += self.remove_steps(&mut tasks);
         let Some(first) = tasks.first() else { return Ok(0) };
         let client = &self.tasks.client;
         let action = self.store_action(first.status);
@@ -437,43 +443,27 @@ impl BulkAction {
             dry_run: false,
         };
 
-        let outcomes = self.tasks.guard.act(client, request, &tasks).await?;
+        let outcomes = requeue_guard::act(&**client.store(), request, &tasks).await?;
         let changed = outcomes.iter().filter(|outcome| outcome.is_applied()).count();
         self.tasks.progress.changed.fetch_add(changed as u64, Ordering::Relaxed);
         for (task, outcome) in tasks.into_iter().zip(outcomes) {
+            if self.action == Action::Requeue && outcome.is_applied() && task.has_on_failure && task.status.has_failed()
+            {
+                report.after_on_failure += 1;
+            }
             report.add(task.id, outcome);
         }
         Ok(changed)
     }
 
-    /// Removes the steps that the action leaves out, and returns their number.
-    async fn remove_steps(&self, tasks: &mut Vec<TaskSummary>) -> Result<u64, StoreError> {
-        let mut removed = 0;
-        for task in std::mem::take(tasks) {
-            // A step that runs by itself would make its requeued workflow fail again.
-            if self.action == Action::Requeue && task.is_step && !self.stands_alone(&task).await? {
-                removed += 1;
-            } else {
-                tasks.push(task);
-            }
+    /// Removes the steps that a requeue leaves to their workflows, and returns their number. A step is a dead letter only if
+    /// it needs attention of its own, such as a child whose compensation has failed.
+    fn remove_steps(&self, tasks: &mut Vec<TaskSummary>) -> u64 {
+        let before = tasks.len();
+        if self.action == Action::Requeue {
+            tasks.retain(|task| !task.is_step || task.status == Status::DeadLettered);
         }
-        Ok(removed)
-    }
-
-    /// Returns true for a step that is a dead letter in its own right: a child whose cleanup has failed, or a task that another
-    /// caller has joined and whose workflow has not failed.
-    async fn stands_alone(&self, step: &TaskSummary) -> Result<bool, StoreError> {
-        let is_child_or_shareable = step.is_workflow || step.key().is_some();
-        if step.status != Status::DeadLettered || !is_child_or_shareable {
-            return Ok(false);
-        }
-        if step.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Cleanup) {
-            return Ok(true);
-        }
-        let client = &self.tasks.client;
-        let Some(parent) = client.get(&step.id).await?.and_then(|step| step.parent) else { return Ok(false) };
-        let Some(parent) = client.get(&parent).await? else { return Ok(true) };
-        Ok(!matches!(parent.status, Status::DeadLettered | Status::Failed))
+        (before - tasks.len()) as u64
     }
 
     /// Returns the store's action for tasks that were listed with a status. The store skips those that have left the
@@ -488,7 +478,16 @@ impl BulkAction {
             Action::PurgeBacklog if selected.contains(&listed_status) => {
                 TaskAction::PurgeBacklog { statuses: selected.clone() }
             }
-            Action::Requeue if listed_status == Status::DeadLettered => TaskAction::requeue(RequeueFrom::DeadLetters),
+            Action::Requeue => {
+                let is_dead_letter = listed_status == Status::DeadLettered;
+                let from = if is_dead_letter { RequeueFrom::DeadLetters } else { RequeueFrom::Unsuccessful };
+                TaskAction::Requeue {
+                    from,
+                    payload: None,
+                    mode: RequeueMode::Continue,
+                    force: self.tasks.forces_requeue,
+                }
+            }
             action => action.by_id(),
         }
     }
@@ -568,7 +567,7 @@ impl BulkAction {
         let mut skipped = BulkReport::default();
         let mut dry_run = super::dry_run::DryRun::new(&self.tasks.client, self.action == Action::Requeue).await?;
         while let Some(mut tasks) = self.next_page(&mut scan).await? {
-            skipped.skipped_steps += self.remove_steps(&mut tasks).await?;
+            skipped.skipped_steps += self.remove_steps(&mut tasks);
             let may_be_refused = match self.action {
                 Action::Requeue | Action::RunNow | Action::Change(_) | Action::DropSignals => true,
                 Action::Cancel | Action::PurgeBacklog => tasks.iter().any(|task| task.is_step || task.is_workflow),
@@ -576,7 +575,7 @@ impl BulkAction {
             };
             if may_be_refused && let Some(first) = tasks.first() {
                 let action = self.store_action(first.status);
-                tasks = dry_run.filter(&self.tasks.client, &action, &self.tasks.guard, tasks, &mut skipped).await?;
+                tasks = dry_run.filter(&self.tasks.client, &action, tasks, &mut skipped).await?;
             }
             for task in tasks {
                 *counts.entry(task.id.queue().clone()).or_default() += 1;

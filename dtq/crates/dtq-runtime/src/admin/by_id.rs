@@ -7,14 +7,14 @@ use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, St
 use dtq_core::types::TaskId;
 use serde::de::IgnoredAny;
 
-use super::key_arguments;
-use super::requeue_guard::RequeueGuard;
+use super::{key_arguments, requeue_guard};
 use crate::admin::edited_arguments;
 use crate::client::action_call::Targets;
 use crate::client::changes::{ChangeError, TaskChanges};
 use crate::client::validation::{TOO_DEEP, is_too_deep};
 use crate::client::{ActionCall, Client};
 use crate::registry::definition::Definition;
+use crate::registry::{Registration, Registry, linked};
 
 /// The error returned by [`Requeue::send`]. Tasks that were requeued before the error stay requeued.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -78,14 +78,17 @@ pub struct Requeue {
     from: RequeueFrom,
     payload: Option<Bytes>,
     modes: BTreeSet<RequeueMode>,
-    pub(crate) guard: RequeueGuard,
+    force: bool,
+    /// The tasks of the program. The default is the linked ones.
+    registry: Option<Registry>,
 }
 
 impl Requeue {
     /// Replaces the arguments with a JSON object by argument name, which is stored byte for byte. If this program
     /// has the task function, the arguments must fit it: [`RequeueError::InvalidArguments`].
     ///
-    /// The task loses its checkpoint, which describes work on the old arguments.
+    /// The task loses its checkpoint, which describes work on the old arguments. For the same reason, a
+    /// [workflow](crate::Flow) that has started accepts new arguments only with [`restart`](Requeue::restart).
     ///
     /// It keeps its keys and its group, so the arguments in their templates must stay the same:
     /// [`RequeueError::ChangesKey`].
@@ -100,8 +103,8 @@ impl Requeue {
     /// Makes the tasks start from the beginning. An ordinary task loses its [checkpoint](crate::Context::checkpoint).
     ///
     /// A [workflow](crate::Flow) discards its history, so that all steps run again. Unread signals are kept. A step
-    /// with an idempotency key and no compensation does not run again while a succeeded task owns that key, which you must
-    /// [confirm](Requeue::confirm).
+    /// with an idempotency key and no compensation does not run again while a succeeded task owns that key. If the workflow
+    /// has started any task, the restart needs [`force`](Requeue::force).
     pub fn restart(mut self) -> Self {
         self.modes.insert(RequeueMode::Restart);
         self
@@ -125,19 +128,16 @@ impl Requeue {
         self
     }
 
-    /// Confirms [effects](dtq_core::types::Effect) that may make the requeue of a [workflow](crate::Flow), a step or a task
-    /// with `on_failure` unsafe, each as
-    /// `ran:TASK`, `skip:TASK`, `shared:TASK`, `abandon:TASK` or `unknown:TASK`. If there is any other, the outcome is
-    /// [`ActionOutcome::Unconfirmed`], which lists them all, and nothing changes.
+    /// Requeues the tasks even if the outcome would be [`ActionOutcome::NeedsForce`]: a [workflow](crate::Flow) that has started
+    /// tasks since its failure, or a step without its workflow. Such a task may be a refund, so read the refusal first.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
-    /// // An alert does no harm. A workflow that has also sent a refund stays a dead letter.
-    /// let outcomes = client.requeue([id]).confirm(["ran:alert"]).send("the carrier is back").await?;
+    /// let outcomes = client.requeue([id]).force().send("it has only sent an alert").await?;
     /// # Ok(()) }
     /// ```
-    pub fn confirm(mut self, effects: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        self.guard.confirmed.extend(effects.into_iter().map(Into::into));
+    pub fn force(mut self) -> Self {
+        self.force = true;
         self
     }
 
@@ -166,8 +166,8 @@ impl Requeue {
             let start = outcomes.len();
             let ids = &self.ids[start..start + same.len()];
             let payload = same[0].clone();
-            let action = TaskAction::Requeue { from: self.from, payload, mode };
-            outcomes.extend(self.client.act_on_ids(ids, &action, &self.guard, &reason).await?);
+            let action = TaskAction::Requeue { from: self.from, payload, mode, force: self.force };
+            outcomes.extend(self.client.act_on_ids(ids, &action, &reason).await?);
         }
         Ok(outcomes)
     }
@@ -181,7 +181,7 @@ impl Requeue {
         for id in &self.ids {
             let mut payload = edited.clone();
             if let Some(task) = self.client.get(id).await? {
-                let definition = match self.guard.function(&task.task) {
+                let definition = match self.function(&task.task) {
                     Some(function) => Definition::of(function.signature()),
                     None => Definition::find(&self.client, None, &task.task).await?,
                 };
@@ -194,10 +194,18 @@ impl Requeue {
         Ok(payloads)
     }
 
-    /// Replaces the checks that precede a requeue.
+    /// Returns the task function with this name, if the program has it.
+    fn function(&self, name: &str) -> Option<Registration> {
+        match &self.registry {
+            Some(registry) => registry.get(name).copied(),
+            None => linked::tasks().find(|function| function.def.has_name(name)),
+        }
+    }
+
+    /// Sets the tasks against which new arguments are checked.
     #[doc(hidden)]
-    pub fn set_guard(&mut self, guard: RequeueGuard) {
-        self.guard = guard;
+    pub fn set_registry(&mut self, registry: Option<Registry>) {
+        self.registry = registry;
     }
 }
 
@@ -245,8 +253,8 @@ impl Client {
     /// It keeps its id, its priority and its history. The depth limit of the queue does not apply. A task whose unique
     /// key another task owns is not requeued: [`ActionOutcome::KeyConflict`] names the other task.
     ///
-    /// A [workflow](crate::Flow) continues from its last failure. Whatever it has started since must be
-    /// [confirmed](Requeue::confirm).
+    /// A [workflow](crate::Flow) continues from its last failure. If it has started any task since, the requeue needs
+    /// [`force`](Requeue::force), and so does that of a step.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
@@ -262,7 +270,8 @@ impl Client {
             from: RequeueFrom::Unsuccessful,
             payload: None,
             modes: BTreeSet::new(),
-            guard: RequeueGuard::default(),
+            force: false,
+            registry: None,
         }
     }
 
@@ -330,8 +339,7 @@ impl Client {
         action: TaskAction,
         reason: impl Into<String>,
     ) -> Result<ActionOutcome, StoreError> {
-        let outcomes =
-            self.act_on_ids(std::slice::from_ref(id), &action, &RequeueGuard::default(), &reason.into()).await?;
+        let outcomes = self.act_on_ids(std::slice::from_ref(id), &action, &reason.into()).await?;
         Ok(outcomes.into_iter().next().unwrap_or(ActionOutcome::NotFound))
     }
 
@@ -341,7 +349,6 @@ impl Client {
         &self,
         ids: &[TaskId],
         action: &TaskAction,
-        guard: &RequeueGuard,
         reason: &str,
     ) -> Result<Vec<ActionOutcome>, StoreError> {
         let mut outcomes = vec![ActionOutcome::NotFound; ids.len()];
@@ -358,7 +365,7 @@ impl Client {
                 actor: self.actor(reason),
                 dry_run: false,
             };
-            for (&index, outcome) in indexes.iter().zip(guard.act(self, request, &[]).await?) {
+            for (&index, outcome) in indexes.iter().zip(requeue_guard::act(&**self.store(), request, &[]).await?) {
                 outcomes[index] = outcome;
             }
         }

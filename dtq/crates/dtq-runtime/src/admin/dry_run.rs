@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use dtq_core::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
 use dtq_core::types::{Actor, QueueName, TaskId, TaskSummary};
 
-use super::BulkReport;
-use super::requeue_guard::RequeueGuard;
 use super::unavailable::{FLEET, Unavailable};
+use super::{BulkReport, requeue_guard};
 use crate::client::Client;
 use crate::registry::definition::Definition;
 
@@ -51,12 +50,11 @@ impl DryRun {
         &mut self,
         client: &Client,
         action: &TaskAction,
-        guard: &RequeueGuard,
         tasks: Vec<TaskSummary>,
         skipped: &mut BulkReport,
     ) -> Result<Vec<TaskSummary>, StoreError> {
         let targets = tasks.iter().map(|task| Target { id: task.id.clone(), finished_at: task.finished_at });
-        let outcomes = outcomes(client, action, guard, targets.collect(), &tasks).await?;
+        let outcomes = outcomes(client, action, targets.collect(), &tasks).await?;
         let mut applicable = Vec::new();
         for (task, outcome) in tasks.into_iter().zip(outcomes) {
             let keys = keys(task.idempotency_key.clone(), task.unique_key.clone());
@@ -96,15 +94,12 @@ impl Client {
         &self,
         ids: &[TaskId],
         action: &TaskAction,
-        guard: &RequeueGuard,
     ) -> Result<BTreeMap<TaskId, ActionOutcome>, StoreError> {
         let mut dry_run = DryRun::new(self, matches!(action, TaskAction::Requeue { .. })).await?;
         let mut all = BTreeMap::new();
         for id in ids {
-            let mut outcome = outcomes(self, action, guard, vec![id.clone().into()], &[])
-                .await?
-                .pop()
-                .unwrap_or(ActionOutcome::NotFound);
+            let mut outcome =
+                outcomes(self, action, vec![id.clone().into()], &[]).await?.pop().unwrap_or(ActionOutcome::NotFound);
             if dry_run.is_requeue
                 && outcome == ActionOutcome::Done
                 && let Some(task) = self.get(id).await?
@@ -122,7 +117,6 @@ impl Client {
 async fn outcomes(
     client: &Client,
     action: &TaskAction,
-    guard: &RequeueGuard,
     targets: Vec<Target>,
     summaries: &[TaskSummary],
 ) -> Result<Vec<ActionOutcome>, StoreError> {
@@ -136,5 +130,5 @@ async fn outcomes(
         actor: Actor::new("", ""),
         dry_run: true,
     };
-    guard.act(client, request, summaries).await
+    requeue_guard::act(&**client.store(), request, summaries).await
 }

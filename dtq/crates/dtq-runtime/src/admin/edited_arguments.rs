@@ -63,14 +63,11 @@ pub(super) fn merge_secrets(
 
     let payload =
         if restored.is_empty() { edited.clone() } else { encode(&others.into_iter().chain(restored).collect()) };
-    let payload = match &definition.signature {
+    match &definition.signature {
         Some(signature) if stored_secrets::any(stored) => client.with_secrets(|| signature.reencode(&payload)),
         Some(signature) => signature.protect_secrets(client, payload),
         None => definition.reject_plain_secrets(&changed).map(|()| payload),
-    }?;
-    let protects_plain_secret = stored_secrets::any(&payload) && !stored_secrets::any(stored);
-    // The checks of a requeue compare bytes, which differ after a new encryption or with other whitespace.
-    Ok(if is_shown_as(stored, edited) && !protects_plain_secret { Bytes::copy_from_slice(stored) } else { payload })
+    }
 }
 
 fn encode(arguments: &Arguments<'_>) -> Bytes {

@@ -8,7 +8,7 @@ pub mod enqueue_by_name;
 mod error_groups;
 pub mod filter;
 mod key_arguments;
-pub mod requeue_guard;
+mod requeue_guard;
 pub mod scan;
 mod series;
 mod tasks;

@@ -9,7 +9,6 @@ use dtq_core::types::{ErrorKind, NameError, QueueName, Status, TaskSummary};
 use super::bulk::{Action, BulkAction, BulkError, BulkReport};
 use super::error_groups::{ErrorGroup, ErrorGroups};
 use super::filter::TaskFilter;
-use super::requeue_guard::RequeueGuard;
 use super::scan::{Progress, Scan, TaskPage};
 use crate::client::action_call::{Place, Targets};
 use crate::client::changes::TaskChanges;
@@ -49,7 +48,8 @@ pub struct Tasks {
     pub(super) progress: Arc<Progress>,
     /// The number of tasks that one call to the store examines at most.
     pub(super) max_scan: usize,
-    pub(crate) guard: RequeueGuard,
+    /// See [`Tasks::force_requeue`].
+    pub(super) forces_requeue: bool,
 }
 
 impl Client {
@@ -63,7 +63,7 @@ impl Client {
             invalid_queue: None,
             progress: Arc::default(),
             max_scan: MAX_SCAN,
-            guard: RequeueGuard::default(),
+            forces_requeue: false,
         }
     }
 }
@@ -329,15 +329,6 @@ impl Tasks {
         }
     }
 
-    /// Confirms effects for [`Tasks::requeue`], like [`Requeue::confirm`](super::Requeue::confirm). Tasks with other effects are
-    /// [refused](BulkReport::refused).
-    ///
-    /// An *effect* is a consequence of a requeue that needs your consent, such as skipping a step of a workflow.
-    pub fn confirm(mut self, effects: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        self.guard.confirmed.extend(effects.into_iter().map(Into::into));
-        self
-    }
-
     /// Requeues the tasks, as [`Client::requeue`] does. Select dead letters, or failed, cancelled or expired tasks.
     /// Steps of workflows are [skipped](BulkReport::skipped_steps).
     ///
@@ -353,6 +344,15 @@ impl Tasks {
     /// the store fails. Batches that finished before the error stay applied.
     pub async fn requeue(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
         self.apply(Action::Requeue, reason.into()).await
+    }
+
+    /// Like [`Tasks::requeue`], with [`Requeue::force`](super::Requeue::force). Look at what a plain requeue has
+    /// [refused](BulkReport::refused) first.
+    ///
+    /// # Errors
+    /// The same as for [`Tasks::requeue`].
+    pub async fn force_requeue(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
+        self.clone().with_force(true).requeue(reason).await
     }
 
     /// Removes the selected dead letters from their list, as [`Client::discard`] does.
@@ -385,10 +385,10 @@ impl Tasks {
         self.progress.clone()
     }
 
-    /// Replaces the checks that precede a requeue.
+    /// Sets whether a requeue of this selection is forced.
     #[doc(hidden)]
-    pub fn set_guard(&mut self, guard: RequeueGuard) {
-        self.guard = guard;
+    pub fn with_force(self, forces_requeue: bool) -> Self {
+        Self { forces_requeue, ..self }
     }
 
     /// Lets each call to the store examine fewer tasks, which bounds the cost of a page.

@@ -23,7 +23,7 @@ use super::journal::{Entry, Journal, Number, Progress, Requeue};
 use super::relay_progress::Watermark;
 use super::runtime::Runtime;
 use super::saga::Ending;
-use super::{effects, requeue};
+use super::{descendants, requeue};
 use crate::client::Client;
 use crate::client::stamps::note_outbox_use;
 use crate::context::Context;
@@ -297,7 +297,7 @@ impl Attempt<'_> {
     async fn must_keep_key(&self) -> Result<bool, StoreError> {
         let id = &self.program.id;
         let is_keyed_step = |task: Record| task.parent.is_some() && task.idempotency_key.or(task.unique_key).is_some();
-        Ok(self.store.get(id).await?.is_some_and(is_keyed_step) && effects::has_compensated(self.store, id).await?)
+        Ok(self.store.get(id).await?.is_some_and(is_keyed_step) && descendants::has_compensated(self.store, id).await?)
     }
 
     /// Returns when unreadable signals are offered again, because another worker may have a suitable version. The pause

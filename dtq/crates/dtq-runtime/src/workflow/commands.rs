@@ -343,7 +343,7 @@ impl<'a> Matching<'a> {
     }
 
     /// Matches the first remaining issued command that fits, and returns its position.
-    pub(super) fn take(&mut self, fits: impl Fn(&Command) -> bool) -> Option<usize> {
+    fn take(&mut self, fits: impl Fn(&Command) -> bool) -> Option<usize> {
         while self.is_matched.get(self.first_unmatched) == Some(&true) {
             self.first_unmatched += 1;
         }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::errors::{ReplayError, Stop};
-use super::execution::{Execution, Next};
+use super::execution::Execution;
 use super::function::{self, EntryPoint, Program};
 use super::journal::{Journal, Requeue};
 use super::requeue;
@@ -33,12 +33,12 @@ pub struct HistoryExport {
 }
 
 impl HistoryExport {
-    fn new(task: &Record, arguments: &[u8], entries: Vec<(Timestamp, HistoryEntry)>) -> serde_json::Result<Self> {
+    fn new(task: &Record, entries: Vec<(Timestamp, HistoryEntry)>) -> serde_json::Result<Self> {
         let entries = entries.into_iter().map(|(at, entry)| (at.as_millis(), entry)).collect();
         Ok(Self {
             id: task.id.clone(),
             task: task.task.clone(),
-            arguments: serde_json::from_slice(arguments)?,
+            arguments: serde_json::from_slice(&task.payload)?,
             metadata: task.metadata.clone(),
             entries,
         })
@@ -82,8 +82,6 @@ impl HistoryExport {
 
 /// What the next attempt of a workflow would find, if it is not blocked.
 pub struct Forecast {
-    /// Why it would fail without starting anything. Never quotes the function's own error, which may have to be redacted.
-    pub(crate) failure: Option<String>,
     /// Why it could not read a step result or a signal that it has yet to receive.
     pub unreadable: Option<String>,
     /// A deprecated patch whose old branch it may still need.
@@ -94,30 +92,21 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     let _muted = function::mute();
     let unreadable_secret = first_unreadable_secret(&journal);
     match journal.requeue {
-        Some(Requeue::Restart) => {
-            return Ok(Forecast { failure: None, unreadable: unreadable_secret, early_deprecation: None });
-        }
+        Some(Requeue::Restart) => return Ok(Forecast { unreadable: unreadable_secret, early_deprecation: None }),
         Some(Requeue::Reopen | Requeue::SkipFailed) => match requeue::plan(program, journal.clone()) {
             Ok(entry) => journal.apply(journal.now, entry),
-            Err(Stop::Failed(reason)) => {
-                return Ok(Forecast { failure: Some(reason), unreadable: unreadable_secret, early_deprecation: None });
-            }
+            Err(Stop::Failed(_)) => return Ok(Forecast { unreadable: unreadable_secret, early_deprecation: None }),
             Err(stop) => return Err(stop),
         },
         None => {}
     }
 
     let mut execution = Execution::new(program.clone(), journal.clone());
-    let failure = match execution.run() {
-        // It would become a dead letter again, but a useful one, which tells the operator what to decide.
-        Ok(_) if execution.journal.is_stopped_by_doubt() => None,
-        Ok(Next::End(outcome)) if outcome.failure().is_some() && !execution.has_pending_tasks() => {
-            Some("it ends with an error".to_owned())
-        }
-        Ok(_) => None,
-        Err(Stop::Failed(reason)) => Some(reason),
+    match execution.run() {
+        // A workflow that fails is not blocked.
+        Ok(_) | Err(Stop::Failed(_)) => {}
         Err(blocked) => return Err(blocked),
-    };
+    }
     let is_check = true;
     if execution.needs_verification(is_check) {
         Execution::verify(program, &journal, Execution::run)?;
@@ -129,11 +118,7 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
             signal.name
         )
     });
-    Ok(Forecast {
-        failure,
-        unreadable: unreadable_secret.or(skipped),
-        early_deprecation: execution.early_deprecation(),
-    })
+    Ok(Forecast { unreadable: unreadable_secret.or(skipped), early_deprecation: execution.early_deprecation() })
 }
 
 /// Returns the error for the first secret that this program cannot decrypt, among the unread signals and the results of
@@ -165,7 +150,7 @@ impl Client {
             // If the arguments have changed between the two reads, the workflow has continued as new. The history may
             // then belong to either round, so it is read again.
             if later.payload == record.payload {
-                let export = HistoryExport::new(&record, &record.payload, history.entries);
+                let export = HistoryExport::new(&record, history.entries);
                 return export.map(Some).map_err(|error| self.unreadable_history(&error));
             }
             record = later;
@@ -174,21 +159,13 @@ impl Client {
 
     /// Returns the history of a finished task as it would be after a requeue, or `None` if the task has not started as a workflow.
     #[doc(hidden)]
-    pub async fn requeued_history(
-        &self,
-        task: &Record,
-        arguments: Option<&Bytes>,
-        cancel: bool,
-    ) -> Result<Option<HistoryExport>, StoreError> {
+    pub async fn requeued_history(&self, task: &Record) -> Result<Option<HistoryExport>, StoreError> {
         let History { mut entries, now, writes, .. } =
             self.store().history(&task.id, &HistoryCursor::default()).await?;
         if writes == 0 {
             return Ok(None);
         }
         entries.push((now, HistoryEntry::Requeue { restart: false, skip_failed: false }));
-        if cancel {
-            entries.push((now, HistoryEntry::Cancel { reason: String::new(), force: false }));
-        }
-        Ok(HistoryExport::new(task, arguments.unwrap_or(&task.payload), entries).ok())
+        Ok(HistoryExport::new(task, entries).ok())
     }
 }

@@ -12,7 +12,7 @@ use std::mem::take;
 
 use dtq_core::internal::codec;
 use dtq_core::store::{FailureStage, History, HistoryCursor, HistoryEntry, StepEnd};
-use dtq_core::types::{NewTask, Status, TaskId, Timestamp, UniqueMode, stored_secrets};
+use dtq_core::types::{NewTask, Status, TaskId, Timestamp, stored_secrets};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -160,9 +160,6 @@ pub(super) struct Recorded {
     /// True if other workflows can share them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_key: bool,
-    /// True if they still own a key after they have succeeded.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) keeps_key: bool,
     /// The name of their `on_failure` task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) on_failure: Option<String>,
@@ -179,7 +176,6 @@ impl Recorded {
         let secrets = secret_args.map(|args| to_raw_value(&Secret::new(args))).transpose().map_err(unencodable)?;
 
         let task = issued.tasks.first();
-        let unique = task.and_then(|task| task.unique.as_ref());
         Ok(Self {
             number,
             source: issued.source_line(),
@@ -188,8 +184,6 @@ impl Recorded {
             cleanup: issued.cleanup.as_ref().map(|calls| calls.task_name().to_owned()),
             calls_workflow: issued.calls_workflow,
             has_key: task.is_some_and(NewTask::has_keys),
-            keeps_key: task.is_some_and(|task| task.idempotency.is_some())
-                || unique.is_some_and(|unique| matches!(unique.mode, UniqueMode::Period(_))),
             on_failure: task.and_then(|task| Some(task.on_failure.as_ref()?.task.clone())),
             command,
         })
@@ -225,8 +219,8 @@ pub(super) struct Reopening {
     pub(super) activations: BTreeSet<usize>,
     /// The commands of other activations that are removed.
     pub(super) commands: BTreeSet<Number>,
-    /// The steps whose unsuccessful tasks run again, with their possibly corrected arguments.
-    pub(super) steps: BTreeMap<Number, Recorded>,
+    /// The steps whose unsuccessful tasks run again.
+    pub(super) steps: BTreeSet<Number>,
     /// The timers that start again.
     pub(super) timers: BTreeSet<Number>,
 }
@@ -280,6 +274,20 @@ impl CommandTasks {
             let latest = self.ends.get(&part).filter(|end| end.stage != Some(FailureStage::NeverStarted));
             let end = latest.or(self.doubted_before.get(&part))?;
             matches!(end.stage, Some(FailureStage::InDoubt | FailureStage::Committed)).then_some((part, end))
+        })
+    }
+
+    /// Returns the parts that have not succeeded, each with the latest task that it has created, or else with the one that it has shared.
+    pub(super) fn unsuccessful(&self) -> impl Iterator<Item = (u32, &TaskId)> {
+        (0..self.count).filter_map(|part| {
+            let earlier = self.previous.get(&part);
+            let task = match self.ends.get(&part) {
+                Some(end) if end.status == Status::Succeeded => None,
+                Some(end) if end.shared => earlier.or(end.task.as_ref()),
+                Some(end) => end.task.as_ref().or(earlier),
+                None => earlier,
+            };
+            Some((part, task?))
         })
     }
 
@@ -513,7 +521,7 @@ impl Journal {
             self.saga.has_passed_pivot = true;
         }
         self.value_bytes += end.value.get().len();
-        if matches!(end.status, Status::Failed | Status::DeadLettered | Status::Expired) {
+        if end.status.has_failed() {
             tasks.failed_at.get_or_insert(at);
         }
         tasks.ends.entry(end.part.unwrap_or(0)).or_insert(end);
@@ -641,11 +649,9 @@ impl Journal {
                 removed.filter(|recorded| self.tasks.get(&recorded.number).is_some_and(CommandTasks::was_enqueued));
             self.rewound.extend(started.map(|recorded| (Timestamp::from_millis(activation.at), recorded)));
 
-            activation.dropped.retain(|number| !steps.contains_key(number) && !timers.contains(number));
+            activation.dropped.retain(|number| !steps.contains(number) && !timers.contains(number));
             for recorded in &mut activation.commands {
-                if let Some(step) = steps.get(&recorded.number) {
-                    *recorded = Recorded { extension: recorded.extension, ..step.clone() };
-                } else if timers.contains(&recorded.number)
+                if timers.contains(&recorded.number)
                     && let Command::Timer(timer) = &mut recorded.command
                 {
                     timer.start(at);
@@ -655,7 +661,7 @@ impl Journal {
                 self.activations.push_back(activation);
             }
         }
-        steps.keys().for_each(|&command| self.reopen_step(command));
+        steps.into_iter().for_each(|command| self.reopen_step(command));
         self.rebuild_saga();
     }
 

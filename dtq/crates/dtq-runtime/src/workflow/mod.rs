@@ -18,7 +18,8 @@
 //! | `mailbox.rs` | which result the function receives next |
 //! | `determinism.rs` | `select!`, and the check that a replay takes no branch by chance |
 //! | `relay_progress.rs` | how long a deadline waits for signals in an outbox |
-//! | `requeue.rs`, `effects.rs` | what a requeue takes back, and what an operator must confirm first |
+//! | `requeue.rs`, `requeue_check.rs` | what a requeue takes back, and when it is refused |
+//! | `descendants.rs` | searches the histories of child workflows |
 //! | `runtime.rs` | the threads and the cached executions of a worker |
 //! | `attempt.rs` | one attempt: reads the history, runs an execution, and stores its progress |
 //! | `signals.rs`, `by_key.rs`, `history.rs`, `export.rs` | what clients do with workflows |
@@ -26,8 +27,8 @@
 pub mod attempt;
 mod by_key;
 mod commands;
+mod descendants;
 mod determinism;
-pub(crate) mod effects;
 mod errors;
 mod execution;
 mod export;
@@ -38,6 +39,7 @@ mod journal;
 mod mailbox;
 pub(crate) mod relay_progress;
 mod requeue;
+pub(crate) mod requeue_check;
 pub mod runtime;
 mod saga;
 pub(crate) mod signals;

@@ -4,7 +4,7 @@
 //! with it.** A *failure* is the error of a step, or a deadline that has passed. It is *unhandled* if the function
 //! issued no command in response, apart from patch markers.
 //!
-//! The rule needs only the history, so any client can show its consequences (`effects.rs`). The worker then removes the activations that
+//! The rule needs only the history, so any client can check it (`requeue_check.rs`). The worker then removes the activations that
 //! received these failures, and everything that the function no longer reproduces without them. The open steps that have not
 //! succeeded run again, and the open timers start again. If a new version of the function can continue where the old one failed,
 //! the worker keeps the activations, so that it repeats nothing.
@@ -12,8 +12,6 @@
 //! Nothing is taken back if the workflow is cancelled, or [cannot resume](Journal::can_resume).
 
 use std::collections::{BTreeSet, HashMap};
-
-use dtq_core::types::Status;
 
 use super::commands::Command;
 use super::errors::Stop;
@@ -27,31 +25,18 @@ pub(super) struct Rewind<'a> {
     journal: &'a Journal,
     /// The positions of the activations that received them.
     activations: BTreeSet<usize>,
-    /// The position of the first activation that received any failure.
-    first_failure: Option<usize>,
 }
 
 impl<'a> Rewind<'a> {
     pub(super) fn new(journal: &'a Journal) -> Self {
-        let failures = failures(journal);
         // A workflow that was ended from outside simply continues.
-        let activations = if journal.has_concluded { taken_back(journal, &failures) } else { BTreeSet::new() };
-        Self { journal, activations, first_failure: failures.first().map(|failure| failure.activation) }
+        let activations = if journal.has_concluded { taken_back(journal) } else { BTreeSet::new() };
+        Self { journal, activations }
     }
 
     /// Returns the commands whose tasks have started since the failures that are taken back, apart from the failed steps themselves.
     pub(super) fn started_since(&self) -> Vec<&'a Recorded> {
-        self.started_from(self.activations.first().copied())
-    }
-
-    /// Returns the commands whose tasks have started since the very first failure, even if the function has handled it.
-    /// Leaves out the failed steps that are taken back.
-    pub(super) fn started_since_first_failure(&self) -> Vec<&'a Recorded> {
-        self.started_from(self.first_failure)
-    }
-
-    fn started_from(&self, activation: Option<usize>) -> Vec<&'a Recorded> {
-        let Some(activation) = activation else { return Vec::new() };
+        let Some(&activation) = self.activations.first() else { return Vec::new() };
         let failed = self
             .activations
             .iter()
@@ -132,7 +117,8 @@ fn failures(journal: &Journal) -> Vec<Failure> {
 }
 
 /// Returns the activations of the last failure, and of the unhandled failures in parallel with it.
-fn taken_back(journal: &Journal, failures: &[Failure]) -> BTreeSet<usize> {
+fn taken_back(journal: &Journal) -> BTreeSet<usize> {
+    let failures = failures(journal);
     let Some((last, earlier)) = failures.split_last() else { return BTreeSet::new() };
     let mut activations = BTreeSet::from([last.activation]);
     for failure in earlier {
@@ -167,17 +153,14 @@ pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Sto
 /// find out what depends on them.
 fn reopening(program: &Program, journal: &Journal) -> Result<Reopening, Stop> {
     let mut rewind = Rewind::new(journal);
-    let steps: HashMap<_, _> = rewind.steps().map(|(recorded, tasks)| (recorded.number, tasks)).collect();
-    // A step that runs again may get other arguments, unless one of its tasks has succeeded with the old ones.
-    let may_correct =
-        |step| steps.get(&step).is_some_and(|tasks| tasks.ends.values().all(|end| end.status != Status::Succeeded));
+    let steps: BTreeSet<_> = rewind.steps().map(|(recorded, _)| recorded.number).collect();
 
     let mut unchanged = Execution::new(program.clone(), journal.clone());
-    unchanged.replay_correcting(may_correct)?;
+    unchanged.replay()?;
     // The second replay leaves out activations. It would mistake a branch that was taken by chance for one that depends
     // on them.
     if unchanged.has_branches() {
-        Execution::verify(program, journal, |execution| execution.replay_correcting(may_correct))?;
+        Execution::verify(program, journal, Execution::replay)?;
     }
     // A new version of the function can continue, so there is no reason to repeat anything.
     if !unchanged.has_failed() && !rewind.started_since().is_empty() {
@@ -186,53 +169,37 @@ fn reopening(program: &Program, journal: &Journal) -> Result<Reopening, Stop> {
 
     let mut execution = Execution::new(program.clone(), journal.clone());
     let mut reopening = Reopening { activations: rewind.activations, ..Reopening::default() };
-    let corrected = replay_without(&mut execution, journal, &mut reopening, may_correct)?;
+    replay_without(&mut execution, journal, &mut reopening)?;
     for open in execution.mailbox.open() {
         let number = open.recorded.number;
-        if steps.contains_key(&number) {
-            reopening.steps.insert(number, open.recorded.clone());
+        if steps.contains(&number) {
+            reopening.steps.insert(number);
         }
         if open.recorded.command.timer().is_some() {
             reopening.timers.insert(number);
         }
     }
-
-    let is_unusable =
-        |step: &&Recorded| corrected.contains(&step.number) && !reopening.steps.contains_key(&step.number);
-    match journal.commands().find(is_unusable) {
-        Some(Recorded { command, source, .. }) => Err(Stop::Blocked(format!(
-            "the function called {command} ({source}) with different arguments, but that step does not run again"
-        ))),
-        None => Ok(reopening),
-    }
+    Ok(reopening)
 }
 
-/// Replays a history without the activations of `reopening`, and adds the activations and commands that depend on them. Returns the steps whose
-/// arguments have changed.
-fn replay_without(
-    execution: &mut Execution,
-    journal: &Journal,
-    reopening: &mut Reopening,
-    may_correct: impl Fn(Number) -> bool,
-) -> Result<BTreeSet<Number>, Stop> {
-    let mut corrected = BTreeSet::new();
+/// Replays a history without the activations of `reopening`, and adds the activations and commands that depend on them.
+fn replay_without(execution: &mut Execution, journal: &Journal, reopening: &mut Reopening) -> Result<(), Stop> {
     for (index, activation) in journal.activations.iter().enumerate() {
         if reopening.activations.contains(&index) {
             continue;
         }
         let is_last = false;
-        let differences = execution.replay_activation(activation, is_last, &may_correct)?;
+        let differences = execution.replay_activation(activation, is_last)?;
         execution.observe();
         if differences.has_ignored_result {
             reopening.activations.insert(index);
         }
         reopening.commands.extend(differences.missing.iter().map(|recorded| recorded.number));
-        corrected.extend(differences.corrected);
 
         // The function takes another path from here, and only the last activation may gain commands.
         if !differences.extra.is_empty() {
             reopening.activations.extend(index + 1..journal.activations.len());
         }
     }
-    Ok(corrected)
+    Ok(())
 }

@@ -43,7 +43,7 @@ pub struct Runtime {
 pub enum Host {
     /// A worker, with the progress of each of its outbox relays.
     Worker(Vec<Arc<RelayProgress>>),
-    /// A test, or a trial replay for the CLI or a requeue. It is stricter about determinism, and does not wait for
+    /// A test, or a trial replay for the CLI. It is stricter about determinism, and does not wait for
     /// other versions.
     Check,
 }

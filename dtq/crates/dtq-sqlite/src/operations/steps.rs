@@ -15,7 +15,7 @@ use rusqlite::params;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::listing::last_failure;
-use super::task_keys::{self, Kind};
+use super::task_keys::Kind;
 use super::transitions::TaskEnd;
 use super::{actions, enqueue};
 use crate::database::columns::{insert_row, position_in};
@@ -323,22 +323,16 @@ impl QueueTxn<'_> {
 
     /// Continues a reopened step with its [previous](WorkflowStep::previous) task. Returns false if it needs a new task.
     fn continue_previous(&mut self, call: &NewTask, step: &WorkflowStep, head: &Head) -> JobResult<bool> {
-        // A workflow that has continued as new keeps its own arguments.
-        let payload = if head.flags.has_continued() { None } else { Some(&call.payload[..]) };
         if !head.status.is_unsuccessful() {
             self.share(step, head)?;
-        } else if !head.flags.is_started_workflow()
-            || self.has_lost_key(head, call)?
-            || self.is_pruned(head.seq)?
-            || payload.is_some() && !self.accepts_arguments(head, call)?
-        {
+        } else if !head.flags.is_started_workflow() || self.has_lost_key(head, call)? || self.is_pruned(head.seq)? {
             return Ok(false);
         } else if self.has_steps(head.seq)? {
             self.refuse(step, head.id(), "has steps that have not ended")?;
         } else if let Some(owner) = self.key_conflict(head)? {
             self.refuse(step, owner, "owns one of its keys")?;
         } else {
-            actions::requeue(self, head, payload, RequeueMode::Continue)?;
+            actions::requeue(self, head, None, RequeueMode::Continue)?;
             self.own(step, head.seq)?;
         }
         Ok(true)
@@ -351,17 +345,6 @@ impl QueueTxn<'_> {
             return Ok(false);
         }
         Ok(self.owner_for(call, Kind::Idempotency, &idempotency.key)?.is_some_and(|(owner, _)| owner.task != head.id()))
-    }
-
-    /// Returns true if a task can run with the arguments of a call. Other arguments must yield the same group and keys.
-    fn accepts_arguments(&self, head: &Head, call: &NewTask) -> JobResult<bool> {
-        if !self.differs(head.id(), &call.payload)? {
-            return Ok(true);
-        }
-        let (idempotency, unique) = task_keys::of_task(&View { conn: self.conn, now: self.now }, head)?;
-        Ok(idempotency.as_ref() == call.idempotency.as_ref().map(|idempotency| &idempotency.key)
-            && unique.as_ref() == call.unique.as_ref().map(|unique| &unique.key)
-            && !enqueue::has_other_group(self, head, call)?)
     }
 
     fn create_detached(&mut self, call: &NewTask) -> JobResult<()> {

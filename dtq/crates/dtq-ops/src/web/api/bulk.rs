@@ -32,7 +32,7 @@ request_body! {
 }
 
 request_body! {
-    struct BulkRequeueRequest { filter: FilterField, effects: ConfirmField, part: PartFields }
+    struct BulkRequeueRequest { filter: FilterField, options: ForceField, part: PartFields }
 }
 
 request_body! {
@@ -65,9 +65,9 @@ struct TaskNameField {
 }
 
 #[derive(Deserialize, ToSchema)]
-struct ConfirmField {
-    /// Requeue workflows despite these effects, such as `ran:alert`. Those with others are in `refused`.
-    confirm: Option<Vec<String>>,
+struct ForceField {
+    /// Also requeue the tasks that would be in `refused` with the outcome `needs_force`.
+    force: Option<bool>,
 }
 
 /// The result of one part of a bulk action.
@@ -143,8 +143,8 @@ pub(super) async fn requeue(
     Extension(access): Extension<Access>,
     Body(body): Body,
 ) -> HandlerResult {
-    let BulkRequeueRequest { filter, effects, part } = body.into_request()?;
-    apply(&site, &access, Action::Requeue, filter.0, effects.confirm, part).await
+    let BulkRequeueRequest { filter, options, part } = body.into_request()?;
+    apply(&site, &access, Action::Requeue, filter.0, options.force, part).await
 }
 
 /// Requeues the dead letters that match a filter.
@@ -160,8 +160,8 @@ pub(super) async fn requeue_dead_letters(
     Extension(access): Extension<Access>,
     Body(body): Body,
 ) -> HandlerResult {
-    let BulkRequeueRequest { filter, effects, part } = body.into_request()?;
-    apply(&site, &access, Action::Requeue, only_dead_letters(filter)?, effects.confirm, part).await
+    let BulkRequeueRequest { filter, options, part } = body.into_request()?;
+    apply(&site, &access, Action::Requeue, only_dead_letters(filter)?, options.force, part).await
 }
 
 /// Discards the dead letters that match a filter.
@@ -239,7 +239,7 @@ async fn apply(
     access: &Access,
     action: Action,
     filter: TaskFilter,
-    confirm: Option<Vec<String>>,
+    force: Option<bool>,
     part: PartFields,
 ) -> HandlerResult {
     let time_limit = parse_field("time_limit", part.time_limit.as_deref(), duration)?;
@@ -253,8 +253,7 @@ async fn apply(
     }
 
     let as_of = site.as_of(as_of).await?;
-    let mut tasks = site.client_for(access).tasks_matching(filter);
-    tasks.set_guard(site.requeue_guard(confirm.unwrap_or_default()));
+    let tasks = site.client_for(access).tasks_matching(filter).with_force(force == Some(true));
     let bulk = BulkAction::begin(tasks, action, Some(as_of)).await?;
     let applied = bulk.run_part(&part.reason.unwrap_or_default(), part.after.as_deref(), time_limit).await;
     let (report, next) = applied.map_err(|error| HttpError::from(error).with(|problem| problem.as_of = Some(as_of)))?;

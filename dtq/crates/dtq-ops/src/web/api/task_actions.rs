@@ -15,7 +15,7 @@ use super::body::{self, Body};
 use super::calls::ChangeOptionFields;
 use super::request::{Reason, request_body};
 use crate::common::signals;
-use crate::views::{ActionView, CancellationView};
+use crate::views::{ActionView, CancellationView, on_failure_note};
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, PathParams, SiteState, TaskPath};
 use crate::web::{Access, Site};
@@ -71,7 +71,7 @@ pub(super) async fn cancel(
 struct RequeueRequest {
     /// The reason, for the audit log.
     reason: Option<String>,
-    /// New arguments, keyed by name.
+    /// New arguments, keyed by name. A workflow also needs `restart`.
     #[schema(value_type = Option<RawJson>)]
     payload: Option<Box<RawValue>>,
     /// Also requeue the task if it succeeded. Its result is then deleted.
@@ -82,8 +82,8 @@ struct RequeueRequest {
     cancel: Option<bool>,
     /// Let a saga skip its failed compensations and final steps, or else its steps in doubt, which you have dealt with by hand.
     skip_failed: Option<bool>,
-    /// Requeue a workflow despite these effects, such as `ran:alert`. The 409 response lists them in `effects`.
-    confirm: Option<Vec<String>>,
+    /// Requeue the task even if the outcome would be `needs_force`. The 409 response says what the risk is.
+    force: Option<bool>,
 }
 
 /// Requeues a finished task.
@@ -93,7 +93,7 @@ struct RequeueRequest {
     operation_id = "requeueTask",
     params(TaskPath),
     request_body = Option<RequeueRequest>,
-    responses((status = 200, body = ActionView), (status = 409, description = "The task cannot be requeued now, or has unconfirmed effects."))
+    responses((status = 200, body = ActionView), (status = 409, description = "The task cannot be requeued now, or only with force."))
 )]
 pub(super) async fn requeue(
     State(site): SiteState,
@@ -106,7 +106,7 @@ pub(super) async fn requeue(
     let record = site.client.get(&id).await?.ok_or_else(HttpError::task_not_found)?;
 
     let mut requeue = site.client_for(&access).requeue([id.clone()]);
-    requeue.set_guard(site.requeue_guard(request.confirm.unwrap_or_default()));
+    requeue.set_registry(site.registry().cloned());
     if let Some(payload) = request.payload {
         site.check_edited(&record, payload.get().as_bytes()).await?;
         requeue = requeue.arguments(payload.get().to_owned());
@@ -123,7 +123,16 @@ pub(super) async fn requeue(
     if request.restart == Some(true) {
         requeue = requeue.restart();
     }
+    if request.force == Some(true) {
+        requeue = requeue.force();
+    }
     let outcome = requeue.send(request.reason.unwrap_or_default()).await?.pop().unwrap_or(ActionOutcome::NotFound);
+    if outcome.is_applied()
+        && let Some(note) = on_failure_note(&record)
+    {
+        let view = ActionView::new(&id, Action::Requeue, &outcome);
+        return Ok(Json(ActionView { message: format!("{}; {note}", view.message), ..view }).into_response());
+    }
     reply(&id, Action::Requeue, &outcome, record.status)
 }
 
@@ -255,7 +264,6 @@ fn reply(id: &TaskId, action: Action, outcome: &ActionOutcome, status_before: St
     };
     Err(HttpError::conflict(view.message).with(|problem| {
         problem.outcome = Some(view.outcome);
-        problem.effects = view.effects;
         problem.task_status = Some(status);
     }))
 }

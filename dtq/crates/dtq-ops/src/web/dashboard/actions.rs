@@ -9,10 +9,10 @@ use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::admin::{ActionOutcome, BulkReport};
 use dtq_runtime::client::{NewSchedule, ScheduleError};
 
-use super::bulk::Progress;
+use super::bulk::{Progress, is_forced};
 use super::fields::{Fields, task_link};
+use super::groups;
 use super::visit::Visit;
-use super::{confirmation, groups};
 use crate::common::groups::set_limits;
 use crate::common::signals;
 use crate::web::errors::HttpError;
@@ -61,6 +61,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "force-cancel" => {
             return on_tasks(&visit, Action::Cancel, TaskAction::Cancel { statuses: Vec::new(), force: true }).await;
         }
+        "requeue" => return requeue(&visit, RequeueMode::Continue).await,
         "restart" => return requeue(&visit, RequeueMode::Restart).await,
         "compensate" => return requeue(&visit, RequeueMode::Cancel).await,
         "skip-failed" => return requeue(&visit, RequeueMode::SkipFailed).await,
@@ -75,13 +76,13 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
 /// Applies an action to the tasks in the fields `id`. `request` is the action with its options.
 async fn on_tasks(visit: &Visit, action: Action, request: TaskAction) -> Result<Response, HttpError> {
     let ids: Vec<TaskId> = visit.fields.all("id")?;
-    let outcomes =
-        visit.client().act_on_ids(&ids, &request, &confirmation::guard(visit)?, visit.fields.text("reason")).await?;
+    let outcomes = visit.client().act_on_ids(&ids, &request, visit.fields.text("reason")).await?;
     respond(visit, action, ids, outcomes)
 }
 
 async fn requeue(visit: &Visit, mode: RequeueMode) -> Result<Response, HttpError> {
-    on_tasks(visit, Action::Requeue, TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, mode }).await
+    let request = TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, mode, force: is_forced(visit) };
+    on_tasks(visit, Action::Requeue, request).await
 }
 
 fn respond(
@@ -92,7 +93,7 @@ fn respond(
 ) -> Result<Response, HttpError> {
     match outcomes.as_slice() {
         [] => Err(HttpError::invalid("select at least one task")),
-        [outcome] if outcome.unconfirmed_effects().is_empty() => {
+        [outcome] if !matches!(outcome, ActionOutcome::NeedsForce(_)) => {
             check_applied(action, outcome).map(|()| Redirect::to(&visit.here).into_response())
         }
         _ => {
@@ -115,13 +116,19 @@ fn check_applied(action: Action, outcome: &ActionOutcome) -> Result<(), HttpErro
     }
 }
 
-/// Requeues a task with another payload.
+/// Runs a task from the beginning, with another payload.
 async fn requeue_changed(visit: &Visit) -> Result<Response, HttpError> {
     let record = super::pages::task::requested(visit).await?;
     let payload = visit.fields.text("payload");
     visit.site.check_edited(&record, payload.as_bytes()).await?;
     let mut requeue = visit.client().requeue([record.id.clone()]).arguments(payload.to_owned());
-    requeue.set_guard(confirmation::guard(visit)?);
+    if record.policy.workflow {
+        requeue = requeue.restart();
+    }
+    if is_forced(visit) {
+        requeue = requeue.force();
+    }
+    requeue.set_registry(visit.site.registry().cloned());
     respond(visit, Action::Requeue, vec![record.id], requeue.send(visit.fields.text("reason")).await?)
 }
 

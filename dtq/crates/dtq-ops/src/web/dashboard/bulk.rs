@@ -2,7 +2,7 @@
 //!
 //! The server keeps no state. The page after each part has the form for the next one, and the script sends it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
@@ -11,7 +11,6 @@ use dtq_runtime::admin::bulk::{Action, BulkAction, skipped_by_reason};
 use dtq_runtime::admin::{ActionOutcome, BulkReport};
 use maud::html;
 
-use super::confirmation::{self, Unconfirmed};
 use super::fields::{parse, parse_filter};
 use super::layout::Page;
 use super::parts::{Severity, next, sentence};
@@ -37,8 +36,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     let mut progress = Progress::so_far(&visit, action)?;
 
     let as_of = visit.site.as_of(Some(Timestamp::from_millis(fields.required("as_of")?))).await?;
-    let mut tasks = visit.client().tasks_matching(filter);
-    tasks.set_guard(confirmation::guard(&visit)?);
+    let tasks = visit.client().tasks_matching(filter).with_force(is_forced(&visit));
     let bulk = BulkAction::begin(tasks, action, Some(as_of)).await?;
     let (report, next) = bulk.run_part(fields.text("reason"), fields.get("after"), TIME_LIMIT).await?;
     progress.add(&report);
@@ -46,6 +44,11 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         Some(next) => progress.continues(&visit, &next),
         None => progress.finished(&visit, "bulk"),
     })
+}
+
+/// Returns true if the visitor has seen why a requeue was refused, and has sent it again with force.
+pub(super) fn is_forced(visit: &Visit) -> bool {
+    visit.fields.text("force") == "true"
 }
 
 /// The numbers of tasks that an action has reached.
@@ -58,7 +61,10 @@ pub(super) struct Progress {
     skipped: BTreeMap<String, u64>,
     /// Dead letters that a later call has superseded.
     discarded: u64,
-    unconfirmed: Unconfirmed,
+    /// Requeued tasks that had enqueued their `on_failure` task.
+    after_on_failure: u64,
+    /// The distinct reasons why tasks need force.
+    risks: BTreeSet<String>,
     /// Why the first task was refused, if any was.
     refusal: Option<String>,
 }
@@ -66,7 +72,7 @@ pub(super) struct Progress {
 /// Returns the fields of the request, without those that have the state of an action in several parts.
 fn request(visit: &Visit) -> impl Iterator<Item = (&str, &str)> {
     visit.fields.iter().filter(|(name, _)| {
-        !["after", "done", "requested", "skipped", "discarded", "refusal", confirmation::FOUND].contains(name)
+        !["after", "done", "requested", "skipped", "discarded", "after_on_failure", "risk", "refusal"].contains(name)
     })
 }
 
@@ -79,14 +85,14 @@ impl Progress {
             let (tasks, reason) = field.split_once(' ').unwrap_or_default();
             skipped.insert(reason.to_owned(), u64::from(parse::<u32>("skipped", tasks)?));
         }
-        let unconfirmed = Unconfirmed::so_far(visit);
         Ok(Self {
             action,
             done: count("done")?,
             requested: count("requested")?,
             skipped,
             discarded: count("discarded")?,
-            unconfirmed,
+            after_on_failure: count("after_on_failure")?,
+            risks: visit.fields.all::<String>("risk")?.into_iter().collect(),
             refusal: visit.fields.optional("refusal")?,
         })
     }
@@ -95,19 +101,21 @@ impl Progress {
         self.done += report.done;
         self.requested += report.requested;
         self.discarded += report.discarded;
+        self.after_on_failure += report.after_on_failure;
         for (tasks, reason) in skipped_by_reason(report) {
             self.skip(tasks, reason);
         }
         for task in &report.refused {
             match &task.outcome {
-                ActionOutcome::Unconfirmed(_) => self.skip(1, "effects need your confirmation"),
+                ActionOutcome::NeedsForce(risk) => {
+                    self.skip(1, "needs force");
+                    self.risks.insert(risk.clone());
+                    continue;
+                }
                 ActionOutcome::Unchangeable(reason) => self.skip(1, &reason.to_string()),
                 // These reasons can differ for every task, so only the first is shown.
                 _ => self.skip(1, "could not continue"),
             }
-        }
-        self.unconfirmed.add(report);
-        if let Some(task) = report.refused.iter().find(|task| task.outcome.unconfirmed_effects().is_empty()) {
             self.refusal.get_or_insert_with(|| format!("Task {} was {}.", task.id, task.outcome));
         }
     }
@@ -119,19 +127,25 @@ impl Progress {
     /// Returns the page with the result. `path` is where the request was sent.
     pub(super) fn finished(&self, visit: &Visit, path: &str) -> Response {
         let mut sentences = Vec::new();
+        if self.after_on_failure > 0 {
+            sentences.push(format!("{} had already enqueued an on_failure task.", number(self.after_on_failure)));
+        }
         for (reason, tasks) in &self.skipped {
             sentences.push(format!("{} skipped ({reason}).", number(*tasks)));
         }
-        if !self.unconfirmed.is_empty() {
-            sentences.push("A workflow is requeued only if you confirm that each of its effects is safe.".to_owned());
-        }
+        sentences.extend(self.risks.iter().map(|risk| format!("Not requeued: {}.", risk.replace('`', ""))));
         sentences.extend(self.refusal.clone());
         if self.discarded > 0 {
             sentences.push(format!("{} discarded (superseded by a later call).", number(self.discarded)));
         }
         let detail = sentences.join(" ");
         let buttons = html! {
-            @if !self.unconfirmed.is_empty() { (self.unconfirmed.form(path, request(visit))) }
+            @if !self.risks.is_empty() {
+                form method="post" action=(path) {
+                    @for (name, value) in request(visit).chain([("force", "true")]) { input type="hidden" name=(name) value=(value); }
+                    button { "Force requeue" }
+                }
+            }
             a.button.primary href=(visit.here) { "Back" }
         };
         self.page(visit, &detail, buttons)
@@ -139,8 +153,14 @@ impl Progress {
 
     /// Returns the page with the form for the next part.
     fn continues(&self, visit: &Visit, cursor: &str) -> Response {
-        let counts = [("done", self.done), ("requested", self.requested), ("discarded", self.discarded)];
-        let state = counts.into_iter().map(|(name, count)| (name, count.to_string())).chain(self.unconfirmed.fields());
+        let counts = [
+            ("done", self.done),
+            ("requested", self.requested),
+            ("discarded", self.discarded),
+            ("after_on_failure", self.after_on_failure),
+        ];
+        let state = counts.into_iter().map(|(name, count)| (name, count.to_string()));
+        let state = state.chain(self.risks.iter().map(|risk| ("risk", risk.clone())));
         let state = state.chain(self.skipped.iter().map(|(reason, tasks)| ("skipped", format!("{tasks} {reason}"))));
         let state = state.chain(self.refusal.clone().map(|text| ("refusal", text)));
         let buttons = html! {

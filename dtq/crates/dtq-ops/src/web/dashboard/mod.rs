@@ -8,7 +8,6 @@
 mod actions;
 mod bulk;
 mod charts;
-mod confirmation;
 mod fields;
 mod findings;
 mod forms;

@@ -107,10 +107,6 @@ impl Execution {
         self.pending.values().map(|pending| pending.kind).filter(|&kind| self.may_start(kind)).eq([StepKind::Cleanup])
     }
 
-    pub(in crate::workflow) fn has_pending_tasks(&self) -> bool {
-        !self.pending.is_empty()
-    }
-
     /// Forgets the pending tasks that the store has accepted.
     pub(super) fn remove_done(&mut self) {
         self.pending.retain(|number, pending| {

@@ -14,7 +14,7 @@ use super::{Execution, OfferOutcome};
 use crate::workflow::commands::{Command, Invocation, Matching};
 use crate::workflow::errors::Stop;
 use crate::workflow::futures::{Issued, Phase};
-use crate::workflow::journal::{Activation, Number, Recorded};
+use crate::workflow::journal::{Activation, Recorded};
 
 const PATCH_REMEDY: &str = "deploy the previous version, or guard the change with `flow.patched(..)`; if the code has not changed, \
                             it is not deterministic, for example because a helper function uses `tokio::select!` \
@@ -27,8 +27,6 @@ pub(in crate::workflow) struct Differences {
     pub(in crate::workflow) has_ignored_result: bool,
     pub(in crate::workflow) missing: Vec<Recorded>,
     pub(in crate::workflow) extra: Vec<Issued>,
-    /// The steps that were reproduced with other arguments.
-    pub(in crate::workflow) corrected: Vec<Number>,
 }
 
 impl Differences {
@@ -49,14 +47,9 @@ impl Differences {
 impl Execution {
     /// Replays the recorded activations that are left. The function may issue further commands only in the last of them.
     pub(in crate::workflow) fn replay(&mut self) -> Result<(), Stop> {
-        self.replay_correcting(|_| false)
-    }
-
-    /// Like [`Self::replay`], but the steps that `may_correct` selects may have other arguments.
-    pub(in crate::workflow) fn replay_correcting(&mut self, may_correct: impl Fn(Number) -> bool) -> Result<(), Stop> {
         while let Some(activation) = self.journal.activations.pop_front() {
             let is_last = self.journal.activations.is_empty();
-            let differences = self.replay_activation(&activation, is_last, &may_correct)?;
+            let differences = self.replay_activation(&activation, is_last)?;
             let is_reproduced = !differences.has_ignored_result && differences.missing.is_empty();
             let has_forbidden_commands = !is_last && !differences.extra.is_empty();
             if !is_reproduced || has_forbidden_commands {
@@ -80,12 +73,11 @@ impl Execution {
     }
 
     /// Gives the function the result of a recorded activation, and opens the commands that it reproduces. The caller then calls
-    /// [`Self::observe`]. `may_correct` selects the steps that may have other arguments.
+    /// [`Self::observe`].
     pub(in crate::workflow) fn replay_activation(
         &mut self,
         activation: &Activation,
         is_last: bool,
-        may_correct: impl Fn(Number) -> bool,
     ) -> Result<Differences, Stop> {
         let (markers, recorded): (Vec<_>, Vec<_>) =
             activation.commands.iter().partition(|recorded| recorded.command.is_marker());
@@ -113,7 +105,7 @@ impl Execution {
             OfferOutcome::Unreadable(error) => return Err(self.unreadable(activation.received, &error)),
         }
         let issued = self.function.flow.shared().take_issued();
-        let mut differences = self.reproduce(&recorded, &commands, issued, may_correct)?;
+        let mut differences = self.reproduce(&recorded, &commands, issued)?;
 
         let mut shared = self.function.flow.shared();
         shared.recorded_markers.clear();
@@ -135,7 +127,6 @@ impl Execution {
         recorded: &[&Recorded],
         commands: &[Command],
         issued: Vec<Issued>,
-        may_correct: impl Fn(Number) -> bool,
     ) -> Result<Differences, Stop> {
         let mut differences = Differences::default();
         let mut matching = Matching::new(issued.iter().map(|issued| &issued.command));
@@ -147,19 +138,6 @@ impl Execution {
             found.extend(matching.find(&commands[start..start + chunk.len()]));
         }
 
-        // A step that may be corrected also matches a call of its task with other arguments.
-        for (recorded, slot) in recorded.iter().zip(&mut found) {
-            let Command::Step(old) = &recorded.command else { continue };
-            if slot.is_some() || !may_correct(recorded.number) {
-                continue;
-            }
-            *slot = matching
-                .take(|issued| matches!(issued, Command::Step(new) if old.has_same_tasks(new) && old.role == new.role));
-            if slot.is_some() {
-                differences.corrected.push(recorded.number);
-            }
-        }
-
         let mut issued: Vec<_> = issued.into_iter().map(Some).collect();
         for ((&recorded, command), index) in recorded.iter().zip(commands).zip(found) {
             let Some(issued) = index.and_then(|index| issued[index].take()) else {
@@ -169,14 +147,7 @@ impl Execution {
             if issued.command != *command {
                 self.function.flow.shared().trace.difference_accepted();
             }
-            // A step that runs again is recorded again, with the arguments and options that it has now.
-            let recorded = if may_correct(recorded.number) {
-                issued.check().map_err(Stop::Failed)?;
-                Recorded::new(recorded.number, &issued, self.journal.now)?
-            } else {
-                recorded.clone()
-            };
-            self.open(issued, recorded).map_err(Stop::Blocked)?;
+            self.open(issued, recorded.clone()).map_err(Stop::Blocked)?;
         }
         differences.extra = issued.into_iter().flatten().collect();
         Ok(differences)

@@ -4,7 +4,6 @@ use clap::Args;
 use dtq_core::store::TaskAction;
 use dtq_core::types::TaskId;
 use dtq_runtime::admin::bulk::{Action, BulkAction};
-use dtq_runtime::admin::requeue_guard::RequeueGuard;
 use dtq_runtime::admin::{ActionOutcome, BulkError, BulkReport, TaskFilter};
 use serde::Serialize;
 
@@ -38,9 +37,9 @@ pub(super) struct ActionOptions {
     #[arg(long, short)]
     quiet: bool,
 
-    /// Decides whether a workflow may be requeued. Only the requeue commands set it.
+    /// The `--force` of the requeue commands, for a bulk action.
     #[arg(skip)]
-    pub(super) guard: RequeueGuard,
+    pub(super) forces_requeue: bool,
 }
 
 /// What an action would do.
@@ -69,7 +68,7 @@ impl ActionOptions {
     ) -> CliResult {
         if self.dry_run {
             let mut dry_run = DryRun::default();
-            for (id, outcome) in session.client.dry_run_on_ids(ids, request, &self.guard).await? {
+            for (id, outcome) in session.client.dry_run_on_ids(ids, request).await? {
                 if outcome.is_applied() {
                     dry_run.selected += 1;
                 } else if matches!(outcome, ActionOutcome::Superseded { discarded: true, .. }) {
@@ -85,7 +84,7 @@ impl ActionOptions {
         if is_destructive {
             self.confirmation.ask(&describe_ids(session, action, ids).await?)?;
         }
-        let outcomes = session.client_with_actor().act_on_ids(ids, request, &self.guard, &self.reason).await?;
+        let outcomes = session.client_with_actor().act_on_ids(ids, request, &self.reason).await?;
         self.print_outcomes(session, action, ids, &outcomes).await
     }
 
@@ -97,8 +96,7 @@ impl ActionOptions {
         filter: TaskFilter,
     ) -> CliResult {
         session.check_queues_exist(&filter.queue).await?;
-        let mut tasks = session.client_with_actor().tasks_matching(filter);
-        tasks.set_guard(self.guard.clone());
+        let tasks = session.client_with_actor().tasks_matching(filter).with_force(self.forces_requeue);
         let bulk = BulkAction::begin(tasks, action, None).await?;
         let preview = with_progress(bulk.tasks(), bulk.preview()).await?;
         let dry_run = DryRun { selected: preview.counts.values().sum(), discarded: preview.skipped.discarded };

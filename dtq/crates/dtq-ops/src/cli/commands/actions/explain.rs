@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dtq_core::types::{Effect, Failure, TaskId};
+use dtq_core::types::{Failure, TaskId};
 use dtq_runtime::admin::bulk::{Action, Preview};
 use dtq_runtime::admin::{ActionOutcome, BulkReport, TaskFilter};
 
@@ -16,15 +16,7 @@ const SHOWN_ERRORS: usize = 5;
 
 /// Explains why an action was not applied to `subject`, which names one or more tasks.
 pub(super) fn note_refusal(subject: &str, action: Action, outcome: &ActionOutcome) {
-    let ActionOutcome::Unconfirmed(effects) = outcome else {
-        return note(&format!("{subject}: {}", action.describe(outcome)));
-    };
-    note(&format!("{subject}: not requeued, because:"));
-    for effect in effects {
-        note(&format!("  {effect}"));
-    }
-    let confirmations = Vec::from_iter(effects.iter().map(Effect::confirmation)).join(",");
-    note(&format!("  Check the history with `get ID`. If the requeue is still safe, add `--confirm {confirmations}`."));
+    note(&format!("{subject}: {}", action.describe(outcome)));
 }
 
 /// Explains each distinct refusal of a bulk action once.

@@ -1,24 +1,25 @@
 //! The `requeue` and `dlq requeue` commands.
 
 use clap::Args;
+use dtq_core::store::{RequeueFrom, RequeueMode, TaskAction};
 use dtq_core::types::TaskId;
-use dtq_runtime::admin::RequeueError;
 use dtq_runtime::admin::bulk::Action;
-use dtq_runtime::admin::requeue_guard::RequeueGuard;
+use dtq_runtime::admin::{RequeueError, TaskFilter};
 use dtq_runtime::registry::payload_check;
 use dtq_runtime::registry::signature::Signature;
 
-use super::Selection;
+use super::{Selection, check_scope};
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::output::note;
 use crate::cli::session::Session;
+use crate::views::on_failure_note;
 
 /// The tasks to requeue.
 #[derive(Debug, Clone, Args)]
 pub(in crate::cli) struct RequeueSelection {
-    /// Requeue workflows despite these effects, such as ran:alert; a refusal lists what needs to be confirmed
-    #[arg(long, value_name = "EFFECT", value_delimiter = ',')]
-    confirm: Vec<String>,
+    /// Requeue workflows that have started tasks since their failure, and steps without their workflow; a refusal lists the risks
+    #[arg(long)]
+    force: bool,
 
     #[command(flatten)]
     selection: Selection,
@@ -26,22 +27,38 @@ pub(in crate::cli) struct RequeueSelection {
 
 impl RequeueSelection {
     pub(in crate::cli) async fn run_on_dead_letters(&self, session: &mut Session) -> CliResult {
-        self.guarded(session).run_on_dead_letters(session, Action::Requeue).await
+        let filter = self.selection.filter.0.clone().for_dead_letters().map_err(CliError::usage)?;
+        self.run(session, filter).await
     }
 
-    /// Returns the selection with a guard, which refuses workflows whose effects `--confirm` does not list.
-    fn guarded(&self, session: &Session) -> Selection {
-        let mut selection = self.selection.clone();
-        selection.options.guard =
-            RequeueGuard { confirmed: self.confirm.iter().cloned().collect(), registry: session.registry.clone() };
-        selection
+    async fn run(&self, session: &mut Session, filter: TaskFilter) -> CliResult {
+        let mut options = self.selection.options.clone();
+        let Some(ids) = self.selection.ids(session).await? else {
+            check_scope(Action::Requeue, &filter)?;
+            options.forces_requeue = self.force;
+            return options.apply_to_matching(session, Action::Requeue, filter).await;
+        };
+        note_on_failure_tasks(session, &ids).await?;
+        let from = RequeueFrom::Unsuccessful;
+        let request = TaskAction::Requeue { from, payload: None, mode: RequeueMode::Continue, force: self.force };
+        options.apply_to_ids(session, Action::Requeue, &request, &ids).await
     }
+}
+
+/// Mentions the `on_failure` tasks that these tasks have enqueued.
+async fn note_on_failure_tasks(session: &Session, ids: &[TaskId]) -> CliResult {
+    for id in ids {
+        if let Some(text) = session.client.get(id).await?.as_ref().and_then(on_failure_note) {
+            note(&format!("{id}: {text}"));
+        }
+    }
+    Ok(())
 }
 
 /// The finished tasks to run again.
 #[derive(Debug, Clone, Args)]
 pub(in crate::cli) struct Requeue {
-    /// Replace the arguments with this JSON object; requires ids or --key
+    /// Replace the arguments with this JSON object; requires ids or --key, and --restart for a workflow
     #[arg(long, value_name = "JSON", conflicts_with = "dry_run")]
     arguments: Option<String>,
 
@@ -69,11 +86,11 @@ pub(in crate::cli) struct Requeue {
 
 impl Requeue {
     pub(in crate::cli) async fn run(&self, session: &mut Session) -> CliResult {
-        let selection = self.selection.guarded(session);
+        let RequeueSelection { force, selection } = &self.selection;
         let needs_ids =
             self.arguments.is_some() || self.include_succeeded || self.restart || self.cancel || self.skip_failed;
         if !needs_ids {
-            return selection.run(session, Action::Requeue).await;
+            return self.selection.run(session, selection.filter.0.clone()).await;
         }
         let Some(ids) = selection.ids(session).await? else {
             return Err(CliError::usage(
@@ -99,8 +116,12 @@ impl Requeue {
         if self.restart {
             requeue = requeue.restart();
         }
+        if *force {
+            requeue = requeue.force();
+        }
+        requeue.set_registry(session.registry.clone());
+        note_on_failure_tasks(session, &ids).await?;
         let options = &selection.options;
-        requeue.set_guard(options.guard.clone());
         let outcomes = requeue.send(&*options.reason).await?;
         options.print_outcomes(session, Action::Requeue, &ids, &outcomes).await
     }

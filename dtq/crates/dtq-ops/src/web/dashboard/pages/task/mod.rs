@@ -246,19 +246,19 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
         return html! { a.button.primary href=(task_link(parent)) { "Open workflow" } };
     }
     let has_work_to_resume = !history.has_compensated || history.events.iter().any(is_unfinished_cleanup);
-    // The operator must first resolve such a step, with "Requeue" or "Skip".
+    // The operator must first resolve such a step.
     let is_stopped_by_step_in_doubt =
         has_cleanup_error && history.steps().any(|step| step.state == HistoryEventState::InDoubt);
     html! {
-        @if has_work_to_resume { (form().button("requeue", "Requeue")) }
+        @if has_work_to_resume { (form().button("requeue", if has_cleanup_error { "Continue" } else { "Requeue" })) }
         @if has_cleanup_error {
             @let effect = "Do this only if its failed compensations and final steps are no longer needed, and its steps in doubt \
                            have left no effect. The remaining compensations then run.";
-            (form().ask("Skip", effect, &[("skip-failed", "Skip failed steps")]))
+            (form().ask("I have done it by hand", effect, &[("skip-failed", "Skip failed steps")]))
         }
-        @if task.payload.len() <= SHOWN_BYTES && !history.has_compensated {
+        @if task.payload.len() <= SHOWN_BYTES && !has_cleanup_error {
             @let payload = html! { label { "Payload" textarea name="payload" rows="8" { (json::indent(&redact(&task.payload))) } } };
-            @let effect = "The task runs again with these arguments.";
+            @let effect = "The task runs again from the beginning, with these arguments.";
             (form().with(payload).ask("Edit and requeue", effect, &[("requeue-changed", "Requeue with this payload")]))
         }
         @if is_workflow && !is_stopped_by_step_in_doubt {

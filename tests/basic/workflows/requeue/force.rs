@@ -1,4 +1,4 @@
-//! A requeue ships no refunded order unless the operator has confirmed that.
+//! A requeue ships no refunded order unless it is forced.
 
 use dtq::store::ActionOutcome;
 
@@ -27,7 +27,7 @@ async fn flow_with_refunded_child(flow: &Flow) -> Result<u32, TaskError> {
     Ok(flow.run(flow_refunded::enqueue(3, false)).await?)
 }
 
-async fn a_refund_must_be_confirmed_wherever_it_ran(w: &World) {
+async fn a_refund_needs_force_wherever_it_ran(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handles = [
@@ -38,27 +38,21 @@ async fn a_refund_must_be_confirmed_wherever_it_ran(w: &World) {
     for handle in &handles {
         let before = fixture.reaches(handle, Status::DeadLettered).await;
         let failed_step = steps(&fixture, handle.id()).await.into_iter().find_map(|step| step.error?.id).unwrap();
-        for requeue in [
-            requeue_of(&fixture, handle),
-            requeue_of(&fixture, handle).cancel(),
-            requeue_of(&fixture, handle).confirm(["ran:alert"]),
-            fixture.client.requeue([failed_step]),
-        ] {
-            assert_eq!(unconfirmed(requeue).await, ["ran:step_refund"]);
-        }
-        let restart = requeue_of(&fixture, handle).restart().confirm(["ran:step_refund"]);
-        let of_steps =
-            Vec::from_iter(unconfirmed(restart).await.into_iter().filter(|effect| effect != "ran:flow_refunded"));
-        assert_eq!(of_steps, ["ran:step_gated", "ran:step_refund", "skip:step_pay"]);
+        assert_eq!(started(requeue_of(&fixture, handle)).await, ["step_refund"]);
+        assert!(!started(requeue_of(&fixture, handle).restart()).await.is_empty());
+        let of_step = risk(fixture.client.requeue([failed_step])).await;
+        assert!(of_step.contains(&format!("it is a step of workflow {}", handle.id())), "{of_step}");
         assert_eq!(handle.record().await.unwrap(), Some(before));
     }
+    let restart = requeue_of(&fixture, &handles[0]).restart();
+    assert_eq!(started(restart).await, ["step_gated", "step_pay", "step_refund"]);
     let letters = fixture.client.queue("default").dead_letters();
     assert_eq!(letters.requeue("").await.unwrap().refused.len(), 3);
     assert_eq!(fixture.client.queue("default").audit(None, 10).await.unwrap(), []);
 
     fixture.probe.wait_for("refund", 3).await;
     fixture.probe.note("opened");
-    assert_eq!(letters.confirm(["ran:step_refund"]).requeue("paid again by invoice").await.unwrap().done, 3);
+    assert_eq!(letters.force_requeue("paid again by invoice").await.unwrap().done, 3);
     for handle in &handles {
         assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
     }
@@ -70,18 +64,24 @@ async fn a_refund_must_be_confirmed_wherever_it_ran(w: &World) {
     worker.stop().await;
 }
 
-async fn a_confirmation_applies_to_one_requeue(w: &World) {
+async fn force_applies_to_one_requeue(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = flow_refunded::enqueue(1, false).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
-    assert_eq!(outcome(requeue_of(&fixture, &handle).cancel().confirm(["ran:step_refund"])).await, ActionOutcome::Done);
-    fixture.reaches(&handle, Status::Cancelled).await;
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:step_refund"]);
+    assert_eq!(outcome(requeue_of(&fixture, &handle).force()).await, ActionOutcome::Done);
+    dead_letter(&fixture, &handle).await;
+    assert_eq!(started(requeue_of(&fixture, &handle)).await, ["step_refund"]);
 
     let entry = fixture.client.queue("default").audit(None, 10).await.unwrap().remove(0);
-    assert_eq!(entry.target, format!("{} (cancel, confirmed ran:step_refund)", handle.id()));
+    assert_eq!(entry.target, format!("{} (force)", handle.id()));
     assert_eq!(entry.task_id().as_ref(), Some(handle.id()));
+
+    // Giving up needs no force, and does not hide the refund from a later requeue.
+    assert_eq!(outcome(requeue_of(&fixture, &handle).cancel()).await, ActionOutcome::Done);
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(started(requeue_of(&fixture, &handle)).await, ["step_refund"]);
+    assert_eq!(["gated 1", "refund"].map(|note| fixture.probe.count(note)), [2, 2]);
     worker.stop().await;
 }
 
@@ -101,7 +101,7 @@ async fn flow_with_handlers(flow: &Flow) -> Result<(), TaskError> {
 #[dtq::task]
 async fn order_failed(_failed: FailedTask<flow_with_handlers>) {}
 
-async fn on_failure_tasks_are_in_the_history_and_must_be_confirmed(w: &World) {
+async fn on_failure_tasks_are_in_the_history_and_need_force(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = flow_with_handlers::enqueue().on(&fixture.client).await.unwrap();
@@ -111,7 +111,7 @@ async fn on_failure_tasks_are_in_the_history_and_must_be_confirmed(w: &World) {
     // The records of the step and of both handlers are gone.
     w.advance(24 * HOUR);
     assert_eq!(states(&fixture, &handle, HistoryEventKind::OnFailure).await, [HistoryEventState::Done; 2]);
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:order_failed", "ran:parcel_lost"]);
+    assert_eq!(started(requeue_of(&fixture, &handle)).await, ["order_failed", "parcel_lost"]);
 }
 
 #[dtq::task]
@@ -120,19 +120,33 @@ async fn flow_rejecting(flow: &Flow) -> Result<(), TaskError> {
     Err("rejected".into())
 }
 
-async fn a_requeue_that_cannot_help_is_refused_and_a_lost_history_is_not_taken_for_harmless(w: &World) {
+async fn a_restart_does_not_silently_skip_the_payment_of_a_child(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = flow_rejecting::enqueue().on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
     worker.stop().await;
 
-    assert!(matches!(outcome(requeue_of(&fixture, &handle)).await, ActionOutcome::CannotContinue(_)));
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["ran:flow_pay", "skip:step_pay"]);
     let both = requeue_of(&fixture, &handle).restart().cancel();
     assert!(matches!(both.send("").await, Err(dtq::admin::RequeueError::ConflictingOptions)));
     w.advance(2 * HOUR);
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["ran:flow_pay", "unknown:flow_pay"]);
+    let risk = risk(requeue_of(&fixture, &handle).restart()).await;
+    assert!(risk.contains("`flow_pay`") && risk.contains("may skip one that still owns its key"), "{risk}");
+}
+
+async fn a_lost_child_is_not_taken_for_harmless(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let parent = flow_with_second_carrier::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&parent, "flow_with_failing_refund").await;
+    let child = fixture.client.handle::<u32>(task_of_step(&fixture, parent.id(), 0).await);
+    fixture.reaches(&child, Status::Waiting).await;
+    parent.cancel("").await.unwrap();
+    fixture.reaches(&parent, Status::Cancelled).await;
+    worker.stop().await;
+
+    fixture.client.purge_dead_letter(child.id(), "").await.unwrap();
+    assert!(risk(requeue_of(&fixture, &parent)).await.contains("`flow_with_failing_refund` is gone"));
 }
 
 #[dtq::task]
@@ -148,8 +162,7 @@ async fn a_later_failure_does_not_hide_a_refund(w: &World) {
     let worker = fixture.worker().await;
     let handle = flow_failing_after_its_refund::enqueue().on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["ran:step_gated", "ran:step_refund"]);
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).cancel()).await, ["ran:step_refund"]);
+    assert_eq!(started(requeue_of(&fixture, &handle).restart()).await, ["step_gated", "step_refund"]);
 
     fixture.probe.note("opened");
     assert_eq!(outcome(requeue_of(&fixture, &handle)).await, ActionOutcome::Done);
@@ -167,22 +180,18 @@ async fn a_task_whose_failure_a_workflow_has_shared_is_not_taken_for_harmless(w:
     dead_letter(&fixture, &workflow).await;
     worker.stop().await;
 
-    assert_eq!(unconfirmed(requeue_of(&fixture, &owner)).await, ["shared:step_pay"]);
-    let refusal = outcome(requeue_of(&fixture, &workflow)).await.to_string();
-    assert!(refusal.contains(&format!("share the failure of task {}", owner.id())), "{refusal}");
-    let unchanged = requeue_of(&fixture, &workflow).arguments(w.record(workflow.id()).await.payload);
-    assert_eq!(outcome(unchanged).await.to_string(), refusal);
+    assert!(risk(requeue_of(&fixture, &owner)).await.contains("a workflow has shared `step_pay`"));
     fixture.client.queue("default").dead_letters().requeue("").await.unwrap();
     assert_eq!(w.status(owner.id()).await, Status::DeadLettered);
 }
 
-async fn a_step_that_another_workflow_has_shared_must_be_confirmed(w: &World) {
+async fn a_step_that_another_workflow_has_shared_needs_force(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let creator = flow_pay::enqueue(13).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &creator).await;
     dead_letter(&fixture, &flow_pay::enqueue(13).on(&fixture.client).await.unwrap()).await;
-    assert_eq!(unconfirmed(requeue_of(&fixture, &creator)).await, ["shared:step_pay"]);
+    assert!(risk(requeue_of(&fixture, &creator)).await.contains("a workflow has shared `step_pay`"));
     worker.stop().await;
 }
 
@@ -195,15 +204,12 @@ async fn flow_refunded_earlier(flow: &Flow, is_refunded: bool) -> Result<u32, Ta
     Ok(flow.run(step_gated::enqueue(1)).await?)
 }
 
-async fn a_restart_does_not_take_earlier_rounds_for_harmless(w: &World) {
+async fn a_restart_in_a_later_round_needs_force(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = flow_refunded_earlier::enqueue(false).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
-    assert_eq!(
-        unconfirmed(requeue_of(&fixture, &handle).restart()).await,
-        ["ran:step_gated", "unknown:flow_refunded_earlier"]
-    );
+    assert_eq!(started(requeue_of(&fixture, &handle).restart()).await, ["step_gated"]);
     worker.stop().await;
 }
 
@@ -258,10 +264,7 @@ async fn giving_up_never_creates_a_new_dead_letter(w: &World) {
     for (depth, is_saga) in [(1, false), (0, true)] {
         let handle = flow_with_own_error::enqueue(depth, is_saga).on(&fixture.client).await.unwrap();
         dead_letter(&fixture, &handle).await;
-        assert_eq!(
-            outcome(requeue_of(&fixture, &handle).cancel().confirm(["ran:step_note"])).await,
-            ActionOutcome::Done
-        );
+        assert_eq!(outcome(requeue_of(&fixture, &handle).cancel()).await, ActionOutcome::Done);
         fixture.reaches(&handle, Status::Cancelled).await;
         assert_eq!(fixture.probe.count("refund"), usize::from(is_saga));
     }
@@ -276,28 +279,27 @@ async fn plain_shipment() -> Result<(), TaskError> {
 #[dtq::task]
 async fn plain_refund(_failed: FailedTask<plain_shipment>) {}
 
-async fn the_failure_handler_of_a_plain_task_must_be_confirmed(w: &World) {
+async fn a_plain_task_needs_no_force_after_its_failure_handler(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = plain_shipment::enqueue().on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
     worker.stop().await;
     let report = fixture.client.queue("default").dead_letters().requeue("").await.unwrap();
-    assert_eq!((report.done, report.refused.len()), (0, 1));
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:plain_refund"]);
-    assert_eq!(outcome(requeue_of(&fixture, &handle).confirm(["ran:plain_refund"])).await, ActionOutcome::Done);
+    assert_eq!((report.done, report.after_on_failure), (1, 1));
 }
 
 on_all_stores! {
     giving_up_never_creates_a_new_dead_letter,
-    a_step_that_another_workflow_has_shared_must_be_confirmed,
-    a_restart_does_not_take_earlier_rounds_for_harmless,
+    a_step_that_another_workflow_has_shared_needs_force,
+    a_restart_in_a_later_round_needs_force,
     a_failed_compensation_is_requeued_by_itself_and_not_through_its_parent,
     a_later_failure_does_not_hide_a_refund,
     a_task_whose_failure_a_workflow_has_shared_is_not_taken_for_harmless,
-    a_refund_must_be_confirmed_wherever_it_ran,
-    a_confirmation_applies_to_one_requeue,
-    on_failure_tasks_are_in_the_history_and_must_be_confirmed,
-    a_requeue_that_cannot_help_is_refused_and_a_lost_history_is_not_taken_for_harmless,
-    the_failure_handler_of_a_plain_task_must_be_confirmed,
+    a_refund_needs_force_wherever_it_ran,
+    force_applies_to_one_requeue,
+    on_failure_tasks_are_in_the_history_and_need_force,
+    a_restart_does_not_silently_skip_the_payment_of_a_child,
+    a_lost_child_is_not_taken_for_harmless,
+    a_plain_task_needs_no_force_after_its_failure_handler,
 }
