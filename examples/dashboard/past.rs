@@ -11,6 +11,7 @@ use dtq::types::metrics::AttemptCounts;
 use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::{Client, SqliteOptions, Synchronous};
 use dtq_core::internal::clock::{Clock, ManualClock};
+use dtq_core::internal::ids::worker_id;
 use dtq_core::store::{Claim, Heartbeat, Measurement, Member, Settlement, Transition, sampling};
 use dtq_core::types::{Delivery, ErrorKind, Failure};
 
@@ -31,14 +32,14 @@ pub(crate) async fn simulate(file: &Path) -> anyhow::Result<()> {
     let client = Client::sqlite(file, options)?.acting_as("on-call");
     client.queue("gateway").set_limits(LimitChanges::new().concurrency(12), "the provider's limit").await?;
     client.queue("emails").pause("provider is down").await?;
-    start_version(&client, STABLE).await?;
+    let mut worker = start_version(&client, STABLE).await?;
     for minute in 0..MINUTES {
         if minute == DEPLOYMENT {
-            start_version(&client, BROKEN).await?;
+            worker = start_version(&client, BROKEN).await?;
         }
         for _ in 0..60 / STEP_SECONDS {
             add_load(&client).await?;
-            let running = client.store().claim(claim()?).await?.deliveries;
+            let running = client.store().claim(claim(&worker)?).await?.deliveries;
             sampling::sample_queues(&**client.store()).await?;
             clock.advance(CONNECT_TIMEOUT);
             end_attempts(&client, running, if minute < DEPLOYMENT { STABLE } else { BROKEN }).await?;
@@ -55,18 +56,19 @@ pub(crate) async fn remove_workers(client: &Client, real: usize) -> anyhow::Resu
     while client.workers().await?.len() < real + 2 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    for version in [STABLE, BROKEN] {
-        client.store().deregister(version).await?;
+    for simulated in client.workers().await?.iter().filter(|worker| worker.concurrency == 0) {
+        client.store().deregister(simulated.id.as_str()).await?;
     }
     Ok(())
 }
 
-async fn start_version(client: &Client, version: &str) -> anyhow::Result<()> {
-    let mut worker = WorkerInfo::new(WorkerId::named(version));
+async fn start_version(client: &Client, version: &str) -> anyhow::Result<WorkerId> {
+    let id = worker_id(version);
+    let mut worker = WorkerInfo::new(id.clone());
     worker.version = version.into();
     worker.concurrency = 0;
     client.store().heartbeat(Heartbeat::new(Member::Worker(worker), HOURS)).await?;
-    Ok(())
+    Ok(id)
 }
 
 /// Adds the load of one step. For healthy queues, only the counts are recorded.
@@ -89,8 +91,8 @@ async fn add_load(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn claim() -> anyhow::Result<Claim> {
-    Ok(Claim { accepts_suspect: true, ..Claim::new("gateway".parse()?, WorkerId::named(STABLE), 12, HOURS) })
+fn claim(worker: &WorkerId) -> anyhow::Result<Claim> {
+    Ok(Claim { accepts_suspect: true, ..Claim::new("gateway".parse()?, worker.clone(), 12, HOURS) })
 }
 
 /// Settles and counts gateway calls.

@@ -19,12 +19,12 @@ def act(page, label, reason):
 def the_first_screen_has_cause_start_and_next_step(shop):
     for width, theme in [(1440, "light"), (1440, "dark"), (390, "light"), (390, "dark")]:
         page = shop.open(width=width, theme=theme)
-        for text in [r"gateway has been failing since \d\d:\d\d", "connect: timed out after # s",
-                     "after version 1.8.0 started on 3 workers", "roll back version 1.8.0", "Open latest failure",
-                     "Pause gateway"]:
+        for text in ["Version 1.8.0 is failing in gateway", "connect: timed out after # s",
+                     r"\d\d:\d\d, .* after version 1.8.0 started", "only on the new version 1.8.0", "roll back",
+                     "Open latest failure", "Pause gateway"]:
             expect(page.get_by_text(re.compile(text)).first).to_be_in_viewport()
         page.get_by_text("Open latest failure").first.click()
-        expect(page.locator("h1")).to_contain_text("failed permanently")
+        expect(page.locator("h1")).to_contain_text(re.compile("charge|refund"))
         expect(page.locator(".timeline td code").first).to_be_visible()
         expect(page.locator("pre").first).to_contain_text('"order"')
 
@@ -94,7 +94,7 @@ def pointer_keys_and_copying_work_over_plain_http(shop):
     with page.expect_navigation():
         page.keyboard.type("gf")
     with page.expect_navigation():
-        page.locator("a.error").first.click()
+        page.get_by_title("Open the latest failure").first.click()
     task = page.url
     page.get_by_text("Copy").click()
     page.goto("overview")
@@ -116,9 +116,10 @@ def after_the_rollback_the_dead_letters_are_requeued(shop):
     act(page, "Resume gateway", "rolled back")
     for width in (390, 1440):
         page = shop.open("failures", width=width)
-        letters = page.locator("summary", has_text="Requeue").first.inner_text().split()[1]
+        letters = page.locator("summary", has_text="Requeue").first.inner_text().split()[1].rstrip("+")
         act(page, "Requeue", "rolled back")
-        expect(page.locator("h1")).to_have_text(f"{letters} requeued.")
+        requeued = re.fullmatch(r"([\d,]+) requeued\.\s*", page.locator("h1").inner_text()).group(1)
+        assert int(requeued.replace(",", "")) >= int(letters.replace(",", "")), (requeued, letters)
     page.goto("activity")
     expect(page.locator("h1")).to_contain_text(re.compile("you requeued .* in gateway: “rolled back”"))
 

@@ -135,14 +135,14 @@ async fn workflows_that_cannot_continue_are_found(w: &World) {
     w.enqueue(task("fulfill").workflow()).await;
     for _ in 0..3 {
         let attempt = w.claim_one().await;
-        assert!(!fixture.dtq(&["doctor", "--json"]).out.contains("cannot continue"));
+        assert!(!fixture.dtq(&["doctor", "--json"]).out.contains("is failing"));
         w.retry(&attempt, std::time::Duration::ZERO).await;
     }
     let findings = json_lines(&fixture.dtq(&["doctor", "--json"]).out);
-    let look = findings.iter().find(|look| look["check"] == "workflows").unwrap();
+    let look = findings.iter().find(|look| look["check"] == "tasks").unwrap();
     let says = look["message"].as_str().unwrap();
-    assert!(says.starts_with("1 workflow in default cannot continue. For example, fulfill (default:"), "{says}");
-    assert!(says.ends_with("): not yet"), "{says}");
+    assert!(says.starts_with("The task fulfill is failing in default."), "{says}");
+    assert!(says.contains(r#"Cause: "not yet""#), "{says}");
 }
 
 async fn dead_letters_are_pointed_out(w: &World) {
@@ -150,7 +150,7 @@ async fn dead_letters_are_pointed_out(w: &World) {
     w.create_as(Status::DeadLettered, task("a")).await;
     let findings = fixture.json(&["doctor"]);
     let look = findings.iter().find(|look| look["check"] == "dead letters").unwrap();
-    let says = "1 in queue \"default\": run `dtq dlq group --queue default` to see the errors";
+    let says = "1 in queue \"default\": run `dtq failures --queue default` to see the errors";
     assert_eq!((&look["level"], &look["message"]), (&"note".into(), &says.into()));
 }
 

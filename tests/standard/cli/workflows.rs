@@ -116,8 +116,8 @@ async fn the_remedy_for_blocked_workflows_is_a_valid_command(w: &World) {
     for delay in [0, 0, 0, 0, 0, 3600] {
         block(w, std::time::Duration::from_secs(delay)).await;
     }
-    assert!(fixture.stdout(&["status"]).contains("default: 1 workflow is blocked"));
-    assert_eq!(fixture.json(&["status"])[0]["queues"][0]["blocked"], 1);
+    assert!(fixture.stdout(&["status"]).contains("1 task is retrying; run `dtq failures`"));
+    assert_eq!(fixture.json(&["failures"])[0]["error_kind"], "blocked");
 
     let doctor = fixture.dtq(&["doctor"]).out;
     assert!(doctor.contains(&format!("`dtq cancel --force {id}`")), "{doctor}");

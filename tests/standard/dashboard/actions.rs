@@ -48,7 +48,7 @@ async fn a_filter_selects_the_same_tasks_for_the_list_and_for_its_buttons(w: &Wo
 
 async fn a_task_that_disappears_between_two_clicks_gives_a_sentence(w: &World) {
     let id = w.create_as(Status::DeadLettered, task("charge")).await.id;
-    let list = open(w, "/failures").await;
+    let list = open(w, "/tasks?filter=status:dead_lettered").await;
     let page = open(w, &format!("/task?id={id}")).await;
     client(w).purge_dead_letter(&id, "").await.unwrap();
     for gone in [list.follow("charge").await, page.press("Requeue", &[]).await, page.press("Discard", &[]).await] {

@@ -1,4 +1,4 @@
-//! Incidents in which tasks are retried, and so make no dead letters: the overview, the Failures page, the metrics and the CLI.
+//! The errors of retries and dead letters on the overview and the Failures page, in the metrics and in the CLI.
 
 use dtq::store::worker_id;
 use dtq::types::worker::WorkerId;
@@ -26,6 +26,12 @@ async fn fail_ready(w: &World, worker: &WorkerId, error: &str, delay: Duration) 
     w.store().settle(running.into_iter().enumerate().map(retry).collect()).await.unwrap();
 }
 
+/// Counts failed attempts of a task name.
+async fn count_named(w: &World, name: &str, failed: u64) {
+    let counts = [(name.into(), with!(AttemptCounts::default(), failed = failed))];
+    w.store().add_to_series(&queue("default"), Measurement::Counts(counts.into())).await.unwrap();
+}
+
 async fn failing_series(w: &World) -> Vec<String> {
     let metrics = open(w, "/metrics/fleet").await.html;
     metrics.lines().filter_map(|line| line.strip_prefix("dtq_failing_tasks")).map(str::to_owned).collect()
@@ -43,12 +49,13 @@ async fn a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both(w
     let tenant = r#"The group "acme" is failing in default."#;
     assert_eq!(problems(w).await, ["Version 2.0 is failing in default.", tenant]);
     open(w, "/").await.shows("no currency in order #").shows("roll back or deploy a fix").shows("bad signature");
+    open(w, "/").await.shows("only on the new version 2.0").shows("after version 2.0 started");
     assert_eq!(
         failing_series(w).await,
         [r#"{queue="default",group="acme"} 30"#, r#"{queue="default",suspected_version="2.0"} 20"#]
     );
     let page = open(w, "/failures").await;
-    assert_eq!(page.headline(), "50 tasks failed and will be retried. 2 errors need attention.");
+    assert_eq!(page.headline(), "50 tasks failed. 2 errors need attention.");
     page.press("Pause group", &[]).await.press("Pause charge", &[]).await;
     assert_eq!(failing_series(w).await, [""; 0]);
 
@@ -117,14 +124,18 @@ async fn retries_and_dead_letters_with_one_error_are_one_problem(w: &World) {
     w.enqueue_many(5, || task("charge")).await;
     fail_ready(w, &worker, "refused", HOUR).await;
     count_attempts(w, "default", 0, 10).await;
-    assert_eq!(problems(w).await.len(), 1);
+    assert_eq!(problems(w).await, ["The task charge is failing in default."]);
+    let page = open(w, "/").await;
+    page.shows("5 will be retried and 5 are dead letters").press("Retry 5 now", &[]).await;
+    page.press("Requeue 5", &[]).await;
+    assert_eq!(w.stats().await.queued, 10);
 }
 
 async fn dead_letters_of_one_group_name_it(w: &World) {
     deploy(w, "1.0").await;
     fail_many(w, 9, || task("hook").group("acme"), "gone").await;
-    count_attempts(w, "default", 0, 9).await;
-    open(w, "/").await.shows(r#"The group "acme" has been failing"#).press("Pause group", &[]).await;
+    count_named(w, "hook", 9).await;
+    open(w, "/").await.shows(r#"The group "acme" is failing"#).press("Pause group", &[]).await;
     assert_eq!(w.client().queue("default").limits().await.unwrap().paused_group_count, 1);
 }
 
@@ -209,6 +220,33 @@ async fn only_a_retry_after_the_same_error_shows_a_recovery(w: &World) {
     }
 }
 
+async fn a_repaired_group_is_no_longer_failing(w: &World) {
+    let worker = deploy(w, "1.0").await;
+    w.enqueue_many(5, || task("hook").group("acme")).await;
+    fail_ready(w, &worker, "refused", HOUR).await;
+    w.advance(MINUTE);
+    succeed(w, 5, || task("hook").group("globex")).await;
+    assert_eq!(problems(w).await, [r#"The group "acme" is failing in default."#]);
+
+    succeed(w, 5, || task("hook").group("acme")).await;
+    w.advance(MINUTE);
+    succeed(w, 60, || task("hook").group("globex")).await;
+    assert_eq!(problems(w).await, ["5 tasks are still waiting for a retry in default."]);
+    assert_eq!(failing_series(w).await, [""; 0]);
+}
+
+async fn the_remedy_requeues_only_the_dead_letters_with_its_error(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    fail_many(w, 1, || task("charge"), "declined").await;
+    fail_many(w, 5, || task("charge"), "refused").await;
+    count_attempts(w, "default", 0, 6).await;
+
+    let doctor = open(w, "/api/v1/doctor").await.html;
+    let command = doctor.split('`').find_map(|part| part.strip_prefix("dtq requeue ")).expect(&doctor);
+    let arguments: Vec<_> = ["requeue", "--yes"].into_iter().chain(command.split(' ')).collect();
+    assert_eq!(ProgramFixture::new(w).stdout(&arguments), "5 requeued\n");
+}
+
 async fn tasks_whose_worker_crashed_are_failing(w: &World) {
     deploy(w, "1.0").await;
     let worker = deploy(w, "2.0").await;
@@ -253,10 +291,10 @@ async fn the_group_with_most_dead_letters_is_blamed_only_if_others_succeed(w: &W
     deploy(w, "1.0").await;
     fail_many(w, 19, || task("hook").group("acme"), "gone").await;
     fail_many(w, 1, || task("hook").group("globex"), "gone").await;
-    count_attempts(w, "default", 0, 20).await;
-    open(w, "/").await.shows("default has been failing since");
+    count_named(w, "hook", 20).await;
+    open(w, "/").await.shows("The task hook is failing");
     w.succeed(&w.running(task("hook").group("initech")).await).await;
-    open(w, "/").await.shows(r#"The group "acme" has been failing"#);
+    open(w, "/").await.shows(r#"The group "acme" is failing"#);
 }
 
 async fn larger_errors_do_not_hide_an_incident(w: &World) {
@@ -280,6 +318,8 @@ on_all_stores!(
     the_largest_group_is_not_blamed_for_an_outage,
     a_restored_version_is_not_blamed,
     only_a_retry_after_the_same_error_shows_a_recovery,
+    a_repaired_group_is_no_longer_failing,
+    the_remedy_requeues_only_the_dead_letters_with_its_error,
     tasks_whose_worker_crashed_are_failing,
     a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both,
     an_error_on_both_versions_blames_neither,

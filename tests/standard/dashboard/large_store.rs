@@ -84,7 +84,7 @@ async fn large_payloads_are_downloads(w: &World, id: &TaskId) {
 }
 
 async fn all_dead_letters_are_requeued_once(w: &World, parts: usize) {
-    let page = without_time_limits(open(w, "/failures")).await.press("Requeue 2,000+", &[("confirm", "default")]).await;
+    let page = without_time_limits(open(w, "/failures")).await.press("Requeue 1,000+", &[("confirm", "default")]).await;
     assert_eq!(page.headline(), format!("{},000 requeued.", parts * DEAD / 1000));
     assert_eq!((w.stats().await.queued, w.stats().await.dead_letters), ((parts * (READY + DEAD)) as u64, 0));
 }
@@ -143,13 +143,12 @@ async fn redis_with_a_million_tasks() {
 }
 
 #[tokio::test]
-async fn the_last_hour_is_exact_if_only_older_dead_letters_are_unread() {
+async fn recent_dead_letters_are_counted_exactly_if_only_old_ones_are_unread() {
     let w = &World::sqlite().await;
-    fail_many(w, 2001, || task("charge"), "timed out").await;
-    without_time_limits(open(w, "/failures")).await.shows("At least 2,000 dead letters in the last hour.");
+    fail_many(w, 1001, || task("charge"), "timed out").await;
+    without_time_limits(open(w, "/failures")).await.shows("At least 1,000 tasks failed.");
 
-    w.advance(2 * HOUR);
+    w.advance(9 * HOUR);
     fail_many(w, 3, || task("refund"), "declined").await;
-    let page = without_time_limits(open(w, "/failures")).await;
-    assert_eq!(page.headline(), "3 dead letters in the last hour. 100% are in default and have the same error.");
+    without_time_limits(open(w, "/failures")).await.shows("3 refund tasks").shows("997+ charge tasks");
 }

@@ -156,6 +156,13 @@ async fn fail_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, erro
     ids
 }
 
+/// Lets new tasks succeed in a queue without ready tasks.
+async fn succeed(w: &World, count: usize, like: impl Fn() -> TaskBuilder) {
+    for _ in 0..count {
+        w.succeed(&w.running(like()).await).await;
+    }
+}
+
 /// Counts attempts of the task `charge` that took a second each.
 async fn count_attempts(w: &World, in_queue: &str, succeeded: u64, failed: u64) {
     let mut counts = with!(AttemptCounts::default(), succeeded = succeeded, failed = failed);

@@ -41,52 +41,65 @@ pub(super) async fn problems(w: &World) -> Vec<String> {
     headlines
 }
 
+/// Moves the clock to the start of an interval of a task's time series, and returns that minute.
+fn next_interval(w: &World) -> String {
+    std::iter::repeat_with(|| next_minute(w)).find(|minute| minute.ends_with(['0', '5'])).unwrap()
+}
+
 async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
+    fail_many(w, 1, || task("charge"), "timed out after 90 s").await;
+    w.advance(9 * HOUR);
     fail_many(w, 3, || task("charge"), "not of this incident").await;
     minutes(w, 5, 50, 1).await;
     w.heartbeat(with!(info("w1"), version = "1.8.0".into()), ALIVE).await;
     minutes(w, 3, 50, 1).await;
     assert_eq!(problems(w).await, [""; 0]);
 
-    let start = next_minute(w);
-    minutes(w, 8, 5, 50).await;
-    let end = w.now().to_string()[11..16].to_owned();
+    let start = next_interval(w);
     fail_many(w, 2, || task("refund"), "timed out after 30 s").await;
-    let latest = fail_many(w, 7, || task("charge"), "timed out after 60 s").await.remove(6);
+    fail_many(w, 6, || task("charge"), "timed out after 60 s").await;
+    minutes(w, 8, 5, 50).await;
+    let latest = fail_many(w, 1, || task("charge"), "timed out after 60 s").await.remove(0);
     fail_many(w, 1, || task("charge"), "declined").await;
-    assert_eq!(problems(w).await, [format!("default has been failing since {start}.")]);
+    assert_eq!(problems(w).await, ["Several tasks are failing in default."]);
     let page = open(w, "/").await;
-    page.shows("10 dead letters, 90% with the same error.")
-        .shows("timed out after # s in 7 charge tasks and 2 refund tasks");
-    page.shows("nothing that points to a deployment");
-    assert!(!page.html.contains("roll back version"), "no other version ever ran");
+    page.shows("9 are dead letters.").shows("timed out after # s in 9 charge and refund tasks");
+    page.shows(&format!("First seen {start}"));
+    assert!(!page.html.contains("roll back"), "no other version ever ran");
     page.follow("Open latest failure").await.shows(&latest.to_string());
 
-    minutes(w, 1, 50, 0).await;
-    assert_eq!(problems(w).await, [format!("default was failing from {start} to {end}.")]);
+    next_minute(w);
+    succeed(w, 5, || task("charge")).await;
+    assert_eq!(problems(w).await, ["9 dead letters are left in default."]);
     w.advance(3 * HOUR);
-    open(w, "/").await.shows("10 dead letters are left.").press("Requeue one", &[]).await.shows("charge is queued.");
-    assert_eq!(open(w, "/").await.press("Requeue 9", &[]).await.headline(), "9 requeued.");
+    open(w, "/").await.shows("has stopped").press("Requeue one", &[]).await.shows("charge is queued.");
+    assert_eq!(open(w, "/").await.press("Requeue 8", &[]).await.headline(), "8 requeued.");
     let later = w.claim_one().await;
     w.fail(&later).await;
     assert_eq!(problems(w).await, [""; 0]);
+    open(w, "/failures").await.shows("old timed out after # s");
+}
+
+async fn occasional_dead_letters_are_no_problem(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    fail_many(w, 9, || task("charge"), "declined").await;
+    count_attempts(w, "default", 300, 9).await;
+    assert_eq!(problems(w).await, [""; 0]);
+    open(w, "/failures").await.shows("minor declined").shows("9 are dead letters");
 }
 
 async fn the_axis_contains_the_start_of_a_long_incident(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
-    for _ in 0..2 {
-        let running = w.running(task("charge")).await;
-        w.retry(&running, ALIVE).await;
+    let start = next_minute(w);
+    for _ in 0..5 {
+        w.retry(&w.running(task("charge")).await, ALIVE).await;
     }
-    let start = std::iter::repeat_with(|| next_minute(w)).find(|minute| minute.ends_with('0')).unwrap();
-    minutes(w, 90, 0, 9).await;
+    w.advance(90 * MINUTE);
     let page = open(w, "/").await;
-    page.shows(&format!("failing since {start}. 2 retrying tasks"))
-        .shows("not yet in 2 charge tasks")
-        .shows("with nothing that points to a deployment or a manual action");
+    page.shows(&format!("failing task since {start}")).shows("not yet in 5 charge tasks");
     assert!(page.html.contains("aria-current=\"true\">8 h"));
     fail_many(w, 1, || task("other"), "unrelated").await;
-    open(w, "/").await.shows("not yet in 2 charge tasks");
+    open(w, "/").await.shows("not yet in 5 charge tasks");
 }
 
 async fn a_growing_backlog_is_a_problem_and_a_shrinking_one_is_not(w: &World) {
@@ -159,7 +172,7 @@ async fn one_failing_task_is_found_in_a_busy_queue(w: &World) {
     let failed = Measurement::Counts([("resize".into(), with!(AttemptCounts::default(), failed = 9))].into());
     w.store().add_to_series(&queue("default"), failed).await.unwrap();
     assert_eq!(problems(w).await, ["The task resize is failing in default."]);
-    open(w, "/").await.follow("Open tasks").await.shows("no such format");
+    open(w, "/").await.follow("Open latest failure").await.shows("no such format");
 }
 
 async fn expiring_tasks_are_a_problem(w: &World) {
@@ -223,9 +236,7 @@ async fn deploy(w: &World, worker: &str, version: &str) {
 
 async fn a_version_is_named_only_if_its_workers_had_the_error(w: &World) {
     deploy(w, "w0", "v1").await;
-    minutes(w, 2, 0, 20).await;
-    minutes(w, 2, 0, 0).await;
-    let start = next_minute(w);
+    next_minute(w);
     deploy(w, "w2", "v2").await;
     minutes(w, 1, 0, 20).await;
     // These attempts run on `w1`.
@@ -233,31 +244,36 @@ async fn a_version_is_named_only_if_its_workers_had_the_error(w: &World) {
     for (version, is_named) in [("v1", false), ("v2", true)] {
         deploy(w, "w1", version).await;
         let page = open(w, "/").await;
-        page.shows(&format!("failing since {start}."));
-        assert_eq!(page.html.contains("roll back version v2"), is_named);
-        assert!(!page.html.contains("roll back version v1"));
+        page.shows("is failing in default.");
+        assert_eq!(page.html.contains("only on the new version v2"), is_named);
+        assert_eq!(page.html.contains("roll back"), is_named);
     }
 }
 
-async fn a_task_has_recovered_when_a_retry_succeeds_and_not_when_it_is_silent(w: &World) {
-    let count = async |counts| {
-        w.store()
-            .add_to_series(&queue("default"), Measurement::Counts([("charge".into(), counts)].into()))
-            .await
-            .unwrap();
-    };
+async fn a_version_is_named_although_its_first_dead_letters_are_not_read(w: &World) {
+    deploy(w, "w0", "v1").await;
+    w.store().deregister("w0").await.unwrap();
+    next_interval(w);
+    deploy(w, "w1", "v2").await;
+    fail_many(w, 5, || task("charge"), "panicked").await;
+    minutes(w, 30, 0, 40).await;
+    fail_many(w, 1000, || task("charge"), "panicked").await;
+    open(w, "/").await.shows("Version v2 is failing").shows("min after version v2 started");
+}
+
+async fn an_outage_is_over_when_calls_succeed_and_not_when_it_is_silent(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
-    w.retry(&w.running(task("charge")).await, HOUR).await;
-    count(with!(AttemptCounts::default(), retried = 50, last_failure = Some(w.now()))).await;
-    w.advance(2 * MINUTE);
-    open(w, "/").await.shows("has been failing").shows("The last failure was at").shows("2 min ago");
+    for _ in 0..5 {
+        w.retry(&w.running(task("charge")).await, HOUR).await;
+    }
+    count_attempts(w, "default", 0, 50).await;
+    w.advance(10 * MINUTE);
+    open(w, "/").await.shows("The task charge is failing").shows("The last failure was at").shows("10 min ago");
 
-    count(with!(AttemptCounts::default(), succeeded = 1, last_success = Some(w.now()))).await;
-    open(w, "/").await.shows("has been failing");
-
-    count(with!(AttemptCounts::default(), succeeded = 1, last_successful_retry = Some(w.now()))).await;
-    assert_eq!(problems(w).await, [""; 0]);
-    open(w, "/").await.shows("The task charge is succeeding again in default.");
+    succeed(w, 1, || task("charge")).await;
+    assert_eq!(problems(w).await, ["The task charge is failing in default."]);
+    succeed(w, 4, || task("charge")).await;
+    assert_eq!(problems(w).await, ["5 tasks are still waiting for a retry in default."]);
 }
 
 async fn a_task_with_rare_retries_becomes_a_problem(w: &World) {
@@ -270,7 +286,7 @@ async fn a_task_with_rare_retries_becomes_a_problem(w: &World) {
 
 async fn a_version_on_which_the_task_worked_for_a_few_seconds_is_not_named(w: &World) {
     deploy(w, "w0", "v1").await;
-    let start = next_minute(w);
+    next_minute(w);
     deploy(w, "w1", "v2").await;
     for _ in 0..10 {
         w.succeed(&w.running(task("charge")).await).await;
@@ -278,7 +294,7 @@ async fn a_version_on_which_the_task_worked_for_a_few_seconds_is_not_named(w: &W
     minutes(w, 1, 10, 20).await;
     fail_many(w, 5, || task("charge"), "503").await;
     let page = open(w, "/").await;
-    page.shows(&format!("failing since {start}."));
+    page.shows("The task charge is failing in default.");
     assert!(!page.html.contains("roll back"));
 }
 
@@ -300,7 +316,9 @@ on_all_stores!(
     successes_after_the_first_error_do_not_clear_a_version,
     a_version_is_named_only_if_its_workers_had_the_error,
     a_version_on_which_the_task_worked_for_a_few_seconds_is_not_named,
-    a_task_has_recovered_when_a_retry_succeeds_and_not_when_it_is_silent,
+    an_outage_is_over_when_calls_succeed_and_not_when_it_is_silent,
+    occasional_dead_letters_are_no_problem,
+    a_version_is_named_although_its_first_dead_letters_are_not_read,
     a_task_with_rare_retries_becomes_a_problem,
     a_held_group_is_a_problem_until_its_dead_letter_is_requeued,
     tasks_without_their_key_are_a_problem,

@@ -10,9 +10,9 @@ use crate::sample_workflows::refunded_order;
 async fn a_row_of_failures_requeues_only_what_it_showed(w: &World) {
     fail_many(w, 3, || task("charge"), "order 17: timed out").await;
     fail_many(w, 2, || task("charge"), "order 17: timed out twice").await;
-    fail_many(w, 1, || task("refund"), "order 18: timed out").await;
+    fail_many(w, 1, || task("refund"), "order 18: declined").await;
     let page = open(w, "/failures").await;
-    assert_eq!(page.headline(), "6 dead letters in the last hour. 66% are in default and have the same error.");
+    assert_eq!(page.headline(), "6 tasks failed.");
     w.advance(MINUTE);
     fail_many(w, 4, || task("charge"), "order 19: timed out").await;
     let future = w.now().plus(HOUR).as_millis().to_string();

@@ -171,16 +171,16 @@ async fn fail_renewals(w: &World) {
 async fn failed_steps_show_their_error_and_lead_to_their_workflows(w: &World) {
     fail_renewals(w).await;
     let page = open(w, "/queue?name=billing").await;
-    assert!(page.headline().contains("6 workflows in default have failed."), "{}", page.headline());
-    page.shows("card # was declined in the sample_charge step of dashboard_renew").shows("Time share");
-    page.shows("requeue the workflows: dtq dlq requeue --queue default --task dashboard_renew --finished-since");
+    page.shows("card # was declined in 6 sample_charge tasks").shows("Time share");
+    page.shows("requeue the workflows of the failed steps");
     let doctor = open(w, "/api/v1/doctor").await.html;
     assert!(doctor.contains("card # was declined") && !doctor.contains("roll "), "{doctor}");
 
     w.advance(10 * MINUTE);
+    open(w, "/failures").await.shows("card # was declined");
     let page = open(w, "/").await;
-    page.shows("billing was failing from").shows("card # was declined");
-    assert_eq!(page.press("Requeue 6 workflows", &[]).await.headline(), "6 requeued.");
+    page.shows("6 dead letters are left in default.").shows("not renewed");
+    assert_eq!(page.press("Requeue 6", &[]).await.headline(), "6 requeued.");
     assert_eq!(problems(w).await, ["No worker is serving default."]);
 }
 
@@ -190,7 +190,7 @@ async fn a_failing_step_is_explained_in_a_busy_queue(w: &World) {
     w.store().add_to_series(&queue("billing"), others).await.unwrap();
     let page = open(w, "/queue?name=billing").await;
     page.shows("The task sample_charge is failing in billing.").shows("card # was declined");
-    assert_eq!(page.press("Requeue 6 workflows", &[]).await.headline(), "6 requeued.");
+    assert_eq!(open(w, "/failures").await.press("Requeue 6", &[]).await.headline(), "6 requeued.");
 }
 
 on_all_stores! {

@@ -225,7 +225,7 @@ async fn the_highest_number_of_attempts_does_not_make_a_task_look_like_a_workflo
     }
     assert_eq!(w.stats().await.retries, 8);
     let findings = api.get("/doctor").await.to_string();
-    assert!(!findings.contains("cannot continue"), "{findings}");
+    assert!(!findings.contains("is failing"), "{findings}");
 }
 
 async fn a_full_queue_says_when_to_try_again(w: &World) {

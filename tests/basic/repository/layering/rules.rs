@@ -48,6 +48,28 @@ fn layers(krate: &str) -> &'static [&'static str] {
 /// The folders of `runtime/worker`, by the same rule.
 const WORKER_LAYERS: &[&str] = &["health", "state", "attempt", "claim", "leases", "subscriptions"];
 
+/// The modules of `ops/diagnostics`. Each imports only from those before it, so that they have no cycle.
+const DIAGNOSTICS: &[&str] = &[
+    "failures::sample",
+    "failures::grouping",
+    "failures::series",
+    "failures::versions",
+    "failures::error",
+    "failures::investigation",
+    "failures",
+    "finding",
+    "errors",
+    "groups",
+    "workflows",
+    "queues",
+    "outbox",
+    "store",
+    "workers",
+    "checks",
+    "doctor",
+    "incompatible_tasks",
+];
+
 /// Names that only one part of the library may use, although its crate could use them anywhere.
 const OWNED: &[(&str, &str)] = &[
     ("dtq_redis::", "runtime/environment/connect.rs"),
@@ -127,8 +149,37 @@ pub(super) fn check_library(file: &str, text: &str) -> Vec<Violation> {
             }
         }
     }
+    if let ["ops", "diagnostics", _, ..] = module.as_slice() {
+        found.extend(check_diagnostics(file, &module[1..], &code));
+    }
     for (name, home) in OWNED.iter().filter(|(_, home)| !file.starts_with(home)) {
         found.extend(words(&code, name).map(|at| violation(file, &code, at, format!("only {home} may use {name}"))));
+    }
+    found
+}
+
+/// Checks one file of `ops/diagnostics`.
+fn check_diagnostics(file: &str, module: &[&str], code: &str) -> Vec<Violation> {
+    let rank =
+        |path: &[&str]| DIAGNOSTICS.iter().position(|name| path[1..].starts_with(&Vec::from_iter(name.split("::"))));
+    let Some(own) = DIAGNOSTICS.iter().position(|name| *name == module[1..].join("::")) else {
+        return vec![violation(file, code, 0, "add this file to `DIAGNOSTICS`".to_owned())];
+    };
+    let code = code.split("\nmod tests {").next().unwrap_or_default();
+    let mut found = Vec::new();
+    for (at, mut target) in imports(layers("ops"), module, code) {
+        // A path that continues with braces ends in an empty segment, and imports each name in them.
+        let names = match target.pop() {
+            Some("") => code[at..].split(['{', '}']).nth(1).unwrap_or_default(),
+            name => name.unwrap_or_default(),
+        };
+        for name in names.split(',').filter_map(|name| name.trim().split("::").next()).filter(|name| !name.is_empty()) {
+            let path = [&target[..], &[name]].concat();
+            // The folder alone is a visibility, and no import.
+            if matches!(path[..], ["diagnostics", _, ..]) && rank(&path).is_none_or(|other| other >= own) {
+                found.push(violation(file, code, at, format!("this file may not import crate::{}", path.join("::"))));
+            }
+        }
     }
     found
 }

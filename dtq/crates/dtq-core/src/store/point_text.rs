@@ -3,10 +3,9 @@
 //! ```text
 //!  0      1 if the point has a sample
 //!  1-4    ready tasks, running tasks, wait of the oldest ready task, total of expired tasks
-//!  5-7    the last failure, success and successful retry, in milliseconds since the epoch
-//!  8-11   attempts: succeeded, retried, failed, other
-//! 12-28   waiting times: their sum, then the buckets
-//! 29-45   durations: their sum, then the buckets
+//!  5-8    attempts: succeeded, retried, failed, other
+//!  9-25   waiting times: their sum, then the buckets
+//! 26-42   durations: their sum, then the buckets
 //! ```
 //!
 //! Stores merge two points number by number. They take the maximum of the first [`MAXIMA`], and the sum of the others.
@@ -16,11 +15,8 @@ use std::time::Duration;
 use super::telemetry::Measurement;
 use crate::types::{AttemptCounts, Histogram, QueueSample, SeriesPoint, SeriesSpan, Timestamp};
 
-/// The number of leading numbers that belong to the sample.
-const SAMPLE: usize = 5;
-
-/// The number of leading numbers that are maxima: the sample, and the three times after it.
-pub const MAXIMA: usize = SAMPLE + 3;
+/// The number of leading numbers that are maxima. They belong to the sample.
+pub const MAXIMA: usize = 5;
 
 /// Numbers to merge into the current point of one series.
 pub struct Addition {
@@ -56,9 +52,7 @@ pub fn additions(measurement: &Measurement) -> Vec<Addition> {
 }
 
 fn numbers(counts: &AttemptCounts) -> Vec<u64> {
-    let mut numbers = vec![0; SAMPLE];
-    let times = [counts.last_failure, counts.last_success, counts.last_successful_retry];
-    numbers.extend(times.map(|at| at.unwrap_or_default().as_millis().unsigned_abs()));
+    let mut numbers = vec![0; MAXIMA];
     numbers.extend([counts.succeeded, counts.retried, counts.failed, counts.other]);
     for times in [&counts.waits, &counts.durations] {
         numbers.push(micros(times.sum));
@@ -83,24 +77,11 @@ pub fn read(at: Timestamp, text: &str) -> Option<SeriesPoint> {
     } else {
         None
     };
-    // A time of zero means never.
-    let [last_failure, last_success, last_successful_retry] =
-        std::array::from_fn(|_| i64::try_from(next()).ok().filter(|at| *at > 0).map(Timestamp::from_millis));
     let [succeeded, retried, failed, other] = std::array::from_fn(|_| next());
     let mut times = || Histogram { sum: Duration::from_micros(next()), buckets: std::array::from_fn(|_| next()) };
     Some(SeriesPoint {
         at,
-        counts: AttemptCounts {
-            last_failure,
-            last_success,
-            last_successful_retry,
-            succeeded,
-            retried,
-            failed,
-            other,
-            waits: times(),
-            durations: times(),
-        },
+        counts: AttemptCounts { succeeded, retried, failed, other, waits: times(), durations: times() },
         sample,
     })
 }

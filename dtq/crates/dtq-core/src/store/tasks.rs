@@ -387,8 +387,6 @@ pub struct LostAttempt {
     pub name: String,
     /// The number of the lost attempt.
     pub attempt: u32,
-    /// When the claim found it lost.
-    pub found_at: Timestamp,
     /// The new status of the task: `queued` if it runs again.
     pub status: Status,
     /// The worker, and why the store considers it gone.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Timestamp, buildable};
+use super::buildable;
 
 /// A histogram of durations, with fixed buckets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -92,12 +92,6 @@ buildable!(
         pub waits: Histogram,
         /// How long task functions ran. A batch counts once.
         pub durations: Histogram,
-        /// When the latest failed attempt ended, or was found to have lost its worker.
-        pub last_failure: Option<Timestamp>,
-        /// When the latest successful attempt began.
-        pub last_success: Option<Timestamp>,
-        /// When the latest successful attempt began that was not the first of its task.
-        pub last_successful_retry: Option<Timestamp>,
     }
 );
 
@@ -110,9 +104,6 @@ impl AttemptCounts {
         self.other += more.other;
         self.waits.add(&more.waits);
         self.durations.add(&more.durations);
-        self.last_failure = self.last_failure.max(more.last_failure);
-        self.last_success = self.last_success.max(more.last_success);
-        self.last_successful_retry = self.last_successful_retry.max(more.last_successful_retry);
     }
 
     /// Returns the number of all attempts.

@@ -1,6 +1,5 @@
 //! The state of all queues and workers at one time.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtq_core::build;
@@ -13,12 +12,10 @@ use dtq_core::types::{
 use dtq_runtime::admin::unavailable::{FLEET, Unavailable};
 use dtq_runtime::client::{Client, ScheduleInfo};
 use futures_util::FutureExt;
-use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use crate::common::groups::GroupBacklogs;
 use crate::common::unknown_tasks::{self, UnknownTasks};
-use crate::common::workflows::RetryingWorkflows;
 use crate::text::phrases::{count, duration, number};
 
 /// The number of queues that are read at the same time.
@@ -71,22 +68,12 @@ pub(crate) struct QueueState {
     pub(crate) next_due: Option<Duration>,
     /// The last hour.
     pub(crate) minutes: Vec<SeriesPoint>,
-    task_counts: OnceCell<TaskCounts>,
     pub(crate) schedules: Vec<ScheduleInfo>,
     /// The next tasks that no live worker has.
     pub(crate) unknown: Vec<UnknownTasks>,
-    pub(crate) retrying_workflows: RetryingWorkflows,
 }
 
-/// The time that the counts cover, and the attempts of each task name.
-type TaskCounts = (Duration, BTreeMap<String, AttemptCounts>);
-
 impl QueueState {
-    /// Returns `Queue::task_counts`, which is read only once.
-    pub(crate) async fn task_counts(&self, client: &Client) -> Result<&TaskCounts, StoreError> {
-        self.task_counts.get_or_try_init(|| async { client.queue(&self.name).task_counts().await }).await
-    }
-
     /// Returns the depth limit if the backlog has reached it.
     pub(crate) fn reached_depth_limit(&self) -> Option<u64> {
         self.limits.max_depth.map(u64::from).filter(|limit| self.limits.depth >= *limit)
@@ -161,7 +148,6 @@ impl Overview {
         let oldest = oldest_ready.map(|at| self.now().since(at));
         let groups = GroupBacklogs::read(client, &queue, &limits).await?;
         let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.sample_size).await?;
-        let retrying_workflows = RetryingWorkflows::read(client, name, &stats, self.sample_size).await?;
         Ok(QueueState {
             name: name.clone(),
             stats,
@@ -171,10 +157,8 @@ impl Overview {
             failing_for: failing_since.map(|since| self.now().since(since)),
             next_due,
             minutes,
-            task_counts: OnceCell::new(),
             schedules,
             unknown,
-            retrying_workflows,
         })
     }
 

@@ -11,9 +11,9 @@ use dtq_runtime::registry::Registry;
 use tokio::time::Instant;
 
 use super::failures::Failures;
-use super::recovery;
+use super::finding::{Finding, Kind};
+use super::{checks, store};
 use crate::common::overview::{CheckDepth, Overview, QueueState};
-use crate::diagnostics::{self, Finding, Kind};
 use crate::text::phrases::count_are;
 use crate::text::times::span;
 
@@ -77,7 +77,7 @@ pub(crate) async fn report(client: &Client, registry: Option<&Registry>, program
         }
         Err(error) => error,
     };
-    let remedy = diagnostics::store::remedy(client.store().location(), &error);
+    let remedy = store::remedy(client.store().location(), &error);
     let message = match error {
         // The server is loading its data, for example.
         StoreError::Refused { detail, .. } => format!("The store rejects all calls: {detail}"),
@@ -102,7 +102,7 @@ async fn check_all(
     results.extend(settings(store));
 
     let failures = Failures::read(client, &overview).await?;
-    let findings = diagnostics::find(client, &overview, &failures).await?;
+    let findings = checks::find(client, &overview, &failures).await?;
     results.push(live_workers(&overview, &findings));
     results.extend(workers.iter().filter_map(hanging));
     results.extend(busy_threads(workers, queues));
@@ -110,12 +110,11 @@ async fn check_all(
     if client.store().transactions().is_none() || !overview.relays.is_empty() {
         results.extend(relays(&overview, &findings));
     }
-    results.extend(findings.iter().map(|finding| problem(finding, program)));
+    results.extend(findings.iter().map(|finding| problem(finding, program, overview.now())));
     results.extend(queues.iter().filter(|queue| queue.stats.dead_letters > 0).map(|queue| {
         let count = queue.stats.dead_letters;
         let queue = &queue.name;
-        let message =
-            format!("{count} in queue {queue:?}: run `{program} dlq group --queue {queue}` to see the errors");
+        let message = format!("{count} in queue {queue:?}: run `{program} failures --queue {queue}` to see the errors");
         CheckResult::note("dead letters", message)
     }));
     results.extend(queues.iter().filter_map(|queue| paused_groups(queue, program)));
@@ -126,9 +125,6 @@ async fn check_all(
     if healthy > 0 {
         results.push(CheckResult::ok("queues", format!("{healthy} healthy")));
     }
-    results.extend(
-        recovery::find(client, &overview, &failures).await.into_iter().map(|text| CheckResult::ok("tasks", text)),
-    );
     results.extend(registry.and_then(|registry| undeployed(registry, workers)));
     Ok(results)
 }
@@ -136,7 +132,7 @@ async fn check_all(
 fn live_workers(overview: &Overview, findings: &[Finding]) -> CheckResult {
     if !overview.workers.is_empty() {
         CheckResult::ok("workers", format!("{} alive", overview.workers.len()))
-    } else if diagnostics::rejects_all_writes(findings) {
+    } else if checks::rejects_all_writes(findings) {
         CheckResult::note("workers", "unknown, because the store rejects worker heartbeats")
     } else if overview.fleet_error.is_some() {
         CheckResult::note("workers", "the list of workers cannot be read")
@@ -145,19 +141,17 @@ fn live_workers(overview: &Overview, findings: &[Finding]) -> CheckResult {
     }
 }
 
-fn problem(finding: &Finding, program: &str) -> CheckResult {
+fn problem(finding: &Finding, program: &str, now: Timestamp) -> CheckResult {
     let check = match finding.kind {
         Kind::RejectedWrites | Kind::DeniedWrites => "writes",
         Kind::Unavailable | Kind::Unreadable | Kind::Unusable | Kind::Memory | Kind::StoreWarning => "store",
-        Kind::NoWorker | Kind::Failing | Kind::Full | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => {
-            "queues"
-        }
+        Kind::NoWorker | Kind::Full | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
         Kind::FailingTask | Kind::FailingForLong | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
         Kind::FailingGroup | Kind::HeldGroup | Kind::PausedGroup | Kind::StoppedGroup => "groups",
         Kind::UnfinishedSaga => "sagas",
         Kind::MissingKey => "secrets",
         Kind::FailingVersion | Kind::AwaitingRetry | Kind::Undecodable => "tasks",
-        Kind::BlockedWorkflow | Kind::UnreadableSignal | Kind::StuckWorkflow => "workflows",
+        Kind::BlockedWorkflow | Kind::UnreadableSignal => "workflows",
         Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
         Kind::LateSchedule => "schedules",
         Kind::OutboxUnusable | Kind::OutboxFailing | Kind::OutboxBehind | Kind::OutboxSlow => "outbox",
@@ -166,10 +160,8 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
     if let Some(cause) = &finding.cause {
         message += &format!(" Cause: {:?} in {}. Example: {}.", cause.error, cause.tasks, cause.latest);
     }
-    if let Some(incident) = &finding.incident
-        && let Some(change) = &incident.change
-    {
-        message += &format!(" It began {} {} {}.", change.distance(incident.start), change.subject, change.predicate);
+    if let Some(start) = finding.error.as_ref().and_then(|error| error.describe_start(now)) {
+        message += &format!(" First seen at {start}.");
     }
     CheckResult::problem(check, message, finding.remedy(program))
 }
@@ -202,7 +194,7 @@ fn clock(store_time: Timestamp, local_time: Timestamp, elapsed: Duration) -> Che
 }
 
 fn relays(overview: &Overview, findings: &[Finding]) -> Option<CheckResult> {
-    if overview.fleet_error.is_some() || diagnostics::rejects_all_writes(findings) {
+    if overview.fleet_error.is_some() || checks::rejects_all_writes(findings) {
         return None;
     }
     let has_problem = findings.iter().any(|finding| finding.kind.concerns_outbox());

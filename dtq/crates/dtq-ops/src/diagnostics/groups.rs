@@ -4,21 +4,21 @@ use std::cmp::Reverse;
 
 use dtq_core::types::{PausedGroup, Timestamp};
 
-use super::failures::Failures;
-use super::queues::still_queued;
-use super::{Finding, Kind};
+use super::failures::{ErrorState, Failures};
+use super::finding::{Finding, Kind};
 use crate::common::groups::{LimitedGroup, busiest, queued_in};
 use crate::common::overview::QueueState;
-use crate::text::phrases::{by_actor, count, minute};
+use crate::text::phrases::{by_actor, count, count_are, minute};
 
 /// How many groups of a queue are reported for each kind of problem.
 const MAX_REPORTED: usize = 3;
 
 /// Reports the paused and the stopped groups with the most queued tasks.
 pub(super) fn find(queue: &QueueState, failures: &Failures, now: Timestamp) -> Vec<Finding> {
-    let has_retries = |group: &String| failures.in_queue(&queue.name).any(|error| error.group.as_ref() == Some(group));
+    let paused_errors = || failures.in_queue(&queue.name).filter(|error| error.state == ErrorState::Paused);
+    let has_error = |group: &String| paused_errors().any(|error| error.group.as_ref() == Some(group));
     let mut paused_groups: Vec<_> =
-        queue.groups.paused.iter().filter(|paused| paused.queued > 0 || has_retries(&paused.group)).collect();
+        queue.groups.paused.iter().filter(|paused| paused.queued > 0 || has_error(&paused.group)).collect();
     paused_groups.sort_by_key(|group| Reverse(group.queued));
     // A group is *stopped* if its concurrency limit is zero. `limited` is already sorted.
     let stopped_groups = queue.groups.limited.iter().filter(|group| group.is_stopped());
@@ -37,6 +37,10 @@ pub(super) fn describe_largest(queue: &QueueState) -> Option<String> {
     let (queued, group) = paused.chain(busy).max().filter(|(queued, _)| *queued > 0)?;
     let kind = if queue.groups.is_paused(group) { "paused group" } else { "group" };
     Some(format!("The {kind} {group:?} has {}.", count(queued, "queued task")))
+}
+
+pub(super) fn still_queued(tasks: u64) -> String {
+    format!("{} queued.", count_are(tasks, "task"))
 }
 
 fn paused(queue: &QueueState, PausedGroup { group, pause, queued, .. }: &PausedGroup, now: Timestamp) -> Finding {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq_core::types::{Backlog, RelayInfo};
 
-use super::{Finding, Kind};
+use super::finding::{Finding, Kind};
 use crate::common::overview::Overview;
 use crate::text::phrases::{count, count_are, duration};
 

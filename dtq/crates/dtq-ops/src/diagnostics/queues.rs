@@ -9,11 +9,10 @@ use dtq_core::types::{
 };
 use dtq_runtime::client::Client;
 
-use super::failures::{self, Failures};
-use super::incident::{self, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
-use super::recovery::{has_recovered, last_failure};
-use super::workflows::{self, FailedWorkflows};
-use super::{Finding, Kind, groups};
+use super::failures::Failures;
+use super::finding::{Finding, Kind};
+use super::groups::{self, still_queued};
+use super::{errors, workflows};
 use crate::common::overview::{Overview, QueueState};
 use crate::text::phrases::{by_actor, count, count_are, duration, minute, number, percent};
 
@@ -26,6 +25,13 @@ const LONG_FAILURE: Duration = Duration::from_secs(1800);
 /// The number of minutes that the checks examine.
 const RECENT_MINUTES: usize = 5;
 
+/// The number of manual actions that the checks examine.
+const RECENT_ACTIONS: usize = 200;
+
+/// Expired tasks are reported if there are this many, and they make up this share of the finished tasks.
+const MIN_EXPIRED: u64 = 5;
+const MIN_EXPIRED_PERCENT: u64 = 20;
+
 /// An attempt is reported if it takes this many times as long as 95 % of the attempts of its task.
 const SLOW_FACTOR: u32 = 10;
 
@@ -37,19 +43,12 @@ pub(super) async fn find(
     overview: &Overview,
     queue: &QueueState,
     failures: &Failures,
-    failed_workflows: &[FailedWorkflows],
 ) -> Result<Vec<Finding>, StoreError> {
     let now = overview.now();
-    let by_counts = match incident::find(client, overview, queue, failed_workflows).await? {
-        // Blocked workflows have their own finding if they stay blocked.
-        Some(incident) if incident.is_blocked_workflows && incident.dead_letters == 0 => None,
-        Some(incident) => Some(failure(queue, incident, now)),
-        None => failing_task(client, queue, failed_workflows, now).await?,
-    };
     let stopped = stopped(client, overview, queue).await?;
     let found = [no_worker(overview, queue), expiring(queue), paused(queue, now), stopped, unknown(queue, now)];
     let mut found: Vec<_> = found.into_iter().flatten().collect();
-    found.extend(failures::findings::retries(queue, failures, by_counts, now));
+    found.extend(errors::find(queue, failures, now));
 
     // A backlog is only a symptom, so it is reported only if no finding above explains it.
     let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
@@ -70,16 +69,15 @@ pub(super) async fn find(
         }
     }
     found.extend(held_groups(queue, now));
-    found.extend(failures::findings::postponed(queue, failures));
-    found.extend(workflows::blocked(queue));
+    found.extend(errors::postponed(queue, failures));
+    found.extend(workflows::blocked(queue, failures));
     found.extend(workflows::unreadable_signals(client, overview, queue).await?);
-    found.extend(workflows::stuck(queue));
     if found.is_empty() && !failures.are_all_paused(&queue.name) {
         found.extend(failing_for_long(queue));
     }
     found.extend(groups::find(queue, failures, now));
-    failures::findings::explain_pauses(&mut found, overview, queue, failures);
-    found.extend(workflows::unfinished_sagas(client, overview, queue).await?);
+    errors::explain_pauses(&mut found, overview, queue, failures);
+    found.extend(workflows::unfinished_sagas(queue, failures));
     found.extend(full(queue));
     found.extend(long_running(client, overview, queue).await?);
     // A paused queue runs no schedules, so they are expected to be late.
@@ -110,10 +108,6 @@ fn held_groups(queue: &QueueState, now: Timestamp) -> Option<Finding> {
         example: Some(dead_letter.clone()),
         ..Finding::new(Kind::HeldGroup, headline, detail)
     })
-}
-
-pub(super) fn still_queued(tasks: u64) -> String {
-    format!("{} queued.", count_are(tasks, "task"))
 }
 
 fn describe_backlog(tasks: u64) -> String {
@@ -163,81 +157,8 @@ fn may_wait_for_limit(limits: &QueueLimits, now: Timestamp) -> bool {
     limits.rate.is_some() || limits.tasks.iter().any(is_limited)
 }
 
-fn failure(queue: &QueueState, mut incident: Incident, now: Timestamp) -> Finding {
-    let name = &queue.name;
-    let start = minute(incident.start, now);
-    let stats = &queue.stats;
-    let mut finding = if let Some(end) = incident.end {
-        let left = format!("{} left.", count_are(incident.dead_letters, "dead letter"));
-        Finding::new(Kind::Failed, format!("{name} was failing from {start} to {}.", minute(end, now)), left)
-    } else {
-        let damage = if incident.dead_letters > 0 {
-            count(incident.dead_letters, "dead letter")
-        } else if stats.retrying > 0 {
-            count(stats.retrying, "retrying task")
-        } else {
-            count(incident.failures, "failed attempt")
-        };
-        let share = incident.cause.as_ref().and_then(|cause| cause.main_kind.as_ref());
-        let detail = share.map_or_else(|| format!("{damage}."), |share| format!("{damage}, {share}."));
-        match incident.cause.as_ref().and_then(|cause| cause.group.clone()) {
-            Some(group) => {
-                let headline = format!("The group {group:?} has been failing in {name} since {start}.");
-                Finding { group: Some(group), ..Finding::new(Kind::FailingGroup, headline, detail) }
-            }
-            None => Finding::new(Kind::Failing, format!("{name} has been failing since {start}."), detail),
-        }
-    };
-    finding.cause = incident.cause.take();
-    if let Some(workflows) = incident.workflows.take() {
-        // The steps are not dead letters, and their workflows may be the dead letters that the detail counts.
-        let are_all_workflows = workflows.queue == *name && workflows.count() >= incident.dead_letters;
-        if incident.dead_letters == 0 || are_all_workflows {
-            finding.detail = workflows.summary();
-        } else {
-            finding.detail += &format!(" {}", workflows.summary());
-        }
-        finding.workflows = Some(workflows);
-    }
-    finding.detail += &last_failure(incident.last_failure, now);
-    Finding { incident: Some(incident), ..finding }
-}
-
 fn recent(queue: &QueueState) -> &[SeriesPoint] {
     &queue.minutes[queue.minutes.len().saturating_sub(RECENT_MINUTES)..]
-}
-
-/// Reports the task name with the most failures, among those whose attempts mostly fail.
-async fn failing_task(
-    client: &Client,
-    queue: &QueueState,
-    failed_workflows: &[FailedWorkflows],
-    now: Timestamp,
-) -> Result<Option<Finding>, StoreError> {
-    if recent(queue).iter().map(|point| point.counts.failures()).sum::<u64>() < MIN_FAILURES {
-        return Ok(None);
-    }
-    let &(time, ref tasks) = queue.task_counts(client).await?;
-    let is_blocked = |name: &str| queue.retrying_workflows.blocked.iter().any(|workflow| workflow.task == name);
-    let failing = tasks
-        .iter()
-        .filter(|(task, counts)| !is_blocked(task) && !has_recovered(counts, queue, now))
-        .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && 2 * counts.failures() > counts.attempts());
-    let Some((task, counts)) = failing.max_by_key(|(_, counts)| counts.failures()) else { return Ok(None) };
-
-    let headline = format!("The task {task} is failing in {}.", queue.name);
-    let failures = number(counts.failures());
-    let attempts = number(counts.attempts());
-    let detail = format!("{failures} of {attempts} attempts failed in the last {}.", duration(time));
-    let mut finding = Finding::new(Kind::FailingTask, headline, detail);
-    let from = now.minus(time);
-    if let Some(workflows) = FailedWorkflows::because_of(failed_workflows, &queue.name, Some(task), from) {
-        finding.detail += &format!(" {}", workflows.summary());
-        finding.cause = Some(workflows.cause());
-        finding.workflows = Some(workflows);
-    }
-    finding.detail += &last_failure(counts.last_failure, now);
-    Ok(Some(Finding { task: Some(task.clone()), ..finding }))
 }
 
 /// Reports tasks whose retries have become too rare for the other checks.
@@ -256,7 +177,7 @@ fn expiring(queue: &QueueState) -> Option<Finding> {
     let earlier = recent(queue).iter().find_map(|point| point.sample)?;
     let expired = queue.stats.expired.saturating_sub(earlier.expired);
     let others: u64 = recent(queue).iter().map(|point| point.counts.succeeded + point.counts.failed).sum();
-    if expired < MIN_FAILURES || percent(expired, expired + others) < MIN_FAILURE_PERCENT {
+    if expired < MIN_EXPIRED || percent(expired, expired + others) < MIN_EXPIRED_PERCENT {
         return None;
     }
     let detail = format!("{} did not start in time in the last {RECENT_MINUTES} min.", count(expired, "task"));
@@ -335,7 +256,7 @@ fn behind(queue: &QueueState) -> Option<Finding> {
 /// Returns true if the minutes that [`behind`] examines include a pause, which explains a growing backlog.
 async fn was_just_resumed(client: &Client, queue: &QueueState, now: Timestamp) -> Result<bool, StoreError> {
     let from = now.minus(Duration::from_secs(60 * (RECENT_MINUTES as u64 + 1)));
-    let actions = client.queue(&queue.name).audit(None, incident::MAX_SCAN).await?;
+    let actions = client.queue(&queue.name).audit(None, RECENT_ACTIONS).await?;
     Ok(actions.iter().any(|entry| entry.action == AuditAction::Resume && entry.at >= from))
 }
 

@@ -4,7 +4,7 @@ use dtq_core::store::{StoreError, StoreKind, StoreLocation, StoreWarning};
 use dtq_core::types::{QueueName, WorkerId};
 use dtq_runtime::client::Client;
 
-use super::{Finding, Kind};
+use super::finding::{Finding, Kind};
 use crate::common::overview::{CheckDepth, Overview};
 use crate::text::phrases::percent;
 

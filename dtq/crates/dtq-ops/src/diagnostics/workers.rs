@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq_core::types::WorkerInfo;
 
-use super::{Finding, Kind};
+use super::finding::{Finding, Kind};
 use crate::common::overview::Overview;
 use crate::text::phrases::duration;
 

@@ -16,6 +16,11 @@ pub(crate) fn count_are(number: u64, noun: &str) -> String {
     format!("{} {}", count(number, noun), if number == 1 { "is" } else { "are" })
 }
 
+/// Returns the words that begin a sentence about a count, if that count is a lower bound.
+pub(crate) const fn at_least(is_lower_bound: bool) -> &'static str {
+    if is_lower_bound { "At least " } else { "" }
+}
+
 /// Formats `a, b and c`.
 pub(crate) fn list(items: &[String]) -> String {
     match items {

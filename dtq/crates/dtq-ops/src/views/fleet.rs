@@ -71,8 +71,6 @@ struct QueueOverviewView {
     /// How long the oldest ready task has waited.
     oldest_queued_ms: Option<u64>,
     unknown_tasks: Vec<UnknownTasksView>,
-    /// The number of blocked workflows in a sample of the next retries. They also count as `retrying`.
-    blocked: usize,
 }
 
 /// Unfinished tasks that no live worker can run.
@@ -112,7 +110,6 @@ impl QueueOverviewView {
         Self {
             queue: QueueView::new(&queue.name, &queue.stats),
             oldest_queued_ms: queue.oldest.map(millis),
-            blocked: queue.retrying_workflows.blocked.len(),
             unknown_tasks: queue.unknown.iter().map(unknown_tasks).collect(),
         }
     }

@@ -12,8 +12,9 @@ use tokio::time::Instant;
 
 use super::Site;
 use crate::common::overview::{CheckDepth, Overview};
+use crate::diagnostics::checks;
 use crate::diagnostics::failures::Failures;
-use crate::diagnostics::{self, Finding};
+use crate::diagnostics::finding::Finding;
 
 /// How long a value is used.
 const CACHE_TTL: Duration = Duration::from_secs(2);
@@ -27,8 +28,6 @@ pub(super) struct Snapshot {
     pub(super) failures: Arc<Failures>,
     /// The most urgent first.
     pub(super) findings: Vec<Finding>,
-    /// A sentence for each task that has stopped failing.
-    pub(super) recoveries: Vec<String>,
 }
 
 impl Site {
@@ -49,9 +48,8 @@ impl Site {
         let read = async {
             let overview = self.overview().await?;
             let failures = self.failures(&overview).await?;
-            let findings = diagnostics::find(&self.client, &overview, &failures).await?;
-            let recoveries = diagnostics::recovery::find(&self.client, &overview, &failures).await;
-            Ok(Arc::new(Snapshot { overview, failures, findings, recoveries }))
+            let findings = checks::find(&self.client, &overview, &failures).await?;
+            Ok(Arc::new(Snapshot { overview, failures, findings }))
         };
         self.snapshots.get((), Box::pin(read)).await
     }

@@ -111,7 +111,6 @@ impl PostgresStore {
             task: id,
             name,
             attempt,
-            found_at: now,
             status,
             reason,
             metadata,

@@ -103,7 +103,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
     let next_due = next_due.filter(|due| now.plus(*due) < Timestamp::NEVER);
 
     let due_schedules = schedules::due_schedules(&claim.queue, now, values.next()?);
-    let lost = lost(&claim.queue, now, reply::list_or_nil(values.next()?)?)?;
+    let lost = lost(&claim.queue, reply::list_or_nil(values.next()?)?)?;
     let has_suspects = values.next()? != Value::Nil;
     let over_quota = values.next()? != Value::Nil;
 
@@ -140,12 +140,11 @@ fn time_until(millis: i64) -> Option<Duration> {
     u64::try_from(millis).ok().map(Duration::from_millis)
 }
 
-fn lost(queue: &QueueName, now: Timestamp, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
+fn lost(queue: &QueueName, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
     let mut values = values.into_iter();
     let mut lost = Vec::new();
     while let Some(id) = values.next() {
         lost.push(LostAttempt {
-            found_at: now,
             task: task_format::task_id(queue, &reply::text(id)?)?,
             name: reply::lossy_text(values.next()?)?,
             attempt: u32::try_from(reply::int(&values.next()?)?).ok()?,

@@ -20,7 +20,6 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
             task: head.id().in_queue(&claimed.claim.queue),
             name: body.name,
             attempt: head.attempt,
-            found_at: txn.now,
             reason: failure.message.clone(),
             status: end_attempt(txn, &head, failure)?,
             metadata: body.metadata,

@@ -42,8 +42,7 @@ async fn a_lost_attempt_is_a_failure(w: &World) {
     fixture.reaches(&handle, Status::DeadLettered).await;
     lasting(Duration::from_secs(20)).await;
     let counts = total(&fixture).await;
-    assert!(counts.last_failure.is_some());
-    assert_eq!(counts, with!(AttemptCounts::default(), failed = 1, last_failure = counts.last_failure));
+    assert_eq!(counts, with!(AttemptCounts::default(), failed = 1));
 }
 
 async fn a_heartbeat_has_the_version_and_the_running_tasks(w: &World) {

@@ -1,4 +1,4 @@
-//! The `failures` command: shows what is failing now, grouped by error.
+//! The `failures` command: shows the retries and the dead letters, grouped by error.
 
 use clap::Args;
 use dtq_core::types::{QueueName, Timestamp};
@@ -7,9 +7,8 @@ use crate::cli::error::CliResult;
 use crate::cli::output::{ago, note, relative};
 use crate::cli::session::Session;
 use crate::common::overview::{CheckDepth, Overview};
-use crate::diagnostics::failures::{self, ErrorState, OngoingError};
-use crate::text::phrases::count;
-use crate::views::OngoingErrorView;
+use crate::diagnostics::failures::{self, CommonError, ErrorState};
+use crate::views::CommonErrorView;
 
 /// The errors to show.
 #[derive(Debug, Clone, Args)]
@@ -40,7 +39,7 @@ impl Failures {
 
         for error in failures.errors.iter().take(self.limit) {
             if self.json {
-                session.out.json(&OngoingErrorView::new(error))?;
+                session.out.json(&CommonErrorView::new(error))?;
             } else {
                 print(session, error, overview.now())?;
             }
@@ -48,39 +47,36 @@ impl Failures {
         if failures.errors.len() > self.limit {
             note(&format!("showing {} of {} errors; raise --limit to see more", self.limit, failures.errors.len()));
         }
-        if self.json {
-            return Ok(());
-        }
-
-        if failures.errors.is_empty() {
-            session.out.line("no task is being retried")?;
-        }
-        let dead_letters = overview.queues.iter().map(|queue| queue.stats.dead_letters).sum();
-        if dead_letters > 0 {
-            let dead_letters = count(dead_letters, "dead letter");
-            session.out.line(&format!("{dead_letters}: run `{} dlq group` to see the errors", session.program))?;
+        if failures.errors.is_empty() && !self.json {
+            session.out.line("no retries and no dead letters")?;
         }
         Ok(())
     }
 }
 
-fn print(session: &mut Session, error: &OngoingError, now: Timestamp) -> CliResult {
+fn print(session: &mut Session, error: &CommonError, now: Timestamp) -> CliResult {
     let program = session.program;
     let mut rows = vec![
         ("pattern", error.describe_error()),
         ("latest error", error.message.lines().next().unwrap_or_default().to_owned()),
+        ("tasks", error.describe_outcomes()),
         ("in common", error.describe_shared()),
         ("blocking", error.describe_blocked()),
     ];
+    rows.extend(error.describe_start(now).map(|start| ("first seen", start)));
     rows.extend(error.last_failure_at.map(|at| ("last failure", ago(at, now))));
     rows.extend(error.last_due_at.map(|at| ("all due", relative(at, now))));
     rows.push(("example", format!("{program} get {}", error.example)));
     if error.state == ErrorState::Failing {
         rows.push(("to pause", format!("{program} {}", error.pause_command())));
     }
-    if error.retrying > 0 {
-        rows.push(("to retry now", format!("{program} {}", error.retry_command())));
-        rows.extend(error.describe_excess().map(|excess| ("", format!("(this {excess})"))));
+    for (label, command, tasks) in
+        [("to retry now", "run-now", &error.retries), ("to requeue", "requeue", &error.dead_letters)]
+    {
+        if tasks.count > 0 {
+            rows.push((label, format!("{program} {}", tasks.command(command))));
+            rows.extend(tasks.describe_excess().map(|excess| ("", format!("(this {excess})"))));
+        }
     }
 
     session.out.line(&format!("{} in {} ({})", error.describe_tasks(), error.queue, error.state.as_str()))?;

@@ -104,7 +104,7 @@ impl Status {
 
 /// Prints a line for each reason why a queue rejects tasks or does not start them.
 fn print_queue_notes(session: &mut Session, state: &QueueState, now: Timestamp) -> CliResult {
-    let QueueState { name: queue, limits, unknown, retrying_workflows, .. } = state;
+    let QueueState { name: queue, limits, unknown, .. } = state;
     let program = session.program;
     if state.reached_depth_limit().is_some() {
         session.out.line(&format!("{queue} is full and rejects new tasks; run `{program} doctor` to see why"))?;
@@ -115,11 +115,6 @@ fn print_queue_notes(session: &mut Session, state: &QueueState, now: Timestamp) 
         let groups = count_are(limits.overridden_group_count, "group");
         let hint = format!("run `{program} queue overrides {queue}` for details");
         session.out.line(&format!("{queue}: {groups} overridden; {hint}"))?;
-    }
-    if !retrying_workflows.blocked.is_empty() {
-        let at_least = if retrying_workflows.is_partial { "at least " } else { "" };
-        let workflows = count_are(retrying_workflows.blocked.len() as u64, "workflow");
-        session.out.line(&format!("{queue}: {at_least}{workflows} blocked; run `{program} doctor` to see why"))?;
     }
     if limits.held_group_count > 0 {
         let groups = count_are(limits.held_group_count, "ordered group");

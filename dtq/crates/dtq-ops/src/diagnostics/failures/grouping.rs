@@ -3,14 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, TaskSummary};
 use dtq_runtime::admin::ErrorGroup;
-use dtq_runtime::client::Client;
 
-use super::sample::{RecentSuccesses, Sample, failed_at};
+use super::sample::{MIN_FAILURES, Sample, failed_at};
 use crate::common::overview::QueueState;
-use crate::diagnostics::incident::MIN_FAILURES;
 use crate::text::phrases::percent;
 
 /// A group is *dominant* if it has at least this share of the failures, in percent.
@@ -20,11 +17,11 @@ const DOMINANT_PERCENT: u64 = 90;
 const MAX_FAILING_GROUPS: usize = 5;
 
 /// Tasks whose errors are alike.
-pub(in crate::diagnostics) struct Alike<'a> {
+pub(super) struct Alike<'a> {
     pub(super) kind: ErrorKind,
     /// `None` for the tasks of one name whose messages all differ.
-    pub(in crate::diagnostics) pattern: Option<String>,
-    pub(in crate::diagnostics) tasks: Vec<&'a TaskSummary>,
+    pub(super) pattern: Option<String>,
+    pub(super) tasks: Vec<&'a TaskSummary>,
 }
 
 impl Alike<'_> {
@@ -78,34 +75,11 @@ fn tasks_by_group<'a>(tasks: &[&'a TaskSummary]) -> ByGroup<'a> {
     by_group
 }
 
-/// Returns the group that has all of these failures, or that is dominant while other groups succeed.
-pub(in crate::diagnostics) async fn blamed_group(
-    client: &Client,
-    queue: &QueueState,
-    failed: &[TaskSummary],
-) -> Result<Option<String>, StoreError> {
-    let failed = Vec::from_iter(failed);
-    let total = failed.len();
-    let by_group = tasks_by_group(&failed);
-    let Some((&group, tasks)) = by_group.iter().max_by_key(|(_, tasks)| tasks.len()) else { return Ok(None) };
-    if (total as u64) < MIN_FAILURES || percent(tasks.len() as u64, total as u64) < DOMINANT_PERCENT {
-        return Ok(None);
-    }
-    if tasks.len() == total {
-        return Ok(Some(group.to_owned()));
-    }
-    let mut successes = RecentSuccesses::default();
-    successes.read_for(client, queue, tasks).await?;
-    let is_to_blame = fails_alone(group, &by_group, total, &successes.tasks);
-    Ok(if is_to_blame { Some(group.to_owned()) } else { None })
-}
-
 /// Returns true if one of the `failing` groups fails while others succeed. `total` includes the failures without a group.
 fn fails_alone(group: &str, failing: &ByGroup<'_>, total: usize, successes: &[TaskSummary]) -> bool {
     let tasks = &failing[group];
     let is_later = |success: &TaskSummary, failed: &TaskSummary| {
-        let ended_at = failed_at(failed).or(failed.finished_at);
-        success.enqueued_at >= failed.enqueued_at || ended_at.is_some_and(|at| success.finished_at >= Some(at))
+        success.enqueued_at >= failed.enqueued_at || failed_at(failed).is_some_and(|at| success.finished_at >= Some(at))
     };
     let working: Vec<_> = successes
         .iter()
@@ -120,7 +94,7 @@ fn fails_alone(group: &str, failing: &ByGroup<'_>, total: usize, successes: &[Ta
 }
 
 /// Groups tasks by the kind and the pattern of their error. The tasks of a group keep their order.
-pub(in crate::diagnostics) fn by_pattern(tasks: &[TaskSummary]) -> Vec<Alike<'_>> {
+fn by_pattern(tasks: &[TaskSummary]) -> Vec<Alike<'_>> {
     let mut groups = BTreeMap::new();
     for task in tasks {
         let Some(failure) = &task.last_failure else { continue };

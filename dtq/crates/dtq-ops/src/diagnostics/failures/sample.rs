@@ -1,5 +1,6 @@
-//! Reads the failing tasks of a queue, and the tasks that wait behind them, at a bounded cost.
+//! Reads the tasks of a queue whose last attempt failed, and the tasks that wait behind them, at a bounded cost.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -9,14 +10,19 @@ use dtq_runtime::client::Client;
 use dtq_runtime::worker::MAX_UNDECODABLE_DELAY;
 
 use crate::common::overview::QueueState;
-use crate::diagnostics::incident::by_frequency;
+
+/// Fewer tasks with the same error are no problem.
+pub(in crate::diagnostics) const MIN_FAILURES: u64 = 5;
+
+/// Bounds a search among finished tasks, which would otherwise examine 25,000 of them before it gives up.
+pub(super) const MAX_SCAN: usize = 100;
 
 /// The longest delay with which a worker postpones a task, doubled to leave a margin.
 const LONGEST_POSTPONEMENT: Duration = MAX_UNDECODABLE_DELAY.saturating_mul(2);
 
 #[derive(Default)]
 pub(super) struct Sample {
-    pub(super) failing: Vec<TaskSummary>,
+    pub(super) tasks: Vec<TaskSummary>,
     /// The tasks that cannot start before a failing one has finished.
     behind: BTreeMap<Line, Vec<TaskId>>,
     /// True if there are probably more failing tasks, or more tasks behind them.
@@ -45,7 +51,7 @@ fn lines_of(task: &TaskSummary) -> Vec<Line> {
 
 impl Sample {
     /// Reads up to `size` tasks of each unfinished status.
-    pub(super) async fn read(
+    pub(super) async fn read_unfinished(
         client: &Client,
         queue: &QueueState,
         size: usize,
@@ -58,10 +64,10 @@ impl Sample {
             let Listing { mut tasks, is_partial } = list(client, queue, status, size).await?;
             tasks.retain(|task| is_failing(task, queue, now) && seen.insert(task.id.clone()));
             sample.is_partial |= is_partial && !tasks.is_empty();
-            sample.failing.extend(tasks);
+            sample.tasks.extend(tasks);
         }
 
-        let lines: BTreeSet<_> = sample.failing.iter().flat_map(lines_of).collect();
+        let lines: BTreeSet<_> = sample.tasks.iter().flat_map(lines_of).collect();
         if !lines.is_empty() {
             let Listing { tasks, is_partial } = list(client, queue, Status::Waiting, size).await?;
             for task in &tasks {
@@ -76,12 +82,76 @@ impl Sample {
         Ok(sample)
     }
 
+    /// Adds up to `size` of the newest dead letters, and as many tasks that failed without becoming one, such as steps. Returns
+    /// the dead letters from before `horizon` as a separate sample.
+    pub(super) async fn add_finished(
+        &mut self,
+        client: &Client,
+        queue: &QueueState,
+        size: usize,
+        horizon: Timestamp,
+    ) -> Result<Self, StoreError> {
+        let tasks = || client.queue(&queue.name).tasks().newest_first();
+        let mut old = Self::default();
+        if queue.stats.dead_letters > 0 {
+            let letters = tasks().status(Status::DeadLettered).list(size).await?;
+            old.is_partial = letters.len() == size && queue.stats.dead_letters > size as u64;
+            for letter in letters {
+                let is_old = letter.finished_at < Some(horizon);
+                if is_old { old.tasks.push(letter) } else { self.tasks.push(letter) }
+            }
+            self.is_partial |= old.is_partial && old.tasks.is_empty();
+        }
+
+        let limit = size.min(failed_lately(queue));
+        if limit > 0 {
+            let failed = tasks().status(Status::Failed).finished_since(horizon).max_scan(MAX_SCAN);
+            let failed = failed.page(None, limit).await?.tasks;
+            self.is_partial |= failed.len() == size;
+            self.tasks.extend(failed);
+        }
+        Ok(old)
+    }
+
     /// Returns the number of tasks that wait behind these.
     pub(super) fn count_behind(&self, tasks: &[&TaskSummary]) -> u64 {
         let lines: BTreeSet<_> = tasks.iter().copied().flat_map(lines_of).collect();
         let behind: BTreeSet<_> = lines.iter().filter_map(|line| self.behind.get(line)).flatten().collect();
         behind.len() as u64
     }
+}
+
+/// Returns at most how many tasks have failed in the last hour without becoming a dead letter.
+pub(super) fn failed_lately(queue: &QueueState) -> usize {
+    let last_hour: u64 = queue.minutes.iter().map(|point| point.counts.failed).sum();
+    usize::try_from(last_hour.min(queue.stats.failed)).unwrap_or(usize::MAX)
+}
+
+/// Returns the task names, the most frequent first.
+pub(super) fn names_of(tasks: &[&TaskSummary]) -> Vec<String> {
+    let mut counts = BTreeMap::<_, u64>::new();
+    for task in tasks {
+        *counts.entry(&task.task).or_default() += 1;
+    }
+    let mut names = Vec::from_iter(counts.keys().copied().cloned());
+    names.sort_by_key(|name| Reverse(counts[name]));
+    names
+}
+
+/// Returns the latest successes of a task name, in one group or in all.
+pub(super) async fn latest_successes(
+    client: &Client,
+    queue: &QueueState,
+    name: &str,
+    group: Option<&str>,
+) -> Result<Vec<TaskSummary>, StoreError> {
+    const COUNT: usize = 50;
+
+    let mut successes = client.queue(&queue.name).tasks().status(Status::Succeeded).task(name).newest_first();
+    if let Some(group) = group {
+        successes = successes.group(group);
+    }
+    Ok(successes.max_scan(MAX_SCAN).page(None, COUNT).await?.tasks)
 }
 
 /// The latest successes of the task names that are failing. They show which groups work, and whether retries succeed.
@@ -93,7 +163,6 @@ pub(super) struct RecentSuccesses {
 
 impl RecentSuccesses {
     const NAMES_PER_ERROR: usize = 2;
-    const PER_NAME: usize = 50;
 
     /// Adds the successes of the most frequent names among these tasks.
     pub(super) async fn read_for(
@@ -102,20 +171,18 @@ impl RecentSuccesses {
         queue: &QueueState,
         failing: &[&TaskSummary],
     ) -> Result<(), StoreError> {
-        for (name, _) in by_frequency(failing.iter().map(|task| &task.task)).into_iter().take(Self::NAMES_PER_ERROR) {
+        for name in names_of(failing).into_iter().take(Self::NAMES_PER_ERROR) {
             if self.names.insert(name.clone()) {
-                let successes = client.queue(&queue.name).tasks().status(Status::Succeeded).task(name).newest_first();
-                // Without `max_scan`, the search for a name that never succeeds would examine 25,000 tasks.
-                self.tasks.extend(successes.max_scan(Self::PER_NAME).page(None, Self::PER_NAME).await?.tasks);
+                self.tasks.extend(latest_successes(client, queue, &name, None).await?);
             }
         }
         Ok(())
     }
 }
 
-/// Returns when a task failed. That is only known until its retry is due.
+/// Returns when a task failed. That is unknown while its retry is queued or running.
 pub(super) fn failed_at(task: &TaskSummary) -> Option<Timestamp> {
-    if matches!(task.status, Status::Retrying | Status::Delayed) { task.status_since } else { None }
+    if matches!(task.status, Status::Retrying | Status::Delayed) { task.status_since } else { task.finished_at }
 }
 
 /// Returns true if the last attempt of a task failed. `last_failure` alone does not tell, because a task keeps it after a requeue

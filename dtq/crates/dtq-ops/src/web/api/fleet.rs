@@ -12,7 +12,7 @@ use utoipa::IntoParams;
 use super::lists::{Page, limit, selected_queues};
 use crate::common::queues::list_audit_entries;
 use crate::diagnostics::doctor;
-use crate::views::{AuditEntryView, CheckView, OngoingErrorView, OverviewView, WorkerView};
+use crate::views::{AuditEntryView, CheckView, CommonErrorView, OverviewView, WorkerView};
 use crate::web::Access;
 use crate::web::extract::{HandlerResult, QueryParams, SiteState};
 use crate::web::visibility::values;
@@ -29,12 +29,12 @@ pub(super) async fn status(State(site): SiteState) -> HandlerResult {
     Ok(Json(OverviewView::new(&overview)).into_response())
 }
 
-/// Lists the errors of unfinished tasks, the most urgent first.
-#[utoipa::path(get, path = "/failures", operation_id = "listFailures", responses((status = 200, body = Page<OngoingErrorView>)))]
+/// Lists the errors of retries and dead letters, the most urgent first.
+#[utoipa::path(get, path = "/failures", operation_id = "listFailures", responses((status = 200, body = Page<CommonErrorView>)))]
 pub(super) async fn failures(State(site): SiteState) -> HandlerResult {
     let overview = site.overview().await?;
     let failures = site.failures(&overview).await?;
-    let page = Page::new(failures.errors.iter().map(OngoingErrorView::new));
+    let page = Page::new(failures.errors.iter().map(CommonErrorView::new));
     Ok(page.without(&failures.unavailable(&overview)).into_response())
 }
 

@@ -17,8 +17,6 @@ impl Row {
     pub(super) const PLAIN: Self = Self { class: "", above: 30.0, below: 6.0, largest_bar: 22.0 };
     /// A row with a note or with failures below its line.
     pub(super) const DEEP: Self = Self { class: "deep", above: 30.0, below: 28.0, largest_bar: 24.0 };
-    /// A row with text above its line.
-    pub(super) const TEXT: Self = Self { above: 0.0, ..Self::DEEP };
     /// The overview row of a queue that is failing, or has failed earlier.
     pub(super) const FAILING: Self = Self { class: "failing", above: 44.0, below: 40.0, largest_bar: 36.0 };
     /// A chart on the page of a queue, with bars only above its line.

@@ -1,15 +1,14 @@
 //! Shows problems with their cause, their start and their remedy.
 
-use dtq_core::types::QueueName;
 use maud::{Markup, html};
 
 use super::fields::{queue_link, task_link, tasks_link};
-use super::forms::{Form, pause_and_retry, pause_or_resume, requeue_all, requeue_workflows, resume_task};
+use super::forms::{Form, error_buttons, pause_or_resume, resume_task};
 use super::groups::GroupButtons;
 use super::parts::{Severity, excerpt, fact, next, sentence};
 use super::visit::Visit;
-use crate::diagnostics::incident::Incident;
-use crate::diagnostics::{Finding, Kind};
+use crate::diagnostics::failures::CommonError;
+use crate::diagnostics::finding::{Finding, Kind};
 use crate::text::phrases::minute;
 use crate::web::visibility::values;
 
@@ -30,7 +29,7 @@ pub(super) fn severity(finding: &Finding) -> Severity {
         | Kind::Undecodable
         | Kind::Full
         | Kind::FailingVersion
-        | Kind::Failing => Severity::Bad,
+        | Kind::FailingTask => Severity::Bad,
         _ => Severity::Warning,
     }
 }
@@ -39,7 +38,7 @@ pub(super) fn severity(finding: &Finding) -> Severity {
 pub(super) fn headline(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup {
     let facts = html! {
         @if let Some(cause) = &finding.cause { (fact("Cause", html! { code { (cause.error) } " " span { "in " (cause.tasks) } })) }
-        @if let Some(incident) = &finding.incident { (fact("Started", start(visit, incident))) }
+        @if let Some(error) = &finding.error { (origin(visit, error)) }
         // The buttons of these kinds are their remedy.
         @if !matches!(finding.kind, Kind::Paused | Kind::PausedGroup | Kind::Failed | Kind::AwaitingRetry) {
             (fact("Remedy", remedy(visit, finding)))
@@ -56,7 +55,10 @@ fn remedy(visit: &Visit, finding: &Finding) -> String {
     }
     match &finding.error {
         // The buttons replace the commands.
-        Some(error) => format!("{}, then retry the tasks; a pause saves their attempts until then", error.repair()),
+        Some(error) if error.failed_steps > 0 => {
+            format!("{}, then requeue the workflows of the failed steps on the Failures page", error.repair())
+        }
+        Some(error) => format!("{}, then run the tasks again; a pause saves their attempts until then", error.repair()),
         None => finding.remedy(visit.site.program),
     }
 }
@@ -89,28 +91,20 @@ fn detail<'a>(visit: &Visit, finding: &'a Finding) -> &'a str {
     }
 }
 
-fn start(visit: &Visit, incident: &Incident) -> Markup {
+/// Returns the facts about when an error began, and which group or version its tasks share.
+pub(super) fn origin(visit: &Visit, error: &CommonError) -> Markup {
+    let shared = error.describe_shared();
     html! {
-        (minute(incident.start, visit.now())) ", "
-        @if let Some(change) = &incident.change {
-            (change.distance(incident.start)) " "
-            a href=(if change.is_version { "workers" } else { "activity" }) { (change.subject) } " " (change.predicate)
-        } @else {
-            "with nothing that points to a deployment or a manual action"
-        }
+        @if let Some(start) = error.describe_start(visit.now()) { (fact("First seen", start)) }
+        @if !shared.is_empty() { (fact("In common", shared)) }
     }
 }
 
-/// Returns the buttons that lead to the tasks or workers of a problem, or that requeue its dead letters.
+/// Returns the buttons that lead to the tasks or workers of a problem, or that act on its tasks.
 pub(super) fn buttons(visit: &Visit, finding: &Finding) -> Markup {
-    // The button for all dead letters of a queue also requeues its workflows.
-    let is_covered = |queue: &QueueName| finding.kind == Kind::Failed && finding.queue.as_ref() == Some(queue);
     html! {
         (buttons_of_kind(visit, finding))
-        @if let Some(error) = &finding.error { (pause_and_retry(visit, error)) }
-        @if let Some(workflows) = finding.workflows.as_ref().filter(|workflows| !is_covered(&workflows.queue)) {
-            (requeue_workflows(visit, workflows, finding.kind != Kind::Failed))
-        }
+        @if let Some(error) = &finding.error { (error_buttons(visit, error)) }
     }
 }
 
@@ -141,20 +135,18 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
             @if let Some(task) = &finding.task { (resume_task(visit, &queue.name, task)) }
         },
         (Kind::FailingForLong, ..) => open("failures", "Open failures"),
-        (Kind::Failing | Kind::FailingVersion | Kind::FailingTask | Kind::FailingGroup, _, Some(id)) => {
+        (Kind::FailingVersion | Kind::FailingTask | Kind::FailingGroup, _, Some(id)) => {
             html! { a.button.primary href=(task_link(id)) { "Open latest failure" } }
         }
-        (Kind::Failed, Some(queue), Some(id)) => html! {
-            // The page of the task shows whether the cause is gone.
-            (Form::new(visit).leading_to(&task_link(id)).hidden("id", id).button("requeue", "Requeue one"))
-            @if let Some(incident) = finding.incident.as_ref().filter(|incident| incident.dead_letters > 0) {
-                (requeue_all(visit, &queue.name, incident))
+        (Kind::Failed, ..) => html! {
+            @if let Some(id) = finding.error.as_ref().and_then(|error| error.dead_letters.latest.as_ref()) {
+                // The page of the task shows whether the cause is gone.
+                (Form::new(visit).leading_to(&task_link(id)).hidden("id", id).button("requeue", "Requeue one"))
             }
         },
-        (Kind::UnknownTask | Kind::FailingTask | Kind::StuckWorkflow, Some(queue), _) => {
-            let task = finding.task.as_ref().map(|name| format!(" task:{name}")).unwrap_or_default();
-            let status = if finding.kind == Kind::UnknownTask { "" } else { " status:retrying,dead_lettered" };
-            open(&tasks_link(&format!("queue:{}{task}{status}", queue.name)), "Open tasks")
+        (Kind::UnknownTask, Some(queue), _) => {
+            let task = finding.task.as_deref().unwrap_or_default();
+            open(&tasks_link(&format!("queue:{} task:{task}", queue.name)), "Open tasks")
         }
         (
             Kind::NoWorker
@@ -176,16 +168,7 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
 /// Returns the button for the queue of a problem, on pages that are not about this queue.
 pub(super) fn queue_button(visit: &Visit, finding: &Finding) -> Markup {
     let Some(queue) = finding.queue.as_ref().and_then(|name| visit.queue(name)) else { return html! {} };
-    // The buttons of an error include its pause.
-    if finding.error.is_some() {
-        return html! {};
-    }
-    let group = finding.group.as_deref().unwrap_or_default();
     match finding.kind {
-        Kind::FailingGroup if !queue.groups.is_paused(group) => {
-            GroupButtons::new(visit, &queue.name, group).pause("Pause this group")
-        }
-        Kind::Failing if queue.limits.paused.is_none() => pause_or_resume(visit, queue),
         Kind::Paused => pause_or_resume(visit, queue),
         Kind::Full | Kind::Expiring | Kind::Behind | Kind::Stopped | Kind::HeldGroup => {
             html! { a.button href=(queue_link(&queue.name)) { "Open " (queue.name) } }
@@ -198,12 +181,11 @@ pub(super) fn queue_button(visit: &Visit, finding: &Finding) -> Markup {
 pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
     let pause = finding.queue.as_ref().and_then(|name| visit.queue(name)?.limits.paused.as_ref());
     let since = match finding.kind {
-        Kind::Failing => finding.incident.as_ref().map(|incident| incident.start),
+        Kind::FailingVersion | Kind::FailingTask => finding.error.as_ref().and_then(|error| error.first_failure_at),
         Kind::Paused => pause.map(|pause| pause.since),
         _ => None,
     };
     let (shape, label) = match finding.kind {
-        Kind::Failing => ("failing", "failing"),
         Kind::Paused => ("paused", "paused"),
         Kind::FailingVersion => ("failing", "failing version"),
         Kind::FailingGroup => ("retrying", "failing group"),
@@ -218,7 +200,8 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
         Kind::HeldGroup => ("failing", "held groups"),
         Kind::MissingKey => ("failing", "missing key"),
         Kind::Undecodable => ("failing", "undecodable"),
-        Kind::FailingTask | Kind::FailingForLong => ("retrying", "failing task"),
+        Kind::FailingTask => ("failing", "failing task"),
+        Kind::FailingForLong => ("retrying", "failing task"),
         Kind::Expiring => ("retrying", "expiring tasks"),
         Kind::Behind => ("retrying", "falling behind"),
         Kind::Failed => ("retrying", "failed earlier"),

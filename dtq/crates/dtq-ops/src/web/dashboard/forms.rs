@@ -1,17 +1,13 @@
 //! The buttons of actions. Only visitors with the `operate` role see them.
 
-use dtq_core::build;
-use dtq_core::types::{QueueName, Status};
-use dtq_runtime::admin::TaskFilter;
+use dtq_core::types::QueueName;
 use maud::{Markup, html};
 
 use super::groups::GroupButtons;
 use super::visit::Visit;
 use crate::common::overview::QueueState;
-use crate::diagnostics::failures::{ErrorState, OngoingError, PauseScope};
-use crate::diagnostics::incident::Incident;
-use crate::diagnostics::workflows::FailedWorkflows;
-use crate::text::phrases::{count, minute, number, time_of_day};
+use crate::diagnostics::failures::{CommonError, ErrorState, PauseScope, Selection};
+use crate::text::phrases::{count, number, time_of_day};
 
 /// An action on more tasks asks for the name of the queue.
 const CONFIRMATION_THRESHOLD: u64 = 1000;
@@ -124,20 +120,21 @@ pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
     form.ask(&label, &effect, &[("pause", &label)])
 }
 
-/// Returns the buttons for the tasks with an error: one that pauses or resumes them, and one that ends their backoff.
-pub(super) fn pause_and_retry(visit: &Visit, error: &OngoingError) -> Markup {
+/// Returns the buttons for the tasks with an error: they pause or resume them, end their backoff, and requeue them.
+pub(super) fn error_buttons(visit: &Visit, error: &CommonError) -> Markup {
     let Some(queue) = visit.queue(&error.queue) else { return html! {} };
     html! {
         @match error.state {
             ErrorState::Failing => (pause_tasks_with(visit, queue, error)),
             ErrorState::Paused => (resume_tasks_with(visit, queue, error)),
-            ErrorState::Recovering | ErrorState::Minor => {},
+            ErrorState::Recovering | ErrorState::Minor | ErrorState::Old => {},
         }
-        @if error.retrying > 0 && error.retryable > 0 { (retry_now(visit, queue, error)) }
+        @if error.retries.count > 0 { (retry_now(visit, queue, error)) }
+        @if error.dead_letters.count > 0 { (requeue_dead_letters(visit, queue, error)) }
     }
 }
 
-fn pause_tasks_with(visit: &Visit, queue: &QueueState, error: &OngoingError) -> Markup {
+fn pause_tasks_with(visit: &Visit, queue: &QueueState, error: &CommonError) -> Markup {
     match error.pause_scope() {
         PauseScope::Group(group) => GroupButtons::new(visit, &queue.name, group).pause("Pause this group"),
         PauseScope::Task(task) => {
@@ -154,7 +151,7 @@ fn pause_tasks_with(visit: &Visit, queue: &QueueState, error: &OngoingError) -> 
     }
 }
 
-fn resume_tasks_with(visit: &Visit, queue: &QueueState, error: &OngoingError) -> Markup {
+fn resume_tasks_with(visit: &Visit, queue: &QueueState, error: &CommonError) -> Markup {
     if queue.limits.paused.is_some() {
         pause_or_resume(visit, queue)
     } else if let Some(group) = &error.group
@@ -173,59 +170,39 @@ pub(super) fn resume_task(visit: &Visit, queue: &QueueName, task: &str) -> Marku
     Form::new(visit).hidden("queue", queue).hidden("task", task).ask(&label, &effect, &[("resume-task", &label)])
 }
 
-fn retry_now(visit: &Visit, queue: &QueueState, error: &OngoingError) -> Markup {
-    let (label, most) = if error.is_partial {
-        ("Retry all now".to_owned(), queue.stats.retrying)
-    } else {
-        (format!("Retry {} now", number(error.retryable)), error.retryable)
-    };
-    let excess = error.describe_excess().map(|excess| format!("It {excess}.")).unwrap_or_default();
+fn retry_now(visit: &Visit, queue: &QueueState, error: &CommonError) -> Markup {
+    let (form, tasks) = form_for(visit, error, &error.retries, queue.stats.retrying);
+    let label = format!("Retry {tasks} now");
     let consequence = match error.state {
         ErrorState::Paused => "They will start when you resume them.",
         _ => "If the cause remains, each of them uses up an attempt.",
     };
-    let effect = format!("Ends the backoff of these tasks. {excess} {consequence}");
-    let filter = error.filter(&[Status::Retrying]).to_string();
-    Form::bulk(visit, &filter, most, queue.name.as_str()).ask(&label, &effect, &[("run-now", &label)])
+    let effect = format!("Ends the backoff of these tasks.{} {consequence}", excess(&error.retries));
+    form.ask(&label, &effect, &[("run-now", &label)])
 }
 
-/// Returns the button that requeues or discards the dead letters since the start of an incident.
-pub(super) fn requeue_all(visit: &Visit, queue: &QueueName, incident: &Incident) -> Markup {
-    let from = minute(incident.start, visit.now());
+fn requeue_dead_letters(visit: &Visit, queue: &QueueState, error: &CommonError) -> Markup {
+    let (form, letters) = form_for(visit, error, &error.dead_letters, queue.stats.dead_letters);
     let until = time_of_day(visit.now());
-    let filter = format!("queue:{queue} status:dead_lettered finished_since:{}ms", incident.age.as_millis());
-    let form = Form::bulk(visit, &filter, incident.dead_letters, queue.as_str());
-    requeue_or_discard(
-        form,
-        &number(incident.dead_letters),
-        &format!("Applies to all dead letters in {queue} from {from} to {until}."),
-    )
+    let warning = if error.state == ErrorState::Failing { " Tasks are still failing with it." } else { "" };
+    let excess = excess(&error.dead_letters);
+    let effect = format!("Applies to the dead letters with this error, as of {until}.{excess}{warning}");
+    requeue_or_discard(form, &letters, &effect)
 }
 
-/// Returns the button that requeues the workflows whose steps have failed.
-pub(super) fn requeue_workflows(visit: &Visit, workflows: &FailedWorkflows, is_still_failing: bool) -> Markup {
-    let queue = &workflows.queue;
-    let filter = build!(TaskFilter {
-        queue: vec![queue.clone()],
-        status: vec![Status::DeadLettered],
-        task: Some(workflows.task.clone()),
-        finished_since: Some(workflows.since.into()),
-        ..TaskFilter::default()
-    });
-    let (label, most) = if workflows.is_partial {
-        ("Requeue the workflows".to_owned(), visit.queue(queue).map_or(0, |queue| queue.stats.dead_letters))
+/// Begins a form for some tasks with an error, and returns their number for its label. `in_queue` is the number of all tasks
+/// with their status.
+fn form_for<'a>(visit: &'a Visit, error: &CommonError, tasks: &Selection, in_queue: u64) -> (Form<'a>, String) {
+    let (most, label) = if error.is_partial && in_queue > tasks.selected {
+        (in_queue, format!("{}+", number(tasks.selected)))
     } else {
-        (format!("Requeue {}", count(workflows.count(), "workflow")), workflows.count())
+        (tasks.selected, number(tasks.selected))
     };
+    (Form::bulk(visit, &tasks.filter.to_string(), most, error.queue.as_str()), label)
+}
 
-    let from = minute(workflows.since, visit.now());
-    let warning = if is_still_failing { " These steps may still be failing." } else { "" };
-    let effect = format!(
-        "Applies to all {} dead letters in {queue} from {from} to {}. Only the failed steps run again.{warning}",
-        workflows.task,
-        time_of_day(visit.now())
-    );
-    Form::bulk(visit, &filter.to_string(), most, queue.as_str()).ask(&label, &effect, &[("requeue", &label)])
+fn excess(tasks: &Selection) -> String {
+    tasks.describe_excess().map(|excess| format!(" It {excess}.")).unwrap_or_default()
 }
 
 pub(super) fn requeue_or_discard(form: Form<'_>, letters: &str, effect: &str) -> Markup {

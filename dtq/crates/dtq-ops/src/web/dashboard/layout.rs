@@ -7,7 +7,7 @@ use dtq_core::store::StoreError;
 use maud::{DOCTYPE, Markup, html};
 
 use super::parts::{Severity, fact, sentence};
-use crate::common::overview::{Overview, QueueState};
+use crate::common::overview::Overview;
 use crate::diagnostics::failures::ErrorState;
 use crate::diagnostics::store::remedy;
 use crate::text::phrases::{number, percent, time_of_day};
@@ -140,13 +140,8 @@ fn header(label: &str, current: &str, snapshot: Option<&Snapshot>) -> Markup {
 
 /// Returns the number beside the link to the Failures page.
 fn failures_to_look_at(snapshot: &Snapshot) -> u64 {
-    let errors = snapshot.failures.errors.iter().filter(|error| error.state != ErrorState::Minor);
-    errors.map(|error| error.count).chain(snapshot.overview.queues.iter().map(new_dead_letters)).sum()
-}
-
-/// Estimates the number of dead letters from the last hour, without reading them.
-fn new_dead_letters(queue: &QueueState) -> u64 {
-    queue.minutes.iter().map(|point| point.counts.failed).sum::<u64>().min(queue.stats.dead_letters)
+    let errors = snapshot.failures.errors.iter();
+    errors.filter(|error| !matches!(error.state, ErrorState::Minor | ErrorState::Old)).map(|error| error.count).sum()
 }
 
 fn about_store(overview: &Overview, role: Role) -> Markup {

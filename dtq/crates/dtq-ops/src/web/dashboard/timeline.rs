@@ -7,8 +7,7 @@ use maud::{Markup, html};
 
 use super::charts::{self, Bars, Path, Row};
 use super::visit::Visit;
-use crate::diagnostics::Finding;
-use crate::diagnostics::incident::span_since;
+use crate::diagnostics::finding::Finding;
 use crate::text::phrases::{date, time_of_day};
 use crate::web::errors::HttpError;
 
@@ -37,8 +36,10 @@ pub(super) struct Timeline {
 
 /// Returns the span that the visitor chose, or the one that contains the start of a problem.
 pub(super) fn chosen_span(visit: &Visit, problem: Option<&Finding>) -> Result<SeriesSpan, HttpError> {
-    let start = problem.and_then(|finding| finding.incident.as_ref()).map_or(visit.now(), |incident| incident.start);
-    Ok(visit.fields.optional("span")?.unwrap_or_else(|| span_since(start, visit.now())))
+    let start = problem.and_then(|finding| finding.error.as_ref()?.first_failure_at);
+    let age = start.map_or(Duration::ZERO, |start| visit.now().since(start));
+    let shortest = SeriesSpan::ALL.iter().copied().find(|span| age < span.length());
+    Ok(visit.fields.optional("span")?.or(shortest).unwrap_or(SeriesSpan::Week))
 }
 
 impl Timeline {
@@ -78,7 +79,7 @@ impl Timeline {
     }
 
     /// Returns the bar that contains an instant.
-    pub(super) fn bar(&self, at: Timestamp) -> Option<usize> {
+    fn bar(&self, at: Timestamp) -> Option<usize> {
         let bar = self.x(at) as usize;
         if at >= self.start && bar < self.width { Some(bar) } else { None }
     }

@@ -12,7 +12,7 @@ use dtq_runtime::client::Client;
 use super::fields::{Fields, link};
 use super::layout::Page;
 use crate::common::overview::{Overview, QueueState};
-use crate::diagnostics::Finding;
+use crate::diagnostics::finding::Finding;
 use crate::web::errors::HttpError;
 use crate::web::extract::reject_query;
 use crate::web::snapshot::Snapshot;
@@ -63,9 +63,8 @@ impl FromRequest<Arc<Site>> for Visit {
             here = fields.back();
         }
         // An action must not wait for the search for problems.
-        let without_findings = |overview| {
-            Arc::new(Snapshot { overview, failures: Arc::default(), findings: Vec::new(), recoveries: Vec::new() })
-        };
+        let without_findings =
+            |overview| Arc::new(Snapshot { overview, failures: Arc::default(), findings: Vec::new() });
         let snapshot = if is_form { site.overview().await.map(without_findings) } else { site.snapshot().await };
         let snapshot = snapshot
             .map_err(|error| Page::from_store_error(site, &error, access.role()).render(site, None).into_response())?;

@@ -169,11 +169,11 @@ fn failing_tasks(metrics: &mut Metrics, failures: &Failures, labels: &mut Labels
         let mut series = vec![("queue", labels.queues.value(error.queue.as_str()))];
         if rank < MAX_NAMED {
             series.extend(error.group.as_deref().map(|group| ("group", group)));
-            series.extend(error.suspected_version.as_deref().map(|version| ("suspected_version", version)));
+            series.extend(error.suspected_version().map(|version| ("suspected_version", version)));
         }
         *counts.entry(series).or_default() += error.count;
     }
-    metrics.gauge("dtq_failing_tasks", "Unfinished tasks whose error needs attention, by its likely cause.");
+    metrics.gauge("dtq_failing_tasks", "Tasks whose error needs attention, by its likely cause.");
     for (series, count) in counts {
         metrics.value(&series, count);
     }

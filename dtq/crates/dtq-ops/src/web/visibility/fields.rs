@@ -64,11 +64,11 @@ pub(in crate::web) const TASKS: Visible = Fields(&[PAGE, "incomplete"], &[("item
 const ERROR_GROUP: Visible = scalars(&["queue task error_kind error_pattern count first_at last_at example"]);
 pub(in crate::web) const ERROR_GROUPS: Visible = Fields(&[PAGE, "others"], &[("items", ERROR_GROUP)]);
 
-const ONGOING_ERROR: Visible = scalars(&[
-    "queue error_kind error_pattern state tasks count retrying incomplete group versions suspected_version",
-    "steps tasks_behind last_failure_at last_due_at example",
+const COMMON_ERROR: Visible = scalars(&[
+    "queue error_kind error_pattern state tasks count unfinished retrying dead_letters incomplete group",
+    "versions suspected_version steps tasks_behind first_failure_at last_failure_at last_due_at example",
 ]);
-pub(in crate::web) const FAILURES: Visible = Fields(&[PAGE], &[("items", ONGOING_ERROR)]);
+pub(in crate::web) const FAILURES: Visible = Fields(&[PAGE], &[("items", COMMON_ERROR)]);
 
 const COUNTS: &str = "queue delayed queued running retrying waiting succeeded failed dead_lettered cancelled expired \
                       dead_letters retries";
@@ -117,10 +117,7 @@ pub(in crate::web) const STATUS: Visible = Fields(
     &["at unavailable"],
     &[
         ("store", scalars(&["product version"])),
-        (
-            "queues",
-            Fields(&[COUNTS, "oldest_queued_ms blocked"], &[("unknown_tasks", scalars(&["task count oldest_ms"]))]),
-        ),
+        ("queues", Fields(&[COUNTS, "oldest_queued_ms"], &[("unknown_tasks", scalars(&["task count oldest_ms"]))])),
         ("workers", WORKER),
         ("relays", scalars(&["id pending oldest_ms failing"])),
     ],

@@ -5,7 +5,7 @@ use dtq_core::build;
 use dtq_core::types::{AuditAction, AuditEntry, ErrorKind, Failure, Record, TaskSummary};
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, WorkflowHistory};
 
-use crate::diagnostics::Kind;
+use crate::diagnostics::finding::Kind;
 use crate::web::Role;
 
 /// Returns a task as a role sees it.
@@ -153,7 +153,6 @@ pub(in crate::web) fn shows_details(kind: Kind, role: Role) -> bool {
             Kind::NoWorker
                 | Kind::StalledWorker
                 | Kind::Stalled
-                | Kind::Failing
                 | Kind::FailingTask
                 | Kind::FailingVersion
                 | Kind::FailingGroup
@@ -174,7 +173,6 @@ pub(in crate::web) fn shows_details(kind: Kind, role: Role) -> bool {
                 | Kind::Failed
                 | Kind::UnknownTask
                 | Kind::FailingForLong
-                | Kind::StuckWorkflow
                 | Kind::BlockedWorker
                 | Kind::LongRunning
                 | Kind::LateSchedule

@@ -387,8 +387,7 @@ impl Executor {
             ended = Box::pin(self.outcome_after_completion(lease, result, ended)).await;
         }
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
-        let has_failed = ended.as_ref().is_some_and(|ended| ended.failures().next().is_some());
-        worker.counts.ran(delivery, registration.def.name, began.elapsed(), has_failed);
+        worker.counts.ran(delivery, registration.def.name, began.elapsed());
 
         if let Some(returned) = returned
             && !returned.is_cancelled()

@@ -36,13 +36,10 @@ impl AttemptMetrics {
     }
 
     /// Records how long a task function ran, and how long its task waited. A batch counts once, with its first task.
-    pub(crate) fn ran(&self, delivery: &Delivery, task: &str, time: Duration, has_failed: bool) {
+    pub(crate) fn ran(&self, delivery: &Delivery, task: &str, time: Duration) {
         self.change(delivery.lease.task_id.queue(), task, |counts| {
             counts.waits.record(delivery.claimed_at.since(delivery.ready_at));
             counts.durations.record(time);
-            if has_failed {
-                counts.last_failure = counts.last_failure.max(Some(delivery.claimed_at.plus(time)));
-            }
         });
     }
 
@@ -59,26 +56,15 @@ impl AttemptMetrics {
             | Transition::RateLimited { .. } => |counts| counts.other += 1,
             Transition::Release | Transition::Rename(_) => return,
         };
-        self.change(delivery.lease.task_id.queue(), task, |counts| {
-            count(counts);
-            if let Transition::Succeeded { .. } = transition {
-                counts.last_success = counts.last_success.max(Some(delivery.claimed_at));
-                if delivery.lease.attempt > 1 {
-                    counts.last_successful_retry = counts.last_successful_retry.max(Some(delivery.claimed_at));
-                }
-            }
-        });
+        self.change(delivery.lease.task_id.queue(), task, count);
     }
 
     /// Counts an attempt of another worker that a claim found lost.
     pub(crate) fn lost(&self, attempt: &LostAttempt) {
-        self.change(attempt.task.queue(), &attempt.name, |counts| {
-            counts.last_failure = counts.last_failure.max(Some(attempt.found_at));
-            match attempt.status {
-                Status::Failed | Status::DeadLettered => counts.failed += 1,
-                Status::Queued => counts.retried += 1,
-                _ => counts.other += 1,
-            }
+        self.change(attempt.task.queue(), &attempt.name, |counts| match attempt.status {
+            Status::Failed | Status::DeadLettered => counts.failed += 1,
+            Status::Queued => counts.retried += 1,
+            _ => counts.other += 1,
         });
     }
 

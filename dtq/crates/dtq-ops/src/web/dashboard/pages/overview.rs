@@ -7,7 +7,7 @@ use dtq_core::types::{SeriesPoint, SeriesSpan};
 use maud::{Markup, html};
 
 use crate::common::overview::{QueueState, read_each};
-use crate::diagnostics::Kind;
+use crate::diagnostics::finding::Kind;
 use crate::text::phrases::{count, count_are, duration, number};
 use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::{queue_link, tasks_link};
@@ -32,11 +32,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         None => ("No tasks", no_tasks(&visit)),
     };
     let queues = or_notice("The queues", queues(&visit, span).await);
-    Ok(Page::new(
-        "Overview",
-        title,
-        html! { (head) (recoveries(&visit)) (workflows(&visit)) (outbox(&visit)) @if has_queues { (queues) } },
-    ))
+    Ok(Page::new("Overview", title, html! { (head) (workflows(&visit)) (outbox(&visit)) @if has_queues { (queues) } }))
 }
 
 fn problems(visit: &Visit) -> Markup {
@@ -66,17 +62,13 @@ fn no_problems(visit: &Visit) -> Markup {
     sentence(Severity::Plain, "No problems.", &detail, facts)
 }
 
-fn recoveries(visit: &Visit) -> Markup {
-    html! { @for text in visit.snapshot.recoveries.iter().take(MAX_PROBLEMS) { dl.workflows { (fact("Recovered", text)) } } }
-}
-
 /// Returns the numbers of waiting and of blocked workflows, if there are any.
 fn workflows(visit: &Visit) -> Markup {
     let queues = &visit.overview().queues;
     let waiting: u64 = queues.iter().map(|queue| queue.stats.waiting).sum();
-    let retrying = || queues.iter().map(|queue| &queue.retrying_workflows);
-    let blocked: u64 = retrying().map(|workflows| workflows.blocked.len() as u64).sum();
-    let is_partial = retrying().any(|workflows| workflows.is_partial && !workflows.blocked.is_empty());
+    let failures = &visit.snapshot.failures;
+    let blocked: u64 = failures.blocked().map(|error| error.stuck).sum();
+    let is_partial = failures.blocked().any(|error| error.is_partial);
     html! {
         @if waiting + blocked > 0 {
             dl.workflows {
@@ -164,7 +156,7 @@ fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[S
     let QueueState { name, stats, limits, .. } = queue;
     let finding = visit.findings_of(name).next();
     let has = |kinds: &[Kind]| visit.findings_of(name).any(|finding| kinds.contains(&finding.kind));
-    let has_failed = has(&[Kind::Failing, Kind::FailingVersion, Kind::FailingGroup, Kind::Failed]);
+    let has_failed = has(&[Kind::FailingVersion, Kind::FailingTask, Kind::FailingGroup, Kind::Failed]);
     let mut bars = attempts(timeline, points);
     let kind = match finding {
         Some(_) if has_failed => Row::FAILING,
@@ -181,9 +173,11 @@ fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[S
         a href=(queue_link(name)) title=(name) { (name) }
         @if let Some(finding) = finding { small { (findings::hint(visit, finding)) } }
     };
-    let has_ongoing_error = visit.findings_of(name).any(|finding| finding.error.is_some());
-    let retrying = Cell::number(stats.retrying).amber_if(has_ongoing_error);
-    let dead_letters = Cell::number(stats.dead_letters).red_if(has_failed);
+    let errors = || visit.findings_of(name).filter_map(|finding| finding.error.as_ref());
+    let has_retries = errors().any(|error| error.unfinished > 0);
+    let has_dead_letters = errors().any(|error| error.dead_letters.count > 0);
+    let retrying = Cell::number(stats.retrying).amber_if(has_retries);
+    let dead_letters = Cell::number(stats.dead_letters).red_if(has_dead_letters);
     let cells = html! {
         (Cell::number(queue.last_minute().attempts()))
         (Cell::number(stats.queued).amber_if(has(&[Kind::Full, Kind::Paused, Kind::Stopped, Kind::NoWorker])).on_phones("queued"))
@@ -192,8 +186,8 @@ fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[S
             Some(limit) => (Cell::text(format!("{} of {}", number(stats.running), number(limit.into())))),
             None => (Cell::number(stats.running)),
         }
-        (if has_ongoing_error { retrying.on_phones("retrying") } else { retrying })
-        (if has_failed { dead_letters.on_phones("dead letters") } else { dead_letters })
+        (if has_retries { retrying.on_phones("retrying") } else { retrying })
+        (if has_dead_letters { dead_letters.on_phones("dead letters") } else { dead_letters })
     };
     row(kind, head, timeline.bars(kind, bars), cells)
 }

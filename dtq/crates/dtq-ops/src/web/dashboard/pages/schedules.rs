@@ -9,7 +9,7 @@ use dtq_runtime::client::ScheduleInfo;
 use maud::{Markup, html};
 
 use crate::common::overview::read_each;
-use crate::diagnostics::Kind;
+use crate::diagnostics::finding::Kind;
 use crate::text::phrases::{count, count_are, duration, minute, number};
 use crate::web::dashboard::charts::Row;
 use crate::web::dashboard::fields::{queue_link, schedule_link, task_link};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use dtq_core::types::{QueueName, WorkerInfo};
 use maud::{Markup, html};
 
-use crate::diagnostics::Kind;
+use crate::diagnostics::finding::Kind;
 use crate::text::phrases::{count, count_are};
 use crate::web::dashboard::charts::Row;
 use crate::web::dashboard::fields::task_link;

@@ -1,61 +1,58 @@
-//! Failures: what is failing now, is it one cause or many, and what has failed permanently?
+//! Failures: what is failing, what has failed permanently, and is it one cause or many?
 
-mod dead_letters;
-
-use dtq_core::types::Status;
 use maud::{Markup, html};
 
-use crate::diagnostics::failures::{ErrorState, OngoingError};
-use crate::text::phrases::{count, count_are, duration, minute};
+use crate::diagnostics::failures::{CommonError, ErrorState};
+use crate::text::phrases::{at_least, count, count_are, duration, minute};
 use crate::web::dashboard::fields::{queue_link, task_link, tasks_link};
-use crate::web::dashboard::forms::pause_and_retry;
+use crate::web::dashboard::findings::origin;
+use crate::web::dashboard::forms::error_buttons;
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Severity, fact, or_notice, sentence};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 
 /// The number of errors on the page.
-const MAX_ERRORS: usize = 20;
+const MAX_ERRORS: usize = 30;
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let failures = &visit.snapshot.failures;
-    let dead_letters = dead_letters::section(&visit).await?;
     let hidden = failures.errors.len().saturating_sub(MAX_ERRORS);
     let main = html! {
-        @if !failures.errors.is_empty() { (summary(&failures.errors)) }
+        (summary(&failures.errors))
         @for (queue, error) in &failures.unreadable { (or_notice(queue.as_str(), Err(error.clone()))) }
         @for error in failures.errors.iter().take(MAX_ERRORS) { (section(&visit, error)) }
         @if hidden > 0 {
             p.more {
                 (count_are(hidden as u64, "rarer error")) " not shown. "
-                a href=(tasks_link("status:retrying")) { "Show all retries" }
+                a href=(tasks_link("status:retrying,dead_lettered")) { "Show all retries and dead letters" }
             }
         }
-        (dead_letters)
-        @if failures.errors.is_empty() { p.more { "No task is being retried." } }
     };
     Ok(Page::new("Failures", "Failures", main))
 }
 
-fn summary(errors: &[OngoingError]) -> Markup {
-    let at_least = if errors.iter().any(|error| error.is_partial) { "At least " } else { "" };
+fn summary(errors: &[CommonError]) -> Markup {
+    if errors.is_empty() {
+        return sentence(Severity::Plain, "No retries and no dead letters.", "", html! {});
+    }
     let tasks = count(errors.iter().map(|error| error.count).sum(), "task");
+    let headline = format!("{}{tasks} failed.", at_least(errors.iter().any(|error| error.is_partial)));
     let (severity, detail) = match errors.iter().filter(|error| error.state == ErrorState::Failing).count() {
         0 => (Severity::Plain, String::new()),
         1 => (Severity::Bad, "1 error needs attention.".to_owned()),
         urgent => (Severity::Bad, format!("{urgent} errors need attention.")),
     };
-    sentence(severity, &format!("{at_least}{tasks} failed and will be retried."), &detail, html! {})
+    sentence(severity, &headline, &detail, html! {})
 }
 
-fn section(visit: &Visit, error: &OngoingError) -> Markup {
+fn section(visit: &Visit, error: &CommonError) -> Markup {
     let shape = match error.state {
         ErrorState::Failing => "failing",
         ErrorState::Recovering => "retrying",
         ErrorState::Paused => "paused",
-        ErrorState::Minor => "",
+        ErrorState::Minor | ErrorState::Old => "",
     };
-    let shared = error.describe_shared();
     let blocked = error.describe_blocked();
     html! {
         section.ongoing {
@@ -63,15 +60,16 @@ fn section(visit: &Visit, error: &OngoingError) -> Markup {
                 dt { span.status.(shape) { (error.state.as_str()) } }
                 dd { a href=(task_link(&error.example)) title="Open the latest failure" { code { (error.describe_error()) } } }
                 (fact("Tasks", html! {
-                    a href=(tasks_link(&error.filter(&Status::UNFINISHED).to_string())) { (error.describe_tasks()) }
+                    a href=(tasks_link(&error.filter().to_string())) { (error.describe_tasks()) }
                     " in " a href=(queue_link(&error.queue)) { (error.queue) }
                     @if let Some(at) = error.last_failure_at { " " span { "last failure " (duration(visit.now().since(at))) " ago" } }
                     @if let Some(at) = error.last_due_at { " " span { "retries due by " (minute(at, visit.now())) } }
                 }))
-                @if !shared.is_empty() { (fact("In common", shared)) }
+                (fact("Status", error.describe_outcomes()))
+                (origin(visit, error))
                 @if !blocked.is_empty() { (fact("Blocking", blocked)) }
             }
-            div.actions { (pause_and_retry(visit, error)) }
+            div.actions { (error_buttons(visit, error)) }
         }
     }
 }

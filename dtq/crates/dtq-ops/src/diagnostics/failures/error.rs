@@ -1,0 +1,267 @@
+//! An error that several tasks have in common, and how the front ends describe it and act on its tasks.
+
+use std::cmp::Reverse;
+
+use dtq_core::types::{ErrorKind, QueueName, TaskId, Timestamp};
+use dtq_runtime::admin::{ErrorGroup, TaskFilter};
+
+use super::versions::Suspect;
+use crate::common::overview::Overview;
+use crate::text::phrases::{count, duration, list, minute, number};
+use crate::text::shell;
+
+/// The tasks of one queue whose last attempts failed with the same error.
+#[derive(Debug, Clone)]
+pub(crate) struct CommonError {
+    pub(crate) queue: QueueName,
+    pub(crate) kind: ErrorKind,
+    /// What the messages have in common. `None` for the tasks of one name whose messages all differ.
+    pub(crate) pattern: Option<String>,
+    /// The task that failed last.
+    pub(crate) example: TaskId,
+    /// The message of that task.
+    pub(crate) message: String,
+    /// The task names, the most frequent first.
+    pub(crate) names: Vec<String>,
+    /// The group that all of the tasks are in.
+    pub(crate) group: Option<String>,
+    /// The number of tasks.
+    pub(crate) count: u64,
+    /// How many of them will run again.
+    pub(crate) unfinished: u64,
+    /// How many of those have failed repeatedly, or have a long backoff.
+    pub(crate) stuck: u64,
+    /// Those that are waiting for the end of their backoff.
+    pub(crate) retries: Selection,
+    pub(crate) dead_letters: Selection,
+    /// How many of the tasks are unfinished steps, whose workflows are waiting for them.
+    pub(crate) steps: u64,
+    /// How many of the tasks are steps that have failed permanently.
+    pub(crate) failed_steps: u64,
+    /// The number of tasks that must run after these, because they have the same ordered group or unique key.
+    pub(crate) tasks_behind: u64,
+    /// True if the queue has tasks that were not read, so that all counts are lower bounds.
+    pub(crate) is_partial: bool,
+    /// The time of the earliest known failure.
+    pub(crate) first_failure_at: Option<Timestamp>,
+    /// The time of the latest known failure.
+    pub(crate) last_failure_at: Option<Timestamp>,
+    /// When the last of the retries is due.
+    pub(crate) last_due_at: Option<Timestamp>,
+    /// The versions on which some examples had this error.
+    pub(crate) versions: Vec<String>,
+    pub(super) suspect: Option<Suspect>,
+    /// True if the error belongs to a time in which a large share of the task's attempts failed.
+    pub(super) is_outage: bool,
+    /// True if an operator has set a concurrency limit for the name of the example.
+    pub(super) has_limit_override: bool,
+    pub(crate) state: ErrorState,
+}
+
+/// The tasks with an error that one action applies to.
+#[derive(Debug, Clone)]
+pub(crate) struct Selection {
+    /// The number of tasks.
+    pub(crate) count: u64,
+    /// The one that failed last.
+    pub(crate) latest: Option<TaskId>,
+    /// Selects these tasks, and also those that were not read.
+    pub(crate) filter: TaskFilter,
+    /// The number of tasks that the filter selects. It can exceed `count`, because a filter cannot exclude other patterns or
+    /// groups.
+    pub(crate) selected: u64,
+}
+
+/// Whether an error needs attention.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ErrorState {
+    /// Many tasks are affected, and nothing shows that the cause is gone.
+    Failing,
+    /// The cause seems to be gone, but many tasks have not been retried or requeued yet.
+    Recovering,
+    /// An operator has paused the queue, the group or the task.
+    Paused,
+    /// Few tasks are affected, or they have failed once and are retried soon, or they are waiting for a rate limit.
+    Minor,
+    /// The tasks have been dead letters for more than eight hours.
+    Old,
+}
+
+/// The narrowest pause that stops all tasks with an error.
+pub(crate) enum PauseScope<'a> {
+    Group(&'a str),
+    /// A task name, which is paused by setting its concurrency limit to 0.
+    Task(&'a str),
+    Queue,
+}
+
+impl CommonError {
+    /// Returns a key that sorts the most urgent error first.
+    pub(crate) fn urgency(&self) -> (ErrorState, bool, Reverse<u64>) {
+        (self.state, !self.is_outage, Reverse(self.count + self.tasks_behind))
+    }
+
+    /// Returns the version that probably introduced the error.
+    pub(crate) fn suspected_version(&self) -> Option<&str> {
+        self.suspect.as_ref().map(|suspect| suspect.version.name.as_str())
+    }
+
+    /// Returns true if the queue has workers, and none of them runs the suspected version.
+    pub(crate) fn is_version_replaced(&self, overview: &Overview) -> bool {
+        let Some(version) = self.suspected_version() else { return false };
+        let mut workers = overview.workers_of(&self.queue).peekable();
+        workers.peek().is_some() && workers.all(|worker| worker.version != version)
+    }
+
+    /// Returns the task name, if all tasks have the same.
+    pub(crate) fn only_name(&self) -> Option<&str> {
+        if let [name] = self.names.as_slice() { Some(name) } else { None }
+    }
+
+    pub(crate) fn pause_scope(&self) -> PauseScope<'_> {
+        match (&self.group, self.only_name()) {
+            (Some(group), _) => PauseScope::Group(group),
+            // Resuming a task restores its declared limit, which would lose a limit that an operator has set.
+            (None, Some(name)) if !self.has_limit_override => PauseScope::Task(name),
+            (None, _) => PauseScope::Queue,
+        }
+    }
+
+    /// Returns the filter for the tasks with this error, whatever their status.
+    #[cfg(feature = "web")]
+    pub(crate) fn filter(&self) -> TaskFilter {
+        use dtq_core::types::Status;
+
+        let mut filter = self.retries.filter.clone();
+        // Tasks that have succeeded since keep their last error.
+        filter.status = [&Status::UNFINISHED[..], &[Status::DeadLettered, Status::Failed]].concat();
+        filter
+    }
+
+    /// Returns what a person must do before the tasks can succeed.
+    pub(crate) fn repair(&self) -> String {
+        match &self.suspect {
+            Some(Suspect { last_good: Some(version), .. }) => format!("roll back to version {version} or deploy a fix"),
+            Some(_) => "roll back or deploy a fix".to_owned(),
+            None if self.group.is_some() => "fix the data, credentials or endpoint of this group".to_owned(),
+            None => "fix the cause".to_owned(),
+        }
+    }
+
+    /// Returns the command that pauses these tasks, without the name of the program.
+    pub(crate) fn pause_command(&self) -> String {
+        let name = &self.queue;
+        match self.pause_scope() {
+            PauseScope::Group(group) => format!("queue pause {name} {}", shell::flag("group", group)),
+            PauseScope::Task(task) => {
+                format!("queue limits {name} {}", shell::flag("task-concurrency", &format!("{task}=0")))
+            }
+            PauseScope::Queue => format!("queue pause {name}"),
+        }
+    }
+
+    /// Returns the error on one line.
+    pub(crate) fn describe_error(&self) -> String {
+        match self.pattern.as_deref() {
+            Some("") => self.kind.to_string(),
+            Some(pattern) => pattern.to_owned(),
+            None => format!("various errors, such as: {}", ErrorGroup::pattern_of(&self.message)),
+        }
+    }
+
+    /// Formats `148 charge and refund tasks`, or `1,000+ charge tasks` for a lower bound.
+    pub(crate) fn describe_tasks(&self) -> String {
+        const MAX_NAMES: usize = 3;
+
+        let mut names: Vec<_> = self.names.iter().take(MAX_NAMES).cloned().collect();
+        if self.names.len() > MAX_NAMES {
+            names.push("other".to_owned());
+        }
+        if self.is_partial {
+            format!("{}+ {} tasks", number(self.count), list(&names))
+        } else {
+            count(self.count, &format!("{} task", list(&names)))
+        }
+    }
+
+    /// Formats what has become of the tasks, such as `12 will be retried and 3 are dead letters`.
+    pub(crate) fn describe_outcomes(&self) -> String {
+        let dead_letters = self.dead_letters.count;
+        let outcomes = [
+            (self.unfinished, "will be retried"),
+            (dead_letters, if dead_letters == 1 { "is a dead letter" } else { "are dead letters" }),
+            (self.count - self.unfinished - dead_letters, "failed permanently"),
+        ];
+        let outcomes = outcomes.into_iter().filter(|(tasks, _)| *tasks > 0);
+        list(&Vec::from_iter(outcomes.map(|(tasks, outcome)| format!("{} {outcome}", number(tasks)))))
+    }
+
+    /// Formats the start of the error, such as `02:41, 2 min after version 1.8.0 started`.
+    pub(crate) fn describe_start(&self, now: Timestamp) -> Option<String> {
+        let at = self.first_failure_at?;
+        let start = minute(at, now);
+        let Some(Suspect { version, .. }) = &self.suspect else { return Some(start) };
+        let delay = at.since(version.since);
+        let delay = if delay.as_secs() < 60 { "right".to_owned() } else { duration(delay) };
+        Some(format!("{start}, {delay} after version {} started", version.name))
+    }
+
+    /// Formats what the tasks have in common, such as `group "acme", on 1.7.4 and 1.8.0`. It may be empty.
+    pub(crate) fn describe_shared(&self) -> String {
+        let mut parts = Vec::new();
+        if let Some(group) = &self.group {
+            parts.push(format!("group {group:?}"));
+        }
+        match (self.suspected_version(), self.versions.as_slice()) {
+            (Some(version), _) => parts.push(format!("only on the new version {version}")),
+            (None, []) => {}
+            (None, [version]) => parts.push(format!("on version {version}")),
+            (None, versions) => parts.push(format!("on versions {}", list(versions))),
+        }
+        parts.join(", ")
+    }
+
+    /// Formats the work that cannot continue, such as `up to 3 workflows`. It may be empty.
+    pub(crate) fn describe_blocked(&self) -> String {
+        let mut parts = Vec::new();
+        match self.steps {
+            0 => {}
+            1 => parts.push("1 workflow".to_owned()),
+            // Several steps may belong to the same workflow.
+            steps => parts.push(format!("up to {}", count(steps, "workflow"))),
+        }
+        if self.tasks_behind > 0 {
+            parts.push(format!("{} with the same ordered group or key", count(self.tasks_behind, "later task")));
+        }
+        list(&parts)
+    }
+}
+
+impl Selection {
+    /// Returns a command for these tasks, such as `run-now`, with the flags of the filter.
+    pub(crate) fn command(&self, name: &str) -> String {
+        format!("{name} {}", shell::filter_flags(&self.filter))
+    }
+
+    /// Returns a warning if the filter also selects tasks with another cause.
+    pub(crate) fn describe_excess(&self) -> Option<String> {
+        match self.selected.saturating_sub(self.count) {
+            0 => None,
+            others => Some(format!("also applies to {} with another error or group", count(others, "task"))),
+        }
+    }
+}
+
+impl ErrorState {
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Failing => "failing",
+            Self::Recovering => "recovering",
+            Self::Paused => "paused",
+            Self::Minor => "minor",
+            Self::Old => "old",
+        }
+    }
+}
