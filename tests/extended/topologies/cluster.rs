@@ -293,7 +293,7 @@ async fn listings_return_the_other_queues_and_name_the_missing_ones() {
     for has_fleet in [false, true] {
         let (w, [lost, working]) = with_a_dead_node(has_fleet).await;
         let fixture = ProgramFixture::new(&w);
-        for command in [&["list"][..], &["dlq", "list"], &["dlq", "group"], &["queue", "list"], &["status"]] {
+        for command in [&["list"][..], &["dlq", "list"], &["failures"], &["queue", "list"], &["status"]] {
             let ended = fixture.dtq(&[command, &["--json"]].concat());
             assert!(ended.code == Some(1) && ended.out.contains(&format!(r#""{working}""#)), "{command:?}: {ended:?}");
             let missing = if has_fleet { "the list of queues".into() } else { format!("queue {lost} is missing") };

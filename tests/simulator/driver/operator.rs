@@ -492,7 +492,7 @@ impl Driver<'_> {
     }
 
     async fn look(&self, target: Target) -> Checked {
-        for line in ["status", "doctor", "workers", "queue list", "schedule list", "dlq group", "audit"] {
+        for line in ["status", "doctor", "workers", "queue list", "schedule list", "failures", "audit"] {
             self.command(line).await?;
         }
         for queue in self.client.queues().await? {

@@ -15,7 +15,7 @@ pub(super) async fn dead(w: &World, name: &str, queue: &str, message: &str) -> T
     delivery.lease.task_id
 }
 
-async fn dead_letters_are_listed_grouped_and_shown(w: &World) {
+async fn dead_letters_are_listed_and_grouped(w: &World) {
     let fixture = ProgramFixture::new(w);
     for n in 0..3 {
         dead(w, "charge", "high", &format!("order {n} is gone")).await;
@@ -32,16 +32,9 @@ async fn dead_letters_are_listed_grouped_and_shown(w: &World) {
     );
     assert_eq!(tidy(&fixture.stdout(&["dlq", "list"])), shown);
     same_in_a_users_program(&fixture, &["dlq", "list"]);
-    let shown = lines(
-        "
-        count queue task kind latest example pattern
-            3 high charge error SPAN ago high:ID order # is gone
-            1 low report error SPAN ago low:ID no paper
-        ",
-    );
-    assert_eq!(tidy(&fixture.stdout(&["dlq", "group"])), shown);
-    assert!(fixture.stdout(&["dlq", "show", &other]).contains("status:     dead_lettered"));
-    let group = fixture.json(&["dlq", "group", "--queue", "high"]).remove(0);
+    let shown = fixture.stdout(&["failures"]);
+    assert!(shown.starts_with("3 charge tasks in high") && shown.contains(&format!("dtq get {other}")), "{shown}");
+    let group = fixture.json(&["failures", "--queue", "high"]).remove(0);
     assert_eq!((&group["count"], &group["error_pattern"]), (&3.into(), &"order # is gone".into()));
     let count = |arguments: &[&str]| fixture.json(&[&["dlq", "list"], arguments].concat()).len();
     assert_eq!(count(&["--error-contains", "order 1"]), 1);
@@ -135,7 +128,7 @@ async fn dead_letters_are_counted_as_they_are_now(w: &World) {
 }
 
 on_all_stores! {
-    dead_letters_are_listed_grouped_and_shown,
+    dead_letters_are_listed_and_grouped,
     all_that_fit_are_requeued_discarded_and_removed,
     single_ones_are_dealt_with_by_id,
     a_task_that_an_action_does_not_apply_to_gets_a_remedy,

@@ -13,8 +13,6 @@ const VERBS: &[&[&str]] = &[
     &["requeue"],
     &["dlq"],
     &["dlq", "list"],
-    &["dlq", "group"],
-    &["dlq", "show"],
     &["dlq", "requeue"],
     &["dlq", "discard"],
     &["dlq", "purge"],

@@ -187,7 +187,7 @@ fn check_cli(cli: impl Fn(&[&str]) -> ProcessOutput, ids: &[&str], workflows: &[
     for format in [&[][..], &["--json"]] {
         let output = cli(&[&get, format].concat());
         assert!(output.out.contains(REDACTED) && !output.out.contains("$secret"), "{output:?}");
-        for command in ["list", "dlq list", "dlq group", "events", "audit", "status", "doctor"] {
+        for command in ["list", "dlq list", "failures", "events", "audit", "status", "doctor"] {
             let words: Vec<_> = command.split(' ').collect();
             let output = cli(&[&words, format].concat());
             // `doctor` fails if it finds a problem.
@@ -230,7 +230,7 @@ impl Worker {
 
     async fn check_lists(&self) {
         let api =
-            ["tasks", "dead-letters", "dead-letters/groups", "events", "audit", "doctor", "status", "definitions"];
+            ["tasks", "dead-letters", "failures", "events", "audit", "doctor", "status", "definitions"];
         let pages = ["/overview", "/queue?name=default", "/failures", "/tasks", "/workers", "/activity", "/metrics"];
         for path in api.map(|route| format!("/api/v1/{route}")).into_iter().chain(pages.map(str::to_owned)) {
             let reply = self.get(&path).await;

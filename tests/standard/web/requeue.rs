@@ -66,7 +66,7 @@ async fn a_group_is_requeued_by_its_pattern(w: &World) {
         fail_all(w, message).await;
         w.advance(HOUR);
     }
-    let group = &api.get("/dead-letters/groups").await["items"][0];
+    let group = &api.get("/failures").await["items"][0];
     assert_eq!(json!([group["error_pattern"], group["count"]]), json!(["late by # s", 2]));
     let request = json!({ "filter": { "queue": "default", "error_pattern": group["error_pattern"] } });
     assert_eq!(api.expect(200, "POST /dead-letters/requeue", request).await["done"], 2);

@@ -233,7 +233,7 @@ impl<'w> Scene<'w> {
     async fn assert_readable(&mut self) {
         // A new site has no cached pages.
         self.router = operator_router(self.w);
-        let lists = ["status", "queues", "schedules", "workers", "audit", "doctor", "events", "dead-letters/groups"];
+        let lists = ["status", "queues", "schedules", "workers", "audit", "doctor", "events", "failures"];
         let mut paths = Vec::from_iter(lists.map(|list| format!("/api/v1/{list}")));
         let pages = ["overview", "failures", "tasks", "workers", "schedules", "activity", "metrics/fleet"];
         paths.extend(pages.map(|page| format!("/{page}")));

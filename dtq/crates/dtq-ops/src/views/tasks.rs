@@ -1,8 +1,7 @@
 //! Views of listed, enqueued and cancelled tasks, and of error groups.
 
 use dtq_core::store::ActionOutcome;
-use dtq_core::types::{ErrorKind, Failure, Metadata, Priority, QueueName, Status, TaskId, TaskSummary, Timestamp};
-use dtq_runtime::admin::ErrorGroup;
+use dtq_core::types::{Failure, Metadata, Priority, QueueName, Status, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::client::Handle;
 use serde::Serialize;
 
@@ -62,36 +61,6 @@ impl TaskView {
             requeues: task.requeues,
             unknown,
             error: task.last_failure.clone(),
-        }
-    }
-}
-
-/// Dead letters with the same error.
-#[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = ErrorGroup))]
-pub(crate) struct ErrorGroupView {
-    queue: QueueName,
-    task: String,
-    error_kind: ErrorKind,
-    /// What the error messages have in common. The first four fields are a filter for the group.
-    error_pattern: String,
-    count: u64,
-    first_at: Timestamp,
-    last_at: Timestamp,
-    example: TaskId,
-}
-
-impl ErrorGroupView {
-    pub(crate) fn new(group: &ErrorGroup) -> Self {
-        Self {
-            queue: group.queue.clone(),
-            task: group.task.clone(),
-            error_kind: group.error_kind,
-            error_pattern: group.error_pattern.clone(),
-            count: group.count,
-            first_at: group.first_at,
-            last_at: group.last_at,
-            example: group.example.clone(),
         }
     }
 }

@@ -1,7 +1,5 @@
 //! Routes that list tasks and dead letters.
 
-use std::cmp::Reverse;
-
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
@@ -19,7 +17,7 @@ use super::filters::{FilterParams, for_dead_letters};
 use super::lists::{Page, limit, selected_queues};
 use crate::common::queues::find_by_key;
 use crate::common::unknown_tasks::without_worker_if_available;
-use crate::views::{ErrorGroupView, TaskView};
+use crate::views::TaskView;
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, SiteState};
 use crate::web::{Access, Role, Site};
@@ -44,15 +42,6 @@ struct TaskList {
     page: Page<TaskView>,
     /// True if the search stopped before the page was full. More tasks may match even if this page is empty.
     incomplete: bool,
-}
-
-/// Dead letters, counted by their error.
-#[derive(Serialize, ToSchema)]
-struct ErrorGroupList {
-    #[serde(flatten)]
-    page: Page<ErrorGroupView>,
-    /// The number of dead letters that are in none of these groups.
-    others: u64,
 }
 
 /// Lists the tasks that match a filter, grouped by status.
@@ -103,32 +92,6 @@ pub(super) async fn dead_letters(
     let paging = Paging::from_fields(&mut params)?;
     let FilterParams(filter) = params.into_request()?;
     page(&site, &access, select(&site, &access, for_dead_letters(filter)?).await?, paging).await
-}
-
-/// Groups the dead letters that match a filter by error, most recent group first.
-#[utoipa::path(
-    get,
-    path = "/dead-letters/groups",
-    operation_id = "groupDeadLetters",
-    params(FilterParams),
-    responses((status = 200, body = ErrorGroupList))
-)]
-pub(super) async fn error_groups(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    params: Fields,
-) -> HandlerResult {
-    let FilterParams(filter) = params.into_request()?;
-    let tasks = select(&site, &access, for_dead_letters(filter)?).await?;
-    let _permit = site.search_permits.try_acquire(&access)?;
-    let _scan_guard = site.scan_lock.lock().await;
-    let now = site.as_of(None).await?;
-    let mut unavailable = Unavailable::default();
-    let mut errors = Scan::start(&tasks, Some(&mut unavailable)).await?.error_groups().await?;
-
-    errors.groups.sort_by_key(|group| Reverse(group.last_at));
-    let page = Page::new(errors.groups.iter().map(ErrorGroupView::new)).at(None, now).without(&unavailable);
-    Ok(Json(ErrorGroupList { page, others: errors.others }).into_response())
 }
 
 /// Returns the matching tasks, if the caller may use this filter.

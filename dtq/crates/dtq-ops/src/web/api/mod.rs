@@ -56,7 +56,6 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .merge(for_readers(routes!(series::scale), visible::SCALE))
         .merge(for_readers(routes!(listing::tasks), visible::TASKS))
         .merge(for_readers(routes!(listing::dead_letters), visible::TASKS))
-        .merge(for_readers(routes!(listing::error_groups), visible::ERROR_GROUPS))
         .merge(for_readers(routes!(schedules::list), visible::SCHEDULES))
         .merge(for_readers(routes!(schedules::one), visible::SCHEDULE))
         .merge(for_readers(routes!(events::list), visible::EVENTS))

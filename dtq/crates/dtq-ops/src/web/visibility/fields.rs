@@ -61,9 +61,6 @@ pub(in crate::web) const RECORD: Visible = Fields(
 const LISTED_TASK: Visible = Fields(&[TASK, "unknown"], &[("meta", Everything), ("error", scalars(&["kind message"]))]);
 pub(in crate::web) const TASKS: Visible = Fields(&[PAGE, "incomplete"], &[("items", LISTED_TASK)]);
 
-const ERROR_GROUP: Visible = scalars(&["queue task error_kind error_pattern count first_at last_at example"]);
-pub(in crate::web) const ERROR_GROUPS: Visible = Fields(&[PAGE, "others"], &[("items", ERROR_GROUP)]);
-
 const COMMON_ERROR: Visible = scalars(&[
     "queue error_kind error_pattern state tasks count unfinished retrying dead_letters incomplete group",
     "versions suspected_version steps tasks_behind first_failure_at last_failure_at last_due_at example",
