@@ -331,7 +331,7 @@ async fn commands_on_a_healthy_queue_do_not_need_the_node_of_the_fleet() {
     for command in [
         &["get", &id][..],
         &["list", "--queue", name],
-        &["queue", "stats", name],
+        &["queue", "list", name],
         &["queue", "pause", name],
         &["queue", "resume", name],
         &["queue", "limits", name, "--concurrency", "3"],

@@ -124,7 +124,7 @@ async fn dead_letters_are_counted_as_they_are_now(w: &World) {
         let row = shown.lines().find(|line| line.starts_with("default")).unwrap();
         assert!(row.ends_with(" 1"), "{arguments:?}: {shown}");
     }
-    assert!(tidy(&fixture.stdout(&["queue", "stats"])).contains("dead_lettered: 2 in total, 1 now"));
+    assert_eq!(fixture.json(&["queue", "list"])[0]["dead_lettered"], 2);
 }
 
 on_all_stores! {

@@ -18,7 +18,6 @@ const VERBS: &[&[&str]] = &[
     &["dlq", "purge"],
     &["queue"],
     &["queue", "list"],
-    &["queue", "stats"],
     &["queue", "pause"],
     &["queue", "resume"],
     &["queue", "purge"],

@@ -1,4 +1,4 @@
-//! `queue list`, `queue stats` and `workers`.
+//! `queue list` and `workers`.
 
 use std::time::Duration;
 
@@ -17,48 +17,24 @@ async fn queues_are_listed_with_their_counts(w: &World) {
     // The column widths do not depend on the run, so this is the exact output.
     let shown = lines(
         "
-        queue    queued  running  delayed  retrying  waiting  succeeded  retries  failed permanently  dead letters
-        default       0        0        0         0        0          0        0                   1             1
-        high          1        0        1         0        0          0        0                   0             0
+        queue    queued  running  delayed  retrying  waiting  succeeded  cancelled  expired  retries  failed permanently  dead letters
+        default       0        0        0         0        0          0          0        0        0                   1             1
+        high          1        0        1         0        0          0          0        0        0                   0             0
         ",
     );
     assert_eq!(fixture.stdout(&["queue", "list"]), shown);
     same_in_a_users_program(&fixture, &["queue", "list"]);
     let listed = fixture.json(&["queue", "list"]);
     assert_eq!(listed[0]["queue"], "default");
+    assert_eq!(fixture.json(&["queue", "list", "high"]), listed[1..]);
     assert_eq!((&listed[1]["queued"], &listed[1]["delayed"], &listed[1]["retries"]), (&1.into(), &1.into(), &0.into()));
-}
-
-async fn one_queue_is_shown_in_full(w: &World) {
-    let fixture = ProgramFixture::new(w);
-    w.create_as(Status::Retrying, task("a").queue("high")).await;
-    w.create_as(Status::Queued, task("a")).await;
-    let shown = lines(
-        "
-        queue:          high
-        delayed:        0
-        queued:         0
-        running:        0
-        retrying:       1
-        waiting:        0
-        succeeded:      0 in total
-        failed:         0 in total, permanently and without a dead letter
-        dead_lettered:  0 in total, 0 now
-        cancelled:      0 in total
-        expired:        0 in total
-        retries:        1 in total, after failed attempts
-        ",
-    );
-    assert_eq!(fixture.stdout(&["queue", "stats", "high"]), shown);
-    assert_eq!(fixture.json(&["queue", "stats", "high"]).len(), 1);
-    assert_eq!(fixture.json(&["queue", "stats"]).len(), 2);
 }
 
 async fn a_queue_that_is_misspelt_is_refused(w: &World) {
     let fixture = ProgramFixture::new(w);
     w.enqueue(task("a").queue("billing")).await;
     for arguments in
-        [&["queue", "stats", "biling"][..], &["events", "--queue", "biling"], &["audit", "--queue", "biling"]]
+        [&["queue", "list", "biling"][..], &["events", "--queue", "biling"], &["audit", "--queue", "biling"]]
     {
         let ended = fixture.dtq(arguments);
         assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{arguments:?}: {ended:?}");
@@ -99,7 +75,6 @@ async fn a_real_worker_reports_its_tasks(w: &World) {
 
 on_all_stores!(
     queues_are_listed_with_their_counts,
-    one_queue_is_shown_in_full,
     a_queue_that_is_misspelt_is_refused,
     workers_are_listed_with_what_they_do,
     a_real_worker_reports_its_tasks,

@@ -229,8 +229,7 @@ impl Worker {
     }
 
     async fn check_lists(&self) {
-        let api =
-            ["tasks", "dead-letters", "failures", "events", "audit", "doctor", "status", "definitions"];
+        let api = ["tasks", "dead-letters", "failures", "events", "audit", "doctor", "status", "definitions"];
         let pages = ["/overview", "/queue?name=default", "/failures", "/tasks", "/workers", "/activity", "/metrics"];
         for path in api.map(|route| format!("/api/v1/{route}")).into_iter().chain(pages.map(str::to_owned)) {
             let reply = self.get(&path).await;

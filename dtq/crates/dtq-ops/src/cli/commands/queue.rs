@@ -6,7 +6,7 @@ mod pause;
 mod prune;
 
 use clap::{Args, Subcommand};
-use dtq_core::types::{Actor, PauseInfo, QueueLimits, QueueName, QueueStats, Status, Timestamp};
+use dtq_core::types::{Actor, PauseInfo, QueueLimits, QueueName, QueueStats, Timestamp};
 
 use super::PauseAction;
 use crate::cli::error::CliResult;
@@ -19,10 +19,8 @@ use crate::views;
 /// Commands for queues.
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum QueueCommand {
-    /// List all queues with their counts
+    /// List queues with their task counts
     List(List),
-    /// Show task counts by status for each queue
-    Stats(Stats),
     /// Pause queues, or one group: running tasks finish, but no new tasks start
     Pause(pause::Pause),
     /// Resume paused queues, or one group
@@ -37,17 +35,9 @@ pub(in crate::cli) enum QueueCommand {
     Overrides(overrides::Overrides),
 }
 
-/// Output options.
-#[derive(Debug, Clone, Args)]
-pub(in crate::cli) struct List {
-    /// Print one JSON object per line
-    #[arg(long)]
-    json: bool,
-}
-
 /// The queues to show.
 #[derive(Debug, Clone, Args)]
-pub(in crate::cli) struct Stats {
+pub(in crate::cli) struct List {
     /// Queue names [default: all]
     #[arg(value_name = "QUEUE")]
     queues: Vec<QueueName>,
@@ -70,7 +60,6 @@ impl QueueCommand {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         match self {
             Self::List(command) => command.run(session).await,
-            Self::Stats(command) => command.run(session).await,
             Self::Pause(command) => command.run(session, PauseAction::Pause).await,
             Self::Resume(command) => command.run(session, PauseAction::Resume).await,
             Self::Purge(command) => command.run(session).await,
@@ -83,7 +72,8 @@ impl QueueCommand {
 
 impl List {
     async fn run(&self, session: &mut Session) -> CliResult {
-        let counts = list_stats(&session.client, &[], &mut session.unavailable).await?;
+        session.check_queues_exist(&self.queues).await?;
+        let counts = list_stats(&session.client, &self.queues, &mut session.unavailable).await?;
         if self.json {
             return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::QueueView::new(queue, stats)));
         }
@@ -164,6 +154,8 @@ fn table(counts: &[(QueueName, QueueStats)]) -> Table {
         number_column("retrying"),
         number_column("waiting"),
         number_column("succeeded"),
+        number_column("cancelled"),
+        number_column("expired"),
         number_column("retries"),
         number_column("failed permanently"),
         number_column("dead letters"),
@@ -178,44 +170,12 @@ fn table(counts: &[(QueueName, QueueStats)]) -> Table {
             stats.retrying.into(),
             stats.waiting.into(),
             stats.succeeded.into(),
+            stats.cancelled.into(),
+            stats.expired.into(),
             stats.retries.into(),
             Cell::styled(failed, if failed > 0 { Style::Error } else { Style::Plain }),
             dead_letters(stats),
         ]);
     }
     table
-}
-
-impl Stats {
-    async fn run(&self, session: &mut Session) -> CliResult {
-        session.check_queues_exist(&self.queues).await?;
-        let counts = list_stats(&session.client, &self.queues, &mut session.unavailable).await?;
-        if self.json {
-            return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::QueueView::new(queue, stats)));
-        }
-        for (index, (queue, stats)) in counts.iter().enumerate() {
-            if index > 0 {
-                session.out.write("\n")?;
-            }
-            let mut rows = vec![("queue", Cell::from(queue))];
-            for status in Status::ALL {
-                rows.push((status.as_str(), describe_count(stats, status).into()));
-            }
-            rows.push(("retries", format!("{} in total, after failed attempts", stats.retries).into()));
-            session.out.key_values(&rows)?;
-        }
-        Ok(())
-    }
-}
-
-/// Formats a count: `3` for tasks with this status now, `24 in total` for all tasks that ended with it since the queue
-/// was created.
-fn describe_count(stats: &QueueStats, status: Status) -> String {
-    let count = stats.of(status);
-    match status {
-        Status::DeadLettered => format!("{count} in total, {} now", stats.dead_letters),
-        Status::Failed => format!("{count} in total, permanently and without a dead letter"),
-        status if status.is_terminal() => format!("{count} in total"),
-        _ => count.to_string(),
-    }
 }
