@@ -10,9 +10,11 @@ pub use dtq_ops::cli::Cli;
 #[cfg(feature = "web")]
 pub use dtq_ops::web;
 pub use dtq_runtime::exports::*;
+#[cfg(feature = "outbox")]
+pub use dtq_runtime::outbox;
 #[cfg(feature = "sqlite")]
 pub use dtq_runtime::testing;
-pub use dtq_runtime::{allow_nondeterminism, database, driver, outbox, select};
+pub use dtq_runtime::{allow_nondeterminism, database, driver, select};
 
 /// Items that generated code refers to. They are not public API and may change in any release.
 #[doc(hidden)]

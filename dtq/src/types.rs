@@ -88,7 +88,7 @@ pub mod worker {
 // Parts of the store contract, for the project's own tests.
 #[doc(hidden)]
 #[cfg(feature = "simulation")]
-pub use dtq_core::types::{CallOrigin, CallStamp, Delivery, Lease, RowPosition, WorkflowStep};
+pub use dtq_core::types::{Delivery, Lease, WorkflowStep};
 #[doc(hidden)]
 #[cfg(all(feature = "simulation", feature = "subscribers"))]
 pub use dtq_core::types::{Incoming, header};

@@ -54,12 +54,12 @@ api() (
 # Each feature is in two sets that have no other feature in common, so code that needs another feature without enabling it
 # fails in one of them. For `subscribers`, the second set is the default features, which `cargo test` builds.
 FEATURE_SETS=(
-    cli,otel,linkme
+    cli,otel,linkme,outbox
     cli,sqlite,time-zones
     web,encryption,failpoints
     web,tls,anyhow,task-log
     tls,encryption,time-zones
-    simulation,otel,anyhow
+    simulation,otel,anyhow,outbox
     subscribers,linkme,failpoints
     simulation,redis,test-util
     sqlite

@@ -487,8 +487,8 @@ impl Generator {
         one_of!(self, "action":
             24 => Enqueue(self.call()),
             8 => Commit(self.several(1..=3, Self::call)),
-            4 => Send { workflow: self.target(), signal: self.pick(&[0, 1]), through_outbox: self.rng.u8(..3) == 0 },
-            2 => SendByKey { through_outbox: self.rng.bool() },
+            4 => Send { workflow: self.target(), signal: self.pick(&[0, 1]) },
+            2 => SendByKey,
             2 => SendMistyped(self.target()),
             16 => Operate(self.operation()),
             12 => Operate(self.task_operation()),

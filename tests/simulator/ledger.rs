@@ -2,7 +2,6 @@
 //! the event log, and their own actions. The promises are checked against it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, TaskId, Timestamp};
@@ -40,21 +39,11 @@ pub(crate) struct Ledger {
     pub(crate) started_versions: BTreeSet<Version>,
     /// When a worker was first frozen while the others ran.
     pub(crate) first_freeze: Option<Tick>,
-    clock_changes: Vec<ClockChange>,
     /// True while the service that all tasks need is down.
     pub(crate) is_service_down: bool,
     /// The functions that a service has rate-limited.
     pub(crate) rate_limited: BTreeSet<FunctionId>,
     pub(crate) violations: Vec<Violation>,
-}
-
-/// A step back of the store's clock.
-#[derive(Debug, Clone)]
-struct ClockChange {
-    at: Tick,
-    time_before: Timestamp,
-    step: Duration,
-    outbox_had_rows: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -73,8 +62,6 @@ pub(crate) struct CallEntry {
     /// The calls of one `enqueue_many` begin at the same tick, and differ in their index.
     pub(crate) began: Tick,
     pub(crate) index: u8,
-    /// The time that the caller saw.
-    pub(crate) time: Timestamp,
     /// `None` if the caller did not learn whether the call was accepted.
     pub(crate) reply: Option<(Tick, Reply)>,
     /// False if its label is only in its metadata, so that other calls can have equal arguments.
@@ -256,10 +243,6 @@ impl Ledger {
         self.first_freeze.get_or_insert(now);
     }
 
-    pub(crate) fn note_clock_change(&mut self, time_before: Timestamp, step: Duration, outbox_had_rows: bool) {
-        self.clock_changes.push(ClockChange { at: self.trace.len(), time_before, step, outbox_had_rows });
-    }
-
     pub(crate) fn note_completion(&mut self, id: &TaskId) {
         self.note(format!("{id} has committed its completion"));
         *self.task(id).completions.get_or_insert(0) += 1;
@@ -296,39 +279,6 @@ impl Ledger {
     /// Returns the tasks that a call is known to have created.
     pub(crate) fn tasks_of<'a>(&'a self, label: &'a str) -> impl Iterator<Item = (&'a TaskId, &'a TaskEntry)> {
         self.tasks.iter().filter(move |(_, task)| task.label.as_deref() == Some(label))
-    }
-
-    /// Returns how many outbox rows may count as older than a call with their key. Each of them can create a task with the
-    /// arguments of that call.
-    pub(crate) fn outdated_rows(&self, label: &str) -> usize {
-        let call = &self.calls[label];
-        let is_outdated = |row: &CallEntry| {
-            row.origin == Origin::Outbox
-                && row.function.merges_calls()
-                && (row.function.id, row.key) == (call.function.id, call.key)
-                && (row.queue == call.queue || call.is_ambiguous)
-                && row.runs.is_empty()
-                && (!self.precedes(label, row) || self.is_backdated(row, call))
-        };
-        self.calls.iter().filter(|(other, row)| other.as_str() != label && is_outdated(row)).count()
-    }
-
-    /// Returns true if the clock was set back so far that a later outbox row gets a time before a workflow's call.
-    /// Only the clock orders these two, so the row looks like an older one that was committed late. All other calls in a
-    /// simulation have the same sender, whose numbers order them.
-    pub(crate) fn is_backdated(&self, row: &CallEntry, call: &CallEntry) -> bool {
-        let (Origin::Outbox, Some(workflow)) = (&row.origin, call.origin.workflow()) else { return false };
-        let between = call.began..row.began;
-        if self.clock_changes.iter().any(|change| between.contains(&change.at) && row.time < change.time_before) {
-            return true;
-        }
-
-        // The store subtracts the age of a row from its own clock, so a step while the row waits backdates it too.
-        let later_changes = self.clock_changes.iter().filter(|change| change.at >= row.began);
-        let step: Duration = later_changes.take_while(|change| change.outbox_had_rows).map(|change| change.step).sum();
-        // The ledger does not know which attempt stored the call, so any event of the workflow may have its time.
-        let mut events = self.tasks[workflow].events.iter().filter(|event| event.seen < row.began);
-        !step.is_zero() && events.any(|event| row.time <= event.at.plus(step))
     }
 
     /// Returns true if a call belongs to a workflow that was requeued, and may therefore have been made again.

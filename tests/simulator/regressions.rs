@@ -130,12 +130,7 @@ fn both_branches_of_a_race_begin_with_the_same_wait() {
     let branch = vec![Receive(0), Step(call(1))];
     check(&Scenario::new(
         [workflow(0, [UnbiasedRace(branch.clone(), branch)]), task(1, [])],
-        [
-            Start(0, V1, vec![NoCache]),
-            Enqueue(call(0)),
-            Send { workflow: Fitting(0), signal: 0, through_outbox: false },
-            Wait(200),
-        ],
+        [Start(0, V1, vec![NoCache]), Enqueue(call(0)), Send { workflow: Fitting(0), signal: 0 }, Wait(200)],
     ));
 }
 
@@ -148,19 +143,6 @@ fn a_deployment_renames_a_failure_handler() {
         )
         .with(RenameFailureHandlers),
     );
-}
-
-#[test]
-fn a_committed_signal_outlives_its_workflow() {
-    check(&Scenario::new(
-        [workflow(0, [])],
-        [
-            Enqueue(call(0)),
-            Operate(One(Cancel, Fitting(0))),
-            Send { workflow: Fitting(0), signal: 0, through_outbox: true },
-            Pause(90_000),
-        ],
-    ));
 }
 
 #[test]
@@ -350,25 +332,6 @@ fn an_unguarded_change_inserts_an_ordered_call() {
 }
 
 #[test]
-fn a_row_that_expired_in_the_outbox_keeps_its_unique_key() {
-    check(&Scenario {
-        seed: 587790,
-        functions: vec![Function { id: 0, options: vec![Unique(Latest), Ttl(5)], kind: Plain }],
-        changes: vec![],
-        script: vec![
-            Start(0, V1, vec![]),
-            Enqueue(Call(0, vec![Key(2)])),
-            Enqueue(Call(0, vec![])),
-            Commit(vec![Call(0, vec![])]),
-            Pause(90),
-            Wait(1200),
-            Enqueue(Call(0, vec![])),
-            Operate(One(Requeue, Fitting(2))),
-        ],
-    });
-}
-
-#[test]
 fn an_operator_cancels_a_step_that_its_workflow_has_dropped() {
     check(&Scenario {
         seed: 603081,
@@ -516,30 +479,11 @@ fn doctor_does_not_call_a_renamed_task_unknown_after_a_rollback() {
 }
 
 #[test]
-fn a_late_outbox_row_does_not_replace_a_newer_call_of_a_workflow() {
-    check(&Scenario::new(
-        [workflow(0, [Detach(call(1))]), task(1, [Unique(Latest)])],
-        [Commit(vec![call(1)]), Wait(30), Enqueue(call(0)), Start(0, V1, vec![NoRelay]), Wait(1200), Pause(3600)],
-    ));
-}
-
-#[test]
 fn a_requeued_workflow_that_repeats_its_invalid_call_is_not_blocked() {
     check(&Scenario::new(
         [workflow(0, [Finally(call(1)), Step(Call(1, vec![Delay(10)]))]), task(1, [Grouped, Ordered { holds: false }])],
         [Enqueue(call(0)), Start(0, V1, vec![]), Wait(200), Insist(Bulk(Requeue, Everything))],
     ));
-}
-
-#[test]
-fn an_outbox_row_may_repeat_the_call_of_a_workflow_after_the_clock_was_set_back() {
-    let fails = workflow(1, [Compensated(call(2), call(2))]);
-    for latest in [Function { options: vec![Unique(Latest)], ..fails }, task(1, [Unique(Latest)])] {
-        check(&Scenario::new(
-            [workflow(0, [Detach(call(1))]), latest, task(2, [Unique(Period(5))])],
-            [Start(1, V2, vec![]), Enqueue(call(0)), Wait(1200), SetClockBack(60), Commit(vec![call(1)]), Pause(7200)],
-        ));
-    }
 }
 
 #[test]
@@ -592,42 +536,6 @@ fn two_invalid_cleanups_of_different_tasks_are_reported_or_skipped() {
             [Enqueue(call(0)), Start(0, V1, vec![]), Wait(200), skip(), Wait(200), skip()],
         ));
     }
-}
-
-#[test]
-fn a_call_that_joined_a_task_is_forgotten_after_a_day() {
-    let scenario = Scenario::new(
-        [task(0, []), task(1, [Retention(0), Debounce(10)])],
-        [
-            Start(0, V1, vec![NoRelay, Slots(1)]),
-            Enqueue(call(1)),
-            Enqueue(call(0)),
-            Enqueue(call(1)),
-            Commit(vec![call(1)]),
-            Enqueue(call(1)),
-            Pause(90_000),
-        ],
-    );
-    check(&Scenario { seed: 11_010_225, ..scenario });
-}
-
-#[test]
-fn a_step_back_of_the_clock_may_backdate_a_waiting_outbox_row() {
-    let scenario = Scenario::new(
-        [workflow(0, [Detach(call(3))]), task(3, [Debounce(10)])],
-        [
-            Start(1, V2, vec![]),
-            Enqueue(call(0)),
-            Wait(30),
-            Stop(1),
-            Wait(30),
-            Start(0, V1, vec![]),
-            Commit(vec![call(3)]),
-            Pause(90),
-            SetClockBack(2),
-        ],
-    );
-    check(&Scenario { seed: 11_017_344, ..scenario });
 }
 
 #[test]

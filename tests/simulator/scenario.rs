@@ -235,9 +235,9 @@ parts! {
         Commit(Vec<Call>),
         /// A producer commits a transaction in the database of a Postgres store. Other stores skip this.
         Transact(Vec<Request>),
-        Send { workflow: Target, signal: u8, through_outbox: bool },
+        Send { workflow: Target, signal: u8 },
         /// Sends the first signal to the task of function 0 that has the default key.
-        SendByKey { through_outbox: bool },
+        SendByKey,
         /// Sends the first signal with a value of the wrong type.
         SendMistyped(Target),
         Operate(Operation),

@@ -3,40 +3,23 @@
 use std::time::Duration;
 
 use dtq::store::{
-    ActionOutcome, EnqueueOutcome, Heartbeat, HistoryCursor, MAX_UNREAD_SIGNALS, Member, OutboxRow, RECEIPT_RETENTION,
-    RELEASED_RECEIPT_RETENTION, Refusal, RelayOutcome, RowAction, SignalOutcome, Transition, WorkflowRef,
+    EnqueueOutcome, Heartbeat, Member, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, Refusal, RelayOutcome,
 };
 use dtq::types::limits::LimitChanges;
 use dtq::types::outbox::RelayInfo;
-use dtq::types::{NewTask, OnDeadLetter, Status, TaskId, UniqueMode};
-use dtq_tests::{DEFAULT, TaskBuilder, World, on_all_stores, queue, task, unknown_id, with};
-use serde_json::value::RawValue;
+use dtq::types::{NewTask, Status, TaskId, UniqueMode};
+use dtq_tests::{DEFAULT, TaskBuilder, World, on_all_stores, queue, task, with};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
-const STORED: RelayOutcome = RelayOutcome::Signal(SignalOutcome::Stored);
-
 fn task_row(token: &str, task: TaskBuilder) -> OutboxRow {
-    OutboxRow { token: token.into(), order_key: None, action: RowAction::Enqueue(Box::new(task.build())) }
+    OutboxRow { token: token.into(), task: Some(task.build()) }
 }
 
 /// Returns a row of this age, whose task may live for a day.
 fn aged(token: &str, task: TaskBuilder, age: Duration) -> OutboxRow {
     let task = dtq_core::build!(NewTask { age, ..task.ttl(DAY).build() });
-    OutboxRow { token: token.into(), order_key: None, action: RowAction::Enqueue(Box::new(task)) }
-}
-
-fn signal_row(token: &str, workflow: WorkflowRef) -> OutboxRow {
-    let value = RawValue::from_string("7".into()).unwrap();
-    OutboxRow {
-        token: token.into(),
-        order_key: None,
-        action: RowAction::Signal { workflow, name: "approved".into(), value, age: Duration::ZERO },
-    }
-}
-
-fn by_key(key: &str) -> WorkflowRef {
-    WorkflowRef::Key { names: vec!["renamed".into(), "order".into()], key: key.into() }
+    OutboxRow { token: token.into(), task: Some(task) }
 }
 
 async fn relay_all(w: &World, rows: Vec<OutboxRow>) -> Vec<RelayOutcome> {
@@ -61,10 +44,6 @@ fn age(outcome: RelayOutcome) -> Duration {
         RelayOutcome::Repeated { age } => age,
         other => panic!("the row has no receipt: {other:?}"),
     }
-}
-
-async fn signals(w: &World, workflow: &TaskId) -> u64 {
-    w.store().history(workflow, &HistoryCursor::default()).await.unwrap().signals
 }
 
 async fn a_repeated_row_has_no_effect_after_its_task_and_its_keys_are_gone(w: &World) {
@@ -127,62 +106,15 @@ async fn a_row_that_another_task_absorbed_stays_absorbed(w: &World) {
     assert_eq!(w.stats().await.unfinished(), 0);
 }
 
-async fn a_refused_row_has_no_receipt(w: &World) {
-    let rows = vec![signal_row("1", by_key("17")), signal_row("2", WorkflowRef::Id(unknown_id(DEFAULT)))];
-    let not_found = RelayOutcome::Signal(SignalOutcome::NotFound);
-    assert_eq!(relay_all(w, rows.clone()).await, [not_found.clone(), not_found.clone()]);
-    w.enqueue(task("order").key("17")).await;
-    assert_eq!(relay_all(w, rows).await, [STORED, not_found]);
-}
+async fn a_row_without_a_task_is_only_checked_for_its_receipt(w: &World) {
+    let unknown = OutboxRow { token: "1".into(), task: None };
+    assert_eq!(relay(w, &unknown).await, RelayOutcome::NotApplied);
+    assert_eq!(w.store().queues().await.unwrap(), []);
 
-async fn an_unknown_row_is_only_checked_for_its_receipt(w: &World) {
-    let unknown = OutboxRow { token: "1".into(), order_key: None, action: RowAction::Unknown };
     let outcomes = relay_all(w, vec![unknown.clone(), task_row("1", task("a")), unknown]).await;
     assert_eq!(outcomes[0], RelayOutcome::NotApplied);
     created(&outcomes[1]);
     age(outcomes[2].clone());
-}
-
-async fn a_signal_creates_no_queue(w: &World) {
-    assert_eq!(relay(w, &signal_row("1", by_key("17"))).await, RelayOutcome::Signal(SignalOutcome::NotFound));
-    assert_eq!(w.store().queues().await.unwrap(), []);
-}
-
-async fn one_call_starts_a_workflow_and_signals_it_once(w: &World) {
-    for (key, delay) in [("17", Duration::ZERO), ("18", DAY)] {
-        let rows =
-            vec![task_row(key, task("order").key(key).delay(delay)), signal_row(&format!("signal {key}"), by_key(key))];
-        let outcomes = relay_all(w, rows.clone()).await;
-        let id = created(&outcomes[0]);
-        assert_eq!(outcomes[1], STORED);
-
-        relay_all(w, rows).await.into_iter().map(age).for_each(drop);
-        assert_eq!(signals(w, &id).await, 1);
-        assert_eq!(relay(w, &signal_row(&format!("by id {key}"), WorkflowRef::Id(id.clone()))).await, STORED);
-        assert_eq!(signals(w, &id).await, 2);
-    }
-}
-
-async fn a_signal_to_an_ended_workflow_does_not_reach_it_after_a_requeue(w: &World) {
-    let id = w.enqueue(task("order").key("17")).await;
-    w.cancel(&id).await;
-    let row = signal_row("1", by_key("17"));
-    assert_eq!(relay(w, &row).await, RelayOutcome::Signal(SignalOutcome::Finished(Status::Cancelled)));
-
-    w.requeue(&id).await;
-    age(relay(w, &row).await);
-    assert_eq!(signals(w, &id).await, 0);
-}
-
-async fn a_signal_beyond_the_limit_has_no_receipt(w: &World) {
-    w.enqueue(task("order").key("17")).await;
-    let rows: Vec<_> = (0..MAX_UNREAD_SIGNALS).map(|n| signal_row(&n.to_string(), by_key("17"))).collect();
-    for rows in rows.chunks(100) {
-        relay_all(w, rows.to_vec()).await;
-    }
-    for _ in 0..2 {
-        assert_eq!(relay(w, &signal_row("more", by_key("17"))).await, RelayOutcome::Signal(SignalOutcome::TooMany));
-    }
 }
 
 async fn the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue(w: &World) {
@@ -203,44 +135,30 @@ async fn the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue(
     assert_eq!(w.claim(9).await.len(), 3);
 }
 
-async fn an_expired_row_needs_its_unique_key_only_when_it_is_requeued(w: &World) {
-    let debounce = UniqueMode::debounce_at_most(MINUTE, MINUTE);
-    for mode in [UniqueMode::Latest, debounce, UniqueMode::UntilFinished, UniqueMode::Period(2 * MINUTE)] {
-        let key = format!("{mode:?}");
-        let call = || task("a").group("g").unique_as(&key, mode);
-        let owner = w.enqueue(call()).await;
-        let expired = created(&relay(w, &aged(&key, call(), DAY)).await);
-        assert_eq!(w.status(&expired).await, Status::Expired);
-        assert_eq!(w.try_requeue(&expired).await, ActionOutcome::KeyConflict(owner.clone()), "{key}");
+async fn a_row_that_has_expired_costs_no_other_call_its_run(w: &World) {
+    let call = |key| task("a").latest(key);
+    let earlier = w.enqueue(call("1")).await;
+    let expired = |token, key| aged(token, call(key), 2 * DAY);
+    let rows = vec![expired("1", "1"), expired("2", "2"), aged("3", call("2"), MINUTE), expired("4", "3")];
+    let outcomes = relay_all(w, rows).await;
 
-        w.advance(3 * MINUTE);
-        run_only_task(w, &owner).await;
-        w.requeue(&expired).await;
-        let absorbed = relay(w, &task_row(&format!("later {key}"), call())).await;
-        assert!(
-            matches!(absorbed, RelayOutcome::Enqueue(EnqueueOutcome::Existing { id, .. }) if id == expired),
-            "{key}"
-        );
-        w.advance(MINUTE);
-        run_only_task(w, &expired).await;
-    }
-}
-
-async fn run_only_task(w: &World, id: &TaskId) {
     let claimed = w.claim(9).await;
-    assert_eq!(Vec::from_iter(claimed.iter().map(|delivery| &delivery.lease.task_id)), [id]);
-    w.settle(&claimed[0], Transition::Succeeded { result: None }).await;
+    assert_eq!(claimed.len(), 2);
+    assert_eq!(claimed[0].lease.task_id, earlier);
+    assert_eq!(w.record(&claimed[1].lease.task_id).await.unique_key.as_deref(), Some("2"));
+    assert_eq!(w.status(&created(&outcomes[3])).await, Status::Expired);
 }
 
-async fn an_expired_row_is_superseded_by_a_later_one(w: &World) {
-    let row = |token, key: &str| aged(token, task("a").latest("u").key(key), DAY);
-    let outcomes = relay_all(w, vec![row("1", "first"), row("2", "last"), row("3", "first")]).await;
-    let (first, last) = (created(&outcomes[0]), created(&outcomes[1]));
-    assert!(matches!(&outcomes[2], RelayOutcome::Enqueue(EnqueueOutcome::Existing { id, .. }) if *id == first));
+async fn a_store_keeps_its_first_id(w: &World) {
+    let identity = async |proposed| w.store().identity(proposed).await.unwrap();
+    let initial = identity(None).await;
+    assert_eq!(initial.is_some(), w.is_postgres());
+    assert_eq!(identity(None).await, initial);
 
-    assert_eq!(w.try_requeue(&first).await, ActionOutcome::Superseded { by: last.clone(), discarded: false });
-    w.requeue(&last).await;
-    run_only_task(w, &last).await;
+    let id = initial.or(Some("first".into()));
+    for proposed in [Some("first"), Some("second"), None] {
+        assert_eq!(identity(proposed).await, id);
+    }
 }
 
 async fn the_depth_limit_does_not_apply(w: &World) {
@@ -304,7 +222,6 @@ async fn a_row_can_have_every_kind_of_task(w: &World) {
         task("a").group("g"),
         task("a").group("g").ttl(DAY),
         task("a").group("g").delay(MINUTE),
-        task("b").ordered("g", OnDeadLetter::Hold),
         task("a").key("k"),
         task("a").latest("k"),
         task("c").workflow(),
@@ -318,31 +235,15 @@ async fn a_row_can_have_every_kind_of_task(w: &World) {
     }
 }
 
-async fn a_signal_finds_the_running_workflow_by_its_unique_key(w: &World) {
-    for (key, mode) in [("1", UniqueMode::Latest), ("2", UniqueMode::UntilFinished)] {
-        let call = || task("order").unique_as(key, mode);
-        let running = w.running(call()).await.lease.task_id;
-        w.enqueue_all(vec![call().build()]).await;
-        assert_eq!(relay(w, &signal_row(key, by_key(key))).await, STORED);
-        assert_eq!(w.store().history(&running, &HistoryCursor::default()).await.unwrap().signals, 1);
-    }
-}
-
 on_all_stores! {
-    a_signal_finds_the_running_workflow_by_its_unique_key,
     a_row_can_have_every_kind_of_task,
     a_repeated_row_has_no_effect_after_its_task_and_its_keys_are_gone,
     a_repeated_row_does_not_change_the_owner_of_its_key_again,
     a_row_that_another_task_absorbed_stays_absorbed,
-    a_refused_row_has_no_receipt,
-    an_unknown_row_is_only_checked_for_its_receipt,
-    a_signal_creates_no_queue,
-    one_call_starts_a_workflow_and_signals_it_once,
-    a_signal_to_an_ended_workflow_does_not_reach_it_after_a_requeue,
-    a_signal_beyond_the_limit_has_no_receipt,
+    a_row_without_a_task_is_only_checked_for_its_receipt,
     the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue,
-    an_expired_row_needs_its_unique_key_only_when_it_is_requeued,
-    an_expired_row_is_superseded_by_a_later_one,
+    a_row_that_has_expired_costs_no_other_call_its_run,
+    a_store_keeps_its_first_id,
     the_depth_limit_does_not_apply,
     large_rows_keep_their_order,
     a_receipt_expires_soon_after_its_release_and_otherwise_late,

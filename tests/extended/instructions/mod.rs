@@ -9,7 +9,7 @@ use dtq::store::{
     Claim, Declaration, DeclaredLimits, ManifestPart, QueueManifest, Settlement, TaskStore, Transition, WorkerStore,
 };
 use dtq::types::limits::{GroupLimits, Rate};
-use dtq::types::{CallStamp, Delivery, NewTask, OnDeadLetter};
+use dtq::types::{Delivery, NewTask, OnDeadLetter};
 use dtq_tests::{DEFAULT, RedisServer, ServerConfig, TaskBuilder, claim_request, eventually, failure, queue, task};
 
 const TASKS: usize = 2048;
@@ -52,14 +52,6 @@ impl Workload {
         Self { name, limit, new_task, transition: |_, _| SUCCESS, attempts: 1, is_shared: true }
     }
 
-    /// Returns a task with the stamp that a client gives each call that merges.
-    fn stamped_task(&self, number: usize) -> NewTask {
-        let mut task = (self.new_task)(number).build();
-        task.origin_mut().stamp =
-            task.merge_key().map(|_| CallStamp { sender: 1 << 52, number: number.try_into().unwrap() });
-        task
-    }
-
     /// Enqueues, claims and settles tasks.
     async fn run(&self, server: &RedisServer, tasks: usize) {
         let options = RedisOptions::default().response_timeout(Duration::from_secs(120));
@@ -80,7 +72,7 @@ impl Workload {
         }
         for first in (0..tasks).step_by(ENQUEUE_SIZE) {
             store
-                .enqueue((first..first + ENQUEUE_SIZE).map(|number| self.stamped_task(number)).collect())
+                .enqueue((first..first + ENQUEUE_SIZE).map(|number| (self.new_task)(number).build()).collect())
                 .await
                 .unwrap();
         }

@@ -99,10 +99,7 @@ impl Driver<'_> {
             self.compare_with(check);
 
             let unfinished: Vec<_> = self.listing.iter().filter(|task| !task.status.is_terminal()).cloned().collect();
-            if unfinished.is_empty()
-                && self.database.rows() == self.rows_without_workflow()
-                && self.has_declared_schedules().await?
-            {
+            if unfinished.is_empty() && self.database.rows() == 0 && self.has_declared_schedules().await? {
                 return self.pause_schedules().await;
             }
             if progress != (self.run.ledger().progress(), self.database.rows(), self.attempts_left()) {
@@ -172,21 +169,10 @@ impl Driver<'_> {
             let is_awaited =
                 |signal: &u8| task.waits_for.as_ref().is_some_and(|text| text.contains(&format!("s{signal}")));
             for signal in (0..2).filter(is_awaited) {
-                self.send_signal(&task.id, signal, false).await?;
+                self.send_signal(&task.id, signal).await?;
             }
         }
         Ok(())
-    }
-
-    /// Returns the number of signals in the outbox whose workflow no longer exists.
-    fn rows_without_workflow(&self) -> i64 {
-        self.database
-            .errors()
-            .iter()
-            .filter(|error| error.contains(" unknown") && error.contains("expire"))
-            .count()
-            .try_into()
-            .unwrap()
     }
 
     /// Reports the tasks that the worker cannot run, if `tasks --check` said that there would be none.
@@ -322,12 +308,6 @@ impl Driver<'_> {
             {
                 self.platform.skip(RELEASED_RECEIPT_RETENTION).await;
             }
-        }
-        // A signal that has only just expired stays visible for a while.
-        let mut patience = Patience::new(self, 5);
-        while self.database.rows() > 0 && !patience.is_over() {
-            self.platform.skip(LONG).await;
-            self.run_worker(SECOND).await;
         }
         if self.database.rows() > 0 {
             self.report(Promise::OutboxBecomesEmpty, format!("{:?}", self.database.errors()));

@@ -98,20 +98,20 @@ impl Driver<'_> {
                 }
             }
             Action::Transact(requests) => self.transact(requests).await?,
-            &Action::Send { workflow, signal, through_outbox } => {
+            &Action::Send { workflow, signal } => {
                 if let Some(id) = self.select_workflow(workflow) {
-                    self.send_signal(&id, signal, through_outbox).await?;
+                    self.send_signal(&id, signal).await?;
                 }
             }
-            &Action::SendByKey { through_outbox } => {
+            Action::SendByKey => {
                 if let Some(workflow) = self.run.first_workflow_by_key(self.version) {
                     let value = self.run.ledger().note("signal 0 by key".to_owned());
-                    self.send(workflow.on(self.client).signal(program::signal(0), value), through_outbox).await?;
+                    self.send(workflow.on(self.client).signal(program::signal(0), value)).await?;
                 }
             }
             Action::SendMistyped(workflow) => {
                 if let Some(id) = self.select_workflow(*workflow) {
-                    self.send(self.client.signal(&id, program::signal(0), "not a number"), false).await?;
+                    self.send(self.client.signal(&id, program::signal(0), "not a number")).await?;
                 }
             }
             Action::Operate(operation) => self.operate(operation).await?,
@@ -122,9 +122,6 @@ impl Driver<'_> {
                 self.platform.skip(Duration::from_secs(*seconds)).await;
             }
             Action::SetClockBack(seconds) => {
-                let now = self.client.store().now().await?;
-                let outbox_had_rows = self.database.rows() > 0;
-                self.run.ledger().note_clock_change(now, Duration::from_secs(*seconds), outbox_had_rows);
                 self.limits.forget_starts();
                 self.run.ledger().tasks.values_mut().for_each(|task| task.postponed_until = None);
                 self.platform.set_clock_back(Duration::from_secs(*seconds));
@@ -180,13 +177,13 @@ impl Driver<'_> {
     }
 
     /// Sends a signal with a value that no other signal has.
-    async fn send_signal(&self, workflow: &TaskId, signal: u8, through_outbox: bool) -> Checked {
+    async fn send_signal(&self, workflow: &TaskId, signal: u8) -> Checked {
         let value = self.run.ledger().note(format!("signal {signal} to {workflow}"));
-        self.send(self.client.signal(workflow, program::signal(signal), value), through_outbox).await
+        self.send(self.client.signal(workflow, program::signal(signal), value)).await
     }
 
-    async fn send(&self, call: SignalCall<impl Serialize + Unpin + Send>, through_outbox: bool) -> Checked {
-        match if through_outbox { call.via_outbox(self.database).await } else { call.await } {
+    async fn send(&self, call: SignalCall<impl Serialize + Unpin + Send>) -> Checked {
+        match call.await {
             Ok(()) | Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => Ok(()),
             Err(error) => Err(Violation::new(Promise::CommandsWork, error)),
         }

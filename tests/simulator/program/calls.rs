@@ -14,6 +14,7 @@ use super::functions::asynchronous;
 use super::{Definition, Run, function_named};
 use crate::ledger::{CallEntry, Label, Ledger, Origin, Reply, Role};
 use crate::platform::transaction::Transaction;
+use crate::promises::Promise;
 use crate::scenario::{Behaviour, Call, CallOption, Function, FunctionId, Kind, TaskOption, Version, find};
 
 /// The arguments that all functions take, besides their key and their group.
@@ -158,7 +159,6 @@ impl Prepared<'_> {
                 group: self.group(),
                 began,
                 index,
-                time: self.now,
                 is_ambiguous: false,
                 has_own_arguments: self.has_own_arguments(),
                 is_invalid: false,
@@ -275,6 +275,11 @@ impl Prepared<'_> {
             Some(_) => self.calls().on(client).via_outbox(database).await,
             None => self.call().on(client).via_outbox(database).await,
         };
+        // No key of a simulated function contains the `input` argument.
+        let function = &self.definition.function;
+        if result.is_ok() && (function.ordered().is_some() || function.merges_calls()) {
+            self.run.ledger().report(Promise::OutboxRefusesCallsThatNeedOrder, format!("{:?}", self.labels));
+        }
         for label in &self.labels {
             self.run.ledger().reply(label, if result.is_ok() { Reply::Accepted } else { Reply::Refused });
         }

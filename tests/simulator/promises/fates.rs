@@ -20,7 +20,7 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
 
     for (label, call) in &ledger.calls {
         let tasks: Vec<_> = ledger.tasks_of(label).map(|(id, _)| id).collect();
-        if tasks.len() > 1 + ledger.repetitions(call) + ledger.outdated_rows(label) {
+        if tasks.len() > 1 + ledger.repetitions(call) {
             report(Promise::CallsCreateOneTask, format!("{label} created {tasks:?}"));
         }
         match &call.reply {
@@ -92,9 +92,6 @@ fn has_fate(run: &Run, ledger: &Ledger, label: &str, call: &CallEntry) -> bool {
         _ if call.function.has_idempotency_key() || call.is_ambiguous => tasks.count() > 0,
         Some(Mode::Finished | Mode::Period(_)) if has_period => tasks.count() > 0,
         Some(Mode::Finished | Mode::Period(_)) | None => later_ends.next().is_some(),
-        // The row may count as outdated, and then repeats the other call or is skipped with a warning.
-        // The ledger sees neither that warning nor the pruning that can cause it, so it cannot demand a run.
-        Some(Mode::Latest) if others.clone().any(|(_, other)| ledger.is_backdated(call, other)) => true,
         // The owner must run after the call, and not with older arguments.
         Some(Mode::Latest) => {
             let is_older = |other: &str| ledger.precedes(other, call) && !ledger.may_repeat(&ledger.calls[other]);

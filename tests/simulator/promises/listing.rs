@@ -66,10 +66,7 @@ fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> 
 fn continues_first(ledger: &Ledger, one: &TaskSummary, other: &TaskSummary) -> bool {
     let (earlier, later) = if one.enqueued_at < other.enqueued_at { (one, other) } else { (other, one) };
     let Some(checkpointed_call) = &ledger.tasks[&earlier.id].checkpointed_call else { return false };
-    // If a row has repeated the checkpointed call, a further call gives its own arguments to both tasks.
-    let were_both_replaced =
-        ledger.outdated_rows(checkpointed_call) > 0 && earlier.payload_preview == later.payload_preview;
-    ledger.tasks[&later.id].label.as_ref() == Some(checkpointed_call) || were_both_replaced
+    ledger.tasks[&later.id].label.as_ref() == Some(checkpointed_call)
 }
 
 /// Returns true if two tasks are in one queue, and share a name or an alias.

@@ -136,6 +136,8 @@ pub(crate) enum Promise {
     StoreBecomesEmpty,
     /// No row stays in the outbox forever.
     OutboxBecomesEmpty,
+    /// An outbox refuses ordered tasks, and merging calls whose key leaves out an argument.
+    OutboxRefusesCallsThatNeedOrder,
 }
 
 #[derive(Debug, Clone)]

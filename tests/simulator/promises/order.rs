@@ -1,7 +1,5 @@
 //! Ordered work runs in the order of the calls.
 
-use std::time::Duration;
-
 use dtq::types::event::EventKind;
 
 use super::{Promise, Violation};
@@ -69,7 +67,6 @@ pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
         let is_newer = |call: &CallEntry| {
             (&call.names, call.queue, call.key) == (&older.names, older.queue, older.key)
                 && ledger.precedes(label, call)
-                && !is_relayed_too_late(ledger, label, call)
         };
         let last_run = older.runs.iter().rfind(|&&at| !ran_after_task_ended(ledger, label, at));
         let ran_earlier = |call: &CallEntry| call.runs.first().is_some_and(|first| last_run > Some(first));
@@ -80,20 +77,6 @@ pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
-/// Returns true if a row has left the outbox when the store no longer had to remember a newer call.
-fn is_relayed_too_late(ledger: &Ledger, row: &str, newer: &CallEntry) -> bool {
-    const MEMORY: Duration = Duration::from_secs(24 * 3600);
-    let events = ledger.tasks.values().flat_map(|task| &task.events);
-    let called = match newer.reply {
-        // A call that joins a task may cause no event.
-        Some((_, Reply::Joined(_))) => Some(newer.time),
-        _ => events.filter(|event| event.seen > newer.began).min_by_key(|event| event.seen).map(|event| event.at),
-    };
-    let relayed = ledger.tasks_of(row).find_map(|(_, task)| task.events.first());
-    ledger.calls[row].origin == Origin::Outbox
-        && called.zip(relayed).is_some_and(|(called, relayed)| relayed.at >= called.plus(MEMORY))
-}
-
 fn is_same_group(one: &CallEntry, other: &CallEntry) -> bool {
     one.queue == other.queue && one.group == other.group && one.names.iter().any(|name| other.names.contains(name))
 }
@@ -101,7 +84,7 @@ fn is_same_group(one: &CallEntry, other: &CallEntry) -> bool {
 /// Returns true if the callers know that one call was made before the other.
 fn is_before(run: &Run, ledger: &Ledger, one: &Member<'_>, other: &Member<'_>) -> bool {
     let is_same_caller = match (&one.call.origin, &other.call.origin) {
-        (Origin::Outbox, Origin::Outbox) | (Origin::Transaction, Origin::Transaction) => {
+        (Origin::Transaction, Origin::Transaction) => {
             return (one.call.began, one.call.index) < (other.call.began, other.call.index);
         }
         (one, other) => one.workflow().is_some() && one.workflow() == other.workflow(),

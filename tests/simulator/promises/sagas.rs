@@ -146,8 +146,6 @@ impl Saga<'_> {
             Role::Undoes(step, kind) => member.first_life().find(|event| member.label == step && event.kind == *kind),
             // A failed cleanup is repeated after the final steps.
             _ if member.call.role.is_cleanup() && self.was_requeued(0..member.enqueued.seen) => None,
-            // The row may have created this task, long after the workflow's call.
-            _ if self.ledger.outdated_rows(member.label) > 0 => None,
             _ => member.task.declared.contains(label).then_some(member.enqueued),
         });
         causes.filter(|cause| cause.seen < end.seen).max_by_key(|cause| cause.seen)

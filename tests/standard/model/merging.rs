@@ -9,9 +9,6 @@ use super::pure::{Model, Task};
 
 pub(super) const SUPERSEDED: Why = (ErrorKind::Superseded, "");
 
-/// How long the latest call is remembered at least: ten minutes.
-const CALL_RETENTION: Ticks = 12;
-
 impl Task {
     /// Takes another time to live if that ends later.
     pub(super) fn extend_ttl(&mut self, ttl: Option<Ticks>, expires: Ticks) {
@@ -142,23 +139,12 @@ impl Model {
 
     pub(super) fn set_latest_call(&mut self, number: usize, call: &New) {
         if let Some(key) = call.merge_key() {
-            let (latest, until) = self.latest_calls.entry(key).or_default();
-            (*latest, *until) = (number, (*until).max(self.now + CALL_RETENTION));
+            self.latest_calls.insert(key, number);
         }
     }
 
-    /// Remembers the latest call for as long as the record of a task that has just finished.
-    pub(super) fn keep_latest_call(&mut self, number: usize) {
-        let task = self.task(number).clone();
-        let Some(key) = task.new.merge_key() else { return };
-        let last = self.with_key_of(&task.new).pop().unwrap_or(0).max(number);
-        let (latest, until) =
-            self.latest_calls.remove(&key).filter(|(_, until)| *until > self.now).unwrap_or((last, 0));
-        self.latest_calls.insert(key, (latest, until.max(task.forgotten)));
-    }
-
     pub(super) fn later_call(&self, number: usize) -> Option<usize> {
-        let (latest, _) = self.latest_calls.get(&self.tasks[number].as_ref()?.new.merge_key()?)?;
+        let latest = self.latest_calls.get(&self.tasks[number].as_ref()?.new.merge_key()?)?;
         Some(*latest).filter(|latest| *latest != number)
     }
 

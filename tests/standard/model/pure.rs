@@ -96,8 +96,8 @@ pub(super) struct Model {
     operations: u64,
     pub(super) idempotency: Vec<OwnedKey>,
     pub(super) unique: Vec<OwnedKey>,
-    /// By queue and key: the task with the latest call, and until when that is known.
-    pub(super) latest_calls: BTreeMap<(usize, usize), (usize, Ticks)>,
+    /// By queue and key: the task with the latest call.
+    pub(super) latest_calls: BTreeMap<(usize, usize), usize>,
     /// True if a retry is due within seconds. Real time could end that backoff, so the clock must be advanced next.
     pub(super) has_short_backoff: bool,
 }
@@ -339,7 +339,6 @@ impl Model {
             self.dead_letters[queue].push(letter);
         }
         self.end_steps(number);
-        self.keep_latest_call(number);
         let call = self.task(number).new.clone();
         self.start_successor(&call);
         self.forget();

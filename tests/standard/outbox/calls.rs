@@ -1,4 +1,4 @@
-//! Calls and signals from Rust.
+//! Calls from Rust.
 
 use std::error::Error;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use dtq::outbox::Relay;
 use dtq::prelude::*;
 use dtq::types::{Record, Status, UniqueMode};
-use dtq::{ClientLimits, Idempotency, SignalError, Worker};
+use dtq::{ClientLimits, Idempotency, Worker};
 use dtq_tests::{DEFAULT, RecordingPool, TIMEOUT, WorkerFixture, World, on_all_stores};
 
 use crate::fixture::Fixture;
 use crate::program::numbered;
-use crate::tasks::{APPROVED, charge, echo, hook, index, order, refresh};
+use crate::tasks::{charge, echo, hook, index, refresh};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -91,31 +91,33 @@ async fn a_task_has_the_same_options_as_after_a_plain_enqueue(w: &World) {
 
 async fn keys_apply_when_the_row_is_relayed(w: &World) {
     let f = Fixture::new(w).await;
-    let debounced =
-        |number| numbered::enqueue(1, number).unique("d").unique_mode(UniqueMode::debounce_at_most(HOUR, 2 * HOUR));
-    let replaced = |number| numbered::enqueue(2, number).unique("r");
+    let debounced = || refresh::enqueue(1).queue("stored").unique_mode(UniqueMode::debounce_at_most(HOUR, 2 * HOUR));
+    for call in [debounced(), debounced(), refresh::enqueue(2).queue("stored"), refresh::enqueue(2).queue("stored")] {
+        f.commit(call).await;
+    }
     let idempotent = |number| numbered::enqueue(3, number).idempotency_key(Idempotency::new("i").keep(HOUR));
     let skipped = |number| numbered::enqueue(4, number).unique("s").unique_mode(UniqueMode::UntilFinished);
-    for call in [1, 2].into_iter().flat_map(|n| [debounced(n), replaced(n), idempotent(n), skipped(n)]) {
+    for call in [1, 2].into_iter().flat_map(|n| [idempotent(n), skipped(n)]) {
         f.commit(call).await;
     }
 
     f.relay().await;
-    assert_eq!(f.numbers().await, [(1, 2), (2, 2), (3, 1), (4, 1)]);
+    assert_eq!(f.numbers().await, [(3, 1), (4, 1)]);
+    assert_eq!(f.records::<refresh>().await.len(), 2);
     assert_eq!((w.stats_of("stored").await.delayed, f.db.errors().await), (1, vec![]));
 }
 
-async fn a_replacement_waits_for_the_running_owner_of_its_key(w: &World) {
+async fn a_merging_call_waits_for_the_running_owner_of_its_key(w: &World) {
     let f = Fixture::new(w).await;
     let worker = f.worker().await;
     f.commit(refresh::enqueue(1)).await;
-    f.probe.wait_for("version 1", 1).await;
+    f.probe.wait_for("page 1", 1).await;
 
-    f.commit(refresh::enqueue(2)).await;
+    f.commit(refresh::enqueue(1)).await;
     f.db.relayed().await;
     assert_eq!((w.stats().await.waiting, f.db.errors().await), (1, vec![]));
     f.probe.open(2);
-    f.probe.wait_for("version 2", 1).await;
+    f.probe.wait_for("page 1", 2).await;
     worker.stop().await;
 }
 
@@ -149,20 +151,23 @@ async fn the_delay_and_the_time_to_live_count_from_the_insert(w: &World) {
     assert_eq!(records[2].policy.ttl, Some(HOUR));
 }
 
-async fn an_expired_row_has_no_effect_on_other_calls_with_its_unique_key(w: &World) {
+async fn a_relay_accepts_the_delay_that_the_producer_has_accepted(w: &World) {
     let f = Fixture::new(w).await;
-    let call = |key: &str, number| echo::enqueue(key.into(), number).ttl(HOUR).unique(key);
-    let owner = call("held", 1).on(&f.client).await.unwrap();
-    f.commit(call("held", 2)).await;
-    f.commit(call("free", 3).unique("free")).await;
-    f.db.age_rows(2 * HOUR).await;
-    f.commit(call("free", 4).unique("free")).await;
+    let delay = 1000 * 24 * HOUR;
+    let producer = f.client.clone().with_limits(ClientLimits::new().max_delay(delay));
+    let mut tx = f.db.begin().await;
+    hello().delay(delay).on(&producer).via_outbox(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
     f.relay().await;
+    assert_eq!(w.stats().await.delayed, 1);
+}
 
-    let claimed = w.claim(9).await;
-    let numbers: Vec<_> =
-        claimed.iter().map(|delivery| echo::from_payload(&delivery.payload).unwrap().number).collect();
-    assert_eq!((numbers, &claimed[0].lease.task_id), (vec![1, 4], owner.id()));
+async fn a_row_with_an_unknown_policy_field_waits_for_a_newer_relay(w: &World) {
+    let f = Fixture::new(w).await;
+    f.commit(hello()).await;
+    f.db.execute(r#"UPDATE dtq_outbox SET options = replace(options, '"policy":{', '"policy":{"new":1,')"#).await;
+    f.relay().await;
+    assert!(f.db.errors().await[0].contains("unknown field `new`"));
 }
 
 async fn large_rows_are_read_in_small_batches(w: &World) {
@@ -175,7 +180,7 @@ async fn large_rows_are_read_in_small_batches(w: &World) {
     assert_eq!((pool.reads()[0].rows, w.stats().await.queued), (5, 7));
 }
 
-async fn ordered_tasks_have_their_secrets_metadata_and_failure_handler(w: &World) {
+async fn tasks_have_their_secrets_metadata_and_failure_handler(w: &World) {
     let f = Fixture::new(w).await;
     for token in ["first", "gone", "third"] {
         f.commit(hook::enqueue(7, Secret::new(token.into())).meta("request", "f3a9")).await;
@@ -183,14 +188,11 @@ async fn ordered_tasks_have_their_secrets_metadata_and_failure_handler(w: &World
     for payload in f.db.texts("SELECT payload FROM dtq_outbox").await {
         assert!(payload.starts_with(r#"{"customer":7,"token":{"$secret":"test:"#), "{payload}");
     }
-    f.relay().await;
-    assert_eq!(w.stats().await.waiting, 2);
 
     let worker = f.worker().await;
-    f.probe.wait_for("7 third f3a9", 1).await;
-    f.probe.wait_for("failed 7", 1).await;
-    let hooks: Vec<_> = f.probe.notes().into_iter().filter(|note| note.starts_with('7')).collect();
-    assert_eq!(hooks, ["7 first f3a9", "7 gone f3a9", "7 third f3a9"]);
+    for note in ["7 first f3a9", "7 gone f3a9", "7 third f3a9", "failed 7"] {
+        f.probe.wait_for(note, 1).await;
+    }
     worker.stop().await;
 }
 
@@ -204,44 +206,6 @@ async fn calls_of_a_batch_function_form_a_batch(w: &World) {
     worker.stop().await;
 }
 
-async fn one_transaction_starts_a_workflow_and_signals_it(w: &World) {
-    let f = Fixture::new(w).await;
-    let worker = f.worker().await;
-    let mut tx = f.db.begin().await;
-    order::enqueue(17).via_outbox(&mut tx).await.unwrap();
-    order::by_key("17").signal(APPROVED, "by key".into()).via_outbox(&mut tx).await.unwrap();
-    tx.commit().await.unwrap();
-
-    let handle = f.client.handle::<String>(f.record::<order>().await.id);
-    for (value, commits) in [("rolled back", false), ("by id", true)] {
-        let mut tx = f.db.begin().await;
-        handle.signal(APPROVED, value.into()).via_outbox(&mut tx).await.unwrap();
-        if commits { tx.commit().await } else { tx.rollback().await }.unwrap();
-    }
-    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "17: by key, by id");
-
-    let mut tx = f.db.begin().await;
-    handle.signal(APPROVED, "too late".into()).via_outbox(&mut tx).await.unwrap();
-    tx.commit().await.unwrap();
-    f.db.relayed().await;
-    assert_eq!(f.db.errors().await, [""; 0]);
-    worker.stop().await;
-}
-
-async fn the_secret_in_a_signal_is_encrypted(w: &World) {
-    let f = Fixture::new(w).await;
-    f.commit(order::enqueue(17)).await;
-    let mut tx = f.db.begin().await;
-    let signal = order::by_key("17").on(&f.client).signal(Signal::new("pin"), Secret::new(1234));
-    signal.via_outbox(&mut tx).await.unwrap();
-    tx.commit().await.unwrap();
-
-    let value = f.db.texts("SELECT payload FROM dtq_outbox WHERE task = 'pin'").await.remove(0);
-    assert!(value.starts_with(r#"{"$secret":"test:"#), "{value}");
-    f.relay().await;
-    assert_eq!(f.db.errors().await, [""; 0]);
-}
-
 async fn an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable(w: &World) {
     let f = Fixture::new(w).await;
     let strict = f.client.with_limits(ClientLimits::default().max_payload(10));
@@ -249,18 +213,11 @@ async fn an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable(w: &W
     let errors = [
         (hello().on(&strict).via_outbox(&mut tx).await, "exceed the limit of 10 bytes"),
         (hello().meta("a b", "").via_outbox(&mut tx).await, "meta is invalid"),
-        (
-            hook::enqueue(7, Secret::new(String::new())).on(&f.client).delay(HOUR).via_outbox(&mut tx).await,
-            "delay is invalid",
-        ),
+        (hello().delay(1000 * 24 * HOUR).via_outbox(&mut tx).await, "delay is invalid"),
     ];
     for (result, words) in errors {
         let error = result.unwrap_err().to_string();
         assert!(error.contains(words), "{error}");
-    }
-    for (key, name) in [("17", ""), ("17", "\0"), ("", "approved")] {
-        let sent = order::by_key(key).signal(Signal::new(name), ()).via_outbox(&mut tx).await;
-        assert!(matches!(sent, Err(SignalError::Invalid { .. })), "{sent:?}");
     }
 
     hello().via_outbox(&mut tx).await.unwrap();
@@ -285,15 +242,14 @@ on_all_stores! {
     many_calls_keep_their_order,
     a_task_has_the_same_options_as_after_a_plain_enqueue,
     keys_apply_when_the_row_is_relayed,
-    a_replacement_waits_for_the_running_owner_of_its_key,
+    a_merging_call_waits_for_the_running_owner_of_its_key,
     a_payload_arrives_unchanged,
     the_delay_and_the_time_to_live_count_from_the_insert,
-    ordered_tasks_have_their_secrets_metadata_and_failure_handler,
-    an_expired_row_has_no_effect_on_other_calls_with_its_unique_key,
+    tasks_have_their_secrets_metadata_and_failure_handler,
+    a_relay_accepts_the_delay_that_the_producer_has_accepted,
+    a_row_with_an_unknown_policy_field_waits_for_a_newer_relay,
     large_rows_are_read_in_small_batches,
     calls_of_a_batch_function_form_a_batch,
-    one_transaction_starts_a_workflow_and_signals_it,
-    the_secret_in_a_signal_is_encrypted,
     an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable,
     a_missing_table_is_an_error_with_a_remedy_and_the_error_of_the_driver,
 }

@@ -9,9 +9,9 @@ mod inbox;
 mod ownership;
 #[path = "../../programs/e2e_outbox/tasks.rs"]
 mod program;
+mod refusals;
 mod second_delivery;
 mod sql_rows;
 mod status;
 mod tasks;
 mod test_app;
-mod time_and_order;

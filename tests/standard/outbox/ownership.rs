@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dtq::outbox::{DatabaseProblem, Relay};
 use dtq::{App, Worker, WorkerError};
-use dtq_tests::{WorkerFixture, World, eventually, on_all_stores};
-use tokio::time::sleep;
+use dtq_tests::{TIMEOUT, WorkerFixture, World, eventually, on_all_stores};
+use tokio::time::{sleep, timeout};
 
 use crate::fixture::Fixture;
 use crate::tasks::echo;
@@ -102,13 +102,32 @@ async fn a_running_relay_refuses_another_store_at_the_same_address() {
     assert_eq!(fixture.records::<echo>().await.len(), 1);
 }
 
-async fn a_refused_relay_gives_its_store_no_id(w: &World) {
-    let fixture = Fixture::new(w).await;
-    fixture.db.execute("INSERT INTO dtq_outbox_owner VALUES (1, 'another', 'elsewhere')").await;
-    let before = w.store().identity(None).await.unwrap();
-
-    fixture.relay_until(refusal(w)).await;
-    assert_eq!(w.store().identity(None).await.unwrap(), before);
+/// A Postgres store has an id from its creation.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_relay_gives_its_store_no_id() {
+    for w in [World::sqlite().await, World::redis().await] {
+        let fixture = Fixture::new(&w).await;
+        fixture.db.execute("INSERT INTO dtq_outbox_owner VALUES (1, 'another', 'elsewhere')").await;
+        fixture.relay_until(refusal(&w)).await;
+        assert_eq!(w.store().identity(None).await.unwrap(), None);
+    }
 }
 
-on_all_stores! { another_store_gets_no_rows_until_it_takes_the_outbox_over, a_refused_relay_gives_its_store_no_id }
+async fn a_worker_does_not_wait_for_an_outbox_that_another_store_has_taken(w: &World) {
+    let fixture = Fixture::new(w).await;
+    fixture.db.execute("INSERT INTO dtq_outbox_owner VALUES (1, 'another', 'elsewhere')").await;
+    // Without this table, the worker starts but cannot find out who owns the outbox.
+    fixture.db.execute("ALTER TABLE dtq_outbox_owner RENAME TO hidden").await;
+    fixture.commit(echo::enqueue("foreign".into(), 1)).await;
+    let worker = fixture.worker().await;
+    fixture.db.execute("ALTER TABLE hidden RENAME TO dtq_outbox_owner").await;
+
+    timeout(TIMEOUT, worker.idle()).await.unwrap();
+    assert!(worker.stop().await.service_failed);
+    assert_eq!(fixture.db.due_rows().await, 1);
+}
+
+on_all_stores! {
+    another_store_gets_no_rows_until_it_takes_the_outbox_over,
+    a_worker_does_not_wait_for_an_outbox_that_another_store_has_taken,
+}

@@ -5,18 +5,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtq::outbox::{Dialect, Relay};
-use dtq::types::Status;
 use dtq::{App, Worker};
-use dtq_tests::{
-    DEFAULT, Damage, TIMEOUT, WorkerFixture, World, cases, drains, eventually, first_seed, logs_of, on_all_stores,
-    unknown_id,
-};
+use dtq_tests::{DEFAULT, Damage, WorkerFixture, World, cases, drains, eventually, first_seed, logs_of, on_all_stores};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
 use crate::fixture::Fixture;
 use crate::program::numbered;
-use crate::tasks::{charge, echo, hook, order};
+use crate::tasks::{charge, echo, hook};
 
 const HELLO: &str = r#"{"text": "hello", "number": 1}"#;
 
@@ -60,12 +56,14 @@ async fn the_options_are_those_of_the_http_api(w: &World) {
     let f = Fixture::new(w).await;
     let options = json!({
         "queue": "other", "priority": 1, "max_attempts": 2, "ttl": "9000d", "at": "2040-01-01T00:00:00Z",
-        "idempotency_key": "i", "unique": "u", "unique_mode": "until_finished", "meta": {"request": "f3a9"},
+        "idempotency_key": "i", "meta": {"request": "f3a9"},
         "timeout": "3s", "idempotency_keep": "5s", "retention": "9s", "dead_letter": false,
     });
     f.db.insert_row("other", "echo", HELLO, &options.to_string()).await;
+    f.db.insert_row("high", "charge", r#"{"order": 17}"#, r#"{"unique": "u", "unique_mode": "until_finished"}"#).await;
     f.relay().await;
 
+    assert_eq!(f.record::<charge>().await.unique_key.as_deref(), Some("u"));
     let task = f.record::<echo>().await;
     assert_eq!((task.id.queue().as_str(), task.priority.level(), task.policy.max_attempts.unwrap()), ("other", 1, 2));
     let dtq::types::Policy { timeout, retention, dead_letter, .. } = task.policy;
@@ -74,11 +72,11 @@ async fn the_options_are_those_of_the_http_api(w: &World) {
         (task.due_at.unwrap().to_string().as_str(), task.policy.ttl.is_some()),
         ("2040-01-01T00:00:00.000Z", true)
     );
-    let keys = (task.idempotency_key.as_deref(), task.unique_key.as_deref(), task.metadata.get("request"));
-    assert_eq!(keys, (Some("i"), Some("u"), Some("f3a9")));
+    let keys = (task.idempotency_key.as_deref(), task.metadata.get("request"));
+    assert_eq!(keys, (Some("i"), Some("f3a9")));
 }
 
-async fn the_relay_encrypts_secrets_and_builds_ordered_groups(w: &World) {
+async fn the_relay_encrypts_secrets_and_builds_groups(w: &World) {
     let f = Fixture::new(w).await;
     for customer in [7, 7, 8] {
         f.db.insert_row(DEFAULT, "hook", &json!({"customer": customer, "token": "t0ps3cret"}).to_string(), "{}").await;
@@ -86,7 +84,7 @@ async fn the_relay_encrypts_secrets_and_builds_ordered_groups(w: &World) {
     f.relay().await;
 
     let records = f.records::<hook>().await;
-    assert!(records.iter().map(|record| record.status).eq([Status::Queued, Status::Waiting, Status::Queued]));
+    assert!(records.iter().map(|record| record.group.as_deref().unwrap()).eq(["7", "7", "8"]));
     let payload: Value = serde_json::from_slice(&records[0].payload).unwrap();
     assert!(payload["token"]["$secret"].as_str().unwrap().starts_with("test:"), "{payload}");
 }
@@ -111,22 +109,9 @@ async fn a_task_of_another_program_gets_its_stored_definition(w: &World) {
     assert!(errors.len() == 1 && errors[0].contains("only a program with the task function"), "{errors:?}");
 }
 
-async fn a_row_can_be_a_signal(w: &World) {
-    let f = Fixture::new(w).await;
-    let worker = f.worker().await;
-    let handle = order::enqueue(17).on(&f.client).await.unwrap();
-    f.db.insert_row(DEFAULT, "approved", r#""by key""#, r#"{"workflow": "order", "workflow_key": "17"}"#).await;
-    f.db.insert_row(DEFAULT, "approved", r#" "by id" "#, &json!({"workflow_id": handle.id()}).to_string()).await;
-    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "17: by key, by id");
-    worker.stop().await;
-}
-
 async fn each_invalid_row_gets_its_reason_and_blocks_no_other(w: &World) {
     let f = Fixture::new(w).await;
     let large = json!({"text": "x".repeat(2 << 20), "number": 1}).to_string();
-    let by_key = r#"{"workflow": "order", "workflow_key": "17"}"#;
-    let by_id = json!({"workflow_id": unknown_id("high")}).to_string();
-    let no_workflow = json!({"workflow_id": charge::enqueue(1).on(&f.client).await.unwrap().id()}).to_string();
     let rows = [
         ("no queue", "echo", HELLO, "{}", "queue name"),
         ("defualt", "echo", HELLO, "{}", r#"set `queue` to "default"; to use "defualt" on purpose"#),
@@ -142,23 +127,10 @@ async fn each_invalid_row_gets_its_reason_and_blocks_no_other(w: &World) {
         (DEFAULT, "echo", HELLO, r#"{"at": "2040-01-01T00:00:00"}"#, "end with Z or a UTC offset"),
         (DEFAULT, "echo", HELLO, r#"{"at": "2040-01-01T00:00:00Z", "unique": "u"}"#, "set `at` on another task"),
         (DEFAULT, "echo", HELLO, r#"{"priority": 10}"#, "priorities range from 0"),
-        (DEFAULT, "echo", HELLO, r#"{"resolved": {"newer_kind": 1}}"#, "unknown variant `newer_kind`"),
+        (DEFAULT, "echo", HELLO, r#"{"resolved": {"newer_kind": 1}}"#, "unknown field `newer_kind`"),
         (DEFAULT, "explode", r#"{"charge": null}"#, "{}", "panicked"),
-        (
-            "other",
-            "hook",
-            r#"{"customer": 7, "token": "t"}"#,
-            r#"{"queue": "other"}"#,
-            "an ordered group exists in only one queue",
-        ),
+        ("other", "book", r#"{"account": 7, "cents": 1}"#, r#"{"queue": "other"}"#, "exists in only one queue"),
         (DEFAULT, "hook", r#"{"customer": 7, "token": {"$secret": ":MQ=="}}"#, "{}", "`$secret` is reserved"),
-        (DEFAULT, "approved", "1", by_key, "`order` with the idempotency key \"17\" in queue \"default\" is unknown"),
-        (DEFAULT, "approved", r#"{"$secret": ":MQ=="}"#, by_key, "`$secret` is reserved"),
-        (DEFAULT, "approved", "yes", by_key, "its value is not JSON"),
-        (DEFAULT, "approved", "1", r#"{"workflow_key": "17"}"#, "either `workflow` and `workflow_key`"),
-        (DEFAULT, "approved", "1", r#"{"workflow": "echo", "workflow_key": "17"}"#, "echo is not a workflow"),
-        ("high", "approved", "1", &no_workflow, "charge is not a workflow"),
-        (DEFAULT, "approved", "1", &by_id, "set `queue` to high"),
     ];
     for (queue, task, payload, options, _) in rows {
         f.db.insert_row(queue, task, payload, options).await;
@@ -281,19 +253,6 @@ async fn a_new_row_precedes_any_number_of_invalid_ones_and_a_corrected_row_runs(
     assert_eq!(f.numbers().await, [(0, 0), (0, 1), (0, 2)]);
 }
 
-async fn failing_rows_keep_their_order(w: &World) {
-    let f = Fixture::new(w).await;
-    for number in 0..3 {
-        f.db.insert_row("stored", "misspelled", &json!({"producer": 0, "number": number}).to_string(), "{}").await;
-        f.db.age_rows(Duration::from_secs(2)).await;
-    }
-    f.relay().await;
-
-    f.db.execute("UPDATE dtq_outbox SET task = 'numbered'").await;
-    f.relay_until(eventually("the errors are gone", || async { f.db.errors().await.is_empty().then_some(()) })).await;
-    assert_eq!(f.numbers().await, [(0, 0), (0, 1), (0, 2)]);
-}
-
 async fn the_error_of_a_row_is_redacted(w: &World) {
     let f = Fixture::new(w).await;
     f.db.insert_row(DEFAULT, "echo", r#"{"t0ps3cret": 1}"#, "{}").await;
@@ -314,10 +273,8 @@ on_all_stores! {
     the_row_of_a_trigger_gets_the_options_and_keys_of_its_task,
     a_row_that_will_not_run_as_written_is_logged,
     the_options_are_those_of_the_http_api,
-    the_relay_encrypts_secrets_and_builds_ordered_groups,
+    the_relay_encrypts_secrets_and_builds_groups,
     a_task_of_another_program_gets_its_stored_definition,
-    a_row_can_be_a_signal,
-    failing_rows_keep_their_order,
     the_error_of_a_row_is_redacted,
     each_invalid_row_gets_its_reason_and_blocks_no_other,
     a_damaged_row_spoils_only_itself,

@@ -21,7 +21,7 @@ pub(crate) async fn order(flow: &Flow, id: u64) -> String {
     format!("{id}: {first}, {}", flow.signal(APPROVED).await)
 }
 
-#[dtq::task(group = "{customer}", ordered, on_failure = hook_failed)]
+#[dtq::task(group = "{customer}", on_failure = hook_failed)]
 pub(crate) async fn hook(
     ctx: &Context,
     #[state] probe: &Probe,
@@ -42,9 +42,9 @@ pub(crate) async fn index(#[state] probe: &Probe, #[each] pages: Vec<u32>) {
     probe.note(format!("{pages:?}"));
 }
 
-#[dtq::task(unique = "refresh")]
-pub(crate) async fn refresh(#[state] probe: &Probe, version: u32) {
-    probe.note(format!("version {version}"));
+#[dtq::task(unique = "{page}")]
+pub(crate) async fn refresh(#[state] probe: &Probe, page: u32) {
+    probe.note(format!("page {page}"));
     probe.gate().await;
 }
 

@@ -55,7 +55,6 @@ fn statements_with_the_search_path_of_the_application_use_no_overload() {
         all.insert,
         all.read_due,
         all.read_pending,
-        all.first_failing,
         all.read_owner,
         all.insert_owner,
         all.postpone,

@@ -64,7 +64,6 @@ const MODULES: &[(&str, &str)] = modules![
     "merging",
     "create",
     "on_failure",
-    "signals",
     "schedules",
     "attempt",
     "successes",

@@ -497,14 +497,6 @@ struct EnqueueOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     max_wait: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    stamp: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    row_seq: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    inserted_at: Option<i64>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    uses_outbox: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
     previous: Option<(String, String)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     first_after_requeue: Option<u32>,
@@ -543,19 +535,11 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
     let first_after_requeue = step.and_then(|step| unless_default(step.first_after_requeue, 0));
     let detached = step.filter(|step| step.kind == StepKind::Detached && task.idempotency.is_some()).map(Step::of);
     let age = if task.policy.ttl.is_some() && !task.age().is_zero() { Some(millis(task.age())) } else { None };
-    let origin = if task.merge_key().is_some() { task.origin() } else { Default::default() };
-    let stamp = origin.stamp.map(|stamp| format!("{:x}:{}", stamp.sender, stamp.number));
-    let row_seq = origin.row.map(|row| row.seq.to_string());
-    let inserted_at = origin.row.map(|row| row.inserted_at.as_millis());
     EnqueueOptions {
         delay,
         at,
         age,
         max_wait,
-        stamp,
-        row_seq,
-        inserted_at,
-        uses_outbox: origin.uses_outbox,
         previous,
         first_after_requeue,
         declared_at: step.and_then(|step| step.declared_at).map(Timestamp::as_millis),

@@ -15,6 +15,7 @@ pub mod exports;
 pub mod handler;
 #[cfg(feature = "test-util")]
 mod hooks;
+#[cfg_attr(not(feature = "outbox"), path = "no_outbox.rs")]
 pub mod outbox;
 pub mod registry;
 pub mod secret;

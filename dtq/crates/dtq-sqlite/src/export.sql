@@ -108,8 +108,7 @@ FROM keys WHERE is_owner;
 
 -- name: keys
 SELECT queue, 'latest_call' AS kind, rtrim(name, '/') AS name, grp AS key, task AS owner,
-       iif(is_open, NULL, expires_at) AS expires_at, expires_at AS keep_until, called_at AS "origin.called_at_ms",
-       row_seq AS "origin.row_number", sender AS "origin.sender", number AS "origin.number", arguments AS "origin.arguments"
+       iif(is_open, NULL, expires_at) AS expires_at, expires_at AS keep_until
 FROM latest_calls;
 
 -- name: order_members
@@ -170,9 +169,6 @@ SELECT queue, key, 0 AS task, 0 AS lease, 0 AS run, result, expires_at FROM once
 
 -- name: receipts
 SELECT queue, token, at, expires_at FROM receipts;
-
--- name: outbox_names
-SELECT queue, rtrim(name, '/') AS name, expires_at FROM outbox_names;
 
 -- name: audit
 SELECT queue, row_number() OVER (PARTITION BY queue ORDER BY seq) AS number, at, tasks, action, target, actor, reason FROM audit;

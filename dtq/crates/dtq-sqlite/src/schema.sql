@@ -169,15 +169,7 @@ CREATE INDEX group_order_by_position ON group_order (queue, name, grp, position)
 CREATE INDEX group_order_by_key ON group_order (grp) WHERE substr(name, -1) = '/';
 CREATE INDEX group_order_held ON group_order (queue, held_until) WHERE held_until IS NOT NULL;
 
--- The task names whose merging calls have recently come through an outbox.
-CREATE TABLE outbox_names (
-    queue      INTEGER NOT NULL, -- these two as in `group_order`
-    name       TEXT    NOT NULL,
-    expires_at INTEGER NOT NULL,
-    PRIMARY KEY (queue, name)
-) STRICT, WITHOUT ROWID;
-
--- The latest call for a unique key that merges calls, so that neither a requeue nor a row of an outbox can run outdated arguments.
+-- The latest call for a unique key that merges calls, so that a requeue cannot run outdated arguments.
 -- A row lasts at least as long as the records of the finished tasks with the key.
 CREATE TABLE latest_calls (
     queue      INTEGER NOT NULL, -- these three as in `group_order`
@@ -185,12 +177,7 @@ CREATE TABLE latest_calls (
     grp        TEXT    NOT NULL,
     task       TEXT    NOT NULL, -- the id of its task
     is_open    INTEGER NOT NULL DEFAULT 1, -- 1: the key has unfinished tasks, so the row does not expire
-    expires_at INTEGER NOT NULL,
-    called_at  INTEGER NOT NULL,
-    row_seq    INTEGER,          -- these three from its `CallOrigin`
-    sender     INTEGER,
-    number     INTEGER,
-    arguments  INTEGER,          -- their hash; NULL if they have secrets
+    expires_at INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (queue, name, grp)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX latest_calls_by_expiry ON latest_calls (queue, expires_at) WHERE is_open = 0;

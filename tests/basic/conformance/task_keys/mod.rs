@@ -3,7 +3,6 @@
 mod debounce;
 mod idempotency;
 pub(crate) mod merging;
-mod outdated_rows;
 mod races;
 pub(crate) mod scope;
 pub(crate) mod successors;

@@ -15,7 +15,7 @@ const COMMON: &str = r#"
     debug = false
 
     [dependencies]
-    dtq = { path = "DTQ", default-features = false, features = ["postgres", "redis"] }
+    dtq = { path = "DTQ", default-features = false, features = ["outbox", "postgres", "redis"] }
     tokio = "1"
 "#;
 

@@ -61,9 +61,7 @@ pub use manifest::{
     DECLARATION_INTERVAL, DECLARATION_TTL, Declaration, DeclareOutcome, DeclareReply, DeclaredLimits, ManifestPart,
     QueueManifest, Strictest,
 };
-pub use outbox::{
-    OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, WorkflowRef,
-};
+pub use outbox::{OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome};
 pub use schedules::{
     DueSchedule, MAX_SCHEDULES, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction, ScheduleOutcome,
     ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, UNDECLARED_RETENTION,

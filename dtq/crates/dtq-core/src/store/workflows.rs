@@ -106,7 +106,7 @@ pub struct HistoryCursor {
 /// The end of a workflow's history, and the counters of the workflow at that point.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// The entries in order, each with the time at which it was stored. A signal from an outbox has the time of its row.
+    /// The entries in order, each with the time at which it was stored. A signal from a transaction has the time of its commit.
     pub entries: Vec<(Timestamp, HistoryEntry)>,
     /// The position after the last entry.
     pub end: HistoryCursor,

@@ -44,10 +44,6 @@ impl Metadata {
     /// The key of the span that enqueued the task, in the format of W3C Trace Context. The `otel` feature sets it.
     pub const TRACEPARENT: &'static str = "traceparent";
 
-    /// The key for the number of seconds that a workflow has spent in an outbox, if that was long. It does not count as a pair.
-    #[doc(hidden)]
-    pub const OUTBOX_DELAY: &str = "outbox.delay_seconds";
-
     /// Creates metadata without pairs.
     pub const fn new() -> Self {
         Self(None)
@@ -103,8 +99,7 @@ impl Metadata {
     /// Returns the rule that the pairs break, if any.
     #[doc(hidden)]
     pub fn validation_error(&self) -> Option<&'static str> {
-        let counted_pairs =
-            self.iter().filter(|(key, _)| ![Self::TRACEPARENT, Self::OUTBOX_DELAY].contains(key)).count();
+        let counted_pairs = self.iter().filter(|(key, _)| *key != Self::TRACEPARENT).count();
         if counted_pairs > Self::MAX_PAIRS {
             return Some(
                 "a task can have at most 16 pairs, including those that it inherits: pass other data as arguments",

@@ -2,7 +2,6 @@
 
 mod audit;
 pub mod binary;
-mod call_origin;
 pub mod const_text;
 mod counts;
 pub mod event;
@@ -38,7 +37,6 @@ pub mod worker;
 mod workflow;
 
 pub use audit::{Actor, AuditAction, AuditEntry};
-pub use call_origin::{CallOrigin, CallStamp, RowPosition};
 pub use event::*;
 pub use fields::{Buildable, Fields, buildable};
 pub use id::{ParseTaskIdError, TaskId};

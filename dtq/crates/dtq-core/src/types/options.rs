@@ -7,7 +7,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::buildable;
-use super::call_origin::CallOrigin;
 use super::keys::{Idempotency, Unique, UniqueMode};
 use super::metadata::Metadata;
 use super::name::{Priority, QueueName};
@@ -118,8 +117,6 @@ buildable!(
         pub schedule: Option<String>,
         /// How long the call has waited in an outbox. That counts towards its time to live, but not after a requeue.
         pub(crate) age: Duration,
-        /// Where the call comes from.
-        pub(crate) origin: CallOrigin,
         /// The metadata. The client adds inherited pairs and those of its hook.
         pub metadata: Metadata,
     }
@@ -145,7 +142,6 @@ impl NewTask {
             step: None,
             schedule: None,
             age: Duration::ZERO,
-            origin: CallOrigin::default(),
             metadata: Metadata::new(),
         }
     }
@@ -171,18 +167,6 @@ impl NewTask {
         self.age = age;
     }
 
-    /// Returns where the call comes from.
-    #[doc(hidden)]
-    pub fn origin(&self) -> CallOrigin {
-        self.origin
-    }
-
-    /// Returns the origin, to change it.
-    #[doc(hidden)]
-    pub fn origin_mut(&mut self) -> &mut CallOrigin {
-        &mut self.origin
-    }
-
     /// Returns its step, unless the task is detached.
     #[doc(hidden)]
     pub fn awaited_step(&self) -> Option<&WorkflowStep> {
@@ -200,13 +184,6 @@ impl NewTask {
     pub fn merge_key(&self) -> Option<&str> {
         let unique = self.unique.as_ref()?;
         if unique.mode.merges_calls() { Some(unique.key.as_str()) } else { None }
-    }
-
-    /// Returns true if the task has a unique key, and its time to live has ended in an outbox. See
-    /// [`OutboxStore::relay`](crate::store::OutboxStore::relay).
-    #[doc(hidden)]
-    pub fn expires_on_arrival(&self) -> bool {
-        self.unique.is_some() && !self.age.is_zero() && self.policy.ttl.is_some_and(|ttl| ttl <= self.age)
     }
 
     /// Returns true if the task waits for an instant beyond its time to live, when it is enqueued at `now`.

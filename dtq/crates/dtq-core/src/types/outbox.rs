@@ -102,7 +102,8 @@ fn store_remedy(message: &str) -> Option<&'static str> {
         Some("run `store migrate --grant USER` as the owner of dtq's tables")
     } else if message.contains("does not exist") && !message.contains("prepared statement") {
         Some(
-            "check that DTQ_URL names this database, and run `store migrate`; if the store must be elsewhere, enqueue with `via_outbox`",
+            "check that DTQ_URL names this database, and run `store migrate`; if the store must be elsewhere, \
+             enable dtq's `outbox` feature and enqueue with `via_outbox`",
         )
     } else {
         None

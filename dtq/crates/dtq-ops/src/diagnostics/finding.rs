@@ -169,7 +169,7 @@ impl Finding {
             }
             Kind::OutboxFailing => {
                 "list the rows with `SELECT * FROM dtq_outbox WHERE error IS NOT NULL`, then fix the cause, or correct or delete the \
-                 rows; the relays keep retrying those that have not expired"
+                 rows; the relays keep retrying them"
                     .into()
             }
             Kind::OutboxBehind => {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtq_core::internal::decode_errors::without_values;
-use dtq_core::store::{RowAction, StoreError};
+use dtq_core::store::StoreError;
 use dtq_core::types::{
     ErrorKind, Failure, FailureHandler, QueueName, Record, ScheduleOrigin, Status, TaskId, TaskSummary,
 };
@@ -168,15 +168,6 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// Returns why the program could not run or read what an outbox row sends.
-    pub(crate) fn row_problem(&self, action: &RowAction) -> Option<String> {
-        match action {
-            RowAction::Enqueue(task) => self.call_problem(&task.task, &task.payload, task.on_failure.as_deref()),
-            RowAction::Signal { value, .. } => self.secret_problem(value.get().as_bytes()),
-            RowAction::Unknown => None,
-        }
-    }
-
     /// Returns why the program could not run a task at all, or else all of the task's other issues. A dead letter is checked only
     /// for its data and its history.
     async fn check_task(&self, id: &TaskId) -> Result<Vec<Issue>, StoreError> {
@@ -278,7 +269,12 @@ impl Checker<'_> {
     }
 
     /// Returns why the program cannot run a call, or the `on_failure` task that is stored with it.
-    fn call_problem(&self, name: &str, payload: &[u8], on_failure: Option<&FailureHandler>) -> Option<String> {
+    pub(crate) fn call_problem(
+        &self,
+        name: &str,
+        payload: &[u8],
+        on_failure: Option<&FailureHandler>,
+    ) -> Option<String> {
         let Some(function) = self.registry.get(name) else {
             return Some(match Signature::declared(name) {
                 Some(_) => "this program declares the task, but has no function with `#[dtq::implement]` for it".into(),

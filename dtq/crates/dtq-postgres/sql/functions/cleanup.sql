@@ -61,7 +61,6 @@ BEGIN
     _ids := ARRAY(SELECT id FROM expired_records(_locked, _applied_until, _max_rows) LIMIT _max_rows);
     PERFORM delete_records(_queue, _ids), unlock_early();
     DELETE FROM cancellations WHERE queue = _queue AND (SELECT lease FROM tasks WHERE id = task) IS NULL;
-    DELETE FROM outbox_names WHERE queue = _queue AND expires_at <= _now;
     -- `expires_at > '-infinity'` selects the partial indexes `once_by_expiry` and `receipts_by_expiry`.
     WITH old_keys AS (
         DELETE FROM keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM keys WHERE queue = _queue AND expires_at BETWEEN _locked.min_time AND _applied_until

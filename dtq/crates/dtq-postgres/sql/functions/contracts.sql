@@ -56,7 +56,6 @@ CREATE FUNCTION dead_letter_retention() RETURNS interval IMMUTABLE RETURN 30 * i
 CREATE FUNCTION declaration_interval() RETURNS interval IMMUTABLE RETURN interval '10 s';
 CREATE FUNCTION declaration_ttl() RETURNS interval IMMUTABLE RETURN interval '1 min';
 CREATE FUNCTION once_in_progress_ttl() RETURNS interval IMMUTABLE RETURN 7 * interval '24 hours';
-CREATE FUNCTION outbox_name_retention() RETURNS interval IMMUTABLE RETURN 30 * interval '24 hours';
 CREATE FUNCTION receipt_retention() RETURNS interval IMMUTABLE RETURN 90 * interval '24 hours';
 CREATE FUNCTION released_receipt_retention() RETURNS interval IMMUTABLE RETURN interval '10 min';
 CREATE FUNCTION schedule_visibility_timeout() RETURNS interval IMMUTABLE RETURN interval '2 s';

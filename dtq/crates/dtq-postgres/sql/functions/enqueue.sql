@@ -13,8 +13,7 @@ CREATE TYPE call AS (
     delay_ms bigint, due_at_ms bigint, age_ms bigint, max_wait_ms bigint,
     max_attempts bigint, max_crashes bigint, timeout_ms bigint, retention_ms bigint, ttl_ms bigint, dead_letter boolean,
     workflow boolean, idempotency_key text, key_retention_ms bigint, unique_key text, unique_period_ms bigint, ordering text,
-    payload_hash bigint, has_secrets boolean, schedule text, origin origin, uses_outbox boolean, expires_on_arrival boolean,
-    is_step boolean,
+    payload_hash bigint, has_secrets boolean, schedule text, is_step boolean,
     public_id text, committed_at timestamptz, waited_ms bigint,  -- only in a transaction; `waited_ms` is how long it has been ready
     is_repeated boolean  -- an earlier call of the request has one of its keys, or its ordered group
 );
@@ -72,8 +71,7 @@ BEGIN
         PERFORM join_turns(_queue.id, _lanes);
     END IF;
     IF _with_keys IS NOT NULL THEN
-        -- A call that expires on arrival is always inserted alone, see `contested_calls`.
-        PERFORM take_keys(_with_keys, _with_unique_keys => _calls[1].expires_on_arrival IS NOT TRUE);
+        PERFORM take_keys(_with_keys);
     END IF;
     IF _with_order IS NOT NULL THEN
         PERFORM join_order(_with_order), set_latest_calls(_queue.id, _calls, _ids);
@@ -104,9 +102,7 @@ DECLARE
     _has_same_idempotency_key boolean := _owner IS NOT NULL;
     _task record;
 BEGIN
-    IF NOT _has_same_idempotency_key AND _call.expires_on_arrival THEN
-        RETURN NULL;
-    ELSIF NOT _has_same_idempotency_key AND _call.ordering = 'merge' THEN
+    IF NOT _has_same_idempotency_key AND _call.ordering = 'merge' THEN
         RETURN merge_call(_queue, _call, _payload);
     END IF;
     _owner := coalesce(_owner, owner_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.names, _now => _at));
@@ -130,7 +126,7 @@ BEGIN
     RETURN ARRAY(
         SELECT ordinality FROM unnest(_calls) WITH ORDINALITY
         WHERE has_key_or_order(idempotency_key, unique_key, ordering) AND (
-            is_repeated OR expires_on_arrival
+            is_repeated
             OR (SELECT true FROM keys WHERE queue = _queue AND key = idempotency_key LIMIT 1)
             OR (SELECT true FROM keys WHERE queue = _queue AND key = unique_key AND kind <> 'latest_call' LIMIT 1)
             OR (SELECT true FROM order_members

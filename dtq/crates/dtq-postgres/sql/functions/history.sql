@@ -114,7 +114,7 @@ BEGIN
 END $$;
 
 -- Returns a `SignalOutcome`.
-CREATE FUNCTION add_signal(_queue int, _workflow text, _entry bytea, _age_ms bigint) RETURNS jsonb LANGUAGE plpgsql AS $$
+CREATE FUNCTION add_signal(_queue int, _workflow text, _entry bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _task tasks := lock_task((SELECT id FROM find_task(resolve_id(_workflow), _now) WHERE queue = _queue));
@@ -126,7 +126,7 @@ BEGIN
     ELSIF has_too_many_signals(_task.id) THEN
         RETURN '"too_many"';
     END IF;
-    PERFORM append_signal(_task, _entry, _age_ms);
+    PERFORM append_signal(_task, _entry, _age_ms => 0);
     RETURN '"stored"';
 END $$;
 
@@ -137,7 +137,7 @@ DECLARE
     _outcome jsonb := '"stored"';
 BEGIN
     IF receipt_age(_queue.id, _token) IS NULL THEN
-        _outcome := add_signal(_queue.id, _request ->> 'workflow', _entry, _age_ms => 0);
+        _outcome := add_signal(_queue.id, _request ->> 'workflow', _entry);
         IF _outcome = '"stored"' THEN
             PERFORM add_receipt(_queue.id, _token, released_receipt_retention());
         END IF;

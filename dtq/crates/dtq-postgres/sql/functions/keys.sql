@@ -21,14 +21,14 @@ BEGIN
 END $$;
 
 -- Gives new or requeued tasks their keys, which are all different.
-CREATE FUNCTION take_keys(_ids bigint[], _with_unique_keys boolean DEFAULT true) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION take_keys(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO keys (queue, owner, name, kind, key, expires_at)
     SELECT queue, public_id, unnest(names), own.*
     FROM tasks, LATERAL (VALUES
         ('idempotency', idempotency_key, NULL),
         (CASE WHEN unique_period_ms IS NULL THEN 'unique' ELSE 'unique_for_period'::key_kind END,
-         CASE WHEN _with_unique_keys AND ordering IS DISTINCT FROM 'merge' THEN unique_key END,
+         CASE WHEN ordering IS DISTINCT FROM 'merge' THEN unique_key END,
          CASE WHEN unique_period_ms IS NOT NULL THEN period_start(id) + millis(unique_period_ms) END)) AS own (kind, key, expires_at)
     WHERE id = ANY (_ids) AND key IS NOT NULL
     ON CONFLICT (queue, key, name, kind) DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at;

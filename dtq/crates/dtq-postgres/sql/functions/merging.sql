@@ -82,20 +82,13 @@ BEGIN
     RETURN _continues;
 END $$;
 
--- Remembers which tasks have the latest calls for their keys, for `CallOrigin::RETENTION` or `RETENTION_WITH_OUTBOX`.
+-- Remembers which tasks have the latest calls for their keys, because only those can be requeued.
 CREATE FUNCTION set_latest_calls(_queue int, _calls call[], _owners text[]) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    _now timestamptz := clock();
 BEGIN
-    INSERT INTO keys AS old (queue, kind, key, name, owner, origin, keep_until)
-    SELECT _queue, 'latest_call', unique_key, unnest(names), _owners[ordinality],
-           (least((origin).called_at_ms, to_millis(_now)), (origin).row_number, (origin).sender, (origin).number,
-            CASE WHEN NOT has_secrets THEN payload_hash END)::origin,
-           _now + CASE WHEN uses_outbox OR names && ARRAY(SELECT name FROM outbox_names WHERE queue = _queue AND expires_at > _now)
-                       THEN interval '24 hours' ELSE interval '10 min' END
+    INSERT INTO keys (queue, kind, key, name, owner)
+    SELECT _queue, 'latest_call', unique_key, unnest(names), _owners[ordinality]
     FROM unnest(_calls) WITH ORDINALITY WHERE ordering = 'merge'
-    ON CONFLICT (queue, key, name, kind) DO UPDATE
-    SET owner = excluded.owner, origin = excluded.origin, keep_until = greatest(old.keep_until, excluded.keep_until), expires_at = NULL;
+    ON CONFLICT (queue, key, name, kind) DO UPDATE SET owner = excluded.owner, expires_at = NULL;
 END $$;
 
 -- Merges a call into the tasks that wait with its key. Returns NULL if there are none.

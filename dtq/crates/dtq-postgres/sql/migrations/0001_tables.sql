@@ -305,18 +305,12 @@ IF to_regtype('key_kind') IS NULL THEN
     CREATE TYPE key_kind AS ENUM ('idempotency', 'unique', 'unique_for_period', 'latest_call');
 END IF;
 
--- `CallOrigin`, with the hash of arguments that have no secrets.
-IF to_regtype('origin') IS NULL THEN
-    CREATE TYPE origin AS (called_at_ms bigint, row_number bigint, sender bigint, number bigint, arguments bigint);
-END IF;
-
 -- A task owns a key under each of its names.
 CREATE TABLE IF NOT EXISTS keys (
     queue      int,
     kind       key_kind,
     expires_at timestamptz,  -- NULL until its task has finished, except for a key with a period or of a merged call
     keep_until timestamptz,  -- of a latest call: the latest end of a retention among the tasks with the key
-    origin     origin,       -- of a latest call
     key        text COLLATE "C",
     name       text COLLATE "C",
     owner      text COLLATE "C" NOT NULL,  -- the public id of a task
@@ -443,14 +437,6 @@ CREATE TABLE IF NOT EXISTS receipts (
     PRIMARY KEY (queue, token)
 );
 CREATE INDEX IF NOT EXISTS receipts_by_expiry ON receipts (queue, expires_at) WHERE expires_at > '-infinity';
-
--- The task names whose calls are merged, and have come through an outbox.
-CREATE TABLE IF NOT EXISTS outbox_names (
-    queue      int,
-    name       text COLLATE "C",
-    expires_at timestamptz NOT NULL,
-    PRIMARY KEY (queue, name)
-);
 
 -- How clients and outboxes recognize this store.
 CREATE TABLE IF NOT EXISTS identity (id text PRIMARY KEY);

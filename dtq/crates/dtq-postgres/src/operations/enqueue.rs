@@ -4,9 +4,7 @@ use std::collections::HashSet;
 
 use dtq_core::internal::canonical;
 use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, Result};
-use dtq_core::types::{
-    CallOrigin, NewTask, Policy, Priority, QueueName, TaskId, Timestamp, UniqueMode, stored_secrets,
-};
+use dtq_core::types::{NewTask, Policy, Priority, QueueName, TaskId, Timestamp, UniqueMode, stored_secrets};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -131,25 +129,13 @@ fn key_fields(task: &NewTask) -> Value {
     let keys = object! {
         "names": names_of(task),
         "ordering": ordering,
-        "expires_on_arrival": task.expires_on_arrival(),
         "idempotency_key": task.idempotency.as_ref().map(|idempotency| &idempotency.key),
         "key_retention_ms": task.idempotency.as_ref().map(|idempotency| millis(idempotency.keep)),
         "unique_key": task.unique.as_ref().map(|unique| &unique.key),
         "unique_period_ms": if let Some(UniqueMode::Period(period)) = mode { Some(millis(period)) } else { None },
         "max_wait_ms": if let Some(UniqueMode::Debounce { max_wait, .. }) = mode { Some(millis(max_wait)) } else { None },
     };
-    let fields = merge(keys, fingerprint(&task.payload));
-    if task.merge_key().is_some() { merge(fields, origin_fields(&task.origin())) } else { fields }
-}
-
-fn origin_fields(CallOrigin { stamp, row, uses_outbox }: &CallOrigin) -> Value {
-    let origin = object! {
-        "called_at_ms": row.map(|row| row.inserted_at.as_millis()),
-        "row_number": row.map(|row| row.seq),
-        "sender": stamp.map(|stamp| stamp.sender),
-        "number": stamp.map(|stamp| stamp.number),
-    };
-    object! { "origin": origin, "uses_outbox": *uses_outbox || row.is_some() }
+    merge(keys, fingerprint(&task.payload))
 }
 
 /// Returns the fields by which the store compares arguments.

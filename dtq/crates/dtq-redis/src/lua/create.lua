@@ -35,7 +35,7 @@ local function merge(q, priority, name, payload, options, how)
   })
   if not task or continues then return nil, continues end
   keys.merge(q, task.id, name, options)
-  latest_calls.set(q, task.id, name, payload, options, how)
+  latest_calls.set(q, task.id, name, options)
   return 'existing ' .. task.id
 end
 
@@ -107,21 +107,10 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     id = ready.first_id(backlog.add_entry(q, priority, name, payload, options, text))
   end
   if tail then order.join(tail, id) end
-  if options.merges then latest_calls.set(q, id, name, payload, options, how) end
+  if options.merges then latest_calls.set(q, id, name, options) end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)
   return id, true, time
-end
-
--- Like `enqueue` for a task that expires on arrival, and so does not take its unique key. Returns the reply, and the task if it
--- is new. The caller must finish that task.
-function create.expired(q, priority, name, payload, options)
-  local answer = create.duplicate(q, name, payload, options)
-  if answer then return answer end
-  local task = create.reserve(q, tostring(priority), name, payload, options)
-  keys.take_idempotency(q, task.id, name, options)
-  queue.event(q, 'queued', task.id, 1)
-  return task.id, task
 end
 
 return create

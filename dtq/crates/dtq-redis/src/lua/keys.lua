@@ -58,7 +58,7 @@ function keys.unique_owner(q, name, options)
 end
 
 -- Assigns the idempotency key of these options to a task. `...`: further arguments of SET.
-function keys.take_idempotency(q, id, name, options, ...)
+local function take_idempotency(q, id, name, options, ...)
   if not options.idempotency_key then return end
   for _, one in ipairs(names_of(name, options)) do
     redis.call('SET', idempotency(q, one, options.idempotency_key), id, ...)
@@ -68,7 +68,7 @@ end
 
 -- Assigns the keys of these options to a task.
 function keys.take(q, id, name, options)
-  keys.take_idempotency(q, id, name, options)
+  take_idempotency(q, id, name, options)
   if not options.unique_key then return end
   local expiry = options.unique_period and { 'PX', options.unique_period } or {}
   for _, one in ipairs(names_of(name, options)) do
@@ -79,7 +79,7 @@ end
 
 -- Assigns the idempotency key of a call to the task into which the call was merged.
 function keys.merge(q, id, name, options)
-  keys.take_idempotency(q, id, name, options, 'PX', options.key_retention)
+  take_idempotency(q, id, name, options, 'PX', options.key_retention)
 end
 
 local function release_unique(q, task)

@@ -87,10 +87,10 @@ function workflows.append(q, id, entry)
 end
 
 -- Adds an entry to a history, and resumes the workflow if it is suspended. If it is running, `suspend` in attempt.lua notices
--- the changed `wakes`. `at`: the time of the entry, if not now.
-function workflows.append_and_wake(q, id, entry, at)
+-- the changed `wakes`.
+function workflows.append_and_wake(q, id, entry)
   local counters, history = workflows.keys(q, id)
-  redis.call('RPUSH', history, (at or q.now) .. ' ' .. entry)
+  redis.call('RPUSH', history, q.now .. ' ' .. entry)
 
   redis.call('HINCRBY', counters, 'wakes', 1)
   local task = { id = id, record = {} }

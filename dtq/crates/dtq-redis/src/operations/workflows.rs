@@ -59,7 +59,7 @@ fn read_entry(text: &str) -> (Timestamp, HistoryEntry) {
     (Timestamp::from_millis(at), HistoryEntry::read(entry))
 }
 
-pub(super) fn attach_entry(request: &mut Request, entry: &HistoryEntry) -> usize {
+fn attach_entry(request: &mut Request, entry: &HistoryEntry) -> usize {
     request.attach(task_format::json(entry).into())
 }
 
@@ -212,7 +212,7 @@ pub(super) async fn signal(store: &RedisStore, signal: SignalRequest) -> Result<
     reply.read("the outcome", |reply| read_signal_outcome(reply.text("outcome")?))
 }
 
-pub(super) fn read_signal_outcome(word: &str) -> Option<SignalOutcome> {
+fn read_signal_outcome(word: &str) -> Option<SignalOutcome> {
     match word {
         "stored" => Some(SignalOutcome::Stored),
         "too_many" => Some(SignalOutcome::TooMany),

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
 use std::task::{self, Poll};
 use std::time::Duration;
 
@@ -16,7 +15,6 @@ use super::defaults::Purpose;
 use super::overrides::Overrides;
 use super::payloads::Payloads;
 use super::request::{Reply, Request, enqueue, handles, into_handle, into_handles};
-use super::stamps::{Route, stamp};
 use super::{Client, Encoder, EnqueueError, Handle, current};
 use crate::context::Context;
 use crate::task::arguments::Fields;
@@ -26,17 +24,17 @@ use crate::task::keys::Keys;
 
 /// Everything about a call except its arguments. The work of a call is done here, so that all tasks share its code.
 #[derive(Debug, Clone)]
-struct Options {
-    def: &'static TaskDef,
-    overrides: Overrides,
-    client: Option<Client>,
+pub(super) struct Options {
+    pub(super) def: &'static TaskDef,
+    pub(super) overrides: Overrides,
+    pub(super) client: Option<Client>,
     /// The deadline of the attempt that makes the call, from `within`.
     deadline: Option<Instant>,
 }
 
 /// The arguments of a [`Call`] or a [`CallMany`].
 #[derive(Clone, Copy)]
-enum OneOrMany<'a> {
+pub(super) enum OneOrMany<'a> {
     One(&'a dyn Arguments),
     Many(&'a dyn ArgumentList),
 }
@@ -119,25 +117,13 @@ impl Options {
     /// Returns the client of calls, and their complete and checked tasks.
     fn prepared(&self, calls: OneOrMany<'_>) -> Result<(Client, Vec<NewTask>), EnqueueError> {
         let client = self.client()?;
-        let tasks = self.encode(&client.encoder, calls, Route::Direct)?;
+        let tasks = self.encode(&client.encoder, calls)?;
         Ok((client, tasks))
     }
 
-    fn encode(&self, encoder: &Encoder, calls: OneOrMany<'_>, route: Route) -> Result<Vec<NewTask>, EnqueueError> {
+    pub(super) fn encode(&self, encoder: &Encoder, calls: OneOrMany<'_>) -> Result<Vec<NewTask>, EnqueueError> {
         let mut tasks = encoder.with_secrets(|| self.tasks_of(calls, encoder.limits.max_payload))?;
         encoder.prepare(&mut tasks)?;
-        stamp(&mut tasks, route);
-        Ok(tasks)
-    }
-
-    /// Returns the complete and checked tasks of calls. Opens no store.
-    fn for_outbox(&self, calls: OneOrMany<'_>) -> Result<Vec<NewTask>, EnqueueError> {
-        let encoder = Encoder::of(self.client.as_ref());
-        let encoder = encoder.map_err(|detail| EnqueueError::Unencodable { task: self.def.name.to_owned(), detail })?;
-        let tasks = self.encode(&encoder, calls, Route::Outbox)?;
-        if let Some(flag) = &encoder.needs_relay {
-            flag.store(true, Ordering::Relaxed);
-        }
         Ok(tasks)
     }
 
@@ -358,8 +344,8 @@ macro_rules! option_methods {
 /// task may or may not have been stored. Use an idempotency key if you will enqueue it again.
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Call<T: Task> {
-    args: T,
-    options: Options,
+    pub(super) args: T,
+    pub(super) options: Options,
     /// The request in flight.
     request: Option<Request>,
 }
@@ -376,11 +362,6 @@ impl<T: Task> Call<T> {
     pub(super) fn new_task(&self, limit: usize) -> Result<NewTask, EnqueueError> {
         self.options.check_no_client()?;
         self.options.new_task(&self.args, limit)
-    }
-
-    /// Returns the complete and checked task, as a list of one. Opens no store.
-    pub(crate) fn for_outbox(&self) -> Result<Vec<NewTask>, EnqueueError> {
-        self.options.for_outbox(OneOrMany::One(&self.args))
     }
 
     pub(crate) fn prepared(&self) -> Result<(Client, Vec<NewTask>), EnqueueError> {
@@ -446,8 +427,8 @@ impl<T: Task> fmt::Debug for Call<T> {
 /// Awaiting it is not cancel safe. If you drop it after it was first polled, any of the tasks may have been stored.
 #[must_use = "calls do nothing until they are awaited"]
 pub struct CallMany<T: Task> {
-    calls: Vec<T>,
-    options: Options,
+    pub(super) calls: Vec<T>,
+    pub(super) options: Options,
     /// The request in flight.
     request: Option<Request>,
 }
@@ -480,11 +461,6 @@ impl<T: Task> CallMany<T> {
     pub(super) fn new_tasks(&self, max_payload: usize) -> Result<Vec<NewTask>, EnqueueError> {
         self.options.check_no_client()?;
         self.options.new_tasks(&self.calls, max_payload)
-    }
-
-    /// Returns the complete and checked tasks. Opens no store.
-    pub(crate) fn for_outbox(&self) -> Result<Vec<NewTask>, EnqueueError> {
-        self.options.for_outbox(OneOrMany::Many(&self.calls))
     }
 
     pub(crate) fn prepared(&self) -> Result<(Client, Vec<NewTask>), EnqueueError> {

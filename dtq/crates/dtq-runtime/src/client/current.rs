@@ -44,7 +44,7 @@ pub(super) fn get(purpose: Purpose) -> Result<Client, StoreError> {
     SCOPED.try_with(Client::clone).or_else(|_| defaults::get(purpose))
 }
 
-/// Returns the current client for a call through an outbox, unless it would have to be created.
+/// Returns the current client for a signal or a call through an outbox, unless it would have to be created.
 pub(super) fn for_encoding() -> Result<Option<Client>, StoreError> {
     SCOPED.try_with(|client| Some(client.clone())).or_else(|_| defaults::for_encoding())
 }

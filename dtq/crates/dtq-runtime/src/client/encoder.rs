@@ -21,6 +21,7 @@ pub(crate) struct Encoder {
     pub(super) metadata: Metadata,
     pub(super) enqueue_hook: Option<EnqueueHook>,
     /// In a test, a flag that each call through an outbox sets.
+    #[cfg_attr(not(feature = "outbox"), allow(dead_code, reason = "no call sets it"))]
     pub(super) needs_relay: Option<Arc<AtomicBool>>,
 }
 

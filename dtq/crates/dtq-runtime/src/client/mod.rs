@@ -19,13 +19,14 @@ mod group;
 mod handle;
 mod metadata;
 pub mod named_options;
+#[cfg(feature = "outbox")]
+pub(crate) mod outbox_calls;
 pub mod overrides;
 mod payloads;
 mod queue;
 mod replies;
 mod request;
 mod schedules;
-pub(crate) mod stamps;
 pub mod validation;
 
 use std::fmt;
@@ -515,10 +516,9 @@ impl Client {
     #[doc(hidden)]
     pub async fn enqueue_checked(
         &self,
-        mut tasks: Vec<NewTask>,
+        tasks: Vec<NewTask>,
     ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
         failpoint::reach("enqueue", "before");
-        stamps::stamp(&mut tasks, stamps::Route::Direct);
         let count = tasks.len();
         // The store consumes the tasks. Keep what is needed afterwards: names for errors, and counters for metrics.
         let names = replies::Names::of(&tasks);

@@ -329,8 +329,7 @@ macro_rules! driver {
         #[allow(unused_imports, unused_qualifications, unreachable_pub, missing_docs, missing_debug_implementations)]
         const _: () = {
             use ::std::prelude::rust_2021::{Box, Ok, Result, String, Vec};
-            use $crate::database::{DatabaseFuture, Dialect, Transaction};
-            use $crate::outbox::Database;
+            use $crate::database::{Database, DatabaseFuture, Dialect, Transaction};
 
             pub struct Driver;
 

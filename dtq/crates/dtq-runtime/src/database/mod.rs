@@ -24,7 +24,7 @@
 //! }
 //! ```
 //!
-//! If the store is anywhere else, use an [outbox](crate::outbox).
+//! If the store is anywhere else, use an [outbox](crate::outbox), which needs the `outbox` feature.
 
 mod calls;
 mod completion;
@@ -32,6 +32,6 @@ pub(crate) mod drivers;
 pub(crate) mod statement;
 
 pub use calls::ActionError;
-pub use drivers::{BlockingTransaction, DatabaseFuture, Transaction};
+pub use drivers::{BlockingTransaction, Database, DatabaseFuture, Transaction};
 pub use dtq_core::store::outbox_sql::Dialect;
 pub use dtq_core::types::DatabaseError;

@@ -40,6 +40,7 @@ pub(crate) enum Statement<T, E> {
 }
 
 impl<T, E: From<DatabaseError>> Statement<T, E> {
+    #[cfg(feature = "outbox")]
     pub(crate) fn new(
         sql: &'static str,
         parameter: String,
@@ -81,8 +82,8 @@ fn transactions_of(store: &dyn Store, connection: Connection) -> Result<&dyn Tra
     }
     let message = format!(
         "this call needs the store in the transaction's own Postgres database, but the store is at {}; set DTQ_URL to that \
-         database, or use `TestApp::postgres` in a test; with a store elsewhere, enqueue and signal with `via_outbox`, \
-         write only once with `outbox::first_time`, and cancel or change tasks after the commit",
+         database, or use `TestApp::postgres` in a test; with a store elsewhere, enable dtq's `outbox` feature, enqueue \
+         with `via_outbox`, write only once with `outbox::first_time`, and signal, cancel or change from a task",
         store.location().address
     );
     Err(DatabaseError::new(message.into()))

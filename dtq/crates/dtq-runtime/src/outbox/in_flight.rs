@@ -15,9 +15,9 @@ use dtq_core::types::QueueName;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use super::delivery::{self, Answered, DeliveryError};
+use super::delivery::{self, Answered};
 use super::status::RETRY_PAUSE;
-use super::table::{DueRow, Outbox};
+use super::table::DueRow;
 use crate::client::Client;
 use crate::registry::Registry;
 
@@ -32,10 +32,9 @@ const DELIVERY_WAIT: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The result of sending the rows of a queue.
-type Delivered = (QueueName, Result<Vec<Answered>, DeliveryError>);
+type Delivered = (QueueName, Result<Vec<Answered>, StoreError>);
 
 pub(super) struct InFlight {
-    outbox: Outbox,
     client: Client,
     registry: Arc<Registry>,
     deliveries: JoinSet<Delivered>,
@@ -51,9 +50,8 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    pub(super) fn new(outbox: Outbox, client: Client, registry: Arc<Registry>) -> Self {
+    pub(super) fn new(client: Client, registry: Arc<Registry>) -> Self {
         Self {
-            outbox,
             client,
             registry,
             deliveries: JoinSet::new(),
@@ -77,14 +75,13 @@ impl InFlight {
         self.answered.extend(invalid);
         let started: Vec<_> = queues.keys().cloned().collect();
         for (queue, rows) in queues {
-            let outbox = self.outbox.clone();
             let client = self.client.clone();
             let registry = self.registry.clone();
             self.busy.insert(queue.clone());
             self.deliveries.spawn(in_process(boxed(async move {
                 let answered =
-                    before(read_at + MAX_BATCH_AGE, delivery::deliver(&outbox, &client, &registry, &queue, rows)).await;
-                (queue, answered.unwrap_or_else(|| Err(too_late(&client).into())))
+                    before(read_at + MAX_BATCH_AGE, delivery::deliver(&client, &registry, &queue, rows)).await;
+                (queue, answered.unwrap_or_else(|| Err(too_late(&client))))
             })));
         }
 

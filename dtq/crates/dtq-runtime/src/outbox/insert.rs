@@ -1,16 +1,14 @@
-//! Inserts calls and signals into the outbox, inside the application's transaction.
+//! Inserts calls into the outbox, inside the application's transaction.
 
 use dtq_core::internal::codec::json;
-use dtq_core::types::{DatabaseError, NewTask};
+use dtq_core::types::NewTask;
 use futures_util::future::BoxFuture;
-use serde::Serialize;
 
-use super::row_format::{self, Columns};
+use super::row_format;
 use crate::client::{Call, CallMany, EnqueueError};
 use crate::database::drivers::{BlockingTransaction, Transaction};
 use crate::database::statement::{Connection, Statement, run, run_blocking};
 use crate::task::definition::Task;
-use crate::workflow::{SignalCall, SignalError};
 
 impl<T: Task> Call<T> {
     /// Enqueues the task if and when a database transaction commits. See [`outbox`](crate::outbox).
@@ -25,8 +23,11 @@ impl<T: Task> Call<T> {
     /// # Errors
     /// Returns [`EnqueueError::Database`] if the connection is not in a transaction, or if the statement fails.
     /// If the call is invalid, no statement is run.
+    ///
+    /// A row can reach the store after later calls. So this returns [`EnqueueError::Invalid`] for an ordered task, for a
+    /// call that is merged by a key that leaves out an argument, and for a time to live beside a key that skips calls.
     pub fn via_outbox<'a, M>(self, transaction: impl Transaction<M> + 'a) -> BoxFuture<'a, Result<(), EnqueueError>> {
-        run(transaction, |connection| insert(connection, &task_rows(self.for_outbox()?)?))
+        run(transaction, |connection| insert(connection, self.for_outbox()?))
     }
 
     /// Like [`Call::via_outbox`], for a synchronous driver.
@@ -34,7 +35,7 @@ impl<T: Task> Call<T> {
     /// # Errors
     /// See [`Call::via_outbox`].
     pub fn via_outbox_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), EnqueueError> {
-        run_blocking(transaction, |connection| insert(connection, &task_rows(self.for_outbox()?)?))
+        run_blocking(transaction, |connection| insert(connection, self.for_outbox()?))
     }
 }
 
@@ -44,7 +45,7 @@ impl<T: Task> CallMany<T> {
     /// # Errors
     /// See [`Call::via_outbox`].
     pub fn via_outbox<'a, M>(self, transaction: impl Transaction<M> + 'a) -> BoxFuture<'a, Result<(), EnqueueError>> {
-        run(transaction, |connection| insert(connection, &task_rows(self.for_outbox()?)?))
+        run(transaction, |connection| insert(connection, self.for_outbox()?))
     }
 
     /// Like [`CallMany::via_outbox`], for a synchronous driver.
@@ -52,42 +53,12 @@ impl<T: Task> CallMany<T> {
     /// # Errors
     /// See [`Call::via_outbox`].
     pub fn via_outbox_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), EnqueueError> {
-        run_blocking(transaction, |connection| insert(connection, &task_rows(self.for_outbox()?)?))
+        run_blocking(transaction, |connection| insert(connection, self.for_outbox()?))
     }
 }
 
-impl<T: Serialize> SignalCall<T> {
-    /// Sends the signal if and when a database transaction commits. See [`outbox`](crate::outbox).
-    ///
-    /// A key is looked up when the row is relayed, so the same transaction can start the workflow first. If the
-    /// workflow has ended by then, the signal has no effect. If it is unknown, the row stays in the outbox with an
-    /// error, and is retried.
-    ///
-    /// # Errors
-    /// Returns [`SignalError::Invalid`] before any statement is run, or [`SignalError::Database`] if the statement
-    /// fails.
-    pub fn via_outbox<'a, M>(self, transaction: impl Transaction<M> + 'a) -> BoxFuture<'a, Result<(), SignalError>> {
-        run(transaction, |connection| insert(connection, &self.rows()?))
-    }
-
-    /// Like [`SignalCall::via_outbox`], for a synchronous driver.
-    ///
-    /// # Errors
-    /// See [`SignalCall::via_outbox`].
-    pub fn via_outbox_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), SignalError> {
-        run_blocking(transaction, |connection| insert(connection, &self.rows()?))
-    }
-
-    fn rows(&self) -> Result<Vec<Columns>, SignalError> {
-        Ok(vec![row_format::write_signal(self.encoded()?)?])
-    }
-}
-
-fn task_rows(tasks: Vec<NewTask>) -> Result<Vec<Columns>, EnqueueError> {
-    tasks.into_iter().map(row_format::write_task).collect()
-}
-
-fn insert<E: From<DatabaseError>>(connection: Connection, rows: &[Columns]) -> Result<Statement<(), E>, E> {
+fn insert(connection: Connection, tasks: Vec<NewTask>) -> Result<Statement<(), EnqueueError>, EnqueueError> {
     connection.require_transaction()?;
+    let rows: Vec<_> = tasks.into_iter().map(row_format::write_task).collect();
     Ok(Statement::new(connection.dialect.statements().insert, json(&rows), drop))
 }

@@ -7,8 +7,8 @@
 //!
 //! If the store is your Postgres database, you need none of this: see [`database`](crate::database). Otherwise:
 //!
-//! 1. Create the tables with your own migration. `dtq store outbox-schema postgres` and [`Dialect::schema`] have the
-//!    statements.
+//! 1. Enable the `outbox` feature, and create the tables with your own migration. `dtq store outbox-schema postgres` and
+//!    [`Dialect::schema`] have the statements.
 //! 2. Name your database driver once in the program, with [`driver!`](crate::driver).
 //! 3. Give the worker a small connection pool of its own, with [`App::outbox`](crate::App::outbox).
 //!
@@ -38,12 +38,8 @@ mod insert;
 mod row_format;
 
 // The relay.
-mod clocks;
 mod delivery;
-mod expiry;
 mod in_flight;
-mod locked_rows;
-mod order;
 mod ownership;
 mod pending_rows;
 mod relay;
@@ -57,8 +53,5 @@ pub use crate::database::drivers::Database;
 pub use dtq_core::store::outbox_sql::Dialect;
 pub use dtq_core::types::outbox::{Backlog, DatabaseProblem, RelayInfo};
 pub use inbox::{InboxError, InboxKey, first_time, first_time_blocking};
-pub(crate) use ownership::find_other_owner;
 pub use relay::Relay;
 pub(crate) use table::Outbox;
-#[cfg(feature = "sqlite")]
-pub(crate) use test_relay::relay_for_test;

@@ -33,12 +33,14 @@ enum Ownership {
     Unknown,
 }
 
-/// Returns the problem if an outbox belongs to another store. Returns `None` during an outage, because the relay checks
-/// again before it sends a row.
-pub(crate) async fn find_other_owner(outbox: &Outbox, store: &dyn Store) -> Option<DatabaseProblem> {
-    match timeout(TIMEOUT, check(outbox, store, None)).await {
-        Ok(Ok(Ownership::Foreign(problem))) => Some(problem),
-        _ => None,
+impl Outbox {
+    /// Returns the problem if the outbox belongs to another store. Returns `None` during an outage, because the relay
+    /// checks again before it sends a row.
+    pub(crate) async fn find_other_owner(&self, store: &dyn Store) -> Option<DatabaseProblem> {
+        match timeout(TIMEOUT, check(self, store, None)).await {
+            Ok(Ok(Ownership::Foreign(problem))) => Some(problem),
+            _ => None,
+        }
     }
 }
 

@@ -2,33 +2,23 @@
 
 use std::time::Duration;
 
-use dtq_core::store::RowAction;
-use dtq_core::types::QueueName;
 use dtq_core::types::task_error::BoxError;
+use dtq_core::types::{NewTask, QueueName};
 
 use super::resolve::{ResolveError, Resolver};
 use super::table::{DueRow, Outbox};
 use crate::client::Client;
 use crate::registry::Registry;
 
-/// A row, as a relay of this program would read it.
-pub struct PendingRow {
-    pub token: String,
-    pub queue: QueueName,
-    /// The name of the task or the signal.
-    pub name: String,
-    /// The error says why the row is invalid.
-    pub action: Result<RowAction, String>,
-}
-
 impl Outbox {
-    /// Calls `visit` for each row that the store has not accepted. Leaves out the invalid rows that are already
-    /// failing, because `doctor` reports them.
+    /// Calls `visit` for each row that the store has not accepted, with its token, its queue, its task's name, and the
+    /// task or the reason why it is invalid. Leaves out the invalid rows that are already failing, because `doctor`
+    /// reports them.
     pub async fn visit_pending_rows(
         &self,
         client: &Client,
         registry: &Registry,
-        mut visit: impl FnMut(PendingRow),
+        mut visit: impl FnMut(String, QueueName, String, Result<NewTask, String>),
     ) -> Result<(), BoxError> {
         let mut after = i64::MIN;
         loop {
@@ -39,14 +29,14 @@ impl Outbox {
             let mut resolver = Resolver::new(client, registry);
             for DueRow { state, queue, content } in rows {
                 let Ok(queue) = QueueName::new(&queue) else { continue };
-                let action = match resolver.resolve(&queue, &content, Duration::ZERO).await {
-                    Ok(action) => Ok(action),
+                let task = match resolver.resolve(&queue, &content, Duration::ZERO).await {
+                    Ok(task) => Ok(task),
                     Err(ResolveError::Invalid(_)) if state.error.is_some() => continue,
                     Err(ResolveError::Invalid(reason)) => Err(reason),
                     Err(ResolveError::Store(error)) => return Err(error.into()),
                 };
                 let name = content.map(|content| content.name).unwrap_or_default();
-                visit(PendingRow { token: state.token, queue, name, action });
+                visit(state.token, queue, name, task);
             }
         }
     }

@@ -16,24 +16,21 @@ use std::time::Duration;
 
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, failpoint};
-use dtq_core::store::BATCH;
 use dtq_core::types::DatabaseError;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::delivery::{Answered, Failing};
+use super::delivery::Answered;
 use super::in_flight::InFlight;
-use super::locked_rows::LockedRows;
 use super::ownership;
 use super::status::{Activity, RETRY_PAUSE, RelayStatus};
-use super::table::{Batch, Omit, Outbox, Postponement, RowState};
+use super::table::{Batch, Outbox, Postponement, RowState};
 use crate::client::Client;
 use crate::database::drivers::Database;
 use crate::environment::worker_config::DEFAULT_OUTBOX_POLL;
 use crate::registry::{Registry, RegistryError};
-use crate::workflow::relay_progress::RelayProgress;
 
 /// A row is deleted when its receipt has survived this long.
 const CONFIRMATION_AGE: Duration = Duration::from_secs(60);
@@ -41,14 +38,8 @@ const CONFIRMATION_AGE: Duration = Duration::from_secs(60);
 /// Covers the drift between the clocks of the database and the store, so that a second delivery is enough.
 const CONFIRMATION_MARGIN: Duration = Duration::from_secs(1);
 
-/// The longest time between two deliveries of a row that fails.
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(32);
-
-/// An expired signal stays in the outbox until it has this age, so that an operator can see it.
-const EXPIRED_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
-
-/// The time between two deliveries of an expired signal.
-const EXPIRED_INTERVAL: Duration = Duration::from_secs(3600);
+/// A failing row is retried after a delay that equals its age, up to this limit.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Unless more rows are due, a relay pauses for this many times the duration of its read, up to [`MAX_SLOW_PAUSE`].
 /// This limits its load on a slow database.
@@ -79,7 +70,6 @@ pub struct Relay {
     client: Client,
     registry: Arc<Registry>,
     poll_interval: Duration,
-    progress: Arc<RelayProgress>,
 }
 
 impl Relay {
@@ -97,16 +87,7 @@ impl Relay {
             }
             Registry::empty()
         });
-        Self::with_registry(Outbox::new(database), client, registry, Arc::default())
-    }
-
-    pub(crate) fn with_registry(
-        outbox: Outbox,
-        client: Client,
-        registry: Registry,
-        progress: Arc<RelayProgress>,
-    ) -> Self {
-        Self { outbox, client, registry: Arc::new(registry), poll_interval: Self::DEFAULT_POLL_INTERVAL, progress }
+        Self { outbox: Outbox::new(database), client, registry: Arc::new(registry), poll_interval: DEFAULT_OUTBOX_POLL }
     }
 
     /// Sets the time between two reads of an outbox without due rows; 100 ms by default. It is kept between 1 ms and a
@@ -149,19 +130,25 @@ impl Relay {
     }
 }
 
+impl Outbox {
+    /// Runs the relay of a worker until `stop` completes.
+    pub(crate) async fn relay(&self, client: Client, registry: Registry, poll_interval: Duration, stop: impl Future) {
+        Relay { outbox: self.clone(), client, registry: Arc::new(registry), poll_interval }.run_until(stop).await;
+    }
+}
+
 /// The state of a running relay.
 struct Rounds<'a> {
     relay: &'a Relay,
     status: &'a RelayStatus,
     in_flight: InFlight,
-    locked: LockedRows,
     releases: JoinSet<()>,
 }
 
 impl<'a> Rounds<'a> {
     fn new(relay: &'a Relay, status: &'a RelayStatus) -> Self {
-        let in_flight = InFlight::new(relay.outbox.clone(), relay.client.clone(), relay.registry.clone());
-        Self { relay, status, in_flight, locked: LockedRows::default(), releases: JoinSet::new() }
+        let in_flight = InFlight::new(relay.client.clone(), relay.registry.clone());
+        Self { relay, status, in_flight, releases: JoinSet::new() }
     }
 
     async fn run(mut self, mut is_owner: watch::Receiver<bool>, stopping: &CancellationToken) {
@@ -189,29 +176,19 @@ impl<'a> Rounds<'a> {
         }
         self.record(&late).await?;
 
-        let omit = Omit { queues: self.in_flight.omitted_queues(), tokens: self.locked.tokens() };
+        let omitted = self.in_flight.omitted_queues();
         let read_at = Instant::now();
-        let Batch { rows, is_full } = outbox.read_due(&omit, client.limits().max_payload).await?;
+        let Batch { rows, is_full } = outbox.read_due(&omitted, client.limits().max_payload).await?;
         let read_time = read_at.elapsed();
         self.status.record_read(read_time);
 
-        // The deadlines of workflows wait for signals in the outbox, so they need to know how old an unsent row can be
-        // (`workflow/relay_progress.rs`). New rows are read first, oldest first, so those that did not fit into the
-        // batch are no older than its first row.
-        let backlog_age = match rows.first() {
-            Some(first) if is_full && first.state.error.is_none() => first.state.age,
-            _ => Duration::ZERO,
-        };
-        let mut behind: Vec<_> = omit.queues.into_iter().cloned().collect();
         self.in_flight.deliver(rows, read_at).await;
         let answered = self.in_flight.take_answered();
-        behind.extend(self.in_flight.omitted_queues().into_iter().cloned());
-        self.relay.progress.advance(read_at, backlog_age, behind);
         let has_progressed = self.record(&answered).await?;
 
         Ok(if !answered.is_empty() && !has_progressed {
-            // Another relay has already handled these rows. This one backs off, so that they do not keep sending the
-            // same batches.
+            // Another relay has already handled these rows, or a transaction has locked them. This relay backs off, so
+            // that it does not keep sending the same batch.
             RETRY_PAUSE.max(*poll_interval)
         } else if is_full {
             Duration::ZERO
@@ -225,9 +202,8 @@ impl<'a> Rounds<'a> {
     async fn record(&mut self, answered: &[Answered]) -> Result<bool, DatabaseError> {
         let mut postponed = BTreeMap::new();
         let mut confirmed = Vec::new();
-        let retry_interval = retry_interval(self.status.failing_rows());
         for one in answered {
-            match postponement(one, retry_interval) {
+            match postponement(one) {
                 Some(postponement) => {
                     postponed.insert(one.row.token.as_str(), postponement);
                 }
@@ -247,18 +223,11 @@ impl<'a> Rounds<'a> {
         let updated_rows = answered.iter().map(|one| &one.row).filter(|row| updated.contains(&row.token));
         self.report_changed_errors(updated_rows, &postponed);
 
-        let mut has_progressed = !deleted.is_empty();
-        for Answered { row, result } in answered {
-            let is_changed = updated.contains(&row.token) || deleted.contains(&row.token);
-            let is_locked = !is_changed && self.locked.add(&row.token);
-            let was_first = match result {
-                Ok(accepted) => accepted.earlier_receipt().is_none(),
-                Err(_) => is_changed,
-            };
-            // A locked row is no sign of another relay, and the next read leaves it out.
-            has_progressed |= was_first || is_locked;
-        }
-        Ok(has_progressed)
+        let was_first = |one: &Answered| match &one.result {
+            Ok(accepted) => accepted.earlier_receipt().is_none(),
+            Err(_) => updated.contains(&one.row.token),
+        };
+        Ok(!deleted.is_empty() || answered.iter().any(was_first))
     }
 
     fn release_receipts(&mut self, answered: &[Answered], deleted: &HashSet<String>) {
@@ -287,10 +256,7 @@ impl<'a> Rounds<'a> {
         updated: impl Iterator<Item = &'r RowState>,
         postponed: &BTreeMap<&str, Postponement>,
     ) {
-        let new_error = |row: &RowState| match postponed.get(row.token.as_str()) {
-            Some(Postponement::Failing { error, .. }) => Some(error.as_str()),
-            _ => None,
-        };
+        let new_error = |row: &RowState| postponed.get(row.token.as_str())?.error.as_deref();
         let changed: Vec<_> =
             updated.map(|row| (new_error(row), row.error.as_deref())).filter(|(new, old)| new != old).collect();
         if !changed.is_empty() {
@@ -308,39 +274,18 @@ impl<'a> Rounds<'a> {
 }
 
 /// Returns when a row is sent again, or `None` if it can be deleted.
-fn postponement(Answered { row, result }: &Answered, retry_interval: Duration) -> Option<Postponement> {
+fn postponement(Answered { row, result }: &Answered) -> Option<Postponement> {
     match result {
         Ok(accepted) => {
             let until_confirmed = CONFIRMATION_AGE.saturating_sub(accepted.earlier_receipt().unwrap_or_default());
             if until_confirmed.is_zero() {
                 return None;
             }
-            Some(Postponement::Accepted { delay: until_confirmed + CONFIRMATION_MARGIN })
+            Some(Postponement { delay: until_confirmed + CONFIRMATION_MARGIN, error: None })
         }
-        Err(Failing { reason, order_key, has_expired }) => {
-            let error = row.error_text(reason);
-            let is_error_recorded = row.error.as_ref() == Some(&error);
-            if *has_expired && row.age >= EXPIRED_RETENTION && is_error_recorded {
-                return None;
-            }
-            let interval = if *has_expired { EXPIRED_INTERVAL } else { retry_interval };
-            Some(Postponement::Failing { interval, error, order_key: order_key.clone() })
-        }
-    }
-}
-
-/// Returns the time between two deliveries of a failing row, so that about one batch of failing rows is retried each
-/// second. The number of seconds is a power of two, so that relays with different counts still agree on most due times.
-fn retry_interval(failing_rows: u64) -> Duration {
-    Duration::from_secs(failing_rows.div_ceil(BATCH as u64).next_power_of_two()).min(MAX_RETRY_INTERVAL)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn many_failing_rows_are_retried_less_often() {
-        assert_eq!([0, 128, 300, 1_000_000].map(|rows| retry_interval(rows).as_secs()), [1, 1, 4, 32]);
+        Err(reason) => Some(Postponement {
+            delay: row.age.clamp(RETRY_PAUSE, MAX_RETRY_DELAY),
+            error: Some(row.error_text(reason)),
+        }),
     }
 }

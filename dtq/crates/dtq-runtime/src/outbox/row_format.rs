@@ -1,7 +1,7 @@
 //! The content of an outbox row.
 //!
 //! A row that dtq writes is complete: its `options` column is `{"resolved": ..}`, and a relay needs no definition of its task. Any
-//! other row has [`Overrides`] or [`SignalOptions`], and a relay completes it.
+//! other row has [`Overrides`], and a relay completes it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,55 +10,32 @@ use std::time::Duration;
 use dtq_core::build;
 use dtq_core::internal::codec::json;
 use dtq_core::types::{
-    Buildable, CallOrigin, CallStamp, Delay, FailureHandler, Fields, Idempotency, MAX_KEY_LEN, Metadata, NewTask,
-    OnDeadLetter, Policy, Priority, QueueName, TaskId, Timestamp, Unique, millis,
+    Buildable, Delay, FailureHandler, Fields, Idempotency, Metadata, NewTask, Policy, Priority, QueueName, Timestamp,
+    Unique, millis,
 };
 use serde::de::{DeserializeOwned, Error, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use crate::client::EnqueueError;
 use crate::client::overrides::Overrides;
-use crate::client::validation::has_valid_key_length;
 use crate::registry::payload_check::without_position;
-use crate::workflow::SignalError;
-use crate::workflow::signals::{EncodedSignal, Recipient};
 
-/// The queue, the name of the task or the signal, the payload and the options. The statement takes them as a JSON array.
+/// The queue, the name of the task, the payload and the options. The statement takes them as a JSON array.
 pub(super) type Columns = (QueueName, String, String, String);
 
 /// The `options` column.
 pub(super) enum Options {
-    Resolved(Resolved),
+    Resolved(Box<StoredTask>),
     Call(Box<Overrides>),
-    Signal(SignalOptions),
-}
-
-/// The recipient of a signal in a row that is written in SQL.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct SignalOptions {
-    /// The name of the workflow's task.
-    pub(super) workflow: Option<String>,
-    pub(super) workflow_key: Option<String>,
-    pub(super) workflow_id: Option<TaskId>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ResolvedOptions {
-    resolved: Resolved,
+    resolved: Box<StoredTask>,
 }
 
 /// What dtq writes. A relay rejects options that it does not know, so the row waits for a relay of a newer version.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(super) enum Resolved {
-    Task(Box<StoredTask>),
-    SignalById(TaskId),
-    SignalByKey { names: Vec<String>, key: String },
-}
-
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct StoredTask {
@@ -77,14 +54,10 @@ pub(super) struct StoredTask {
     aliases: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ordered: Option<OnDeadLetter>,
     #[serde(default, deserialize_with = "strictly", skip_serializing_if = "Option::is_none")]
     on_failure: Option<FailureHandler>,
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
     meta: Metadata,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    stamp: Option<CallStamp>,
 }
 
 /// Deserializes a value, and rejects unknown fields. Its type cannot have `deny_unknown_fields`, because the type's
@@ -114,9 +87,9 @@ fn lost_field<'a>(stored: &'a Value, decoded: &Value) -> Option<&'a str> {
     None
 }
 
-pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
-    // Names every field, so that a new option needs a decision. Only workers and relays set the step, the schedule and
-    // the age, and `is_limited` is only a hint.
+pub(super) fn write_task(new: NewTask) -> Columns {
+    // Names every field, so that a new option needs a decision. Ordered tasks are refused, only workers and relays set
+    // the step, the schedule and the age, and `is_limited` is only a hint.
     let Fields::<NewTask> {
         queue,
         task,
@@ -128,10 +101,9 @@ pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
         idempotency,
         unique,
         group,
-        ordered,
         on_failure,
         metadata,
-        origin,
+        ordered: _,
         step: _,
         schedule: _,
         is_limited: _,
@@ -147,37 +119,13 @@ pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
         unique,
         aliases,
         group,
-        ordered,
         on_failure: on_failure.map(Arc::unwrap_or_clone),
         meta: metadata,
-        stamp: origin.stamp,
     };
 
     // JSON is always UTF-8.
     let payload = String::from_utf8_lossy(&payload).into_owned();
-    Ok((queue, task, payload, json(&ResolvedOptions { resolved: Resolved::Task(Box::new(stored)) })))
-}
-
-pub(super) fn write_signal(EncodedSignal { recipient, name, value }: EncodedSignal) -> Result<Columns, SignalError> {
-    let invalid = |detail: String| SignalError::Invalid { name: name.clone(), detail };
-    if name.contains('\0') {
-        return Err(invalid("a database cannot store the NUL character in its name".into()));
-    }
-    let (queue, resolved) = match recipient {
-        Recipient::Id(_, id) => (id.queue().clone(), Resolved::SignalById(id)),
-        Recipient::Key(query) => {
-            if !has_valid_key_length(&query.key) {
-                return Err(invalid(format!("a workflow key must be 1 to {MAX_KEY_LEN} bytes long")));
-            }
-            let queue = QueueName::new(&query.place.queue).map_err(|error| invalid(error.to_string()))?;
-            let names = query.def.names().map(str::to_owned).collect();
-            (queue, Resolved::SignalByKey { names, key: query.key })
-        }
-        Recipient::Each(..) => {
-            return Err(invalid("an outbox row names one workflow: signal each by its id or its key".into()));
-        }
-    };
-    Ok((queue, name, value.get().to_owned(), json(&ResolvedOptions { resolved })))
+    (queue, task, payload, json(&ResolvedOptions { resolved: Box::new(stored) }))
 }
 
 impl Options {
@@ -187,7 +135,7 @@ impl Options {
         let options = if fields.iter().any(|field| field == "resolved") {
             serde_json::from_str(text).map(|ResolvedOptions { resolved }| Self::Resolved(resolved))
         } else if fields.iter().any(|field| field.starts_with("workflow")) {
-            serde_json::from_str(text).map(Self::Signal)
+            return Err("an outbox only enqueues: to signal a workflow, enqueue a task that sends the signal".into());
         } else {
             serde_json::from_str(text).map(Self::Call)
         };
@@ -212,10 +160,8 @@ impl StoredTask {
             idempotency: self.idempotency,
             unique: self.unique,
             group: self.group,
-            ordered: self.ordered,
             on_failure: self.on_failure.map(Arc::new),
             metadata: self.meta,
-            origin: CallOrigin { stamp: self.stamp, ..CallOrigin::default() },
             ..NewTask::new(queue.clone(), name, payload)
         })
     }

@@ -163,11 +163,6 @@ impl RelayStatus {
         state.last_read = duration;
     }
 
-    /// Returns the number of failing rows at the latest count.
-    pub(super) fn failing_rows(&self) -> u64 {
-        lock(&self.state).backlog.as_ref().map_or(0, |backlog| backlog.failing)
-    }
-
     /// Requests a count before the next regular one.
     pub(super) fn count_again(&self) {
         self.count_again.notify_one();

@@ -3,10 +3,9 @@
 //! A row is *new* until a relay has sent it. It is then *accepted* if the store has applied it, and *failing*
 //! otherwise. Both are sent again when they are due, as `relay.rs` explains.
 //!
-//! A row's *token* is its random primary key, which also names its receipt in the store. Rows with the same *order key*
-//! must not overtake each other (`order.rs`). The table has that key only for failing rows.
+//! A row's *token* is its random primary key, which also names its receipt in the store.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -16,12 +15,10 @@ use dtq_core::build;
 use dtq_core::internal::codec::json;
 use dtq_core::store::BATCH;
 use dtq_core::store::outbox_sql::{Dialect, Statements};
-use dtq_core::types::{Backlog, DatabaseError, QueueName, RowPosition, Timestamp, cut};
+use dtq_core::types::{Backlog, DatabaseError, QueueName, cut};
 use serde::Deserialize;
 use serde_json::json;
-use tokio::time::Instant;
 
-use super::clocks::Reading;
 use crate::database::drivers::{Database, DatabaseFuture};
 
 /// The bytes that a row may have in addition to the largest payload.
@@ -63,13 +60,8 @@ pub(super) struct RowState {
     pub(super) token: String,
     /// The order of the inserts.
     pub(super) seq: i64,
-    /// True if any row of the table had an order key at this read. Only then is [`Outbox::first_failing`] worth
-    /// calling.
-    pub(super) outbox_has_order_keys: bool,
     /// The time from its insert to this read, by the database's clock.
     pub(super) age: Duration,
-    /// The database's time during this read. `None` in a `TestApp`, whose clock stands still.
-    pub(super) database_time: Option<Reading>,
     /// Why it could not be applied the last time.
     pub(super) error: Option<String>,
 }
@@ -77,7 +69,6 @@ pub(super) struct RowState {
 /// The columns of a row that the application writes.
 #[derive(Debug, Clone)]
 pub(super) struct Content {
-    /// The name of the task or the signal.
     pub(super) name: String,
     pub(super) payload: String,
     pub(super) options: String,
@@ -92,26 +83,11 @@ pub(super) struct DueRow {
     pub(super) content: Result<Content, String>,
 }
 
-/// The rows that a read leaves out.
-#[derive(Default)]
-pub(super) struct Omit<'a> {
-    pub(super) queues: Vec<&'a QueueName>,
-    pub(super) tokens: Vec<&'a str>,
-}
-
 /// The first due rows.
 pub(super) struct Batch {
     pub(super) rows: Vec<DueRow>,
     /// True if more rows may be due.
     pub(super) is_full: bool,
-}
-
-/// A line of [`Statements::first_failing`], which is a JSON array of these fields.
-#[derive(Deserialize)]
-pub(super) struct FailingRow {
-    pub(super) order_key: String,
-    pub(super) seq: i64,
-    pub(super) token: String,
 }
 
 /// The store to which an outbox belongs.
@@ -127,10 +103,7 @@ pub(super) struct Owner {
 struct Line {
     token: String,
     seq: i64,
-    /// 0 or 1, because SQLite has no booleans.
-    outbox_has_order_keys: u8,
     age: f64,
-    now: f64,
     error: Option<String>,
     queue: String,
     /// Missing if the row is too large to be loaded.
@@ -142,13 +115,12 @@ struct Line {
     options: String,
 }
 
-/// The new state of a row that was sent, and when it is due again.
-pub(super) enum Postponement {
-    /// The store has applied it. It is sent again after `delay`, to confirm that no failover has lost it.
-    Accepted { delay: Duration },
-    /// It is retried at the next multiple of `interval` on the database's clock. So failing rows are due together, and
-    /// keep their order.
-    Failing { interval: Duration, error: String, order_key: Option<String> },
+/// The new state of a row that was sent.
+pub(super) struct Postponement {
+    /// The time until it is sent again.
+    pub(super) delay: Duration,
+    /// `None` if the store has accepted it.
+    pub(super) error: Option<String>,
 }
 
 impl Outbox {
@@ -169,35 +141,17 @@ impl Outbox {
         self.database.query(sql, parameter).await.map_err(DatabaseError::new)
     }
 
-    /// Returns the first due rows, except for the omitted ones. It does not load rows that far exceed `max_payload` bytes.
-    pub(super) async fn read_due(&self, omit: &Omit<'_>, max_payload: usize) -> Result<Batch, DatabaseError> {
-        let sent_at = Instant::now();
-        // The statement takes this set as a JSON object: `{"token": null}`.
-        let tokens: BTreeMap<_, _> = omit.tokens.iter().map(|token| (token, ())).collect();
+    /// Returns the first due rows, except for those of some queues. It does not load rows that far exceed `max_payload` bytes.
+    pub(super) async fn read_due(&self, omitted: &[&QueueName], max_payload: usize) -> Result<Batch, DatabaseError> {
         let row_size = max_payload.saturating_add(MAX_OVERHEAD);
-        let parameter =
-            json!({ "queues": omit.queues, "tokens": tokens, "row_size": row_size, "batch_size": MAX_BATCH_BYTES });
-        read_batch(&self.query(|sql| sql.read_due, parameter.to_string()).await?, max_payload, sent_at)
+        let parameter = json!({ "queues": omitted, "row_size": row_size, "batch_size": MAX_BATCH_BYTES });
+        read_batch(&self.query(|sql| sql.read_due, parameter.to_string()).await?, max_payload)
     }
 
     /// Returns the next rows after a sequence number that the store has not accepted, whether they are due or not.
     pub(super) async fn read_pending(&self, after: i64, max_payload: usize) -> Result<Vec<DueRow>, DatabaseError> {
         let parameter = json!({ "after": after, "row_size": max_payload.saturating_add(MAX_OVERHEAD) });
-        Ok(read_batch(&self.query(|sql| sql.read_pending, parameter.to_string()).await?, max_payload, Instant::now())?
-            .rows)
-    }
-
-    /// Returns the first failing row with each order key, leaving out the rows whose tokens are in `ignored`.
-    pub(super) async fn first_failing(
-        &self,
-        keys: &BTreeSet<&str>,
-        ignored: &[&str],
-    ) -> Result<Vec<FailingRow>, DatabaseError> {
-        if keys.is_empty() {
-            return Ok(Vec::new());
-        }
-        let lines = self.query(|sql| sql.first_failing, json!({ "keys": keys, "tokens": ignored }).to_string()).await?;
-        lines.iter().map(|line| serde_json::from_str(line).map_err(unexpected)).collect()
+        Ok(read_batch(&self.query(|sql| sql.read_pending, parameter.to_string()).await?, max_payload)?.rows)
     }
 
     pub(super) async fn owner(&self) -> Result<Option<Owner>, DatabaseError> {
@@ -216,11 +170,8 @@ impl Outbox {
         if rows.is_empty() {
             return Ok(HashSet::new());
         }
-        let columns = |postponement: &Postponement| match postponement {
-            Postponement::Accepted { delay } => json!([delay.as_secs_f64(), null]),
-            Postponement::Failing { interval, error, order_key } => json!([interval.as_secs_f64(), error, order_key]),
-        };
-        let changes: BTreeMap<_, _> = rows.iter().map(|(token, postponement)| (token, columns(postponement))).collect();
+        let changes: BTreeMap<_, _> =
+            rows.iter().map(|(token, Postponement { delay, error })| (token, (delay.as_secs_f64(), error))).collect();
         self.query(|sql| sql.postpone, json(&changes)).await.map(HashSet::from_iter)
     }
 
@@ -238,6 +189,11 @@ impl Outbox {
         let (pending, oldest, failing, last_error) =
             serde_json::from_str(&String::from_utf8_lossy(&line)).map_err(unexpected)?;
         Ok(build!(Backlog { pending, oldest: seconds(oldest), failing, last_error }))
+    }
+
+    /// Returns true if the database confirms that no row of at least this age still waits for its first delivery.
+    pub(crate) async fn has_relayed_all(&self, age: Duration) -> bool {
+        self.count().await.is_ok_and(|backlog| backlog.pending == 0 || backlog.oldest < age)
     }
 
     /// Returns true if statements are waiting for a lock on one of the tables.
@@ -263,22 +219,6 @@ impl fmt::Debug for Outbox {
 }
 
 impl RowState {
-    /// Returns the row's sequence number and the time of its insert, converted from the database's clock to the
-    /// store's. `store_time` must have been read after the row.
-    pub(super) fn position(&self, store_time: Reading) -> RowPosition {
-        let read_at = match self.database_time {
-            Some(database_time) => database_time.on_clock_of(store_time),
-            None => store_time.time,
-        };
-        // The database reports floating-point seconds, so 5 ms may arrive as 4.9999 ms, which would be truncated to 4.
-        let float_tolerance = Duration::from_micros(100);
-        let inserted_at = read_at.saturating_sub(self.age) + float_tolerance;
-        RowPosition {
-            seq: self.seq,
-            inserted_at: Timestamp::from_millis(inserted_at.as_millis().try_into().unwrap_or(0)),
-        }
-    }
-
     /// Returns the text for the `error` column. It is escaped to printable ASCII, because a character that the database
     /// rejects would fail the update of the whole batch.
     pub(super) fn error_text(&self, reason: &str) -> String {
@@ -293,20 +233,18 @@ impl RowState {
     }
 }
 
-fn read_batch(lines: &[String], max_payload: usize, sent_at: Instant) -> Result<Batch, DatabaseError> {
-    let received_at = Instant::now();
+fn read_batch(lines: &[String], max_payload: usize) -> Result<Batch, DatabaseError> {
     let lines: Option<Vec<_>> = lines.iter().map(|line| from_hex(line)).collect();
     let lines = lines.ok_or_else(|| unexpected("a row is not hexadecimal"))?;
 
     // `BATCH` is the statement's `LIMIT`, which an assertion beside the SQL checks.
     let is_full = lines.len() == BATCH || lines.iter().map(Vec::len).sum::<usize>() >= MAX_BATCH_BYTES;
-    let rows =
-        lines.into_iter().map(|line| read_row(&line, max_payload, sent_at, received_at)).collect::<Result<_, _>>()?;
+    let rows = lines.into_iter().map(|line| read_row(&line, max_payload)).collect::<Result<_, _>>()?;
     Ok(Batch { rows, is_full })
 }
 
-fn read_row(json: &[u8], max_payload: usize, sent_at: Instant, received_at: Instant) -> Result<DueRow, DatabaseError> {
-    let Line { token, seq, outbox_has_order_keys, age, now, error, queue, name, payload, options } =
+fn read_row(json: &[u8], max_payload: usize) -> Result<DueRow, DatabaseError> {
+    let Line { token, seq, age, error, queue, name, payload, options } =
         serde_json::from_str(&String::from_utf8_lossy(json)).map_err(unexpected)?;
     let content = match name {
         None => Err(format!(
@@ -316,14 +254,7 @@ fn read_row(json: &[u8], max_payload: usize, sent_at: Instant, received_at: Inst
         Some(_) if str::from_utf8(json).is_err() => Err("it contains text that is not UTF-8".to_owned()),
         Some(name) => Ok(Content { name, payload, options }),
     };
-    let state = RowState {
-        token,
-        seq,
-        outbox_has_order_keys: outbox_has_order_keys > 0,
-        age: seconds(age),
-        database_time: Some(Reading { time: seconds(now), sent_at, received_at }),
-        error,
-    };
+    let state = RowState { token, seq, age: seconds(age), error };
     Ok(DueRow { state, queue, content })
 }
 

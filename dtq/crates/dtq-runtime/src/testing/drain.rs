@@ -149,7 +149,7 @@ impl TestApp {
         let mut report = DrainReport::default();
 
         loop {
-            let failing_rows = self.relay_outboxes(caller).await;
+            assert_no_row_fails(&self.relay_outboxes(caller).await, caller);
             let clock_guard = self.clock_lock.lock().await;
             let has_started = !running.is_empty() || !report.ran.is_empty();
             let claimed = if amount == Amount::One && has_started {
@@ -165,10 +165,6 @@ impl TestApp {
                 worker.start(delivery, permits);
             }
             if running.is_empty() && !has_work {
-                // Outbox rows count as failed only now, because until now they may have waited for a running task.
-                if amount == Amount::All || !has_started {
-                    assert_no_row_fails(&failing_rows, caller);
-                }
                 report.next_due = claimed.next_due;
                 break;
             }

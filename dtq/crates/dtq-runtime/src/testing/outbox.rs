@@ -1,20 +1,18 @@
 //! Relays the application's outbox, in a test.
 
-use std::panic::Location;
 use std::sync::atomic::Ordering;
 
 use dtq_core::internal::lock;
 
 use super::TestApp;
 use super::drain::Caller;
-use crate::outbox::{Database, relay_for_test};
 
 const NO_OUTBOX: &str = "the test has no outbox: call `t.outbox(pool.clone())` first";
 
-#[allow(clippy::panic, reason = "a test fails by panicking")]
+#[cfg(feature = "outbox")]
 impl TestApp {
     /// Gives the test the [outbox](crate::outbox) of a database, like [`App::outbox`](crate::App::outbox). Each test needs its own.
-    pub fn outbox<M: 'static>(&self, pool: impl Database<M>) -> &Self {
+    pub fn outbox<M: 'static>(&self, pool: impl crate::outbox::Database<M>) -> &Self {
         lock(&self.app).outbox(pool);
         self
     }
@@ -31,13 +29,16 @@ impl TestApp {
     /// Panics if the test has no outbox, if a row cannot be applied, or if the database fails.
     #[track_caller]
     pub fn relay(&self) -> impl Future<Output = ()> + '_ {
-        let caller = Location::caller();
+        let caller = std::panic::Location::caller();
         async move {
             assert!(!self.app().outboxes().is_empty(), "{caller}: {NO_OUTBOX}");
             assert_no_row_fails(&self.relay_outboxes(caller).await, caller);
         }
     }
+}
 
+#[allow(clippy::panic, reason = "a test fails by panicking")]
+impl TestApp {
     /// Relays all outboxes, and returns the errors of the rows that are left.
     pub(super) fn relay_outboxes(&self, caller: Caller) -> impl Future<Output = Vec<String>> + Send + use<> {
         let outboxes = self.app().outboxes();
@@ -55,7 +56,7 @@ impl TestApp {
             let Some(registry) = registry else { return errors };
             for outbox in outboxes {
                 let relayed =
-                    relay_for_test(&outbox, &client, &registry, |task, outcome| lock(&call_log).record(task, outcome));
+                    outbox.relay_for_test(&client, &registry, |task, outcome| lock(&call_log).record(task, outcome));
                 errors.extend(relayed.await.unwrap_or_else(|error| panic!("{caller}: {error}")));
             }
             errors

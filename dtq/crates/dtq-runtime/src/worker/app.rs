@@ -10,7 +10,7 @@ use super::services::{Service, Shutdown};
 use super::subscriptions::Subscribers;
 use crate::context::Context;
 use crate::context::shared_state::States;
-use crate::outbox::{Database, Outbox};
+use crate::outbox::Outbox;
 use crate::registry::middleware::{Middleware, Next};
 use crate::registry::redaction::ErrorRedaction;
 use crate::registry::{Registration, Registry, RegistryError, linked};
@@ -134,9 +134,9 @@ impl App {
     /// [`driver!`](crate::driver) names.
     ///
     /// Give the relay its own pool with three connections, because it falls behind if it has to wait for a pool that your tasks or
-    /// requests keep busy. It enqueues to all queues. Call this once for each database that has an outbox,
-    /// except that of a Postgres store, whose outbox every worker relays.
-    pub fn outbox<M: 'static>(&mut self, database: impl Database<M>) -> &mut Self {
+    /// requests keep busy. It enqueues to all queues. Call this once for each database that has an outbox.
+    #[cfg(feature = "outbox")]
+    pub fn outbox<M: 'static>(&mut self, database: impl crate::outbox::Database<M>) -> &mut Self {
         self.outboxes.push(Outbox::new(database));
         self
     }

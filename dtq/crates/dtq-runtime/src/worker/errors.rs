@@ -21,7 +21,7 @@ pub enum WorkerError {
     /// The store cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// An [outbox](crate::App::outbox) belongs to another store, or the store uses its built-in one.
+    /// An [outbox](crate::App::outbox) belongs to another store.
     #[error("{}: {}", .0.message, .0.remedy)]
     ForeignOutbox(DatabaseProblem),
     /// A setting is not valid.

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtq_core::store::{BATCH, Result};
-use dtq_core::types::{QueueLimits, QueueName, QueueStats, Status};
+use dtq_core::types::{DatabaseProblem, QueueLimits, QueueName, QueueStats, Status};
 use tokio::time::Instant;
 
 use super::state::WorkerState;
 use super::state::unknown_tasks::OtherVersions;
 use crate::admin::scan::Scan;
-use crate::workflow::relay_progress::RelayProgress;
+use crate::outbox::Outbox;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -21,13 +21,13 @@ pub(super) struct IdleCheck {
     pub(super) worker: Arc<WorkerState>,
     /// For each claim loop, whether it is waiting for work.
     pub(super) claim_loops: Vec<Arc<AtomicBool>>,
-    pub(super) relays: Vec<Arc<RelayProgress>>,
+    pub(super) outboxes: Vec<Outbox>,
 }
 
 impl IdleCheck {
     /// The queues are read one after another, while a task may hand its work to another queue or to an outbox. So the worker is idle
     /// only if two readings are equal, and the outboxes were relayed between them.
-    pub(super) async fn wait(&self) {
+    pub(super) async fn wait(&self) -> Result<(), DatabaseProblem> {
         let mut outage = self.worker.outage("check for remaining work");
         let mut previous = None;
         loop {
@@ -46,16 +46,29 @@ impl IdleCheck {
                     unable_to_start = total(Status::Queued),
                     "no task is ready or running"
                 );
-                return;
+                return Ok(());
             }
             previous = current;
 
-            let read_at = Instant::now();
             tokio::time::sleep(POLL_INTERVAL).await;
-            while !self.relays.iter().all(|relay| relay.has_passed(read_at)) {
+            if previous.is_some() {
+                self.wait_for_relays().await?;
+            }
+        }
+    }
+
+    /// Waits until the rows that are in the outboxes now have been relayed. Fails if an outbox belongs to another store.
+    async fn wait_for_relays(&self) -> Result<(), DatabaseProblem> {
+        let began = Instant::now();
+        for outbox in &self.outboxes {
+            while !outbox.has_relayed_all(began.elapsed()).await {
+                if let Some(problem) = outbox.find_other_owner(self.worker.store()).await {
+                    return Err(problem);
+                }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
+        Ok(())
     }
 
     /// Returns the counts of the queues that are not paused, or `None` if there is work.

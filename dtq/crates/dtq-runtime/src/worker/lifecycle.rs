@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, join_boxed, lock};
 use dtq_core::store::StoreError;
-use dtq_core::types::WorkerId;
+use dtq_core::types::{DatabaseProblem, WorkerId};
 use futures_util::future::join;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -32,9 +32,8 @@ use crate::client::{Client, RuntimeUser};
 use crate::context::shared_state::States;
 use crate::environment::worker_config::WorkerConfig;
 use crate::handler::panics;
-use crate::outbox::{self, Outbox, Relay};
+use crate::outbox::Outbox;
 use crate::registry::Registry;
-use crate::workflow::relay_progress::RelayProgress;
 use crate::workflow::runtime::Host;
 
 /// The maximum number of task names in the first log line of a worker.
@@ -122,7 +121,7 @@ impl Worker {
     pub async fn start(self) -> Result<RunningWorker, WorkerError> {
         self.probe().await?;
         for outbox in &self.outboxes {
-            if let Some(problem) = outbox::find_other_owner(outbox, &**self.client.store()).await {
+            if let Some(problem) = outbox.find_other_owner(&**self.client.store()).await {
                 return Err(WorkerError::ForeignOutbox(problem));
             }
         }
@@ -134,15 +133,12 @@ impl Worker {
         panics::install_hook();
         // Futures that a handler spawns leave its scope, and must not use another store.
         self.client.use_on_runtime(RuntimeUser::Worker);
-        let outboxes: Vec<_> =
-            self.outboxes.into_iter().map(|outbox| (outbox, Arc::<RelayProgress>::default())).collect();
-        let host = Host::Worker(outboxes.iter().map(|(_, progress)| progress.clone()).collect());
-        let worker = WorkerState::new(self.client, self.registry, self.states, self.config, host)?;
+        let worker = WorkerState::new(self.client, self.registry, self.states, self.config, Host::Worker)?;
         tracing::info!(worker = %worker.id, store = worker.store().location().address.as_str(),
             tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
             threads = worker.config.threads, lease = %humantime::format_duration(worker.config.lease), "worker started");
-        Ok(RunningWorker::launch(worker, &self.subscriptions, outboxes, self.services)?)
+        Ok(RunningWorker::launch(worker, &self.subscriptions, self.outboxes, self.services)?)
     }
 
     async fn probe(&self) -> Result<(), StoreError> {
@@ -175,7 +171,8 @@ pub struct ShutdownReport {
     /// True if all running tasks finished and were settled. False if some tasks were released unfinished or
     /// could not be settled, or if a subscriber or a [service](App::service) was still running at the drain timeout.
     pub drained: bool,
-    /// True if a [service](App::service) has returned an error or panicked.
+    /// True if a [service](App::service) has returned an error or panicked, or if [`RunningWorker::idle`] has found
+    /// that an outbox belongs to another store.
     pub service_failed: bool,
 }
 
@@ -213,17 +210,17 @@ pub struct Observed {
 const FINAL_SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Relays an outbox until the worker stops.
-async fn relay(worker: Arc<WorkerState>, (outbox, progress): (Outbox, Arc<RelayProgress>)) {
-    let relay = Relay::with_registry(outbox, worker.client.clone(), worker.registry.clone(), progress);
-    let relay = relay.poll_interval(worker.config.outbox_poll);
-    supervise("relay", || relay.clone().run_until(worker.stopping.cancelled())).await;
+async fn relay(worker: Arc<WorkerState>, outbox: Outbox) {
+    let WorkerState { client, registry, config, stopping, .. } = &*worker;
+    supervise("relay", || outbox.relay(client.clone(), registry.clone(), config.outbox_poll, stopping.cancelled()))
+        .await;
 }
 
 impl RunningWorker {
     fn launch(
         worker: Arc<WorkerState>,
         subscriptions: &Subscriptions,
-        outboxes: Vec<(Outbox, Arc<RelayProgress>)>,
+        outboxes: Vec<Outbox>,
         services: Vec<Service>,
     ) -> std::io::Result<Self> {
         let monitor = LoopMonitor::new(worker.config.ready_threshold);
@@ -246,7 +243,7 @@ impl RunningWorker {
         let idle = IdleCheck {
             worker: worker.clone(),
             claim_loops: claim_loops.iter().map(|claim_loop| claim_loop.idle.clone()).collect(),
-            relays: outboxes.iter().map(|(_, progress)| progress.clone()).collect(),
+            outboxes: outboxes.clone(),
         };
         let claim = tokio::spawn(in_process(boxed(async move {
             // Keep an executor until the worker stops, because the settler ends when the last one is dropped. The claim
@@ -305,10 +302,16 @@ impl RunningWorker {
     /// for delayed tasks, retries, suspended workflows, paused queues and groups, tasks that this program does not know, subscribers
     /// or services. During an outage of the store, it keeps waiting.
     ///
+    /// If it finds that an outbox belongs to another store, it returns, and the worker counts that as a
+    /// [failed service](ShutdownReport::service_failed).
+    ///
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn idle(&self) {
-        boxed(self.idle.wait()).await;
+        if let Err(DatabaseProblem { message, remedy, .. }) = boxed(self.idle.wait()).await {
+            tracing::error!(error = message, remedy, "outbox cannot be relayed");
+            self.service_failed.cancel();
+        }
     }
 
     /// Returns the worker's id, which is random for each start.

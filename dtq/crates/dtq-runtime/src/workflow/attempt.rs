@@ -20,12 +20,10 @@ use super::errors::Stop;
 use super::execution::{Execution, KeyedCall, Next};
 use super::function::{EntryPoint, Program};
 use super::journal::{Entry, Journal, Number, Progress, Requeue};
-use super::relay_progress::Watermark;
 use super::runtime::Runtime;
 use super::saga::Ending;
 use super::{descendants, requeue};
 use crate::client::Client;
-use crate::client::stamps::note_outbox_use;
 use crate::context::Context;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
 use crate::task::implementation::Implementation;
@@ -128,9 +126,7 @@ impl Attempt<'_> {
     }
 
     async fn run(&self) -> Result<AttemptOutcome, Abort> {
-        // The outbox relay's watermark is read before the history, so that the history has all signals up to it.
-        let watermark = self.runtime.watermark(self.program.id.queue());
-        if let Some((execution, next)) = self.resume_cached(watermark).await? {
+        if let Some((execution, next)) = self.resume_cached().await? {
             return self.store_progress(execution, next).await;
         }
 
@@ -146,13 +142,12 @@ impl Attempt<'_> {
             journal = Journal::new(self.read_history().await?)?;
         }
 
-        let (execution, next) =
-            self.execute(Box::new(Execution::new(self.program.clone(), journal)), watermark).await?;
+        let (execution, next) = self.execute(Box::new(Execution::new(self.program.clone(), journal))).await?;
         self.store_progress(execution, next).await
     }
 
     /// Continues the cached execution. Returns `None` if there is none, or if only a full replay can continue the workflow.
-    async fn resume_cached(&self, watermark: Option<Watermark>) -> Result<Option<(Box<Execution>, Next)>, Abort> {
+    async fn resume_cached(&self) -> Result<Option<(Box<Execution>, Next)>, Abort> {
         let Some(mut execution) = self.runtime.take(&self.program.id) else { return Ok(None) };
         if execution.program().payload != self.program.payload {
             return Ok(None);
@@ -163,7 +158,7 @@ impl Attempt<'_> {
             return Ok(None);
         }
         // If the cached execution cannot continue, a full replay decides what happens.
-        Ok(self.execute(execution, watermark).await.ok())
+        Ok(self.execute(execution).await.ok())
     }
 
     async fn read_history(&self) -> Result<History, StoreError> {
@@ -176,12 +171,7 @@ impl Attempt<'_> {
     }
 
     /// Runs the function on a workflow thread until it waits or ends, and verifies the replay if necessary.
-    async fn execute(
-        &self,
-        mut execution: Box<Execution>,
-        watermark: Option<Watermark>,
-    ) -> Result<(Box<Execution>, Next), Abort> {
-        execution.journal.horizon = watermark.map(|watermark| watermark.horizon(execution.journal.now));
+    async fn execute(&self, mut execution: Box<Execution>) -> Result<(Box<Execution>, Next), Abort> {
         execution.max_result = self.runtime.max_result;
         let program = execution.program().clone();
         let (mut execution, next) =
@@ -287,7 +277,6 @@ impl Attempt<'_> {
     /// Completes and checks the tasks to enqueue, before anything is written.
     async fn prepare_calls(&self, execution: &mut Execution) -> Result<(), Abort> {
         execution.tasks_to_enqueue().try_for_each(complete_metadata)?;
-        execution.tasks_to_enqueue().for_each(note_outbox_use);
         let keyed = execution.keyed_workflow_calls();
         self.check_keys(keyed).await
     }

@@ -73,8 +73,7 @@ pub enum SignalError {
     /// The store failed. The signal may have been sent if [`StoreError::may_be_applied`] is true.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// [`SignalCall::in_transaction`](crate::SignalCall::in_transaction) or
-    /// [`SignalCall::via_outbox`](crate::SignalCall::via_outbox) failed in the application's database.
+    /// [`SignalCall::in_transaction`](crate::SignalCall::in_transaction) failed in the application's database.
     #[error(transparent)]
     Database(#[from] DatabaseError),
 }

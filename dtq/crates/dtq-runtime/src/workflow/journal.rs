@@ -19,7 +19,6 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::commands::Command;
 use super::errors::{StepError, Stop};
 use super::futures::Issued;
-use super::relay_progress::Horizon;
 use super::saga::{CleanupRun, Ending, Saga};
 use crate::secret::{Secret, decoding};
 
@@ -391,8 +390,6 @@ pub(super) struct Journal {
     /// The position of a request to drop the unreadable signals that no worker has carried out yet. It applies only to the
     /// signals before it.
     pub(super) drop_request: Option<Position>,
-    /// How far the worker's outbox relays have come; `None` if it has none. See `relay_progress.rs`.
-    pub(super) horizon: Option<Horizon>,
     /// The steps that have become complete since the execution last looked.
     pub(super) completed: Vec<Number>,
     /// The cancellation request that is in effect. A requeue usually moves it to `earlier_cancellations`.

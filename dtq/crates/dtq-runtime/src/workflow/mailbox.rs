@@ -104,16 +104,8 @@ impl Mailbox {
     }
 
     /// Returns when the first timer can fire.
-    pub(super) fn first_timer(&self, journal: &Journal) -> Option<Timestamp> {
-        self.waits_for_relay(journal).or(self.timers.first().map(|&(due, _)| due))
-    }
-
-    /// Returns the time of the next check if a timer is due, but an awaited signal from before then may still be in the outbox.
-    pub(super) fn waits_for_relay(&self, journal: &Journal) -> Option<Timestamp> {
-        let horizon = journal.horizon?;
-        let (due, _) = self.due_timer(journal)?;
-        let is_relay_behind = horizon.until < due;
-        if is_relay_behind && !self.signal_waits.is_empty() { Some(horizon.next_check) } else { None }
+    pub(super) fn first_timer(&self) -> Option<Timestamp> {
+        self.timers.first().map(|&(due, _)| due)
     }
 
     /// Returns the result that occurred first.
@@ -122,9 +114,6 @@ impl Mailbox {
         let signal = self.first_signal(journal);
         if let Some((_, received)) = step.into_iter().chain(signal).min_by_key(|&(position, _)| position) {
             return Some(received);
-        }
-        if self.waits_for_relay(journal).is_some() {
-            return None;
         }
         let (_, command) = self.due_timer(journal)?;
         Some(Received { command, signal: None })
@@ -143,7 +132,7 @@ impl Mailbox {
     /// Returns the first awaited signal that arrived before a timer was due.
     fn first_signal(&self, journal: &Journal) -> Option<(Position, Received)> {
         for (&position, signal) in &journal.signals {
-            // A late signal does not end the search: one from an outbox can be older than the entries before it.
+            // A late signal does not end the search: one from a transaction can be older than the entries before it.
             if self.skipped.contains(&position) || !self.precedes_timer(signal.at, journal) {
                 continue;
             }

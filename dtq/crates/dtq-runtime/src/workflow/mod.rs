@@ -17,7 +17,6 @@
 //! | `step.rs`, `saga.rs` | how a function declares compensations and pivots, and which of them apply |
 //! | `mailbox.rs` | which result the function receives next |
 //! | `determinism.rs` | `select!`, and the check that a replay takes no branch by chance |
-//! | `relay_progress.rs` | how long a deadline waits for signals in an outbox |
 //! | `requeue.rs`, `requeue_check.rs` | what a requeue takes back, and when it is refused |
 //! | `descendants.rs` | searches the histories of child workflows |
 //! | `runtime.rs` | the threads and the cached executions of a worker |
@@ -37,7 +36,6 @@ mod futures;
 mod history;
 mod journal;
 mod mailbox;
-pub(crate) mod relay_progress;
 mod requeue;
 pub(crate) mod requeue_check;
 pub mod runtime;

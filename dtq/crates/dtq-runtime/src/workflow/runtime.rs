@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq_core::internal::lock;
-use dtq_core::types::{QueueName, TaskId};
+use dtq_core::types::TaskId;
 use hashlink::LinkedHashMap;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -15,7 +15,6 @@ use tokio_util::sync::CancellationToken;
 use super::errors::Stop;
 use super::execution::Execution;
 use super::function::Program;
-use super::relay_progress::{RelayProgress, Watermark};
 use crate::handler::panics;
 use crate::handler::threads::Threads;
 use crate::task::outcome::AttemptOutcome;
@@ -41,8 +40,8 @@ pub struct Runtime {
 
 /// What runs the workflows.
 pub enum Host {
-    /// A worker, with the progress of each of its outbox relays.
-    Worker(Vec<Arc<RelayProgress>>),
+    /// A worker.
+    Worker,
     /// A test, or a trial replay for the CLI. It is stricter about determinism, and does not wait for
     /// other versions.
     Check,
@@ -76,13 +75,6 @@ impl Runtime {
 
     pub(super) fn is_check(&self) -> bool {
         matches!(self.host, Host::Check)
-    }
-
-    /// Returns how far the slowest relay of the worker has come in a queue. Signals that were sent later may still be in an outbox,
-    /// and so be missing from a workflow's history.
-    pub(super) fn watermark(&self, queue: &QueueName) -> Option<Watermark> {
-        let Host::Worker(relays) = &self.host else { return None };
-        relays.iter().map(|relay| relay.of(queue)).max_by_key(Watermark::lag)
     }
 
     /// Takes an execution out of the cache.

@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const BACKLOG_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The rows besides tasks that expire: their table, their key, and a condition on the queue `?1` and the time `?2`.
-const EXPIRING: [(&str, &str, &str); 7] = [
+const EXPIRING: [(&str, &str, &str); 6] = [
     ("once", "seq", "queue = ?1 AND expires_at <= ?2"),
     ("receipts", "token", "queue = ?1 AND expires_at <= ?2"),
     ("keys", "seq", "orphaned = 1 AND queue = ?1 AND expires_at <= ?2"),
@@ -28,7 +28,6 @@ const EXPIRING: [(&str, &str, &str); 7] = [
     // `tat` is in microseconds.
     ("group_rates", "queue, name, grp", "queue = ?1 AND tat <= ?2 * 1000"),
     ("group_cooldowns", "queue, grp, name", "queue = ?1 AND cooldown_until <= ?2"),
-    ("outbox_names", "queue, name", "queue = ?1 AND expires_at <= ?2"),
 ];
 
 impl QueueTxn<'_> {

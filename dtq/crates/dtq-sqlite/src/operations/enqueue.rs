@@ -78,9 +78,6 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
         return Ok(Some(reply));
     }
     let Some(unique) = &task.unique else { return Ok(None) };
-    if task.expires_on_arrival() {
-        return Ok(None);
-    }
     if unique.mode.merges_calls() {
         return txn.merge(task);
     }
@@ -162,24 +159,11 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     Ok(id.in_queue(&task.queue))
 }
 
-/// The stored failure handler of a task, with the payload and the metadata that it gets.
-pub(super) struct StoredHandler {
-    /// A [`FailureHandler`] as JSON.
-    pub(super) handler: Option<String>,
-    pub(super) payload: Bytes,
-    pub(super) metadata: Metadata,
-}
-
-pub(super) fn failure_handler_of(txn: &QueueTxn<'_>, head: &Head) -> JobResult<StoredHandler> {
-    let sql = "SELECT on_failure, payload, meta FROM tasks WHERE seq = ?1";
-    txn.conn.query_one(sql, [head.seq], |row| {
-        Ok(StoredHandler { handler: row.get(0)?, payload: row.get(1)?, metadata: metadata_at(row, 2)? })
-    })
-}
-
 /// Enqueues the task that handles the permanent failure or the expiry of another one.
 pub(super) fn insert_failure_handler(txn: &mut QueueTxn<'_>, failed: &Head, failure: &Failure) -> JobResult<()> {
-    let StoredHandler { handler, payload, metadata } = failure_handler_of(txn, failed)?;
+    let sql = "SELECT on_failure, payload, meta FROM tasks WHERE seq = ?1";
+    let (handler, payload, metadata): (Option<String>, Bytes, Metadata) =
+        txn.conn.query_one(sql, [failed.seq], |row| Ok((row.get(0)?, row.get(1)?, metadata_at(row, 2)?)))?;
     let id = failed.id().in_queue(&txn.queue.name);
     let Some(handler) = handler.and_then(|text| serde_json::from_str::<FailureHandler>(&text).ok()) else {
         tracing::error!(task_id = %id, "on_failure task not enqueued: its stored form is damaged");

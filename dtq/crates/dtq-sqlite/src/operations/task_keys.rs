@@ -86,17 +86,7 @@ impl QueueTxn<'_> {
         kind: Kind,
         key: &str,
     ) -> JobResult<Option<(KeyOwner, Option<Head>)>> {
-        self.owner_among(std::iter::once(&task.task).chain(&task.aliases), kind, key)
-    }
-
-    /// Like [`Self::owner_for`], for the first of these task names that has the key.
-    pub(super) fn owner_among<'n>(
-        &self,
-        names: impl IntoIterator<Item = &'n String>,
-        kind: Kind,
-        key: &str,
-    ) -> JobResult<Option<(KeyOwner, Option<Head>)>> {
-        for name in names {
+        for name in std::iter::once(&task.task).chain(&task.aliases) {
             let found =
                 self.owner(kind, &scoped(name, key))?.filter(|(owner, head)| head.is_some() || owner.has_period());
             if found.is_some() {
@@ -145,17 +135,13 @@ impl QueueTxn<'_> {
     fn take(&self, id: LocalId, task: &NewTask, kind: Kind, key: &str, lifetime: Lifetime) -> JobResult<()> {
         // SQL adds the current time to it, and must not overflow.
         let time_ms = lifetime.time_ms.min(Timestamp::NEVER.as_millis());
-        // A task that expires on arrival only remembers its unique key, for a requeue.
-        let is_owner = matches!(kind, Kind::Idempotency) || !task.expires_on_arrival();
         for key in scoped_keys(task, key) {
-            if is_owner {
-                self.free_key(kind, &key)?;
-            }
+            self.free_key(kind, &key)?;
             insert_row!(self.conn, "INSERT INTO keys", {
                 queue: self.queue.id,
                 kind: kind as i64,
                 key: key,
-                is_owner: is_owner,
+                is_owner: true,
                 task: id.seq,
                 priority: id.priority.level(),
                 enqueued_at: id.enqueued_at.as_millis(),

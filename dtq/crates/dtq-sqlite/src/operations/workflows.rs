@@ -149,14 +149,8 @@ pub(super) fn with_unreadable_signals(view: &View<'_>, queue: &QueueName, limit:
     view.conn.query_all(&sql, params![queue.as_str(), sql_int(limit)], read)
 }
 
-/// Appends a signal to a history, and wakes the workflow. The entry is backdated by `age`, its time in an outbox.
-pub(super) fn signal(
-    txn: &mut Txn<'_>,
-    workflow: &TaskId,
-    name: &str,
-    value: &RawValue,
-    age: Duration,
-) -> JobResult<SignalOutcome> {
+/// Appends a signal to a history, and wakes the workflow.
+pub(super) fn signal(txn: &mut Txn<'_>, workflow: &TaskId, name: &str, value: &RawValue) -> JobResult<SignalOutcome> {
     let Some(mut queue_txn) = txn.queue(workflow.queue())? else { return Ok(SignalOutcome::NotFound) };
     let Some(head) = queue_txn.find_task(workflow)? else { return Ok(SignalOutcome::NotFound) };
     // A dead letter accepts signals, because it may be requeued.
@@ -173,7 +167,7 @@ pub(super) fn signal(
     queue_txn.create_workflow(&head, TaskFlags::empty())?;
     queue_txn.conn.execute("UPDATE workflows SET signals = signals + 1 WHERE task = ?1", [head.seq])?;
     let entry = HistoryEntry::Signal { name: name.to_owned(), value: value.to_owned() };
-    queue_txn.append_at(head.seq, queue_txn.now.minus(age), &entry)?;
+    queue_txn.append(head.seq, &entry)?;
     queue_txn.wake(head.seq)?;
     Ok(SignalOutcome::Stored)
 }

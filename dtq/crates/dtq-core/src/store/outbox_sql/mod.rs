@@ -8,8 +8,7 @@
 //! | accepted by the store | when a relay sends it again | null |
 //! | failing | its next retry | the reason |
 //!
-//! A row's *token* is its random id. Rows that must not overtake each other have the same *order key*. The `order_key`
-//! column is set only while a row is failing, so that later rows can find the row that they must wait for.
+//! A row's *token* is its random id.
 //!
 //! `postgres.sql` and `sqlite.sql` define the tables. `outbox/table.rs` in `dtq-runtime` runs the statements.
 
@@ -48,28 +47,22 @@ impl Dialect {
 pub struct Statements {
     /// Takes a list of `[queue, task, payload, options]`, and inserts these rows in order.
     pub insert: &'static str,
-    /// Takes `{queues: [name], tokens: {token: null}, row_size, batch_size}`. Returns the first due rows, except for
-    /// these queues and tokens, until there are [`BATCH`](super::BATCH) or they have `batch_size` bytes.
+    /// Takes `{queues: [name], row_size, batch_size}`. Returns the first due rows, except for these queues, until there
+    /// are [`BATCH`](super::BATCH) or they have `batch_size` bytes.
     ///
-    /// Each is `[token, seq, has_order_keys, age, current Unix time, error, queue, task, payload, options]`. A row
-    /// above `row_size` bytes lacks the last three. `has_order_keys` is 1 if any row of the table has an order key. The
-    /// age is capped at 1e10 seconds, in case `created_at` is absurd.
+    /// Each is `[token, seq, age, error, queue, task, payload, options]`. A row above `row_size` bytes lacks the last
+    /// three. The age is capped at 1e10 seconds, in case `created_at` is absurd.
     ///
     /// The result is hexadecimal, because some databases accept text that is not UTF-8, and a driver would reject the
     /// whole batch for it.
     pub read_due: &'static str,
     /// Takes `{after, row_size}`. Returns the next rows by `seq` that the store has not accepted, like [`Statements::read_due`].
     pub read_pending: &'static str,
-    /// Takes `{keys: [order key], tokens: [token]}`. Returns `[order key, seq, token]` for the first failing row of each key,
-    /// ignoring these tokens.
-    pub first_failing: &'static str,
     /// Takes any value. Returns the owner as `[store, location]`, if there is one.
     pub read_owner: &'static str,
     /// Takes `[store, location]`, and makes that store the owner unless there is one.
     pub insert_owner: &'static str,
-    /// Takes `{token: [delay, error, order key]}`. Sets these columns, and returns the tokens. A row without an error is due after
-    /// the delay, and a failing row when the Unix time is next a multiple of the delay. So failing rows are due together, and
-    /// keep their order.
+    /// Takes `{token: [delay, error]}`. Sets the error of these rows, makes them due after the delay, and returns their tokens.
     pub postpone: &'static str,
     /// Takes a list of tokens. Deletes these rows, and returns their tokens.
     pub delete: &'static str,
@@ -104,43 +97,31 @@ const POSTGRES: Statements = Statements {
             SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age,
                 octet_length(task)::bigint + octet_length(payload) + octet_length(options) AS size
             FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'queues'), left(queue, 100))
-                AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'tokens'), token::text)
             ORDER BY due_at, seq LIMIT 128
         ), sized AS (
-            SELECT *, size::numeric <= (SELECT ($1::text::jsonb ->> text 'row_size')::numeric) AS fits,
-                (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS has_order_keys FROM due
+            SELECT *, size::numeric <= (SELECT ($1::text::jsonb ->> text 'row_size')::numeric) AS fits FROM due
         )
         SELECT encode(pg_catalog.convert_to(
-            CASE WHEN fits THEN pg_catalog.json_build_array(token, seq, has_order_keys::int, age, extract(epoch FROM now()),
-                    left(error, 10000), left(queue, 100), task, payload, options)
-                ELSE pg_catalog.json_build_array(token, seq, has_order_keys::int, age, extract(epoch FROM now()),
-                    left(error, 10000), left(queue, 100)) END::text,
+            CASE WHEN fits THEN pg_catalog.json_build_array(token, seq, age, left(error, 10000), left(queue, 100), task, payload, options)
+                ELSE pg_catalog.json_build_array(token, seq, age, left(error, 10000), left(queue, 100)) END::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - (size * fits::int)::numeric AS bytes_before FROM sized) AS batch
         WHERE bytes_before < (SELECT ($1::text::jsonb ->> text 'batch_size')::numeric)
         ORDER BY due_at, seq",
-    // The zeros are placeholders for the fields of `read_due` that the caller does not need.
-    read_pending: "SELECT encode(pg_catalog.convert_to(pg_catalog.json_build_array(token, seq, 0, 0, 0, left(error, 10000), left(queue, 100), task, payload, options)::text,
+    // The zero is a placeholder for the age, which the caller does not need.
+    read_pending: "SELECT encode(pg_catalog.convert_to(pg_catalog.json_build_array(token, seq, 0, left(error, 10000), left(queue, 100), task, payload, options)::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT * FROM dtq_outbox WHERE seq > ($1::text::jsonb ->> text 'after')::bigint AND (due_at = '-infinity' OR error IS NOT NULL)
                 AND (octet_length(task)::bigint + octet_length(payload) + octet_length(options))::numeric
                     <= ($1::text::jsonb ->> text 'row_size')::numeric
             ORDER BY seq LIMIT 128) AS page
         ORDER BY seq",
-    first_failing: "SELECT pg_catalog.json_build_array(key, seq, token)::text FROM jsonb_array_elements_text($1::text::jsonb -> text 'keys') AS key,
-        LATERAL (SELECT seq, token FROM dtq_outbox
-            WHERE order_key = key AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'tokens'), token::text)
-            ORDER BY seq LIMIT 1) AS failing",
     read_owner: "SELECT pg_catalog.json_build_array(store, location)::text FROM dtq_outbox_owner WHERE $1::text IS NOT NULL",
     insert_owner: "INSERT INTO dtq_outbox_owner VALUES (1, $1::text::json ->> 0, $1::text::json ->> 1)
         ON CONFLICT DO NOTHING RETURNING store",
-    // `$1 -> token` is the row's `[delay, error, order key]`.
     postpone: "UPDATE dtq_outbox
-        SET order_key = (SELECT $1::text::jsonb) -> token::text ->> 2, (due_at, error) = (
-            SELECT CASE WHEN reason IS NULL THEN now() + delay * interval '1 second'
-                ELSE to_timestamp((floor(extract(epoch FROM now())::float8 / delay) + 1::float8) * delay) END, reason
-            FROM (SELECT ((SELECT $1::text::jsonb) -> token::text ->> 0)::float8 AS delay,
-                (SELECT $1::text::jsonb) -> token::text ->> 1 AS reason) AS change)
+        SET due_at = now() + ((SELECT $1::text::jsonb) -> token::text ->> 0)::float8 * interval '1 second',
+            error = (SELECT $1::text::jsonb) -> token::text ->> 1
         WHERE token = ANY (ARRAY(SELECT token FROM dtq_outbox
             WHERE token = ANY (ARRAY(SELECT jsonb_object_keys($1::text::jsonb)::uuid)) FOR UPDATE SKIP LOCKED))
         RETURNING token::text",
@@ -177,7 +158,7 @@ macro_rules! with_now {
     };
 }
 
-// SQLite has no row locks, so no token needs to be omitted. A statement waits for a lock only up to the busy timeout.
+// On SQLite, a statement waits for a lock only up to the busy timeout.
 const SQLITE: Statements = Statements {
     insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
         SELECT value ->> 0, value ->> 1, value ->> 2, value ->> 3 FROM json_each(?1) ORDER BY key",
@@ -188,31 +169,26 @@ const SQLITE: Statements = Statements {
             FROM dtq_outbox WHERE due_at <=" NOW "AND queue NOT IN (SELECT value FROM json_each(?1, '$.queues'))
             ORDER BY due_at, seq LIMIT 128
         ), sized AS (
-            SELECT *, size <= ?1 ->> 'row_size' AS fits,
-                (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS has_order_keys FROM due
+            SELECT *, size <= ?1 ->> 'row_size' AS fits FROM due
         ), batch AS (
-            SELECT seq, fits, has_order_keys, sum(size * fits) OVER (ORDER BY due_at, seq) - size * fits AS bytes_before FROM sized
+            SELECT seq, fits, sum(size * fits) OVER (ORDER BY due_at, seq) - size * fits AS bytes_before FROM sized
         )
-        SELECT hex(CASE WHEN fits THEN json_array(token, seq, has_order_keys, age, " NOW ", error, substr(queue, 1, 100), task, payload, options)
-            ELSE json_array(token, seq, has_order_keys, age, " NOW ", error, substr(queue, 1, 100)) END)
+        SELECT hex(CASE WHEN fits THEN json_array(token, seq, age, error, substr(queue, 1, 100), task, payload, options)
+            ELSE json_array(token, seq, age, error, substr(queue, 1, 100)) END)
         FROM batch CROSS JOIN (SELECT *, min(max(" NOW "- created_at, 0), 1e10) AS age FROM dtq_outbox) USING (seq)
         WHERE bytes_before < ?1 ->> 'batch_size'
         ORDER BY due_at, seq"
     ),
-    read_pending: "SELECT hex(json_array(token, seq, 0, 0, 0, error, substr(queue, 1, 100), task, payload, options)) FROM dtq_outbox
+    read_pending:
+        "SELECT hex(json_array(token, seq, 0, error, substr(queue, 1, 100), task, payload, options)) FROM dtq_outbox
         WHERE seq > ?1 ->> 'after' AND (due_at = 0 OR error IS NOT NULL)
             AND length(CAST(task || payload || options AS BLOB)) <= ?1 ->> 'row_size'
         ORDER BY seq LIMIT 128",
-    first_failing: "SELECT json_array(keys.value, seq, token) FROM json_each(?1, '$.keys') AS keys CROSS JOIN dtq_outbox
-        WHERE seq = (SELECT seq FROM dtq_outbox
-            WHERE order_key = keys.value AND token NOT IN (SELECT value FROM json_each(?1, '$.tokens')) ORDER BY seq LIMIT 1)",
     read_owner: "SELECT json_array(store, location) FROM dtq_outbox_owner WHERE ?1 IS NOT NULL",
     insert_owner: "INSERT INTO dtq_outbox_owner VALUES (1, ?1 ->> 0, ?1 ->> 1) ON CONFLICT DO NOTHING RETURNING store",
     postpone: with_now!(
-        "UPDATE dtq_outbox SET error = reason, order_key = new_key,
-            due_at = CASE WHEN reason IS NULL THEN" NOW "+ delay ELSE (CAST(" NOW "/ delay AS INTEGER) + 1) * delay END
-        FROM (SELECT key, value ->> 0 AS delay, value ->> 1 AS reason, value ->> 2 AS new_key FROM json_each(?1))
-        WHERE token = key RETURNING token"
+        "UPDATE dtq_outbox SET due_at =" NOW "+ (value ->> 0), error = value ->> 1
+        FROM json_each(?1) WHERE token = key RETURNING token"
     ),
     delete: "DELETE FROM dtq_outbox WHERE token IN (SELECT value FROM json_each(?1)) RETURNING token",
     count: with_now!(

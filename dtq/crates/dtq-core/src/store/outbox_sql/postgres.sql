@@ -1,18 +1,16 @@
--- Tasks and signals that transactions have committed. A relay deletes each row about a minute after the store accepted it.
+-- Tasks that transactions have committed. A relay deletes each row about a minute after the store accepted it.
 CREATE TABLE IF NOT EXISTS dtq_outbox (
     token      uuid        PRIMARY KEY DEFAULT gen_random_uuid(),
     seq        bigint      GENERATED ALWAYS AS IDENTITY,
     created_at timestamptz NOT NULL DEFAULT statement_timestamp(),
     due_at     timestamptz NOT NULL DEFAULT '-infinity', -- when a relay sends the row next
     error      text,                                     -- why the row could not be applied
-    order_key  text,                                     -- of a failing row: selects the rows that wait for it
     queue      text        NOT NULL,
-    task       text        NOT NULL,                     -- the name of the task, or of the signal
+    task       text        NOT NULL,
     options    text        NOT NULL DEFAULT '{}',        -- JSON
     payload    text        NOT NULL                      -- JSON
 );
 CREATE INDEX IF NOT EXISTS dtq_outbox_due ON dtq_outbox (due_at, seq);
-CREATE INDEX IF NOT EXISTS dtq_outbox_order ON dtq_outbox (order_key, seq) WHERE order_key IS NOT NULL;
 
 -- The store to which the outbox belongs. The first relay inserts the only row.
 CREATE TABLE IF NOT EXISTS dtq_outbox_owner (

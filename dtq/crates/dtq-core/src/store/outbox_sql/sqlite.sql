@@ -1,4 +1,4 @@
--- Tasks and signals that transactions have committed. A relay deletes each row about a minute after the store accepted it.
+-- Tasks that transactions have committed. A relay deletes each row about a minute after the store accepted it.
 -- Times are seconds since 1970.
 CREATE TABLE IF NOT EXISTS dtq_outbox (
     seq        INTEGER PRIMARY KEY,
@@ -7,14 +7,12 @@ CREATE TABLE IF NOT EXISTS dtq_outbox (
     created_at REAL NOT NULL DEFAULT ((julianday('now') - 2440587.5) * 86400),
     due_at     REAL NOT NULL DEFAULT 0,    -- when a relay sends the row next
     error      TEXT,                       -- why the row could not be applied
-    order_key  TEXT,                       -- of a failing row: selects the rows that wait for it
     queue      TEXT NOT NULL,
-    task       TEXT NOT NULL,              -- the name of the task, or of the signal
+    task       TEXT NOT NULL,
     options    TEXT NOT NULL DEFAULT '{}', -- JSON
     payload    TEXT NOT NULL               -- JSON
 ) STRICT;
 CREATE INDEX IF NOT EXISTS dtq_outbox_due ON dtq_outbox (due_at, seq);
-CREATE INDEX IF NOT EXISTS dtq_outbox_order ON dtq_outbox (order_key, seq) WHERE order_key IS NOT NULL;
 
 -- The store to which the outbox belongs. The first relay inserts the only row.
 CREATE TABLE IF NOT EXISTS dtq_outbox_owner (

@@ -76,15 +76,15 @@ async fn check_outboxes(
         note("skipped the rows in the outbox; add `--set-up` to check them, in a program that calls `app.outbox`");
     }
     for outbox in outboxes {
-        let visit = outbox.visit_pending_rows(checker.client, checker.registry, |row| {
-            let problem = match row.action {
-                Ok(action) => checker.row_problem(&action),
+        let visit = outbox.visit_pending_rows(checker.client, checker.registry, |token, queue, name, task| {
+            let problem = match task {
+                Ok(task) => checker.call_problem(&task.task, &task.payload, task.on_failure.as_deref()),
                 Err(reason) => Some(reason),
             };
             if let Some(reason) = problem
-                && queues.contains(&row.queue)
+                && queues.contains(&queue)
             {
-                report.problems.add(row.queue, row.name, format!("in an outbox row: {reason}"), row.token);
+                report.problems.add(queue, name, format!("in an outbox row: {reason}"), token);
             }
         });
         visit.await.map_err(CliError::failure)?;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Subcommand, ValueEnum};
 use dtq_core::store::{ImportOutcome, ImportProgress, MigrationOutcome, ServerSchema};
+use dtq_runtime::database::Dialect;
 use dtq_runtime::environment::connect;
-use dtq_runtime::outbox::Dialect;
 
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::output::{Output, note};

@@ -11,7 +11,6 @@
 --          delay or at   ms, or the time at which it becomes ready
 --          age           ms of its time to live that it has spent in an outbox
 --          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
---          stamp, ..     its origin, if it merges: see latest_calls.lua
 --          previous      queue and id of the failed task that runs again instead, for a step (see steps.lua)
 --          detached      for a detached task with an idempotency key: the step that ends if it is refused
 --          transfer      for a step: its queue may be on another node (see transfers.lua)

@@ -83,7 +83,7 @@ impl Execution {
                     .to_owned(),
             ));
         }
-        Ok(Next::Wait { until: self.mailbox.first_timer(&self.journal), waits_for: self.waits_for() })
+        Ok(Next::Wait { until: self.mailbox.first_timer(), waits_for: self.waits_for() })
     }
 
     /// Returns the ending to record, or `None` if the workflow only waits or can end at once.
@@ -135,11 +135,8 @@ impl Execution {
             Command::Signal(name) => Some(("signal ", name.as_str())),
             _ => None,
         });
-        let mut shown: Vec<_> = names.take(SHOWN).map(|(kind, name)| format!("{kind}{name}")).collect();
+        let shown: Vec<_> = names.take(SHOWN).map(|(kind, name)| format!("{kind}{name}")).collect();
         let others = self.mailbox.count_awaited_messages() - shown.len();
-        if self.mailbox.waits_for_relay(&self.journal).is_some() {
-            shown.push("the outbox relay".to_owned());
-        }
         if others == 0 { shown.join(", ") } else { format!("{} and {others} more", shown.join(", ")) }
     }
 }
