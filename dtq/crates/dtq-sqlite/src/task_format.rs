@@ -141,8 +141,6 @@ bitflags::bitflags! {
         const SHARED = 1 << 11;
         /// The cancellation of the workflow was requested during this attempt, so a retry has no delay.
         const INTERRUPTED = 1 << 12;
-        /// The workflow has continued as new.
-        const CONTINUED = 1 << 13;
         /// The task has rows in `group_order`.
         const ORDERED = 1 << 14;
         /// The ordered task holds its group while it is a dead letter.
@@ -273,10 +271,6 @@ impl TaskFlags {
 
     pub(crate) const fn is_interrupted(self) -> bool {
         self.contains(Self::INTERRUPTED)
-    }
-
-    pub(crate) const fn has_continued(self) -> bool {
-        self.contains(Self::CONTINUED)
     }
 
     pub(crate) const fn is_resuming(self) -> bool {

@@ -205,7 +205,7 @@ BEGIN
     END IF;
     UPDATE workflows
     SET writes = writes + 1, handled_signals = (_request -> 'handled_signals')::bigint,
-        has_unreadable_signals = (_request -> 'has_unreadable_signals')::boolean, has_continued = has_continued OR _arguments IS NOT NULL,
+        has_unreadable_signals = (_request -> 'has_unreadable_signals')::boolean,
         has_committed = (has_committed OR _request @> '{"milestone": "committed"}') AND NOT _request ? 'replacement_times'
     WHERE task = _task.id;
     IF _request ->> 'milestone' = 'compensating' THEN

@@ -7,7 +7,6 @@
 --                     handled                  how many signals were read
 --                     last_write               a digest of the latest write
 --                     generation               how often the history was replaced
---                     continued                set once the workflow has continued as new
 --                     open:<number>            for a step with many tasks: how many are unfinished
 --                     orphans                  see transfers.lua
 --                     unreadable               1 if the workflow has signals that a worker could not read

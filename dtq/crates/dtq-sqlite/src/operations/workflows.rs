@@ -209,7 +209,6 @@ impl QueueTxn<'_> {
         self.clear_flags(workflow, TaskFlags::COMMITTED)?;
         if let Some(payload) = &new.payload {
             self.set_payload(workflow, payload)?;
-            self.set_flags(workflow, TaskFlags::CONTINUED)?;
         }
         Ok(())
     }

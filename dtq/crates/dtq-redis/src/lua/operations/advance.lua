@@ -51,7 +51,6 @@ local function replace(q, task, request, attachments)
   redis.call('HDEL', counters, 'committed')
   if not new.payload then return end
 
-  redis.call('HSET', counters, 'continued', 1)
   task.record.payload_hash = new.payload_hash
   task.new_payload = attachments[new.payload]
   tasks.update(q, task)
