@@ -15,6 +15,8 @@ pub(crate) struct OptionEffects {
     pub(crate) merges: bool,
     /// A dead letter holds its ordered group.
     pub(crate) holds_group: bool,
+    /// `batch` has a concurrency limit.
+    pub(crate) limits_batches: bool,
 }
 
 /// Reports the errors that concern several options or parameters of a task.
@@ -42,6 +44,7 @@ pub(crate) fn check(
     check_limits(settings, errors);
     check_order(settings, effects, errors);
     check_schedule(params, settings, errors);
+    check_aliases(settings, effects, errors);
 }
 
 fn find_all<'a>(settings: &'a [Entry], names: &'a [&str]) -> impl Iterator<Item = &'a Entry> {
@@ -183,6 +186,35 @@ fn check_order(settings: &[Entry], effects: OptionEffects, errors: &mut Errors) 
     }
 }
 
+/// Keys, limits, the order of a group and a schedule belong to one stored name, so two names would have two of each.
+fn check_aliases(settings: &[Entry], effects: OptionEffects, errors: &mut Errors) {
+    const BY_STORED_NAME: &[&str] = &[
+        "idempotency_key",
+        "unique",
+        "debounce",
+        "concurrency",
+        "rate",
+        "group_concurrency",
+        "group_rate",
+        "ordered",
+        "cron",
+        "every",
+    ];
+    let Some(aliases) = find(settings, "aliases") else { return };
+    let option = match find_all(settings, BY_STORED_NAME).next() {
+        Some(entry) => entry.name(),
+        None if effects.limits_batches => "batch(concurrency)".to_owned(),
+        None => return,
+    };
+    errors.at(
+        &aliases.key,
+        format!(
+            "`{option}` applies to one stored name, so this task cannot have aliases: keep its stored name with \
+             `name = \"old_name\"` instead"
+        ),
+    );
+}
+
 fn is_false(entry: &Entry) -> bool {
     let Value::Set(value) = &entry.value else { return false };
     matches!(values::peel(value), Expr::Lit(ExprLit { lit: Lit::Bool(value), .. }) if !value.value)
@@ -200,12 +232,6 @@ fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
     }
     let Some(schedule) = cron.or(every) else { return };
     check_overlap(schedule, params, settings, errors);
-    if let Some(aliases) = find(settings, "aliases") {
-        errors.at(
-            &aliases.key,
-            "a renamed task would have two schedules during a deployment: keep its stored name with `name = \"old_name\"`",
-        );
-    }
 
     let keys = find_all(settings, &["unique", "debounce", "idempotency_key", "group"]);
     let second_schedule = if cron.is_some() { every } else { None };

@@ -159,7 +159,7 @@ impl Task {
     }
 
     /// `batch`: a size, or a list with the `size`, the `wait` and the `concurrency`.
-    fn batch(&self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
+    fn batch(&mut self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
         let private = &self.private;
         let fields = entry.fields(BATCH, errors);
         let size = entry.main_value(&fields, BATCH, errors)?;
@@ -178,6 +178,7 @@ impl Task {
             )?;
             Some(quote!(.concurrency(#limit)))
         });
+        self.effects.limits_batches = limit.is_some();
         let each = params::arguments(&self.params).find(|argument| argument.each)?;
         let each = each.names();
         let batch = quote!(#private::BatchOptions::new(#size, #wait, &[#each]) #limit);

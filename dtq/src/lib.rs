@@ -108,7 +108,7 @@ pub use dtq_runtime::registry;
 /// | Option | Values | Default | Meaning |
 /// |---|---|---|---|
 /// | `name` | text of 1 to 64 letters, digits, `_`, `-`, `.`, `:` | the function's name | the stored name of the task; unique in a program |
-/// | `aliases` | a list of names | `[]` | other stored names of the task, such as its former names |
+/// | `aliases` | a list of names | `[]` | former names under which a worker finds the function; not beside keys, limits, `ordered` or a schedule |
 /// | `policy` | a constant from [`policy!`] | none | shared options, which the others override |
 /// | `queue` | text of 1 to 64 letters, digits, `_`, `-`, `.`, or a constant from [`queue!`] | `"default"` | the queue |
 /// | `priority` | 0 to 9 | 5 | the priority within the queue; 9 is claimed first |

@@ -173,13 +173,6 @@ impl TaskBuilder {
         self
     }
 
-    /// Adds another name of the task.
-    #[must_use]
-    pub fn alias(mut self, name: &str) -> Self {
-        self.0.aliases.push(name.to_owned());
-        self
-    }
-
     /// Sets an idempotency key. The retention does not change.
     #[must_use]
     pub fn key(mut self, key: impl Into<Idempotency>) -> Self {

@@ -44,12 +44,6 @@ async fn index(_page: u64) {}
 #[dtq::task(idempotency_key = "order-{order}")]
 async fn bill(_order: u64) {}
 
-/// Is renamed.
-#[dtq::task(unique = "{user}")]
-async fn sync(_user: u64, revision: u64) -> u64 {
-    revision
-}
-
 /// Gets another variant.
 #[derive(serde::Serialize, serde::Deserialize)]
 enum Format {

@@ -74,12 +74,6 @@ async fn index(_page: u64, #[arg(default)] _depth: u8) {}
 #[dtq::task(idempotency_key = "bill-{order}")]
 async fn bill(_order: u64) {}
 
-/// The reason for a rollback.
-#[dtq::task(aliases = ["sync"], unique = "{user}", backoff = fixed("1h"))]
-async fn sync_user(_user: u64, _revision: u64) -> Result<u64, TaskError> {
-    Err("broken".into())
-}
-
 #[derive(serde::Serialize, serde::Deserialize)]
 enum Format {
     Png,

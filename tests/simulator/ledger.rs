@@ -52,8 +52,8 @@ pub(crate) struct CallEntry {
     pub(crate) role: Role,
     /// The function as the caller's version defines it.
     pub(crate) function: Function,
-    /// The name of the task, and its aliases.
-    pub(crate) names: Vec<&'static str>,
+    /// The stored name of the task.
+    pub(crate) name: &'static str,
     /// True if both versions of a workflow have made the call, with different definitions. Either may have been stored.
     pub(crate) is_ambiguous: bool,
     pub(crate) queue: Queue,

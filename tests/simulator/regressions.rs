@@ -84,14 +84,6 @@ fn a_workflow_that_was_cancelled_by_force_no_longer_waits() {
 }
 
 #[test]
-fn a_dry_run_knows_that_an_alias_shares_its_keys() {
-    let (enqueue, cancel) = (|| Enqueue(Call(0, vec![Delay(3600)])), || Operate(One(Cancel, Fitting(0))));
-    let script =
-        [enqueue(), cancel(), Start(0, V2, vec![]), Wait(200), enqueue(), cancel(), Operate(Bulk(Requeue, Everything))];
-    check(&Scenario::new([task(0, [Unique(Finished)])], script).with(Rename { function: 0, with_alias: true }));
-}
-
-#[test]
 fn a_loop_detaches_ordered_tasks_on_two_lines() {
     check(&Scenario::new(
         [
@@ -459,7 +451,7 @@ fn a_dry_run_leaves_out_a_workflow_that_has_passed_its_pivot() {
 }
 
 #[test]
-fn a_renamed_task_that_is_due_after_a_rollback_runs() {
+fn a_renamed_task_that_is_due_after_a_rollback_is_reported() {
     let script = [Start(0, V2, vec![]), Enqueue(Call(0, vec![Delay(3600)])), Start(0, V1, vec![])];
     check(&Scenario::new([task(0, [])], script).with(Rename { function: 0, with_alias: true }));
 }
@@ -473,7 +465,7 @@ fn the_limit_of_a_group_counts_batches() {
 }
 
 #[test]
-fn doctor_does_not_call_a_renamed_task_unknown_after_a_rollback() {
+fn a_renamed_task_in_a_paused_queue_is_reported_after_a_rollback() {
     let script = [Start(0, V2, vec![]), Operate(PauseQueue(Low)), Enqueue(call(0)), Start(0, V1, vec![])];
     check(&Scenario::new([task(0, [])], script).with(Rename { function: 0, with_alias: true }));
 }

@@ -443,6 +443,12 @@ impl Function {
         !self.merges_calls() && self.ordered() != Some(true)
     }
 
+    /// Returns true if none of its options applies to one stored name.
+    fn can_have_aliases(&self) -> bool {
+        let has_limits = self.options.iter().any(TaskOption::is_limit);
+        !has_limits && !self.has_key() && self.ordered().is_none() && self.schedule().is_none()
+    }
+
     /// Returns true if the macro permits its options together. See "Combining options" in docs/reference/task-options.md.
     pub(crate) fn is_permitted(&self) -> bool {
         use TaskOption::*;
@@ -564,7 +570,7 @@ impl Scenario {
         functions
     }
 
-    /// Returns true if version 2 has another name for a function. Only a worker with the alias knows that both are one task.
+    /// Returns true if version 2 has another name for a function. Each name then has its own keys and limits.
     pub(crate) fn renames(&self, id: Option<FunctionId>) -> bool {
         self.changes.iter().any(|change| matches!(change, Change::Rename { function, .. } if Some(*function) == id))
     }
@@ -640,11 +646,16 @@ impl Scenario {
                 !self.changes.contains(&Change::AddArgument(function.id))
                     || matches!(function.kind, Kind::Async(_)) && function.schedule().is_none()
             };
+            let has_alias = |function: &&Function| {
+                version == Version::V2
+                    && self.changes.contains(&Change::Rename { function: function.id, with_alias: true })
+            };
             // A scheduled workflow has no argument that says which function it is.
             let scheduled = functions.iter().filter(|function| function.is_workflow() && function.schedule().is_some());
 
             !functions.is_empty()
                 && scheduled.count() <= 1
+                && functions.iter().filter(has_alias).all(Function::can_have_aliases)
                 && functions.iter().all(|function| {
                     function.is_permitted() && can_take_argument(function) && function.commands().iter().all(is_valid)
                 })

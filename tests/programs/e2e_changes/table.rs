@@ -125,12 +125,12 @@ changes! {
     rename_task: "breaking"
         { [] () {} call() }
         { [name = "rename_task_2"] () {} call() }
-    rename_task_with_alias: "compatible"
+    rename_task_with_alias: "prevents a rollback"
         { [] () {} call() }
         { [name = "rename_task_with_alias_2", aliases = ["rename_task_with_alias"]] () {} call() }
-    rename_unique_task: "compatible"
-        { [unique] () {} call() }
-        { [name = "rename_unique_task_2", unique, aliases = ["rename_unique_task"]] () {} call() }
+    rename_task_in_two_steps: "compatible"
+        { [aliases = ["rename_task_in_two_steps_2"]] () {} call() }
+        { [name = "rename_task_in_two_steps_2", aliases = ["rename_task_in_two_steps"]] () {} call() }
     stay_in_queue: "compatible"
         { [queue = "mail"] () {} call() }
         { [queue = "mail", priority = 9] () {} call() }

@@ -180,10 +180,9 @@ impl Driver<'_> {
         if !check.has_passed {
             return;
         }
-        // After a rollback, a renamed task keeps its new name until it is claimed. It must neither fail as unknown nor get stuck.
         let is_unknown = |task: &&TaskSummary| {
             if !task.status.is_terminal() {
-                return !self.run.can_run(self.version, &task.task);
+                return !self.run.program(self.version).knows(&task.task);
             }
             let has_failed_since = task.status == Status::DeadLettered && !check.finished.contains(&task.id);
             has_failed_since && task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::UnknownTask)

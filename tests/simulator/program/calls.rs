@@ -153,7 +153,7 @@ impl Prepared<'_> {
                 origin: origin.clone(),
                 role: Role::Ordinary,
                 function: function.clone(),
-                names: [&[def.name], def.aliases].concat(),
+                name: def.name,
                 queue: queue.unwrap_or_else(|| function.queue()),
                 key: self.key(),
                 group: self.group(),
@@ -167,7 +167,7 @@ impl Prepared<'_> {
                 reply: None,
                 runs: Vec::new(),
             };
-            let differs = |earlier: &CallEntry| earlier.function != call.function || earlier.names != call.names;
+            let differs = |earlier: &CallEntry| earlier.function != call.function || earlier.name != call.name;
             let is_ambiguous = ledger.calls.get(label).is_some_and(differs);
             let entry = ledger.calls.entry(label.clone()).or_insert(call);
             entry.is_ambiguous |= is_ambiguous;

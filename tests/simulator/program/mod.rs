@@ -122,12 +122,6 @@ impl Run {
         self.programs.iter().find_map(|program| Some(program.task(id)?.def.batch?.size))
     }
 
-    /// Returns true if a version knows a name, or one of the aliases that the other version gives it.
-    pub(crate) fn can_run(&self, version: Version, name: &str) -> bool {
-        let named = self.programs.iter().flat_map(|program| &program.tasks).filter(|task| task.def.name == name);
-        named.flat_map(|task| task.def.aliases).copied().chain([name]).any(|name| self.program(version).knows(name))
-    }
-
     /// Returns the group of a task, unless a merged call may have changed it.
     pub(crate) fn fixed_group_of(&self, ledger: &Ledger, id: &TaskId) -> Option<u8> {
         let call = ledger.call_of(id)?;

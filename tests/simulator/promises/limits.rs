@@ -187,8 +187,7 @@ fn declared(run: &Run, (version, queue, name): &Witness, scope: &Scope) -> Optio
         return Some(Bounds { concurrency: limits.concurrency, rate: limits.rate, depth: limits.max_depth });
     };
     let def = program.task(function)?.def;
-    let knows_all_names = !run.scenario.renames(Some(function)) || !def.aliases.is_empty();
-    if !knows_all_names || def.queue != queue.name() && function_named(name) != Some(function) {
+    if run.scenario.renames(Some(function)) || def.queue != queue.name() && function_named(name) != Some(function) {
         return None;
     }
     let (concurrency, rate) =

@@ -69,11 +69,9 @@ fn continues_first(ledger: &Ledger, one: &TaskSummary, other: &TaskSummary) -> b
     ledger.tasks[&later.id].label.as_ref() == Some(checkpointed_call)
 }
 
-/// Returns true if two tasks are in one queue, and share a name or an alias.
+/// Returns true if two tasks are in one queue, and have the same name.
 fn have_same_scope(one: Unfinished<'_>, other: Unfinished<'_>) -> bool {
-    let knows = |call: &CallEntry, task: &TaskSummary| !call.is_ambiguous && call.names.contains(&task.task.as_str());
-    one.0.id.queue() == other.0.id.queue()
-        && (one.0.task == other.0.task || knows(one.1, other.0) || knows(other.1, one.0))
+    one.0.id.queue() == other.0.id.queue() && one.0.task == other.0.task
 }
 
 fn steps(ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> {

@@ -65,8 +65,7 @@ pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (label, older) in calls.clone() {
         let is_newer = |call: &CallEntry| {
-            (&call.names, call.queue, call.key) == (&older.names, older.queue, older.key)
-                && ledger.precedes(label, call)
+            (call.name, call.queue, call.key) == (older.name, older.queue, older.key) && ledger.precedes(label, call)
         };
         let last_run = older.runs.iter().rfind(|&&at| !ran_after_task_ended(ledger, label, at));
         let ran_earlier = |call: &CallEntry| call.runs.first().is_some_and(|first| last_run > Some(first));
@@ -78,7 +77,7 @@ pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
 }
 
 fn is_same_group(one: &CallEntry, other: &CallEntry) -> bool {
-    one.queue == other.queue && one.group == other.group && one.names.iter().any(|name| other.names.contains(name))
+    one.queue == other.queue && one.group == other.group && one.name == other.name
 }
 
 /// Returns true if the callers know that one call was made before the other.

@@ -10,7 +10,7 @@ pub(crate) async fn echo(text: String, number: u64) -> (String, u64) {
     (text, number)
 }
 
-#[dtq::task(queue = "high", priority = 8, max_attempts = 9, timeout = "7s", idempotency_key = "order-{order}", aliases = ["bill"])]
+#[dtq::task(queue = "high", priority = 8, max_attempts = 9, timeout = "7s", idempotency_key = "order-{order}")]
 pub(crate) async fn charge(order: u64) {
     let _ = order;
 }

@@ -77,9 +77,9 @@ async fn declare(w: &World) -> String {
 async fn enqueue(w: &World) -> String {
     let call = |group| task("call").queue(GROUPS).group(group);
     let tasks = [
-        task("plain").alias("simple"),
+        task("plain"),
         task("retried").priority(7).max_attempts(9).timeout(HOUR).retention(2 * HOUR),
-        task("dead").key("dead").alias("gone"),
+        task("dead").key("dead"),
         task("failed").no_dead_letter(),
         task("lost"),
         task("cancelled").key("cancelled"),

@@ -5,12 +5,11 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::store::{Claim, ClaimKind, Settlement, TaskAction, Transition};
 use dtq::types::event::EventKind;
-use dtq::types::limits::LimitChanges;
 use dtq::types::{ErrorKind, NewTask, Status};
 use dtq::{RunningWorker, Worker, WorkerConfig};
 use dtq_tests::{
-    DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, claim_request, eventually, failure, info,
-    on_all_stores, queue, run, task, with,
+    DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, claim_request, eventually, failure, on_all_stores,
+    queue, run, task,
 };
 use serde_json::{Value, json};
 
@@ -123,26 +122,6 @@ async fn tasks_that_no_live_worker_knows_are_shown_with_their_age(w: &World) {
     handle.result(TIMEOUT).await.unwrap();
     for command in ["doctor", "status", "list"] {
         assert!(!shown(command).contains("no live worker"), "{}", shown(command));
-    }
-}
-
-async fn a_listing_applies_stored_aliases_only_to_tasks_without_keys(w: &World) {
-    let fixture = ProgramFixture::new(w);
-    let new = start_version(&fixture, NEW, &[]).await;
-    let is_stored = || async { w.store().definitions(Some("new_name")).await.unwrap().pop_first() };
-    eventually("the definition is stored", is_stored).await;
-    new.signal("TERM");
-    let has_stopped = || async { fixture.client.workers().await.unwrap().is_empty().then_some(()) };
-    eventually("the new worker has stopped", has_stopped).await;
-
-    // A real worker would rename the task before it is listed.
-    w.heartbeat(with!(info("old"), tasks = vec!["old_name".into()]), Duration::from_secs(3600)).await;
-    let plain = w.enqueue(task("new_name")).await.to_string();
-    let with_key = w.enqueue(task("new_name").key("k")).await.to_string();
-    let listed = run_command(&fixture, OLD, &["list"]).out;
-    for (id, lacks_worker) in [(plain, false), (with_key, true)] {
-        let line = listed.lines().find(|line| line.split_whitespace().any(|word| word == id)).expect(&listed);
-        assert_eq!(line.contains("no live worker can run it"), lacks_worker, "{id}: {listed}");
     }
 }
 
@@ -406,7 +385,7 @@ async fn after_a_long_outage_old_workers_wait_for_new_ones(w: &World) {
     old.stop().await;
 }
 
-/// Enqueues a task with the keys and aliases that a version gives it.
+/// Enqueues a task with the keys that a version gives it.
 fn enqueue_as<T>(fixture: &ProgramFixture, program: &str, arguments: &[&str]) -> Handle<T> {
     let output = run_command(fixture, program, &[&["enqueue"], arguments].concat());
     fixture.client.handle(output.out.trim().parse().unwrap_or_else(|_| panic!("{output:?}")))
@@ -430,66 +409,15 @@ async fn the_check_fails_if_a_key_would_change(w: &World) {
     );
 }
 
-async fn after_a_rollback_a_call_runs_although_it_is_merged_into_a_renamed_task(w: &World) {
-    let fixture = ProgramFixture::new(w);
-    let renamed = enqueue_as::<u64>(&fixture, NEW, &["sync_user", r#"{"user": 7, "revision": 1}"#]);
-    assert_eq!(run_command(&fixture, NEW, &["--until-idle"]).code, Some(0));
-    assert_eq!(w.status(renamed.id()).await, Status::Retrying);
-    enqueue::<u64>(&fixture, "added", json!({ "n": 1 })).await;
-    let check = run_command(&fixture, OLD, &["tasks", "--check"]).out;
-    assert!(check.contains("added") && !check.contains("sync_user"), "{check}");
-
-    let _old = start_version(&fixture, OLD, &[]).await;
-    let merged = enqueue_as::<u64>(&fixture, OLD, &["sync", r#"{"user": 7, "revision": 2}"#]);
-    assert_eq!((merged.id(), merged.result(TIMEOUT).await.unwrap()), (renamed.id(), 2));
-}
-
-async fn a_renamed_task_is_left_to_new_workers_until_the_last_one_stops(w: &World) {
-    let fixture = ProgramFixture::new(w);
-    let new = start_version(&fixture, NEW, &["--concurrency", "1", "--drain-timeout", "100ms"]).await;
-    let file = fixture.folder.path().join("never");
-    enqueue::<u32>(&fixture, "waits_for", json!({ "file": file })).await;
-    eventually("the new worker is busy", || async { file.with_extension("attempt-1").exists().then_some(()) }).await;
-    let _old = start_version(&fixture, OLD, &[]).await;
-    let renamed = enqueue::<u64>(&fixture, "new_name", json!({ "n": 1 })).await;
-    let is_returned = || async { fixture.events(renamed.id()).await.contains(&EventKind::Released).then_some(()) };
-    eventually("the old worker returns it", is_returned).await;
-    assert_eq!(w.record(renamed.id()).await.task, "new_name");
-
-    new.signal("TERM");
-    assert_eq!(renamed.result(3 * TIMEOUT).await.unwrap(), 1);
-}
-
-async fn after_a_rollback_a_renamed_task_runs_although_no_new_worker_ever_has(w: &World) {
+async fn after_a_rollback_a_renamed_task_is_reported_and_waits_for_a_new_worker(w: &World) {
     let fixture = ProgramFixture::new(w);
     let renamed = enqueue_as::<u64>(&fixture, NEW, &["new_name", r#"{"n": 1}"#]);
-    assert_eq!(run_command(&fixture, OLD, &["tasks", "--check"]).code, Some(0));
+    assert_eq!(run_command(&fixture, OLD, &["tasks", "--check"]).code, Some(1));
     assert_eq!(run_command(&fixture, OLD, &["--until-idle"]).code, Some(0));
-    assert_eq!(w.status(renamed.id()).await, Status::Succeeded);
-}
+    assert_eq!(w.status(renamed.id()).await, Status::Queued);
 
-async fn a_renamed_task_without_aliases_does_not_hide_one_with_them(w: &World) {
-    let fixture = ProgramFixture::new(w);
-    let _old = start_version(&fixture, OLD, &[]).await;
-    let raw = enqueue::<u64>(&fixture, "new_name", json!({ "n": 1 })).await;
-    let is_returned = || async { fixture.events(raw.id()).await.contains(&EventKind::Released).then_some(()) };
-    eventually("the old worker returns it", is_returned).await;
-
-    let with_aliases = enqueue_as::<u64>(&fixture, NEW, &["new_name", r#"{"n": 2}"#]);
-    assert_eq!(with_aliases.result(3 * TIMEOUT).await.unwrap(), 2);
-
-    // No worker has stored the new definition, so the task without aliases waits like any unknown task.
-    let record = w.record(raw.id()).await;
-    assert_eq!(record.task, "new_name");
-    assert!(!record.status.is_terminal(), "{record:?}");
-    let _new = start_version(&fixture, NEW, &[]).await;
-    // The old worker may have snoozed it to reach the other task.
-    eventually("it ends", || async {
-        w.act_on(raw.id(), TaskAction::RunNow).await;
-        w.status(raw.id()).await.is_terminal().then_some(())
-    })
-    .await;
-    assert_eq!(raw.result(TIMEOUT).await.unwrap(), 101, "the new version adds 100");
+    assert_eq!(run_command(&fixture, NEW, &["--until-idle"]).code, Some(0));
+    assert_eq!(renamed.result(TIMEOUT).await.unwrap(), 101, "the new version adds 100");
 }
 
 async fn a_new_variant_waits_for_a_worker_that_can_decode_it(w: &World) {
@@ -516,35 +444,41 @@ async fn a_new_variant_waits_for_a_worker_that_can_decode_it(w: &World) {
     }
 }
 
-async fn a_group_limit_from_before_a_rename_is_reported(w: &World) {
+async fn the_check_fails_if_a_renamed_task_would_escape_a_limit(w: &World) {
     let fixture = ProgramFixture::new(w);
-    let stop = LimitChanges::new().task_concurrency("old_name", 0);
-    fixture.client.queue(DEFAULT).group("A").set_limits(stop, "").await.unwrap();
-    let _new = start_version(&fixture, NEW, &[]).await;
-    let is_stored = || async { w.store().definitions(Some("new_name")).await.unwrap().pop_first() };
-    eventually("the definition is stored", is_stored).await;
-    w.enqueue(task("new_name").group("A")).await;
+    for group in [&[][..], &["--group", "A"]] {
+        let stop = |limit| {
+            run_command(&fixture, NEW, &[&["queue", "limits", DEFAULT, "--task-concurrency", limit], group].concat())
+        };
+        let output = stop("old_name=0");
+        assert!(output.err.contains(r#"also be stored as "new_name""#), "{output:?}");
+        let check = run_command(&fixture, NEW, &["tasks", "--check", "--json"]);
+        assert!(check.code == Some(1) && check.out.contains("set one for `new_name` too"), "{check:?}");
 
-    let is_reported = || async { fixture.dtq(&["doctor"]).out.contains("is 0 for new_name").then_some(()) };
-    eventually("the stopped group is reported", is_reported).await;
-    let shown = fixture.dtq(&["queue", "limits", DEFAULT, "--group", "A"]).out;
-    assert!(shown.lines().any(|line| line.split_whitespace().take(2).eq(["new_name", "0"])), "{shown}");
+        stop("new_name=0");
+        assert_eq!(run_command(&fixture, NEW, &["tasks", "--check"]).code, Some(0));
+    }
+}
+
+async fn only_a_call_with_the_former_name_can_have_a_key(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let call = |name| run_command(&fixture, NEW, &["enqueue", name, r#"{"n": 1}"#, "--idempotency-key", "k"]);
+    let refused = call("new_name");
+    assert!(refused.code != Some(0) && refused.err.contains("`aliases`"), "{refused:?}");
+    assert_eq!(call("old_name").code, Some(0));
 }
 
 on_all_stores! {
-    a_group_limit_from_before_a_rename_is_reported,
-    a_renamed_task_is_left_to_new_workers_until_the_last_one_stops,
+    the_check_fails_if_a_renamed_task_would_escape_a_limit,
+    only_a_call_with_the_former_name_can_have_a_key,
     the_check_fails_if_a_key_would_change,
-    after_a_rollback_a_call_runs_although_it_is_merged_into_a_renamed_task,
-    after_a_rollback_a_renamed_task_runs_although_no_new_worker_ever_has,
-    a_renamed_task_without_aliases_does_not_hide_one_with_them,
+    after_a_rollback_a_renamed_task_is_reported_and_waits_for_a_new_worker,
     a_new_variant_waits_for_a_worker_that_can_decode_it,
     new_tasks_wait_for_the_first_new_worker,
     retries_and_runs_of_new_schedules_wait_for_new_workers,
     an_old_worker_reclaims_a_new_task_without_using_its_last_attempt,
     after_a_timeout_an_unknown_task_becomes_a_dead_letter,
     tasks_that_no_live_worker_knows_are_shown_with_their_age,
-    a_listing_applies_stored_aliases_only_to_tasks_without_keys,
     a_new_program_lists_stored_tasks_that_it_could_not_run,
     each_change_of_the_recipe_works_while_both_versions_run,
     workflows_go_on_in_either_version_and_call_no_step_twice,

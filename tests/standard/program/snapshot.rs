@@ -69,7 +69,7 @@ fn each_verdict_agrees_with_two_real_versions() {
         assert_eq!([observed, reported], [expected; 2], "{name} in {report}");
     }
     for remedy in
-        [r#"add `aliases = ["rename_task"]`"#, r#"add `#[arg(alias = "id")]` to `order`"#, "add `#[serde(default)]`"]
+        [r#"with `name = "rename_task"`"#, r#"add `#[arg(alias = "id")]` to `order`"#, "add `#[serde(default)]`"]
     {
         assert!(report.contains(remedy), "no {remedy} in {report}");
     }

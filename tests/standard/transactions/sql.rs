@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::fixture::{Fixture, HOUR, assert_has, echo, hook, order, sync};
 
 #[dtq::task(
-    aliases = ["old_mail"], queue = "mail", priority = 7, max_attempts = 3, timeout = "1m", ttl = "1h", on_failure = alert,
+    queue = "mail", priority = 7, max_attempts = 3, timeout = "1m", ttl = "1h", on_failure = alert,
     idempotency_key(key = "{to}:{n}:{is_urgent}", keep = "3d"), group = "{to}"
 )]
 async fn mail(_to: String, _n: i8, _is_urgent: bool, _data: Option<Value>) {}
@@ -94,7 +94,9 @@ async fn bad_input_raises_an_error_with_a_remedy() {
         (r#"enqueue('render', '{"id": 1, "tags": [{"$secret": ":AA"}]}')"#, "reserved"),
         (r#"enqueue('resize', '{"scale": 1.5}')"#, "pass unique_key =>"),
         (r#"enqueue('log_in', '{"user": "", "password": ""}')"#, "is a secret"),
-        (r#"enqueue('old_mail', '{"to": "a", "n": 1, "is_urgent": true}', delay => '2 h')"#, "would expire"),
+        (r#"enqueue('mail', '{"to": "a", "n": 1, "is_urgent": true}', delay => '2 h')"#, "would expire"),
+        (r#"enqueue('compress', '{"file": 1}', idempotency_key => 'k')"#, "a task with aliases cannot have one"),
+        (r#"enqueue('compress', '{"file": 1}', unique_key => 'k')"#, "a task with aliases cannot have one"),
         ("cancel('7')", "not a task id"),
         ("cancel(task => 'echo', group_name => NULL)", "none may be NULL"),
         ("signal('paid', task => 'echo', key => 'k')", "not a workflow"),

@@ -138,9 +138,6 @@ pub(crate) struct Options {
     /// Only for a task with a key.
     #[serde(skip_serializing_if = "Option::is_none")]
     payload_hash: Option<String>,
-    /// Only for a task with a key or an order.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    aliases: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -269,7 +266,6 @@ impl Options {
                 merges: _,
                 priority: _,
                 payload_hash: _,
-                aliases: _,
                 group: _,
                 ordered: _,
                 on_failure: _,
@@ -302,7 +298,6 @@ impl Options {
         let options = Self::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
         Self {
             payload_hash: if task.has_keys() { Some(payload_hash(&task.payload)) } else { None },
-            aliases: task.aliases.clone(),
             group: task.group.clone(),
             schedule: task.schedule.clone(),
             step: task.awaited_step().map(Step::of),
@@ -653,7 +648,6 @@ impl Description {
             requeued: options.requeued(),
             idempotency_key: options.idempotency_key,
             unique_key: options.unique_key,
-            aliases: options.aliases,
             group: options.group,
             on_failure: options.on_failure.map(|handler| handler.read()),
             metadata: options.meta,

@@ -75,9 +75,6 @@ SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || pr
        flags & :STARTED <> 0 AS workflow_started, flags & :RESUMING <> 0 AS is_resumption,
        flags & :STEP <> 0 AS is_step, flags & :SHARED <> 0 AS is_shared, is_pruned,
        CASE WHEN flags & :MERGES THEN 'merge' WHEN flags & :HOLDS_GROUP THEN 'hold' WHEN flags & :ORDERED THEN 'release' END AS ordering,
-       -- SQLite stores `names` only for a task with aliases. Postgres also needs it for a task with a key or an order.
-       CASE WHEN json_valid(names) THEN (SELECT json_group_array(DISTINCT value) FROM json_each(names))
-            WHEN keyed OR flags & :ORDERED THEN json_array(name) END AS "names:json",
        (SELECT bare_key FROM own_keys WHERE task = derived.seq AND kind = :IDEMPOTENCY) AS idempotency_key,
        (SELECT time_ms FROM own_keys WHERE task = derived.seq AND kind = :IDEMPOTENCY) AS key_retention_ms,
        -- A unique key that merges calls is stored in `group_order` instead of `keys`.
@@ -137,8 +134,7 @@ FROM parents JOIN tasks ON seq = task;
 
 -- name: limits
 -- `groups` is '<concurrency> <starts> <seconds> <burst>', where zeros mean no limit. The cast reads its first number.
--- The import adds the aliases to `names`.
-SELECT queue, name, json_array(name) AS "names:json", counted_as, tat / 1000 AS rate_used_to, rate_used_at, rate_interval,
+SELECT queue, name, tat / 1000 AS rate_used_to, rate_used_at, rate_interval,
        cooldown_until, cooldown_ms AS cooldown_length,
        declared AS "declared.concurrency", declared_rate AS "declared.rate:rate", batch_size AS "declared.batch_size",
        iif(groups IS NULL, NULL, 'true') AS "declared.has_groups:json", nullif(CAST(groups AS INTEGER), 0) AS "declared.group_concurrency",

@@ -43,21 +43,14 @@ pub(crate) fn manual_limit(setting: Option<i64>) -> Option<Limit> {
 type StoredQueue = (Option<u32>, Option<u32>, Option<[u32; 3]>);
 
 /// The name, and the fields of [`DeclaredLimits`].
-type StoredTask = (String, Option<u32>, Option<[u32; 3]>, Option<[u32; 4]>, Option<u32>, Option<String>);
+type StoredTask = (String, Option<u32>, Option<[u32; 3]>, Option<[u32; 4]>, Option<u32>);
 
 /// Encodes the limits of a manifest as JSON.
 pub(crate) fn write_declared(manifest: &QueueManifest) -> String {
     let queue: Option<StoredQueue> =
         manifest.queue_limits.map(|own| (own.max_depth, own.concurrency, own.rate.map(Rate::parts)));
     let tasks = manifest.limits.iter().cloned().map(|(name, own)| -> StoredTask {
-        (
-            name,
-            own.concurrency,
-            own.rate.map(Rate::parts),
-            own.groups.map(GroupLimits::parts),
-            own.batch_size,
-            own.counted_as,
-        )
+        (name, own.concurrency, own.rate.map(Rate::parts), own.groups.map(GroupLimits::parts), own.batch_size)
     });
     serde_json::json!([queue, Vec::from_iter(tasks)]).to_string()
 }
@@ -68,10 +61,10 @@ pub(crate) fn read_declared(name: &QueueName, json: &str) -> Option<QueueManifes
     let queue_limits = queue.map(|(max_depth, concurrency, rate)| {
         build!(DeclaredQueueLimits { max_depth, concurrency, rate: rate.map(Rate::of_parts) })
     });
-    let limits = tasks.into_iter().map(|(name, concurrency, rate, groups, batch_size, counted_as)| {
+    let limits = tasks.into_iter().map(|(name, concurrency, rate, groups, batch_size)| {
         let rate = rate.map(Rate::of_parts);
         let groups = groups.map(GroupLimits::read);
-        (name, DeclaredLimits { concurrency, rate, groups, batch_size, counted_as })
+        (name, DeclaredLimits { concurrency, rate, groups, batch_size })
     });
     Some(QueueManifest { queue_limits, limits: limits.collect(), ..QueueManifest::new(name.clone()) })
 }

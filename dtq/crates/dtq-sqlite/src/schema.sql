@@ -94,7 +94,6 @@ CREATE TABLE tasks (
     crashes       INTEGER NOT NULL DEFAULT 0, -- how many attempts were lost with their worker
     new_priority  INTEGER,          -- replaces the priority in its id, after a merged call or a change
     schedule      TEXT,             -- the schedule whose later runs supersede its retries
-    names         TEXT,             -- a JSON array of its name and its aliases; NULL if it has no aliases
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue
@@ -154,16 +153,15 @@ CREATE INDEX keys_by_text ON keys (substr(key, instr(key, '/') + 1));
 CREATE INDEX keys_of_task ON keys (task);
 CREATE INDEX keys_orphaned ON keys (queue, expires_at) WHERE orphaned = 1;
 
--- The positions of tasks in ordered groups. A task has a row for its name and for each of its aliases, until it is deleted.
+-- The positions of tasks in ordered groups. A task keeps its row until it is deleted.
 -- The tasks with a unique key that merges calls are such a group, too. Their name ends with a slash, and their group is the key.
 CREATE TABLE group_order (
-    task       INTEGER NOT NULL, -- tasks.seq
+    task       INTEGER PRIMARY KEY, -- tasks.seq
     name       TEXT    NOT NULL,
     grp        TEXT    NOT NULL,
     queue      INTEGER NOT NULL, -- queues.id
     position   INTEGER,          -- see queue_states.sequence; NULL once the task has left the group
-    held_until INTEGER,          -- of a dead letter that holds the group: the end of its retention
-    PRIMARY KEY (task, name)
+    held_until INTEGER           -- of a dead letter that holds the group: the end of its retention
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX group_order_by_position ON group_order (queue, name, grp, position) WHERE position IS NOT NULL;
 CREATE INDEX group_order_by_key ON group_order (grp) WHERE substr(name, -1) = '/';
@@ -309,9 +307,7 @@ CREATE TABLE limits (
     rate_used_at   INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
     rate_interval  INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
     groups         TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
-    batch_size     INTEGER,          -- these two: see `DeclaredLimits` in store/manifest.rs
-    counted_as     TEXT,
-    aliases        TEXT,             -- the other names with the same counted_as, separated by spaces
+    batch_size     INTEGER,          -- see `DeclaredLimits` in store/manifest.rs
     priorities     INTEGER NOT NULL DEFAULT 0, -- a bit for each priority at which it may have groups with parked tasks
     rescore_after  TEXT,             -- while claims compute `round_robin.next_start` again: the last group that is done
     cooldown_until INTEGER NOT NULL DEFAULT 0, -- until when no task starts, because a service refused a call

@@ -563,27 +563,30 @@ impl NewRow<'_> {
             ttl_from: if ttl_began_earlier { Some(now.minus(task.age()).as_millis()) } else { None },
             max_crashes: policy.max_crashes,
             schedule: task.schedule.as_deref(),
-            names: stored_names(task),
         })?;
         Ok(conn.raw.last_insert_rowid())
     }
 }
 
-/// Returns the column `names`. It includes the task's own name, so that a rename need not change it.
-fn stored_names(task: &NewTask) -> Option<String> {
-    if task.aliases.is_empty() {
-        return None;
-    }
-    let names: Vec<_> = std::iter::once(&task.task).chain(&task.aliases).collect();
-    Some(json(&names))
+/// The columns `name` and `grp` of a row of `group_order`.
+pub(crate) struct OrderedGroup {
+    pub(crate) name: String,
+    pub(crate) group: String,
 }
 
-/// Reads the aliases of the task with this name from the column `names`. A damaged value has none.
-pub(crate) fn aliases_at(row: &Row<'_>, column: impl Column, name: &str) -> JobResult<Vec<String>> {
-    let Some(text) = row.get::<Option<String>>(column)? else { return Ok(Vec::new()) };
-    let mut names: Vec<String> = serde_json::from_str(&text).unwrap_or_default();
-    names.retain(|other| other != name);
-    Ok(names)
+impl OrderedGroup {
+    /// Returns the group that a new task would join.
+    pub(crate) fn of(task: &NewTask) -> Self {
+        match task.merge_key() {
+            Some(key) => Self::of_key(&task.task, key),
+            None => Self { name: task.task.clone(), group: task.group.clone().unwrap_or_default() },
+        }
+    }
+
+    /// Returns the group of a unique key that merges calls. A trailing slash tells its name from that of a task.
+    pub(crate) fn of_key(task: &str, key: &str) -> Self {
+        Self { name: format!("{task}/"), group: key.to_owned() }
+    }
 }
 
 pub(crate) fn stored_metadata(task: &NewTask) -> Option<String> {
@@ -774,7 +777,7 @@ pub(crate) const fn transition_code(transition: &Transition) -> i64 {
         Transition::Snooze { .. } => 5,
         Transition::Failed { .. } => 6,
         Transition::Cancelled { .. } => 7,
-        Transition::Release | Transition::Rename(_) => 8,
+        Transition::Release => 8,
         Transition::Suspend(_) => 9,
         Transition::RateLimited { .. } => 10,
         Transition::Postpone { .. } => 11,

@@ -156,16 +156,6 @@ async fn a_hold_ends_with_the_retention_of_its_dead_letter(w: &World) {
     assert_eq!(w.limits().await.held_group_count, 0);
 }
 
-async fn the_order_holds_while_a_task_is_renamed(w: &World) {
-    let old = || task("old").ordered("7", Release);
-    let both = || task("new").alias("old").ordered("7", Release);
-    let new = || task("new").ordered("7", Release);
-    let ids = w.enqueue_new([old(), both(), old(), both(), new()].map(TaskBuilder::build).into()).await;
-    for id in &ids {
-        w.succeed(&only(w, id).await).await;
-    }
-}
-
 async fn keys_and_the_depth_limit_apply_to_waiting_tasks(w: &World) {
     w.set_limits(LimitChanges::new().depth(2)).await;
     let [first] = enqueue(w, Release).await;
@@ -214,7 +204,6 @@ on_all_stores! {
     a_waiting_task_cannot_be_run_now,
     a_discard_or_a_purge_releases_a_held_group,
     a_hold_ends_with_the_retention_of_its_dead_letter,
-    the_order_holds_while_a_task_is_renamed,
     keys_and_the_depth_limit_apply_to_waiting_tasks,
     random_operations_keep_the_order,
 }

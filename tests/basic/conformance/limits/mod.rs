@@ -1,6 +1,5 @@
 //! Concurrency limits, rate limits and depth limits.
 
-mod aliases;
 mod backlogs;
 mod changes;
 mod declared_queues;

@@ -4,21 +4,20 @@ use std::time::Duration;
 
 use dtq::store::{ActionOutcome, RequeueFrom, RequeueMode, TaskAction};
 use dtq::types::Status;
-use dtq_tests::{World, existing, in_progress, on_all_stores};
+use dtq_tests::{World, existing, in_progress, on_all_stores, task};
 
 use crate::task_keys::merging::replacing;
-use crate::task_keys::scope::{old, renamed};
 use crate::task_keys::successors::{call, runs};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-async fn a_requeued_task_takes_its_keys_under_all_names(w: &World) {
-    let running = w.running(renamed().key("k").unique("u")).await;
+async fn a_requeued_task_takes_its_keys_again(w: &World) {
+    let running = w.running(task("a").key("k").unique("u")).await;
     let id = &running.lease.task_id;
     w.fail(&running).await;
     w.requeue(id).await;
-    assert_eq!(w.enqueue_again(old().key("k")).await, in_progress(id));
-    assert_eq!(w.enqueue_again(old().unique("u")).await, existing(id));
+    assert_eq!(w.enqueue_again(task("a").key("k")).await, in_progress(id));
+    assert_eq!(w.enqueue_again(task("a").unique("u")).await, existing(id));
 }
 
 async fn a_requeued_task_has_the_time_to_live_of_the_call_and_no_more(w: &World) {
@@ -79,10 +78,10 @@ async fn a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended(w: &W
 }
 
 async fn a_task_is_not_requeued_while_another_has_its_idempotency_key(w: &World) {
-    let dead = w.running(old().key("k")).await;
+    let dead = w.running(task("a").key("k")).await;
     w.fail(&dead).await;
     w.advance(25 * 60 * MINUTE);
-    let owner = w.running(renamed().key("k")).await;
+    let owner = w.running(task("a").key("k")).await;
     let requeue = TaskAction::requeue(RequeueFrom::DeadLetters);
     let conflict = ActionOutcome::KeyConflict(owner.lease.task_id.clone());
     assert_eq!(w.act_on(&dead.lease.task_id, requeue.clone()).await, conflict);
@@ -92,7 +91,7 @@ async fn a_task_is_not_requeued_while_another_has_its_idempotency_key(w: &World)
 
 on_all_stores! {
     a_task_is_not_requeued_while_another_has_its_idempotency_key,
-    a_requeued_task_takes_its_keys_under_all_names,
+    a_requeued_task_takes_its_keys_again,
     a_requeued_task_has_the_time_to_live_of_the_call_and_no_more,
     of_many_dead_letters_the_latest_is_requeued,
     a_dead_letter_stays_superseded_when_the_later_task_is_gone,

@@ -1,9 +1,9 @@
 //! Workers that release tasks at a shutdown.
 
 use dtq::store::{Claim, RenewOutcome, SettleOutcome, Transition};
+use dtq::types::Status;
 use dtq::types::event::EventKind;
-use dtq::types::{OnDeadLetter, Status};
-use dtq_tests::{LEASE, TaskBuilder, World, claim_request, on_all_stores, task, worker};
+use dtq_tests::{LEASE, World, claim_request, on_all_stores, task, worker};
 
 async fn a_released_task_is_queued_again_at_once(w: &World) {
     let first = w.running(task("a")).await;
@@ -77,55 +77,7 @@ async fn a_reclaimed_task_can_be_released_and_keeps_its_attempt(w: &World) {
     assert_eq!(w.claim_one().await.lease.attempt, 2);
 }
 
-async fn a_renamed_task_keeps_its_keys_and_its_order(w: &World) {
-    let options: [fn(TaskBuilder) -> TaskBuilder; 4] = [
-        |task| task.key("a"),
-        |task| task.unique("b").group("g"),
-        |task| task.latest("c"),
-        |task| task.ordered("d", OnDeadLetter::Hold),
-    ];
-    for with_options in options {
-        let first = w.running(with_options(task("new").alias("old"))).await;
-        let id = &first.lease.task_id;
-        assert_eq!(w.record(id).await.aliases, ["old"]);
-        w.settle_to(&first, Transition::Rename("old".into()), Status::Queued).await;
-        assert_eq!(w.record(id).await.aliases, ["new"]);
-
-        w.store().enqueue(vec![with_options(task("new")).build()]).await.unwrap();
-        let claim_without = |name: &str| w.claim_with(Claim { unknown: vec![name.into()], ..claim_request(9) });
-        assert!(claim_without("old").await.deliveries.is_empty());
-        let second = claim_without("new").await.deliveries.remove(0);
-        assert_eq!((&second.lease.task_id, &*second.task, second.lease.attempt), (id, "old", 1));
-        w.settle_to(&second, Transition::Succeeded { result: None }, Status::Succeeded).await;
-    }
-    assert_eq!(w.claim_one().await.task, "new", "the next task of the ordered group");
-}
-
-async fn a_task_without_keys_can_get_any_name(w: &World) {
-    for new in [task("new"), task("new").group("g")] {
-        let first = w.running(new).await;
-        w.settle_to(&first, Transition::Rename("old".into()), Status::Queued).await;
-        let second = w.claim_with(Claim { unknown: vec!["new".into()], ..claim_request(1) }).await.deliveries.remove(0);
-        assert_eq!((second.lease.task_id, &*second.task), (first.lease.task_id, "old"));
-    }
-}
-
-async fn a_task_without_keys_keeps_its_aliases(w: &World) {
-    let first = w.running(task("new").alias("old").alias("older")).await;
-    let id = &first.lease.task_id;
-    assert_eq!(w.record(id).await.aliases, ["old", "older"]);
-    w.settle_to(&first, Transition::Rename("old".into()), Status::Queued).await;
-    let listed = w.client().queue(id.queue()).tasks().page(None, 1).await.unwrap().tasks;
-    assert_eq!(listed[0].aliases, ["new", "older"]);
-
-    w.settle_to(&w.claim_one().await, Transition::Succeeded { result: None }, Status::Succeeded).await;
-    assert_eq!(w.record(id).await.aliases, ["new", "older"]);
-}
-
 on_all_stores! {
-    a_task_without_keys_keeps_its_aliases,
-    a_task_without_keys_can_get_any_name,
-    a_renamed_task_keeps_its_keys_and_its_order,
     a_released_task_is_queued_again_at_once,
     a_release_is_as_if_it_never_started,
     every_grant_of_one_attempt_has_its_own_token,

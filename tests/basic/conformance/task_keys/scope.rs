@@ -1,15 +1,6 @@
-//! Keys belong to a task name, and stay valid while the task is renamed.
+//! Keys belong to a task name.
 
-use dtq::store::EnqueueOutcome;
-use dtq_tests::{DEFAULT, Reply, TaskBuilder, World, existing, in_progress, on_all_stores, queue, task};
-
-pub(crate) fn old() -> TaskBuilder {
-    task("old")
-}
-
-pub(crate) fn renamed() -> TaskBuilder {
-    task("new").alias("old")
-}
+use dtq_tests::{DEFAULT, World, on_all_stores, queue, task};
 
 async fn each_name_has_its_own_idempotency_keys(w: &World) {
     // The names sort around the separator of stored keys.
@@ -21,30 +12,6 @@ async fn each_name_has_its_own_idempotency_keys(w: &World) {
     assert_eq!(w.record(&ids[0]).await.idempotency_key.as_deref(), Some("x/y"));
 }
 
-async fn both_versions_of_a_renamed_task_share_idempotency_keys(w: &World) {
-    for (key, first, second) in [("1", old(), renamed()), ("2", renamed(), old())] {
-        let running = w.running(first.key(key)).await;
-        let id = &running.lease.task_id;
-        assert_eq!(w.enqueue_again(second.clone().key(key)).await, in_progress(id));
-        w.succeed(&running).await;
-        assert_eq!(w.enqueue_again(second.key(key)).await, existing(id));
-    }
-}
-
-async fn both_versions_of_a_renamed_task_share_unique_keys(w: &World) {
-    for (first, second) in [(old(), renamed()), (renamed(), old())] {
-        let running = w.running(first.unique("k")).await;
-        assert_eq!(w.enqueue_again(second.clone().unique("k")).await, existing(&running.lease.task_id));
-        w.succeed(&running).await;
-
-        let next: EnqueueOutcome = w.enqueue_again(second.unique("k")).await;
-        assert!(next.is_new());
-        w.cancel(next.id()).await;
-    }
-}
-
 on_all_stores! {
     each_name_has_its_own_idempotency_keys,
-    both_versions_of_a_renamed_task_share_idempotency_keys,
-    both_versions_of_a_renamed_task_share_unique_keys,
 }

@@ -183,14 +183,6 @@ async fn a_cancelled_successor_supersedes_nothing(w: &World) {
     assert_eq!(w.enqueue_again(call(3)).await, existing(&old.lease.task_id));
 }
 
-async fn a_renamed_task_follows_its_old_name(w: &World) {
-    let old = w.running(call(1)).await;
-    let new = w.enqueue(task("renamed").alias("sync").latest("k")).await;
-    assert_eq!(w.enqueue_again(call(3)).await, existing(&new));
-    w.settle(&old, Transition::Release).await;
-    runs(w, &new, 3).await;
-}
-
 async fn a_task_that_skips_calls_is_never_changed(w: &World) {
     w.enqueue(task("sync").unique("k")).await;
     assert!(w.enqueue_again(call(1)).await.is_new());
@@ -318,7 +310,6 @@ on_all_stores! {
     a_call_passes_on_its_priority_and_its_due_time,
     a_call_discards_the_checkpoint_of_the_old_arguments,
     a_cancelled_successor_supersedes_nothing,
-    a_renamed_task_follows_its_old_name,
     a_task_that_skips_calls_is_never_changed,
     a_listing_shows_the_unique_key_of_a_task_with_both_keys,
 }

@@ -13,11 +13,14 @@ pub(crate) async fn pays_once(#[state] probe: &Probe, order: u64, cents: u64) ->
     cents
 }
 
-#[dtq::task(idempotency_key = "order-{order}", aliases = ["pays_back"])]
+#[dtq::task(name = "pays_back", idempotency_key = "order-{order}")]
 async fn refunds_once(order: u64, reason: String) -> String {
     let _ = order;
     format!("refunded: {reason}")
 }
+
+#[dtq::task(aliases = ["reminded"])]
+async fn reminds() {}
 
 #[dtq::task(unique = "user-{user}")]
 async fn syncs(#[state] probe: &Probe, user: u64, version: u64) {
@@ -110,12 +113,27 @@ async fn two_tasks_with_the_same_key_text_both_run(w: &World) {
     worker.stop().await;
 }
 
-async fn a_key_from_before_a_rename_is_found(w: &World) {
+async fn a_renamed_function_keeps_its_keys_with_its_stored_name(w: &World) {
     let fixture = WorkerFixture::new(w);
     let old = w.enqueue(task("pays_back").key("order-17")).await;
     assert_eq!(refunds_once::by_key("order-17").on(&fixture.client).await.unwrap().unwrap().id(), &old);
     let error = refunds_once::enqueue(17, String::new()).on(&fixture.client).await.unwrap_err();
     assert!(matches!(&error, EnqueueError::InProgress { id, .. } if *id == old), "{error:?}");
+}
+
+async fn a_call_of_a_task_with_aliases_cannot_have_a_key(w: &World) {
+    let client = w.client();
+    for (call, expected) in
+        [(reminds::enqueue().idempotency_key("k"), "idempotency_key"), (reminds::enqueue().unique("k"), "unique")]
+    {
+        let error = call.on(&client).await.unwrap_err();
+        assert!(matches!(error, EnqueueError::Invalid { option, .. } if option == expected), "{error:?}");
+        assert!(error.to_string().contains(r#"`name = "old_name"`"#), "{error}");
+    }
+    assert_eq!(w.stats().await.unfinished(), 0);
+
+    let before_the_rename = w.enqueue(task("reminded").key("k")).await;
+    assert_eq!(reminds::by_key("k").on(&client).await.unwrap().unwrap().id(), &before_the_rename);
 }
 
 async fn a_call_that_is_sent_again_names_its_first_task(w: &World) {
@@ -231,6 +249,7 @@ async fn a_unique_key_finds_the_waiting_task_and_cancels_both(w: &World) {
 }
 
 on_all_stores! {
+    a_call_of_a_task_with_aliases_cannot_have_a_key,
     the_caller_of_a_superseded_task_gets_the_result_of_its_successor,
     a_unique_key_finds_the_waiting_task_and_cancels_both,
     a_key_of_the_arguments_makes_one_task,
@@ -238,7 +257,7 @@ on_all_stores! {
     a_failed_task_is_answered_as_failed,
     tasks_are_found_and_cancelled_by_their_keys,
     two_tasks_with_the_same_key_text_both_run,
-    a_key_from_before_a_rename_is_found,
+    a_renamed_function_keeps_its_keys_with_its_stored_name,
     a_call_that_is_sent_again_names_its_first_task,
     many_calls_are_answered_one_by_one,
     the_newest_arguments_run,

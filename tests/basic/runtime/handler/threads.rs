@@ -287,32 +287,26 @@ async fn functions_that_one_worker_cannot_start_are_left_for_another(w: &World) 
     other.stop().await;
 }
 
-#[dtq::task(max_attempts = 1, aliases = ["hung"], timeout = "1s")]
-fn hangs_after_a_rename(#[state] probe: &Probe) {
-    probe.note("hangs");
-    tokio::runtime::Handle::current().block_on(probe.gate());
-}
-
-async fn a_group_limit_of_one_applies_under_an_alias_and_during_a_pause(w: &World) {
+async fn a_group_limit_of_one_applies_to_one_task_and_during_a_pause(w: &World) {
     let fixture = WorkerFixture::new(w);
     let group = |name| fixture.client.queue("default").group(name);
-    group("renamed").set_limits(LimitChanges::new().task_concurrency("hung", 1), "").await.unwrap();
+    group("limited").set_limits(LimitChanges::new().task_concurrency(hangs::DEF.name, 1), "").await.unwrap();
     group("paused").set_limits(LimitChanges::new().concurrency(1), "").await.unwrap();
     let worker = fixture.worker_with(WorkerFixture::config().threads(1)).await;
 
-    let renamed = hangs_after_a_rename::enqueue().group("renamed").on(&fixture.client).await.unwrap();
+    let limited = hangs::enqueue().group("limited").timeout(SHORT).on(&fixture.client).await.unwrap();
     let paused = hangs::enqueue().group("paused").timeout(SHORT).on(&fixture.client).await.unwrap();
     fixture.probe.wait_for("hangs", 2).await;
     group("paused").pause("").await.unwrap();
     // This one gets the only thread after the others have timed out.
     hang(&fixture, 1).await;
-    assert_eq!([w.status(renamed.id()).await, w.status(paused.id()).await], [Status::Running; 2]);
+    assert_eq!([w.status(limited.id()).await, w.status(paused.id()).await], [Status::Running; 2]);
     fixture.probe.open(3);
     worker.stop().await;
 }
 
 on_all_stores! {
-    a_group_limit_of_one_applies_under_an_alias_and_during_a_pause,
+    a_group_limit_of_one_applies_to_one_task_and_during_a_pause,
     functions_use_the_threads_of_a_worker_and_other_tasks_the_rest_of_its_slots,
     functions_that_one_worker_cannot_start_are_left_for_another,
     a_queue_of_functions_waits_for_a_free_slot_like_others,

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use dtq::__private::{AttemptOutcome, Fields, Payload, Read, Written};
 use dtq::prelude::*;
-use dtq::store::{BATCH, TaskAction};
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::{ErrorKind, Status};
 use dtq::{TaskDef, Worker, WorkerConfig, WorkerError};
-use dtq_tests::{TIMEOUT, WorkerFixture, World, failures, info, lasting, on_all_stores, on_simulated_time, task};
+use dtq_tests::{TIMEOUT, WorkerFixture, World, failures, on_all_stores, task};
 
 #[dtq::task]
 pub(crate) async fn takes_a_number(n: u8) -> u8 {
@@ -106,99 +105,16 @@ async fn a_task_stored_under_an_old_name_is_run_by_the_new_one(w: &World) {
     worker.stop().await;
 }
 
-async fn a_call_without_keys_stores_its_aliases(w: &World) {
-    let handle = renamed_task::enqueue(1).on(&w.client()).await.unwrap();
-    assert_eq!(w.record(handle.id()).await.aliases, ["renamed.once", "renamed:twice"]);
-}
-
-async fn after_a_rollback_a_worker_is_not_idle_until_it_has_run_the_renamed_tasks(w: &World) {
+async fn after_a_rollback_a_task_with_a_new_name_waits_and_uses_no_attempt(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let mut newer = info("newer");
-    newer.tasks = vec!["takes_an_integer".into()];
-    w.heartbeat(newer, Duration::from_secs(3600)).await;
-    let renamed = w.enqueue(task("takes_an_integer").alias("takes_a_number")).await;
-    let unknown = w.enqueue(task("of.another.program").alias("also.unknown")).await;
-    let worker = fixture.worker().await;
-    tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
-    assert_eq!(w.status(&renamed).await, Status::Queued);
-
-    w.store().deregister("newer").await.unwrap();
-    tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
-    assert_eq!(w.status(&renamed).await, Status::Succeeded);
-    assert_eq!(w.status(&unknown).await, Status::Queued);
-    worker.stop().await;
-}
-
-async fn after_a_rollback_a_task_with_a_stopped_alias_hides_none_with_another_alias(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let mut newer = info("newer");
-    newer.tasks = vec!["takes_an_integer".into()];
-    w.heartbeat(newer, Duration::from_secs(3600)).await;
-    w.set_limits(LimitChanges::new().task_concurrency("renamed_task", 0)).await;
-    let stopped = w.enqueue(task("takes_an_integer").alias("renamed_task").priority(9)).await;
-    let startable = w.enqueue(task("takes_an_integer").alias("takes_a_number")).await;
-    let worker = fixture.worker().await;
-    tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
-
-    w.store().deregister("newer").await.unwrap();
-    tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
-    assert_eq!(w.status(&startable).await, Status::Succeeded);
-    assert_eq!(w.status(&stopped).await, Status::Queued);
-    worker.stop().await;
-}
-
-async fn after_a_rollback_a_task_without_aliases_hides_no_later_one_of_its_priority(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let without_aliases = w.enqueue(task("takes_an_integer")).await;
-    let renamed = w.enqueue(task("takes_an_integer").alias("takes_a_number")).await;
+    let newer = w.enqueue(task("takes_an_integer").priority(9).max_attempts(1)).await;
+    let older = w.enqueue(task("takes_a_number")).await;
     let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
     tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
     worker.stop().await;
-    assert_eq!(w.status(&renamed).await, Status::Succeeded);
-    assert!(matches!(w.status(&without_aliases).await, Status::Queued | Status::Delayed));
-}
-
-async fn after_a_rollback_tasks_without_aliases_hide_none_of_a_lower_priority(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let plain = w.enqueue(task("takes_an_integer").priority(9)).await;
-    let with_key = w.enqueue(task("takes_an_integer").priority(8).key("k")).await;
-    let renamed = w.enqueue(task("takes_an_integer").alias("takes_a_number")).await;
-    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
-    tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
-    assert_eq!(w.status(&renamed).await, Status::Succeeded);
-
-    // Once they hide nothing, they stay ready, so that the timeout for unknown tasks applies.
-    for id in [&plain, &with_key] {
-        w.act_on(id, TaskAction::RunNow).await;
-    }
-    let last = fixture.client.handle::<u8>(w.enqueue(task("takes_a_number")).await);
-    last.result(TIMEOUT).await.unwrap();
-    worker.stop().await;
-    for id in [&plain, &with_key] {
-        let record = w.record(id).await;
-        assert_eq!((record.task.as_str(), record.status), ("takes_an_integer", Status::Queued));
-    }
-}
-
-async fn after_a_rollback_a_renamed_task_is_found_behind_a_full_page_and_a_paused_group(w: &World) {
-    // The worker reads one page every 10 seconds.
-    const THREE_CHECKS: Duration = Duration::from_secs(35);
-    let fixture = WorkerFixture::new(w);
-    fixture.client.queue("default").group("paused").pause("").await.unwrap();
-    let without_aliases = w.enqueue_many(BATCH + 10, || task("takes_an_integer").priority(9)).await;
-    let paused = w.enqueue(task("takes_an_integer").alias("takes_a_number").priority(8).group("paused")).await;
-    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
-    lasting(THREE_CHECKS).await;
-    for id in &without_aliases {
-        assert_eq!(w.status(id).await, Status::Queued, "no task is snoozed to reach a paused one");
-    }
-
-    // `worker.idle()` would find this task without the periodic check.
-    let renamed = w.enqueue(task("takes_an_integer").alias("takes_a_number")).await;
-    fixture.client.handle::<u8>(renamed).result(THREE_CHECKS + TIMEOUT).await.unwrap();
-    worker.stop().await;
-    let record = w.record(&paused).await;
-    assert_eq!((record.task.as_str(), record.status), ("takes_an_integer", Status::Queued));
+    assert_eq!(w.status(&older).await, Status::Succeeded);
+    let waiting = w.claim_one().await;
+    assert_eq!((waiting.lease.task_id, &*waiting.task, waiting.lease.attempt), (newer, "takes_an_integer", 1));
 }
 
 async fn undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate(w: &World) {
@@ -225,18 +141,10 @@ async fn undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate(w: &World)
 }
 
 on_all_stores! {
-    a_call_without_keys_stores_its_aliases,
-    after_a_rollback_a_worker_is_not_idle_until_it_has_run_the_renamed_tasks,
-    after_a_rollback_a_task_with_a_stopped_alias_hides_none_with_another_alias,
-    after_a_rollback_a_task_without_aliases_hides_no_later_one_of_its_priority,
-    after_a_rollback_tasks_without_aliases_hide_none_of_a_lower_priority,
+    after_a_rollback_a_task_with_a_new_name_waits_and_uses_no_attempt,
     undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate,
     arguments_that_no_worker_decodes_are_a_permanent_failure,
     an_unregistered_task_is_a_permanent_failure,
     a_worker_does_not_start_with_missing_state_or_two_tasks_of_one_name,
     a_task_stored_under_an_old_name_is_run_by_the_new_one,
-}
-
-on_simulated_time! {
-    after_a_rollback_a_renamed_task_is_found_behind_a_full_page_and_a_paused_group,
 }

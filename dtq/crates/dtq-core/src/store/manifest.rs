@@ -76,10 +76,6 @@ pub struct DeclaredLimits {
     pub groups: Option<GroupLimits>,
     /// How many tasks of a group a worker gets in one turn, if more than one.
     pub batch_size: Option<u32>,
-    /// The name under which the task and its aliases are counted together. It is the first of them in alphabetical order, so
-    /// that the versions before and after a rename agree. They all get the strictest of their declared limits, and share
-    /// their cooldowns, their recent starts and the overrides of operators, including those from before the rename.
-    pub counted_as: Option<String>,
 }
 
 /// Limits about which workers can disagree.
@@ -142,7 +138,6 @@ impl Strictest for DeclaredLimits {
             // `None` means 1 here, so it wins. The size multiplies an operator's concurrency limit for a group, and a worker
             // without `batch` would run all those tasks at once.
             batch_size: self.batch_size.min(other.batch_size),
-            counted_as: self.counted_as.into_iter().chain(other.counted_as).min(),
         }
     }
 }

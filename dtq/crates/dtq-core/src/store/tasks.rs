@@ -27,7 +27,7 @@ pub trait TaskStore: Send + Sync {
     /// Stores new tasks and assigns their ids, in one transition per queue and [`BATCH`]. Replies are in the order of
     /// `tasks`.
     ///
-    /// Keys belong to a queue and a task name. A task owns its keys under its name and under each of its aliases.
+    /// Keys belong to a queue and a task name.
     ///
     /// For each task:
     /// 1. If its idempotency key belongs to another task, no task is stored. While that task is unfinished, the call is
@@ -470,18 +470,9 @@ pub enum Transition {
     ///
     /// The task waits as a suspect if [`Delivery::suspect`] is set, whether by the claim or by the worker.
     Release,
-    /// Like [`Transition::Release`], and the task gets this name. It stays a suspect if it was claimed as one. If it has aliases, a key
-    /// or an ordered group, the name must be one of its [aliases](Record::aliases).
-    /// The task's previous name then replaces that alias.
-    Rename(String),
 }
 
 impl Transition {
-    /// Returns true if the task returns to its queue as if it had not started.
-    pub const fn is_release(&self) -> bool {
-        matches!(self, Self::Release | Self::Rename(_))
-    }
-
     /// Returns why the attempt failed, if it did.
     pub const fn failure(&self) -> Option<&Failure> {
         match self {
@@ -493,8 +484,7 @@ impl Transition {
             | Self::Snooze { .. }
             | Self::Suspend(_)
             | Self::Cancelled { .. }
-            | Self::Release
-            | Self::Rename(_) => None,
+            | Self::Release => None,
         }
     }
 
@@ -508,7 +498,7 @@ impl Transition {
             Self::Failed { .. } if dead_letter => Status::DeadLettered,
             Self::Failed { .. } => Status::Failed,
             Self::Cancelled { .. } => Status::Cancelled,
-            Self::RateLimited { .. } | Self::Release | Self::Rename(_) => Status::Queued,
+            Self::RateLimited { .. } | Self::Release => Status::Queued,
         }
     }
 }

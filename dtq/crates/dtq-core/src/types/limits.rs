@@ -307,21 +307,11 @@ buildable!(
 impl GroupOverride {
     /// Returns the limits that apply to a task in this group, given its declared ones. A pause is a concurrency limit of zero.
     pub fn limits_of(&self, task: &str, declared: GroupLimits) -> GroupLimits {
-        self.limits_of_any(&std::iter::once(task), declared)
-    }
-
-    /// The same for a task with several names. The first name that has a limit decides.
-    #[doc(hidden)]
-    pub fn limits_of_any<'a>(
-        &self,
-        names: &(impl Iterator<Item = &'a str> + Clone),
-        declared: GroupLimits,
-    ) -> GroupLimits {
         let concurrency = match self.paused {
             Some(_) => Some(Limit::AtMost(0)),
-            None => names.clone().find_map(|name| self.task_concurrency.get(name)).copied().or(self.concurrency),
+            None => self.task_concurrency.get(task).copied().or(self.concurrency),
         };
-        let rate = names.clone().find_map(|name| self.task_rates.get(name)).copied().or(self.rate);
+        let rate = self.task_rates.get(task).copied().or(self.rate);
         GroupLimits::new(
             concurrency.map_or(declared.concurrency, Limit::bound),
             rate.map_or(declared.rate, Limit::bound),

@@ -84,9 +84,6 @@ buildable!(
         pub queue: QueueName,
         /// The name of the task.
         pub task: String,
-        /// Other names of the task, such as its former names. Its keys and its order apply to tasks with these names, too.
-        /// After a rollback, a worker runs it under the one that it knows.
-        pub aliases: Vec<String>,
         /// The encoded arguments: a JSON object by argument name.
         pub payload: Bytes,
         /// The priority.
@@ -128,7 +125,6 @@ impl NewTask {
         Self {
             queue,
             task: task.into(),
-            aliases: Vec::new(),
             payload: payload.into(),
             priority: Priority::default(),
             delay: Delay::None,

@@ -177,14 +177,6 @@ pub struct RateUsage {
     pub interval: i64,
 }
 
-impl RateUsage {
-    /// Combines the usage under two names of one task: the one that lasts longer applies.
-    #[must_use]
-    pub fn merge(self, other: Self) -> Self {
-        if other.tat > self.tat { other } else { self }
-    }
-}
-
 /// Formats the rate for display, such as `100/m` or `100/m, burst 5`.
 impl fmt::Display for Rate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -315,8 +315,6 @@ buildable!(
         pub idempotency_key: Option<String>,
         /// The unique key, whether the task still owns it or not.
         pub unique_key: Option<String>,
-        /// The [other names](super::NewTask::aliases) that it was enqueued with.
-        pub aliases: Vec<String>,
         /// The group, if the task has one.
         pub group: Option<String>,
         /// True if it was enqueued as a member of an ordered group.
@@ -452,7 +450,6 @@ impl Record {
             cancel_requested: false,
             idempotency_key: None,
             unique_key: None,
-            aliases: Vec::new(),
             group: None,
             is_ordered: false,
             progress: None,

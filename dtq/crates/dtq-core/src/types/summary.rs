@@ -17,8 +17,6 @@ buildable!(
         pub id: TaskId,
         /// The task's name.
         pub task: String,
-        /// See [`Record::aliases`].
-        pub aliases: Vec<String>,
         /// The status.
         pub status: Status,
         /// The current or last attempt. It is 1 before the task starts.
@@ -86,7 +84,6 @@ impl From<&Record> for TaskSummary {
         Self {
             id: record.id.clone(),
             task: record.task.clone(),
-            aliases: record.aliases.clone(),
             status: record.status,
             attempt: record.attempt,
             max_attempts: record.policy.max_attempts,

@@ -1,15 +1,12 @@
 //! The groups that an operator has paused or given their own limits.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 
 use dtq_core::build;
 use dtq_core::store::StoreError;
 use dtq_core::types::{
     GroupLimits, GroupOverride, LimitChanges, PausedGroup, QueueLimits, QueuedGroup, Rate, Record, Status, TaskLimit,
 };
-use dtq_runtime::registry::definition::all_names;
 use dtq_runtime::{Client, Group, Queue};
 
 use super::overview::read_each;
@@ -113,14 +110,12 @@ pub(crate) struct LimitedGroup {
     /// The limits that an operator has set for the group.
     pub(crate) own: GroupOverride,
     pub(crate) task: String,
-    /// `task`, and then its aliases.
-    pub(crate) names: Vec<String>,
     pub(crate) queued: u64,
     declared: GroupLimits,
 }
 
 impl GroupBacklogs {
-    pub(crate) async fn read(client: &Client, queue: &Queue, limits: &QueueLimits) -> Result<Self, StoreError> {
+    pub(crate) async fn read(queue: &Queue, limits: &QueueLimits) -> Result<Self, StoreError> {
         let mut backlogs = Self { paused: limits.paused_groups.clone(), limited: Vec::new() };
         // If all overridden groups are among the listed paused ones, there is nothing more to read.
         if limits.overridden_group_count == backlogs.paused.len() as u64 {
@@ -131,26 +126,21 @@ impl GroupBacklogs {
         groups.retain(|(_, listed)| !backlogs.is_paused(&listed.group));
         let handles: Vec<_> = groups.iter().map(|(_, listed)| queue.group(&listed.group)).collect();
         let overrides = read_each(&handles, Group::overrides).await;
-        let mut names_by_task = HashMap::new();
         for ((task, listed), own) in groups.into_iter().zip(overrides) {
             let Some(own) = own? else { continue };
-            let names = match names_by_task.entry(&task.task) {
-                Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(entry) => entry.insert(all_names(&**client.store(), &task.task).await?),
-            };
-            backlogs.add(own, task, names, listed.queued);
+            backlogs.add(own, task, listed.queued);
         }
         Ok(backlogs)
     }
 
-    fn add(&mut self, own: GroupOverride, task: &TaskLimit, names: &[String], queued: u64) {
+    fn add(&mut self, own: GroupOverride, task: &TaskLimit, queued: u64) {
         if let Some(paused) = self.paused.iter_mut().find(|paused| paused.group == own.group) {
             paused.queued += queued;
         } else if let Some(pause) = own.paused {
             self.paused.push(build!(PausedGroup { group: own.group, pause, queued }));
         } else {
             let declared = task.groups.unwrap_or_default();
-            self.limited.push(LimitedGroup { own, task: task.task.clone(), names: names.to_vec(), queued, declared });
+            self.limited.push(LimitedGroup { own, task: task.task.clone(), queued, declared });
         }
     }
 
@@ -177,7 +167,7 @@ impl GroupBacklogs {
 impl LimitedGroup {
     /// Returns the effective limits.
     pub(crate) fn limits(&self) -> GroupLimits {
-        self.own.limits_of_any(&self.names.iter().map(String::as_str), self.declared)
+        self.own.limits_of(&self.task, self.declared)
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

@@ -146,7 +146,7 @@ impl Overview {
         let (QueueStatus { stats, oldest_ready, failing_since, next_due }, limits, minutes, schedules) =
             tokio::try_join!(client.store().queue_status(name), queue.limits(), minutes, queue.schedules())?;
         let oldest = oldest_ready.map(|at| self.now().since(at));
-        let groups = GroupBacklogs::read(client, &queue, &limits).await?;
+        let groups = GroupBacklogs::read(&queue, &limits).await?;
         let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.sample_size).await?;
         Ok(QueueState {
             name: name.clone(),

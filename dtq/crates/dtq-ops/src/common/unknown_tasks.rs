@@ -1,14 +1,12 @@
 //! Finds queued tasks that no live worker of their queue has.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{QueueName, QueueStats, Status, TaskId, TaskSummary, Timestamp, WorkerInfo};
+use dtq_core::types::{QueueName, QueueStats, Status, TaskSummary, Timestamp, WorkerInfo};
 use dtq_runtime::client::Client;
-use dtq_runtime::registry::definition::{Definition, aliases_of};
 
-use super::overview::read_each;
 use crate::text::phrases::count;
 use crate::text::times::span;
 
@@ -41,40 +39,9 @@ fn is_unknown(workers: &[WorkerInfo], queue: &QueueName, task: &str) -> bool {
     readers.peek().is_some() && readers.all(|worker| !worker.may_have_task(task))
 }
 
-/// Like [`without_worker`], but returns no tasks if the store fails. A listing is useful without this detail.
-pub(crate) async fn without_worker_if_available(
-    client: &Client,
-    workers: &[WorkerInfo],
-    tasks: &[TaskSummary],
-) -> HashSet<TaskId> {
-    without_worker(client, workers, tasks).await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "task definitions could not be read; tasks that lack a worker are not marked");
-        HashSet::new()
-    })
-}
-
-/// Returns the unfinished tasks that need another worker than the live ones of their queue.
-async fn without_worker(
-    client: &Client,
-    workers: &[WorkerInfo],
-    tasks: &[TaskSummary],
-) -> Result<HashSet<TaskId>, StoreError> {
-    let mut unknown: Vec<_> =
-        tasks.iter().filter(|task| !task.status.is_terminal() && has_no_known_name(workers, task, None)).collect();
-    let names: BTreeSet<_> = unknown.iter().map(|task| task.task.as_str()).collect();
-    let names = Vec::from_iter(names);
-    let store = client.store().as_ref();
-    let definitions = read_each(&names, |name| Definition::stored_if_readable(store, name)).await;
-    for (name, stored) in names.iter().zip(definitions) {
-        let stored = stored?;
-        unknown.retain(|task| task.task != *name || has_no_known_name(workers, task, stored.as_ref()));
-    }
-    Ok(unknown.into_iter().map(|task| task.id.clone()).collect())
-}
-
-/// After a rollback, workers run a renamed task under one of its aliases.
-fn has_no_known_name(workers: &[WorkerInfo], task: &TaskSummary, stored: Option<&Definition>) -> bool {
-    aliases_of(task, stored).iter().chain([&task.task]).all(|name| is_unknown(workers, task.id.queue(), name))
+/// Returns true if a task is unfinished, and needs another worker than the live ones of its queue.
+pub(crate) fn lacks_worker(workers: &[WorkerInfo], task: &TaskSummary) -> bool {
+    !task.status.is_terminal() && is_unknown(workers, task.id.queue(), &task.task)
 }
 
 /// Returns the unknown tasks among the next `limit` tasks of a queue, by name.
@@ -92,8 +59,7 @@ pub(crate) async fn find(
     }
     // The backlog includes queued tasks. Naming their status first lists them first, before others fill the sample.
     let backlog = client.queue(queue).tasks().status(Status::Queued).backlog().list(limit).await?;
-    let unknown = without_worker(client, workers, &backlog).await?;
-    Ok(by_name(backlog.into_iter().filter(|task| unknown.contains(&task.id))))
+    Ok(by_name(backlog.into_iter().filter(|task| lacks_worker(workers, task))))
 }
 
 fn by_name(tasks: impl Iterator<Item = TaskSummary>) -> Vec<UnknownTasks> {

@@ -36,7 +36,7 @@ pub(crate) struct IncompatibleTasksView {
     pub(crate) task: String,
     pub(crate) count: u64,
     pub(crate) reason: String,
-    /// The id of a task or a schedule, the token of an outbox row, or a key of `ctx.once`.
+    /// The id of a task or a schedule, the token of an outbox row, a key of `ctx.once`, or the queue or group with a limit.
     pub(crate) example: String,
     /// All of them, if they are workflows.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -103,6 +103,7 @@ impl Checker<'_> {
     pub(crate) async fn check_queue(&self, queue: &QueueName, report: &mut Report) -> Result<(), StoreError> {
         self.check_tasks(queue, report).await?;
         self.check_once_results(queue, report).await?;
+        self.check_overrides(queue, report).await?;
         self.check_schedules(queue, report).await
     }
 
@@ -156,6 +157,31 @@ impl Checker<'_> {
         }
     }
 
+    /// An operator's limit belongs to one stored name, so the calls of a renamed task would escape it.
+    async fn check_overrides(&self, name: &QueueName, report: &mut Report) -> Result<(), StoreError> {
+        if self.registry.iter().all(|task| task.def.aliases.is_empty()) {
+            return Ok(());
+        }
+        let queue = self.client.queue(name);
+        let mut check = |limited: BTreeSet<&String>, place: &str| {
+            for old in &limited {
+                let Some(new) = self.registry.get(old).map(|task| task.def.name) else { continue };
+                if !limited.iter().any(|other| *other == new) {
+                    let reason =
+                        format!("an operator's limit would not apply to its new name; set one for `{new}` too");
+                    report.problems.add(name.clone(), (*old).clone(), reason, place.to_owned());
+                }
+            }
+        };
+        let mut tasks = queue.limits().await?.tasks;
+        tasks.retain(|task| task.concurrency_override.is_some() || task.rate_override.is_some());
+        check(tasks.iter().map(|task| &task.task).collect(), name.as_str());
+        for own in queue.group_overrides(None, usize::MAX).await? {
+            check(own.task_concurrency.keys().chain(own.task_rates.keys()).collect(), &own.group);
+        }
+        Ok(())
+    }
+
     /// The deployment replaces the schedules that are declared in code, but not those that a client has added.
     async fn check_schedules(&self, queue: &QueueName, report: &mut Report) -> Result<(), StoreError> {
         let schedules = self.client.queue(queue).schedules().await?.into_iter().map(|info| info.schedule);
@@ -171,13 +197,7 @@ impl Checker<'_> {
     /// Returns why the program could not run a task at all, or else all of the task's other issues. A dead letter is checked only
     /// for its data and its history.
     async fn check_task(&self, id: &TaskId) -> Result<Vec<Issue>, StoreError> {
-        let Some(mut task) = self.client.get(id).await? else { return Ok(Vec::new()) };
-        // A worker would run it under an alias that it knows.
-        if self.registry.get(&task.task).is_none()
-            && let Some(alias) = self.registry.known_alias(&TaskSummary::from(&task), self.deployed(&task))
-        {
-            task.task = alias;
-        }
+        let Some(task) = self.client.get(id).await? else { return Ok(Vec::new()) };
         if task.status == Status::Succeeded {
             return Ok(Vec::from_iter(self.check_result(&task)));
         }

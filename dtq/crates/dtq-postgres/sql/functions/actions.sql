@@ -16,7 +16,7 @@ RETURN jsonb_build_object('outcome', _name, 'other', _other);
 CREATE FUNCTION refusal_of_requeue(_task tasks, _action action) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _merges boolean := _task.ordering IS NOT DISTINCT FROM 'merge';
-    _other text := owner_of(_task.queue, '{latest_call}', _task.unique_key, _task.names, _except => _task.public_id);
+    _other text := owner_of(_task.queue, '{latest_call}', _task.unique_key, _task.name, _except => _task.public_id);
 BEGIN
     IF _merges AND _other IS NOT NULL AND _action.mode IN ('continue', 'restart') THEN
         -- A later call has replaced this one. `act` discards an obsolete task.
@@ -101,7 +101,7 @@ BEGIN
     PERFORM record_change(_task, _event => NULL, _was => CASE WHEN is_dead_letter(_task) THEN _task.status END, _prunable_bytes => -_task.prunable_bytes);
     PERFORM take_keys(ARRAY[_task.id]), join_order(ARRAY[_task.id]);
     IF _task.ordering = 'merge' THEN
-        PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.names, clock());
+        PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.name, clock());
     END IF;
     IF _payload IS NOT NULL THEN
         UPDATE tasks SET payload = _payload, payload_hash = _action.payload_hash, has_secrets = _action.has_secrets WHERE id = _task.id;

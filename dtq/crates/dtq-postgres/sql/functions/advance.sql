@@ -104,7 +104,7 @@ END $$;
 -- Enqueues a task that the workflow does not wait for.
 CREATE FUNCTION create_detached(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end LANGUAGE plpgsql AS $$
 DECLARE
-    _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names);
+    _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.name);
     _outcome json := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
 BEGIN
     IF _owner IS NOT NULL AND _step.kind = 'detached' AND (_outcome ->> 'other_arguments')::boolean THEN
@@ -116,7 +116,7 @@ END $$;
 -- Returns true if the unsuccessful task of a reopened step is a workflow that can continue for this call.
 CREATE FUNCTION can_continue(_task tasks, _call call) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    IF _task.status = 'cancelled' AND owner_of(_task.queue, '{idempotency}', _call.idempotency_key, _call.names) <> _task.public_id THEN
+    IF _task.status = 'cancelled' AND owner_of(_task.queue, '{idempotency}', _call.idempotency_key, _call.name) <> _task.public_id THEN
         -- It has released its key, and another task has taken that.
         RETURN false;
     END IF;

@@ -9,7 +9,7 @@
 
 -- A task to enqueue. Most fields are columns of `tasks`.
 CREATE TYPE call AS (
-    name text, names text[], group_name text, priority int, metadata jsonb, on_failure jsonb,
+    name text, group_name text, priority int, metadata jsonb, on_failure jsonb,
     delay_ms bigint, due_at_ms bigint, age_ms bigint, max_wait_ms bigint,
     max_attempts bigint, max_crashes bigint, timeout_ms bigint, retention_ms bigint, ttl_ms bigint, dead_letter boolean,
     workflow boolean, idempotency_key text, key_retention_ms bigint, unique_key text, unique_period_ms bigint, ordering text,
@@ -44,7 +44,7 @@ BEGIN
         INSERT INTO tasks (
             id, queue, public_id, status, enqueued_at, waiting_since, due_at, expires_at, timer_at, level, position,
             group_name, has_group, has_secrets, is_step,
-            name, names, priority, metadata, on_failure, payload, payload_hash,
+            name, priority, metadata, on_failure, payload, payload_hash,
             max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
             idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, due_is_absolute)
         SELECT coalesce(id_of(public_id), number), _queue.id, coalesce(public_id, public_id_of(_queue.name, priority, _now, number)),
@@ -53,7 +53,7 @@ BEGIN
                due_at, expires_at, timer_of(due_at, expires_at, _now),
                CASE WHEN due_at IS NULL THEN level_of(priority) END, CASE WHEN due_at IS NULL THEN number END,
                coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE, is_step IS TRUE,
-               name, names, priority, metadata, on_failure, payload, payload_hash,
+               name, priority, metadata, on_failure, payload, payload_hash,
                max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
                idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, (due_at_ms > to_millis(_now)) IS TRUE
         FROM numbered
@@ -89,7 +89,7 @@ BEGIN
     -- A merging call with a delay is `delayed` first, and `promote` lets it wait. Without an order, both comparisons are NULL.
     IF _call.ordering <> 'merge' OR _call.ordering = 'merge' AND due_time(_call, _now) = _now THEN
         _must_wait := last_in_order(_queue.id, _call.ordering, order_key(_call.ordering, _call.unique_key, coalesce(_call.group_name, '')),
-                                _call.names) IS NOT NULL;
+                                _call.name) IS NOT NULL;
     END IF;
     RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload], _must_wait))[1]);
 END $$;
@@ -98,14 +98,14 @@ END $$;
 CREATE FUNCTION task_of_key(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _at timestamptz := time_of(_call.committed_at);
-    _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names, _now => _at);
+    _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.name, _now => _at);
     _has_same_idempotency_key boolean := _owner IS NOT NULL;
     _task record;
 BEGIN
     IF NOT _has_same_idempotency_key AND _call.ordering = 'merge' THEN
         RETURN merge_call(_queue, _call, _payload);
     END IF;
-    _owner := coalesce(_owner, owner_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.names, _now => _at));
+    _owner := coalesce(_owner, owner_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.name, _now => _at));
     IF _owner IS NULL THEN
         RETURN NULL;
     END IF;

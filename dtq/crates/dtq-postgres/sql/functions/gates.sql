@@ -95,9 +95,7 @@ BEGIN
     IF NOT FOUND THEN
         _limits.queue := _queue;
         _limits.name := _name;
-        _limits.names := ARRAY[_name];
     END IF;
-    _limits.counted_as := coalesce(_limits.counted_as, _name);
 END $$;
 
 CREATE FUNCTION name_gate(_queue queues, _limits limits) RETURNS gate LANGUAGE plpgsql AS $$
@@ -105,16 +103,11 @@ DECLARE
     _running bigint;
 BEGIN
     IF _limits.concurrency IS NOT NULL THEN
-        SELECT count(*) INTO _running FROM unnest(_limits.names) AS own, LATERAL (
-            SELECT FROM running_tasks(_queue) WHERE name = own AND NOT is_resumption OFFSET 0) AS running;
+        SELECT count(*) INTO _running FROM running_tasks(_queue) WHERE name = _limits.name AND NOT is_resumption;
     END IF;
     RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.rate_used_at, _limits.rate_interval,
                    _limits.cooldown_until);
 END $$;
-
--- Returns the override for the first of a task's names that has one, or else the override for all tasks, whose name is empty.
-CREATE FUNCTION override_for(_overrides jsonb, _names text[]) RETURNS jsonb IMMUTABLE
-RETURN (SELECT _overrides -> name FROM unnest(_names || ''::text) AS name WHERE _overrides ? name LIMIT 1);
 
 CREATE FUNCTION group_gate(_queue queues, _limits limits, _group text) RETURNS gate LANGUAGE plpgsql AS $$
 DECLARE
@@ -128,47 +121,34 @@ BEGIN
     IF _own.pause IS NOT NULL THEN
         _concurrency := 0;
     ELSIF FOUND THEN
-        -- An override replaces the declared limit, and a JSON `null` lifts it.
-        _concurrency := nullif(coalesce(override_for(_own.concurrency, _limits.names), to_jsonb(_concurrency)), 'null');
+        -- An override replaces the declared limit, and a JSON `null` lifts it. The empty name stands for all tasks.
+        _concurrency := nullif(coalesce(_own.concurrency -> _limits.name, _own.concurrency -> '', to_jsonb(_concurrency)), 'null');
         -- An operator's limit counts whole batches. A task with batches cannot declare `group_concurrency`.
         _concurrency := _concurrency * coalesce((_limits.declared ->> 'batch_size')::bigint, 1);
-        _rate := nullif(coalesce(override_for(_own.rates, _limits.names), _rate), 'null');
+        _rate := nullif(coalesce(_own.rates -> _limits.name, _own.rates -> '', _rate), 'null');
     END IF;
 
     IF _concurrency IS NOT NULL THEN
         SELECT count(*) INTO _running FROM tasks
-        WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group AND name = ANY (_limits.names)
+        WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group AND name = _limits.name
           AND coalesce(lease_until, 'infinity') >= _queue.min_time;
     END IF;
-    IF _rate IS NULL THEN
-        SELECT max(cooldown_until) INTO _state.cooldown_until
-        FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names);
-    ELSE
-        -- Of a task's names, the one whose usage lasts longest applies.
-        SELECT rate_used_to, rate_used_at, rate_interval, max(cooldown_until) OVER ()
-        INTO _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _state.cooldown_until
-        FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names)
-        ORDER BY rate_used_to DESC NULLS LAST;
-    END IF;
+    SELECT * INTO _state FROM group_states WHERE (queue, group_name, name) = (_limits.queue, _group, _limits.name);
     RETURN gate_of(_concurrency, _running, _rate, _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _state.cooldown_until);
 END $$;
 
 -- Lets no task of the same group start for a while, or none with the same name if the task has no group.
--- Like starts, cooldowns are written under all names of a task, so that they outlast the removal of an alias.
 CREATE FUNCTION start_cooldown(_task tasks, _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    _limits limits := limits_of(_task.queue, _task.name);
 BEGIN
     IF _task.group_name = '' THEN
-        INSERT INTO limits AS old (queue, name, names, cooldown_until, cooldown_length)
-        SELECT _task.queue, unnest(_limits.names), _limits.names, _until, _until - clock()
+        INSERT INTO limits AS old (queue, name, cooldown_until, cooldown_length) VALUES (_task.queue, _task.name, _until, _until - clock())
         ON CONFLICT (queue, name) DO UPDATE SET cooldown_until = _until, cooldown_length = excluded.cooldown_length
         WHERE (old.cooldown_until < _until) IS NOT FALSE;
         PERFORM rules_changed(_task.queue);
     ELSIF NOT EXISTS (SELECT FROM group_states WHERE queue = _task.queue AND group_name = _task.group_name
-                                                 AND name = ANY (_limits.names) AND cooldown_until >= _until) THEN
+                                                 AND name = _task.name AND cooldown_until >= _until) THEN
         INSERT INTO group_states (queue, group_name, name, cooldown_until, cooldown_length)
-        SELECT _task.queue, _task.group_name, unnest(_limits.names), _until, _until - clock()
+        VALUES (_task.queue, _task.group_name, _task.name, _until, _until - clock())
         ON CONFLICT (queue, group_name, name) DO UPDATE SET cooldown_until = _until, cooldown_length = excluded.cooldown_length;
         PERFORM recheck_turns(_task.queue, _task.group_name);
     END IF;

@@ -51,5 +51,5 @@ BEGIN
     WHERE status > 'running' AND status <> 'dead_lettered' AND requeues = 0 AND NOT is_kept_step(tasks, status);
     -- SQLite has the epoch for a cancelled workflow that is due.
     UPDATE workflows SET resume_at = '-infinity' WHERE resume_at = 'epoch';
-    PERFORM link_aliases(id), rebuild(id) FROM queues;
+    PERFORM rebuild(id) FROM queues;
 END $$;

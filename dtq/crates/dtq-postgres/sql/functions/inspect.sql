@@ -6,7 +6,7 @@ RETURN json_build_object(
     'max_attempts', _task.max_attempts, 'crashes', _task.crashes, 'max_crashes', _task.max_crashes, 'timeout_ms', _task.timeout_ms,
     'retention_ms', _task.retention_ms, 'ttl_ms', _task.ttl_ms, 'dead_letter', _task.dead_letter, 'workflow', _task.workflow,
     'group', nullif(_task.group_name, ''), 'idempotency_key', _task.idempotency_key, 'unique_key', _task.unique_key,
-    'aliases', array_remove(_task.names, _task.name), 'ordering', _task.ordering, 'metadata', _task.metadata, 'worker', _task.worker,
+    'ordering', _task.ordering, 'metadata', _task.metadata, 'worker', _task.worker,
     -- The column has the fields of a `call`. The reply needs the name as `task`, and a `max_attempts` even if it is null.
     'on_failure', _task.on_failure || jsonb_build_object('task', _task.on_failure -> 'name', 'max_attempts', _task.on_failure -> 'max_attempts'),
     'waiting_since', to_millis(_task.waiting_since), 'timer_at', to_millis(_task.timer_at), 'started_at', to_millis(_task.started_at),
@@ -205,7 +205,7 @@ BEGIN
             SELECT * FROM group_overrides WHERE queue = _queue.id
         ), holds AS (
             SELECT member.*, public_id, finished_at FROM order_members AS member, LATERAL (
-                SELECT * FROM tasks WHERE id = member.task AND name = member.name LIMIT 1) AS dead_letter
+                SELECT * FROM tasks WHERE id = member.task LIMIT 1) AS dead_letter
             WHERE member.queue = _queue.id AND held_until IS NOT NULL
         )
         SELECT json_build_object(

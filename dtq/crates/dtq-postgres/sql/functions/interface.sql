@@ -16,10 +16,6 @@ BEGIN
     END IF;
 END $$;
 
--- Returns the name that a call uses, and then the other names of its task.
-CREATE FUNCTION names_of(_task text, _definition jsonb) RETURNS text[] IMMUTABLE
-RETURN _task || array_remove((_definition ->> 'name') || texts(_definition -> 'aliases'), _task);
-
 -- Like `check_key` in validation.rs. It also applies the escape of src/json.rs.
 CREATE FUNCTION checked_key(_parameter text, _key text) RETURNS text LANGUAGE plpgsql STRICT AS $$
 BEGIN
@@ -54,7 +50,6 @@ BEGIN
         _call.retention_ms := greatest(_call.retention_ms, _call.key_retention_ms);
     END IF;
     IF has_key_or_order(_call.idempotency_key, _call.unique_key, _call.ordering) THEN
-        _call.names := names_of(_call.name, _definition);
         _call.payload_hash := payload_hash(_arguments);
         _call.has_secrets := false;
     END IF;
@@ -81,6 +76,8 @@ RETURN CASE
     WHEN _definition ->> 'ordered' IS NOT NULL
          AND (_call.priority <> (_definition -> 'priority')::int OR _call.ordering = 'merge' OR coalesce(_call.delay_ms, _call.due_at_ms) IS NOT NULL) THEN
         'its groups are ordered, so leave out priority, delay, due_at and unique_key'
+    WHEN _definition -> 'aliases' <> '[]' AND _call.name = _definition ->> 'name' AND coalesce(_call.idempotency_key, _call.unique_key) IS NOT NULL THEN
+        'a key belongs to one stored name, so a task with aliases cannot have one; keep its stored name with name = "old_name" instead'
     WHEN _call.due_at_ms IS NOT NULL AND _call.ordering = 'merge' THEN 'its calls are merged, so it might not run at that time; pass delay instead of due_at'
     WHEN _call.due_at_ms IS NOT NULL AND _call.delay_ms IS NOT NULL THEN 'pass either delay or due_at'
     WHEN millis(_call.delay_ms) NOT BETWEEN '0' AND '366 days' THEN 'the delay must be between 0 and 366 days; for other times, pass due_at'
@@ -104,7 +101,6 @@ DECLARE
     _outcome pg_catalog.jsonb;
 BEGIN
     _call.name := task;
-    _call.names := nullif(names_of(task, _definition), ARRAY[task]);
     _call.priority := coalesce(priority, _call.priority);
     _call.metadata := nullif(metadata, '{}');
     -- A definition has the name of the failure handler in `task`, and a call has it in `name`.
@@ -147,7 +143,7 @@ BEGIN
         PERFORM reject(format('task "%s" is not a workflow, so it receives no signals', _task));
     END IF;
     _request.queue := _definition ->> 'queue';
-    _request.names := names_of(_task, _definition);
+    _request.names := (_definition ->> 'name') || texts(_definition -> 'aliases');
     _request.group_name := checked_key('group_name', _group);
     _request.unique_key := checked_key('key', _key);
     _request.idempotency_key := _request.unique_key;

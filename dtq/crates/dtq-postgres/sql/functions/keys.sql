@@ -1,17 +1,17 @@
 -- Idempotency keys and unique keys. merging.sql has the rules of those that merge calls.
 
-CREATE FUNCTION keys_named(_queue int, _key text, _names text[]) RETURNS SETOF keys LANGUAGE sql STABLE AS $$
-    SELECT * FROM keys WHERE queue = _queue AND key = _key AND name = ANY (_names)
+CREATE FUNCTION keys_named(_queue int, _key text, _name text) RETURNS SETOF keys LANGUAGE sql STABLE AS $$
+    SELECT * FROM keys WHERE queue = _queue AND key = _key AND name = _name
 $$;
 
--- Returns the task that owns a key under one of these names. Only a key with a period and a latest call outlast their task's record.
-CREATE FUNCTION owner_of(_queue int, _kinds key_kind[], _key text, _names text[], _except text DEFAULT '', _now timestamptz DEFAULT clock())
+-- Returns the task that owns a key. Only a key with a period and a latest call outlast their task's record.
+CREATE FUNCTION owner_of(_queue int, _kinds key_kind[], _key text, _name text, _except text DEFAULT '', _now timestamptz DEFAULT clock())
 RETURNS text LANGUAGE plpgsql STRICT AS $$
 BEGIN
-    RETURN owner FROM keys_named(_queue, _key, _names)
+    RETURN owner FROM keys_named(_queue, _key, _name)
     WHERE kind = ANY (_kinds) AND owner <> _except AND coalesce(expires_at, 'infinity') > _now
       AND (kind IN ('unique_for_period', 'latest_call') OR (SELECT true FROM find_task(owner, _now)))
-    ORDER BY array_position(_names, name) LIMIT 1;
+    LIMIT 1;
 END $$;
 
 -- The period of a call in a transaction begins at its commit.
@@ -24,7 +24,7 @@ END $$;
 CREATE FUNCTION take_keys(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO keys (queue, owner, name, kind, key, expires_at)
-    SELECT queue, public_id, unnest(names), own.*
+    SELECT queue, public_id, name, own.*
     FROM tasks, LATERAL (VALUES
         ('idempotency', idempotency_key, NULL),
         (CASE WHEN unique_period_ms IS NULL THEN 'unique' ELSE 'unique_for_period'::key_kind END,
@@ -35,13 +35,13 @@ BEGIN
 END $$;
 
 -- Keeps the latest call for a key until a time, and while the key has unfinished tasks.
-CREATE FUNCTION keep_latest_call(_queue int, _key text, _names text[], _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION keep_latest_call(_queue int, _key text, _name text, _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE keys
     SET keep_until = greatest(keep_until, _until),
         expires_at = CASE WHEN (SELECT task FROM members_of(queue, key, name, _merges => true) ORDER BY position LIMIT 1) IS NULL
                           THEN greatest(keep_until, _until) END
-    WHERE queue = _queue AND key = _key AND name = ANY (_names) AND kind = 'latest_call';
+    WHERE queue = _queue AND key = _key AND name = _name AND kind = 'latest_call';
 END $$;
 
 -- Starts the retention of the idempotency keys of finished tasks, and releases their unique keys.
@@ -49,7 +49,7 @@ CREATE FUNCTION release_keys(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _task record;
 BEGIN
-    FOR _task IN SELECT queue, public_id, names, ordering, idempotency_key, unique_key, delete_at,
+    FOR _task IN SELECT queue, public_id, name, ordering, idempotency_key, unique_key, delete_at,
                         least(finished_at + millis(key_retention_ms), delete_at) AS key_expires_at,
                         unique_period_ms IS NOT NULL AND status = 'succeeded' AS keeps_unique_key
                  FROM tasks WHERE id = ANY (_ids)
@@ -59,7 +59,7 @@ BEGIN
             WHERE queue = _task.queue AND key = _task.idempotency_key AND kind = 'idempotency' AND owner = _task.public_id;
         END IF;
         IF _task.ordering = 'merge' THEN
-            PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.names, _task.delete_at);
+            PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.name, _task.delete_at);
         ELSIF _task.unique_key IS NOT NULL AND NOT _task.keeps_unique_key THEN
             DELETE FROM keys WHERE queue = _task.queue AND key = _task.unique_key AND kind <> 'idempotency' AND owner = _task.public_id;
         END IF;
@@ -77,10 +77,10 @@ END $$;
 CREATE FUNCTION key_conflict(_task tasks) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
     RETURN coalesce(
-        owner_of(_task.queue, '{idempotency}', _task.idempotency_key, _task.names, _except => _task.public_id),
+        owner_of(_task.queue, '{idempotency}', _task.idempotency_key, _task.name, _except => _task.public_id),
         CASE _task.ordering
-            WHEN 'merge' THEN (SELECT public_id FROM tasks WHERE id = (SELECT last_in_order(_task.queue, 'merge', _task.unique_key, _task.names)))
-            ELSE owner_of(_task.queue, '{unique,unique_for_period}', _task.unique_key, _task.names, _except => _task.public_id) END);
+            WHEN 'merge' THEN (SELECT public_id FROM tasks WHERE id = (SELECT last_in_order(_task.queue, 'merge', _task.unique_key, _task.name)))
+            ELSE owner_of(_task.queue, '{unique,unique_for_period}', _task.unique_key, _task.name, _except => _task.public_id) END);
 END $$;
 
 CREATE FUNCTION find_by_key(_queue int, _key text) RETURNS json LANGUAGE plpgsql AS $$

@@ -7,9 +7,7 @@
 -- Returns limits that permit nothing that either of these forbids, like `Strictest` in dtq-core.
 CREATE FUNCTION stricter(_one jsonb, _other jsonb) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE STRICT AS $$
 BEGIN
-    IF jsonb_typeof(_one) = 'string' THEN
-        RETURN to_jsonb(least(_one #>> '{}', (_other #>> '{}') COLLATE "C"));
-    ELSIF jsonb_typeof(_one) <> 'object' THEN
+    IF jsonb_typeof(_one) <> 'object' THEN
         RETURN least(_one, _other);
     ELSIF _one ? 'starts' THEN
         -- Of two rates, take the slower one and the smaller burst.
@@ -24,26 +22,10 @@ END $$;
 
 CREATE AGGREGATE strictest(jsonb) (SFUNC = stricter, STYPE = jsonb);
 
--- Returns the strictest limits of each name among the manifests, and among its aliases.
+-- Returns the strictest limits of each name among the manifests.
 CREATE FUNCTION declared_task_limits(_queue text) RETURNS TABLE (name text, declared jsonb) LANGUAGE sql STABLE AS $$
-    SELECT key, strictest(own) OVER (PARTITION BY own ? 'counted_as', coalesce(own ->> 'counted_as', key))
-    FROM (SELECT key, strictest(value ORDER BY hash) AS own FROM manifests, jsonb_each(task_limits) WHERE queue = _queue GROUP BY key) AS names
+    SELECT key, strictest(value ORDER BY hash) FROM manifests, jsonb_each(task_limits) WHERE queue = _queue GROUP BY key
 $$;
-
--- Stores the aliases of each name. A name inherits their recent starts, their longest cooldown, and the overrides that it lacks.
-CREATE FUNCTION link_aliases(_queue int) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-    UPDATE limits AS own
-    SET (names, overrides, cooldown_until, cooldown_length) = (
-        SELECT own.name || array_agg(name ORDER BY name), coalesce(strictest(overrides), '{}') || own.overrides,
-               greatest(own.cooldown_until, max(cooldown_until)), greatest(own.cooldown_length, max(cooldown_length))
-        FROM limits WHERE queue = _queue AND counted_as = own.counted_as AND name <> own.name
-    ), (rate_used_at, rate_used_to, rate_interval) = (
-        SELECT rate_used_at, rate_used_to, rate_interval FROM limits WHERE queue = _queue AND (counted_as = own.counted_as OR name = own.name)
-        ORDER BY rate_used_to DESC NULLS LAST LIMIT 1
-    )
-    WHERE queue = _queue AND (counted_as IS NOT NULL OR cardinality(names) > 1);
-END $$;
 
 -- Locks a queue, applies the strictest declared limits, and returns its id. A missing queue is created only if it gets a limit, or
 -- with `_creates_queue`.
@@ -62,18 +44,11 @@ BEGIN
         PERFORM rules_changed(_queue);
     END IF;
 
-    WITH new AS (
-        -- A name without aliases stays linked, because a deployment may have been rolled back, unless the other one is now a task of its own.
-        SELECT key, value - 'counted_as' AS declared, old.declared AS old_declared, old.counted_as AS old_counted_as,
-               coalesce(value ->> 'counted_as', CASE WHEN count(*) OVER (PARTITION BY old.counted_as) = 1 THEN old.counted_as END) AS counted_as
-        FROM jsonb_each(_of_tasks) LEFT JOIN limits AS old ON old.queue = _queue AND old.name = key
-    )
-    INSERT INTO limits (queue, name, names, declared, counted_as)
-    SELECT _queue, key, ARRAY[key], declared, counted_as FROM new
-    WHERE (declared, counted_as) IS DISTINCT FROM (coalesce(old_declared, '{}'), old_counted_as)
-    ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared, counted_as = excluded.counted_as;
+    INSERT INTO limits (queue, name, declared)
+    SELECT _queue, key, value FROM jsonb_each(_of_tasks) WHERE value <> coalesce((limits_of(_queue, key)).declared, '{}')
+    ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared;
     IF FOUND THEN
-        PERFORM link_aliases(_queue), rules_changed(_queue);
+        PERFORM rules_changed(_queue);
         -- Claims then recheck all groups, see `continue_recheck`.
         UPDATE queues SET recheck_after = '' WHERE id = _queue AND EXISTS (SELECT FROM turns_of(queues));
     END IF;

@@ -86,7 +86,7 @@ END $$;
 CREATE FUNCTION set_latest_calls(_queue int, _calls call[], _owners text[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO keys (queue, kind, key, name, owner)
-    SELECT _queue, 'latest_call', unique_key, unnest(names), _owners[ordinality]
+    SELECT _queue, 'latest_call', unique_key, name, _owners[ordinality]
     FROM unnest(_calls) WITH ORDINALITY WHERE ordering = 'merge'
     ON CONFLICT (queue, key, name, kind) DO UPDATE SET owner = excluded.owner, expires_at = NULL;
 END $$;
@@ -95,7 +95,7 @@ END $$;
 CREATE FUNCTION merge_call(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     -- If a claim gets the task first, the call becomes its successor.
-    _last tasks := lock_task(last_in_order(_queue.id, 'merge', _call.unique_key, _call.names));
+    _last tasks := lock_task(last_in_order(_queue.id, 'merge', _call.unique_key, _call.name));
     _first tasks;
 BEGIN
     IF _last.id IS NULL OR _last.status = 'running' OR _last.workflow_started THEN
@@ -103,7 +103,7 @@ BEGIN
     END IF;
     -- If the last task is a successor, the earlier task gets the new arguments too, provided that it is back in the backlog.
     IF _last.status IN ('waiting', 'delayed') THEN
-        SELECT first.* INTO _first FROM unnest(_call.names) AS own, lock_task(first_in_order(_queue.id, _call.unique_key, own, _merges => true)) AS first
+        SELECT first.* INTO _first FROM lock_task(first_in_order(_queue.id, _call.unique_key, _call.name, _merges => true)) AS first
         WHERE first.id <> _last.id AND first.status < 'running' AND NOT has_history(first.id);
         IF FOUND THEN
             PERFORM merge_into(_first, _call, _payload);
@@ -115,15 +115,11 @@ BEGIN
 
     IF _call.idempotency_key IS NOT NULL THEN
         INSERT INTO keys (queue, kind, key, name, owner, expires_at)
-        SELECT _queue.id, 'idempotency', _call.idempotency_key, unnest(_call.names), _last.public_id,
-               time_of(_call.committed_at) + millis(_call.key_retention_ms)
+        VALUES (_queue.id, 'idempotency', _call.idempotency_key, _call.name, _last.public_id,
+                time_of(_call.committed_at) + millis(_call.key_retention_ms))
         ON CONFLICT (queue, key, name, kind) DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at;
     END IF;
     PERFORM set_latest_calls(_queue.id, ARRAY[_call], ARRAY[_last.public_id]);
-    -- The end of the task starts the retention only under its own names, so start it now under the other names of the call.
-    IF NOT _call.names <@ _last.names THEN
-        PERFORM keep_latest_call(_queue.id, _call.unique_key, _call.names, clock());
-    END IF;
     RETURN json_build_object('owner', _last.public_id, 'other_arguments', false, 'in_progress', false);
 END $$;
 
@@ -133,7 +129,7 @@ DECLARE
     _successor tasks;
 BEGIN
     IF _task.ordering = 'merge' AND NOT has_history(_task.id) THEN
-        _successor := lock_task(last_in_order(_task.queue, 'merge', _task.unique_key, _task.names));
+        _successor := lock_task(last_in_order(_task.queue, 'merge', _task.unique_key, _task.name));
     END IF;
     IF _successor.id IS NULL OR _successor.status >= 'queued' THEN
         RETURN NULL;

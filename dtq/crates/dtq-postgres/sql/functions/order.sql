@@ -3,8 +3,6 @@
 --
 -- `tasks.ordering` is `release` or `hold` in an ordered group: with `hold`, no task starts after a dead letter. It is `merge` for the
 -- tasks with a unique key that merges calls.
---
--- A task is a member under each of its names, so that the order is preserved while it is renamed. It starts when it is the first under all.
 
 CREATE FUNCTION order_key(_ordering text, _unique_key text, _group text) RETURNS text IMMUTABLE
 RETURN CASE _ordering WHEN 'merge' THEN _unique_key ELSE _group END;
@@ -13,11 +11,9 @@ CREATE FUNCTION members_of(_queue int, _key text, _name text, _merges boolean) R
     SELECT * FROM order_members WHERE (queue, merges, key, name) = (_queue, _merges, _key, _name)
 $$;
 
-CREATE FUNCTION last_in_order(_queue int, _ordering text, _key text, _names text[]) RETURNS bigint LANGUAGE plpgsql AS $$
+CREATE FUNCTION last_in_order(_queue int, _ordering text, _key text, _name text) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN task FROM unnest(_names) AS own, LATERAL (
-        SELECT * FROM members_of(_queue, _key, own, _ordering = 'merge') ORDER BY position DESC LIMIT 1) AS last
-    ORDER BY position DESC LIMIT 1;
+    RETURN task FROM members_of(_queue, _key, _name, _ordering = 'merge') ORDER BY position DESC LIMIT 1;
 END $$;
 
 CREATE FUNCTION first_in_order(_queue int, _key text, _name text, _merges boolean) RETURNS bigint LANGUAGE plpgsql AS $$
@@ -34,9 +30,9 @@ END $$;
 CREATE FUNCTION join_order(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO order_members (task, position, queue, merges, key, name)
-    SELECT id, nextval('numbers'), queue, ordering = 'merge', order_key(ordering, unique_key, group_name), unnest(names)
+    SELECT id, nextval('numbers'), queue, ordering = 'merge', order_key(ordering, unique_key, group_name), name
     FROM tasks WHERE id = ANY (_ids) AND ordering IS NOT NULL
-    ON CONFLICT (task, name) DO UPDATE SET held_until = NULL;
+    ON CONFLICT (task) DO UPDATE SET held_until = NULL;
 END $$;
 
 -- A task whose time to live has ended is left to the next claim, so that one transition does not expire a whole group.

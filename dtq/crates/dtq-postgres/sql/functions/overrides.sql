@@ -6,11 +6,6 @@ CREATE FUNCTION apply_patch(_overrides jsonb, _patch jsonb) RETURNS jsonb STABLE
 RETURN (SELECT coalesce(jsonb_object_agg(key, value), '{}') FROM jsonb_each(coalesce(_overrides, '{}') || coalesce(_patch, '{}'))
         WHERE value <> '"declared"');
 
--- Extends a patch whose keys are task names: each alias without an entry gets the entry of its task.
-CREATE FUNCTION with_aliases(_queue int, _patch jsonb) RETURNS jsonb STABLE
-RETURN (SELECT coalesce(jsonb_object_agg(alias, value), '{}') || _patch
-        FROM jsonb_each(_patch), unnest((limits_of(_queue, key)).names) AS alias);
-
 -- Ends the cooldowns of a batch of groups, and returns their number.
 CREATE FUNCTION end_group_cooldowns(_queue queues) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
@@ -39,8 +34,8 @@ BEGIN
         _old := _none;
     END IF;
     _new := _old;
-    _new.concurrency := apply_patch(_old.concurrency, with_aliases(_queue, _request -> 'concurrency'));
-    _new.rates := apply_patch(_old.rates, with_aliases(_queue, _request -> 'rates'));
+    _new.concurrency := apply_patch(_old.concurrency, _request -> 'concurrency');
+    _new.rates := apply_patch(_old.rates, _request -> 'rates');
     IF _request -> 'paused' = 'true' THEN
         _new.pause := coalesce(_old.pause, _pause);
     ELSIF _request -> 'paused' = 'false' THEN
@@ -65,11 +60,11 @@ BEGIN
     UPDATE queues SET overrides = apply_patch(overrides, _patch) WHERE id = _queue.id AND overrides <> apply_patch(overrides, _patch);
     _has_changed := FOUND;
     FOR _name, _patch IN
-        SELECT key, jsonb_build_object('concurrency', value) FROM jsonb_each(with_aliases(_queue.id, _request -> 'concurrency'))
+        SELECT key, jsonb_build_object('concurrency', value) FROM jsonb_each(_request -> 'concurrency')
         UNION ALL
-        SELECT key, jsonb_build_object('rate', value) FROM jsonb_each(with_aliases(_queue.id, _request -> 'rates'))
+        SELECT key, jsonb_build_object('rate', value) FROM jsonb_each(_request -> 'rates')
     LOOP
-        INSERT INTO limits (queue, name, names) VALUES (_queue.id, _name, ARRAY[_name]) ON CONFLICT DO NOTHING;
+        INSERT INTO limits (queue, name) VALUES (_queue.id, _name) ON CONFLICT DO NOTHING;
         UPDATE limits SET overrides = apply_patch(overrides, _patch)
         WHERE queue = _queue.id AND name = _name AND overrides <> apply_patch(overrides, _patch);
         _has_changed := _has_changed OR FOUND;

@@ -75,7 +75,7 @@ BEGIN
     UPDATE workflows SET queue = _other WHERE queue = _id;
     UPDATE parents SET queue = _other WHERE queue = _id;
     UPDATE steps SET workflow_queue = _other WHERE workflow_queue = _id;
-    UPDATE keys AS own SET queue = _other WHERE queue = _id AND NOT EXISTS (SELECT FROM keys_named(_other, own.key, ARRAY[own.name]));
+    UPDATE keys AS own SET queue = _other WHERE queue = _id AND NOT EXISTS (SELECT FROM keys_named(_other, own.key, own.name));
 END $$;
 
 -- Returns true if anything was wrong. Only then does it take locks.

@@ -25,19 +25,18 @@ CREATE FUNCTION requests_mentioning(_queue text, _text text) RETURNS SETOF reque
     ) AS mentions WHERE queue = _queue
 $$;
 
--- Returns the tasks with one of two keys, the oldest first. As in `KeyLookup`, an idempotency key takes precedence.
+-- Returns the tasks with one of two keys under any of these names, the oldest first. As in `KeyLookup`, an idempotency key takes precedence.
 CREATE FUNCTION owners_of(_queue int, _names text[], _idempotency_key text, _unique_key text, _at timestamptz) RETURNS SETOF bigint
 LANGUAGE plpgsql AS $$
-DECLARE
-    _owner pg_catalog.text := owner_of(_queue, '{idempotency}', _idempotency_key, _names, _now => _at);
 BEGIN
-    IF _owner IS NOT NULL THEN
-        RETURN NEXT id_of(_owner);
+    RETURN QUERY SELECT id_of(owner) FROM unnest(_names) AS own, owner_of(_queue, '{idempotency}', _idempotency_key, own, _now => _at) AS owner
+                 WHERE owner IS NOT NULL LIMIT 1;
+    IF FOUND THEN
         RETURN;
     END IF;
-    RETURN QUERY SELECT id_of(owner) FROM owner_of(_queue, '{unique,unique_for_period}', _unique_key, _names, _now => _at) AS owner
+    RETURN QUERY SELECT id_of(owner) FROM unnest(_names) AS own, owner_of(_queue, '{unique,unique_for_period}', _unique_key, own, _now => _at) AS owner
                  WHERE owner IS NOT NULL;
-    RETURN QUERY SELECT task FROM unnest(_names) AS own, members_of(_queue, _unique_key, own, _merges => true) GROUP BY task ORDER BY min(position);
+    RETURN QUERY SELECT task FROM unnest(_names) AS own, members_of(_queue, _unique_key, own, _merges => true) ORDER BY position;
 END $$;
 
 -- Returns the tasks that a request names by an id or a key. If a key has a running task and a successor, a signal goes to the former

@@ -8,7 +8,7 @@
 --
 -- The last two read *candidates* without locking them, and `start_candidates` then starts those that fit the limits together. A
 -- *capacity* is how many more tasks a limit lets start, or NULL for any number. A *lane* is the queued tasks with one name, group
--- and level. The aliases of a name share its limits, so their starts are counted under a common name, `counted_as`.
+-- and level.
 
 -- A `Claim` and its progress. `slots`, `quota`, `bytes_left` and `skips_left` count down.
 CREATE TYPE claim AS (
@@ -19,7 +19,7 @@ CREATE TYPE claim AS (
     skips_left int,     -- bounds the work that starts nothing: expiring a task, or moving a group to the back
     restricted text[],  -- the names that have a limit or a cooldown, or that it may have to skip
     capacities jsonb,   -- see `measure_capacities`
-    counted text[],     -- the `counted_as` of each task that it has started after measuring those
+    counted text[],     -- the name of each task that it has started after measuring those
     by_name boolean     -- true if a restricted name has queued tasks without a group
 );
 
@@ -36,7 +36,7 @@ END $$;
 -- A queued task, with the capacities that its name, its group and its batch had when it was read. Without an id, it is
 -- the turn of a group. Either way, the rest of its lane begins at `position`.
 CREATE TYPE candidate AS (
-    id bigint, name text COLLATE "C", counted_as text, group_name text COLLATE "C", level int, name_capacity bigint, group_capacity bigint,
+    id bigint, name text COLLATE "C", group_name text COLLATE "C", level int, name_capacity bigint, group_capacity bigint,
     batch_capacity bigint, has_rate boolean, position bigint
 );
 
@@ -103,7 +103,7 @@ END $$;
 CREATE FUNCTION capacity_of_name(_claim claim, _limits limits) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
     IF _claim.capacities ? _limits.name THEN
-        RETURN int8larger((_claim.capacities ->> _limits.name)::bigint - occurrences(_claim.counted, _limits.counted_as), 0);
+        RETURN int8larger((_claim.capacities ->> _limits.name)::bigint - occurrences(_claim.counted, _limits.name), 0);
     ELSIF _limits.name = ANY (_claim.restricted) THEN
         RETURN 0;
     END IF;
@@ -165,7 +165,7 @@ BEGIN
     IF _limits.rate IS NOT NULL THEN
         _gate := name_gate(_queue, _limits);
         UPDATE limits SET rate_used_at = clock(), rate_used_to = rate_used_after(_gate, _starts), rate_interval = micros_per_start(_gate.rate)
-        WHERE queue = _limits.queue AND name = ANY (_limits.names);
+        WHERE queue = _limits.queue AND name = _limits.name;
     END IF;
     IF _group = '' THEN
         RETURN clock();
@@ -175,7 +175,7 @@ BEGIN
         RETURN clock();
     END IF;
     INSERT INTO group_states (queue, group_name, name, rate_used_at, rate_used_to, rate_interval)
-    SELECT _limits.queue, _group, unnest(_limits.names), clock(), rate_used_after(_gate, _starts), micros_per_start(_gate.rate)
+    VALUES (_limits.queue, _group, _limits.name, clock(), rate_used_after(_gate, _starts), micros_per_start(_gate.rate))
     ON CONFLICT (queue, group_name, name) DO UPDATE
     SET rate_used_at = excluded.rate_used_at, rate_used_to = excluded.rate_used_to, rate_interval = excluded.rate_interval;
     RETURN (group_gate(_queue, _limits, _group)).start_at;
@@ -221,8 +221,8 @@ BEGIN
     FOREACH _next IN ARRAY _candidates LOOP
         EXIT WHEN cardinality(_names) >= _count OR _claim.bytes_left <= 0 OR _claim.skips_left <= 0;
         CONTINUE WHEN _next.name = ANY (skipped_names(_claim))
-            OR occurrences(_names, _next.counted_as) >= _next.name_capacity
-            OR occurrences(_groups, _next.counted_as || ' ' || _next.group_name) >= _next.group_capacity;
+            OR occurrences(_names, _next.name) >= _next.name_capacity
+            OR occurrences(_groups, _next.name || ' ' || _next.group_name) >= _next.group_capacity;
 
         SELECT status, timer_at, length(payload) AS bytes INTO _task FROM tasks WHERE id = _next.id FOR NO KEY UPDATE;
         IF _task.status <> 'queued' THEN
@@ -238,8 +238,8 @@ BEGIN
         ELSE
             _chosen := _chosen || _next;
             _ids := _ids || _next.id;
-            _names := _names || _next.counted_as;
-            _groups := _groups || (_next.counted_as || ' ' || _next.group_name);
+            _names := _names || _next.name;
+            _groups := _groups || (_next.name || ' ' || _next.group_name);
             _claim.bytes_left := _claim.bytes_left - _task.bytes;
             IF _next.name = ANY (_claim.quota_names) THEN
                 _claim.quota := _claim.quota - 1;
@@ -255,7 +255,7 @@ END $$;
 CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT (task.id, limits.name, limits.counted_as, '', task.level, capacity, NULL, NULL, limits.rate IS NOT NULL, task.position)::candidate
+        SELECT (task.id, limits.name, '', task.level, capacity, NULL, NULL, limits.rate IS NOT NULL, task.position)::candidate
         FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits, capacity_of_name(_claim, limits) AS capacity, LATERAL (
             SELECT id, level, position FROM ungrouped(_queue, own.level, own.name) LIMIT least(_count, capacity)) AS task
         WHERE own.level <= _last_level AND own.name <> ALL (skipped_names(_claim))
@@ -270,7 +270,7 @@ DECLARE
     _turns candidate[];
 BEGIN
     _turns := ARRAY(
-        SELECT (NULL, turn.name, limits.counted_as, turn.group_name, _level, name_capacity, of_group.capacity, turn.batch_left, true,
+        SELECT (NULL, turn.name, turn.group_name, _level, name_capacity, of_group.capacity, turn.batch_left, true,
                 turn.min_position)::candidate
         FROM (SELECT * FROM turns_of(_queue) WHERE batch_worker = _claim.worker ORDER BY batch_worker) AS turn,
              limits_of(_queue.id, turn.name) AS limits, capacity_of_name(_claim, limits) AS name_capacity,
@@ -282,7 +282,7 @@ BEGIN
     END IF;
 
     RETURN ARRAY(
-        SELECT (NULL, own.name, limits.counted_as, turn.group_name, _level, name_capacity, turn.capacity, limits.declared ->> 'batch_size',
+        SELECT (NULL, own.name, turn.group_name, _level, name_capacity, turn.capacity, limits.declared ->> 'batch_size',
                 coalesce(limits.rate, turn.rate) IS NOT NULL, turn.min_position)::candidate
         FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits, capacity_of_name(_claim, limits) AS name_capacity, LATERAL (
             SELECT turn.*, of_group.capacity, of_group.rate
@@ -290,8 +290,7 @@ BEGIN
             WHERE of_group.has_permit
               -- The group's limit may have opened after the claim skipped its higher-priority tasks; those go first.
               AND (of_group.capacity = 0 OR (SELECT true FROM turns_of(_queue)
-                                             WHERE group_name = turn.group_name AND name = ANY (limits.names) AND level < _level
-                                               AND name <> ALL (skipped_names(_claim)) LIMIT 1) IS NULL)
+                                             WHERE group_name = turn.group_name AND name = own.name AND level < _level LIMIT 1) IS NULL)
             LIMIT least(_count, name_capacity)) AS turn
         WHERE own.level = _level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY turn.start_at, turn.position LIMIT _count);
@@ -322,7 +321,7 @@ BEGIN
     -- The tasks are interleaved (a1 b1 a2 b2), but batches stay together (a1 a2 b1 b2).
     _share := CASE WHEN _has_batches THEN 1 ELSE (_count - 1) / cardinality(_turns) + 1 END;
     _claim := start_candidates(_claim, _queue, ARRAY(
-        SELECT (task.id, name, counted_as, group_name, level, name_capacity, group_capacity, batch_capacity, has_rate, task.position)::candidate
+        SELECT (task.id, name, group_name, level, name_capacity, group_capacity, batch_capacity, has_rate, task.position)::candidate
         FROM unnest(_turns) WITH ORDINALITY AS turn, LATERAL (
             SELECT *, row_number() OVER () AS round FROM (
                 SELECT id, position FROM queued_in_lane(_queue.id, turn.group_name, turn.name, _level, turn.position)

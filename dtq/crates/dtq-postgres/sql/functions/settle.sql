@@ -6,7 +6,7 @@
 -- `outcome` names a `Transition`.
 CREATE TYPE settlement AS (
     id text, lease bigint, attempt bigint, outcome text, delay_ms bigint, kind text, message text, is_suspect boolean,
-    workflow boolean, suspension jsonb, new_name text
+    workflow boolean, suspension jsonb
 );
 
 -- Returns a task to the backlog as if it had never started.
@@ -43,9 +43,6 @@ BEGIN
     ELSIF _outcome = 'retry' AND later_run(_task) IS NOT NULL THEN
         RETURN supersede_run(add_failure(_task, _failure), later_run(_task));
     ELSIF _outcome = 'release' THEN
-        IF _settlement.new_name IS NOT NULL THEN
-            UPDATE tasks SET name = _settlement.new_name WHERE id = _task.id RETURNING name INTO _task.name;
-        END IF;
         RETURN release_task(_task, _settlement.is_suspect IS TRUE);
     END IF;
 

@@ -24,7 +24,7 @@ CREATE FUNCTION refusal_of_depth(_queue queues, _calls jsonb) RETURNS jsonb LANG
 DECLARE
     _depth bigint := depth_of(_queue);
     _new bigint := count(*) FROM jsonb_populate_recordset(NULL::call, _calls) AS call WHERE NOT EXISTS (
-        SELECT FROM owners_of(_queue.id, call.names, call.idempotency_key, call.unique_key, clock()) AS own, task_with_id(own) AS owner
+        SELECT FROM owners_of(_queue.id, ARRAY[call.name], call.idempotency_key, call.unique_key, clock()) AS own, task_with_id(own) AS owner
         WHERE call.ordering IS DISTINCT FROM 'merge' OR owner.idempotency_key = call.idempotency_key
            OR owner.status <> 'running' AND NOT owner.workflow_started);
 BEGIN
@@ -79,7 +79,7 @@ BEGIN
         END IF;
         EXIT WHEN _pass = 2;
         SELECT task INTO _requested FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key))
-        WHERE kind = 'enqueue' AND (task = _signal.task OR _signal.unique_key IN (idempotency_key, unique_key) AND body -> 'names' ?| _signal.names);
+        WHERE kind = 'enqueue' AND (task = _signal.task OR _signal.unique_key IN (idempotency_key, unique_key) AND body ->> 'name' = ANY (_signal.names));
         IF FOUND THEN
             RETURN jsonb_build_object('signal', 'too_many', 'id', _requested) WHERE has_too_many_signals(id_of(_requested), _pending);
         END IF;

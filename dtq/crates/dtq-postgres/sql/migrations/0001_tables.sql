@@ -152,7 +152,6 @@ CREATE TABLE IF NOT EXISTS tasks (
     public_id        text COLLATE "C" NOT NULL,  -- such as `default:5-1700000000000-17`, which ends with `id`
     name             text COLLATE "C" NOT NULL,
     group_name       text COLLATE "C" NOT NULL,  -- empty if it has none
-    names            text[] COLLATE "C",         -- its name and its aliases, if it has aliases, a key or an order
     idempotency_key  text COLLATE "C",
     unique_key       text COLLATE "C",
     ordering         text,  -- see order.sql
@@ -304,7 +303,7 @@ IF to_regtype('key_kind') IS NULL THEN
     CREATE TYPE key_kind AS ENUM ('idempotency', 'unique', 'unique_for_period', 'latest_call');
 END IF;
 
--- A task owns a key under each of its names.
+-- A key belongs to a queue and a task name.
 CREATE TABLE IF NOT EXISTS keys (
     queue      int,
     kind       key_kind,
@@ -319,14 +318,13 @@ CREATE INDEX IF NOT EXISTS keys_by_expiry ON keys (queue, expires_at) WHERE expi
 
 -- The tasks that run one after another, see order.sql.
 CREATE TABLE IF NOT EXISTS order_members (
-    task       bigint,
+    task       bigint PRIMARY KEY,
     position   bigint NOT NULL,
     held_until timestamptz,  -- of a dead letter that holds its group
     queue      int NOT NULL,
     merges     boolean NOT NULL,
     key        text COLLATE "C" NOT NULL,  -- the unique key if it merges calls, and otherwise the group
-    name       text COLLATE "C",
-    PRIMARY KEY (task, name)
+    name       text COLLATE "C" NOT NULL
 );
 CREATE INDEX IF NOT EXISTS order_members_by_position ON order_members (queue, merges, key, name, position);
 CREATE INDEX IF NOT EXISTS order_members_holding ON order_members (queue, held_until) WHERE held_until IS NOT NULL;
@@ -335,8 +333,6 @@ CREATE INDEX IF NOT EXISTS order_members_holding ON order_members (queue, held_u
 CREATE TABLE IF NOT EXISTS limits (
     queue           int,
     name            text COLLATE "C",
-    counted_as      text COLLATE "C",             -- the name under which it and its aliases share their limits
-    names           text[] COLLATE "C" NOT NULL,  -- this one, and then its aliases
     declared        jsonb NOT NULL DEFAULT '{}',
     overrides       jsonb NOT NULL DEFAULT '{}',
     concurrency     bigint GENERATED ALWAYS AS (((declared || overrides) ->> 'concurrency')::bigint) STORED,

@@ -81,28 +81,11 @@ pub(super) fn call_json(task: &NewTask) -> Value {
         "age_ms": if task.age().is_zero() { None } else { Some(millis(task.age())) },
     };
     let call = merge(required_fields(&task.task, task.priority, &task.policy), options);
-    if has_key_or_order(task) {
-        merge(call, key_fields(task))
-    } else if task.aliases.is_empty() {
-        call
-    } else {
-        merge(call, object! { "names": names_of(task) })
-    }
+    if has_key_or_order(task) { merge(call, key_fields(task)) } else { call }
 }
 
 pub(super) fn has_key_or_order(task: &NewTask) -> bool {
     keys_of(task).next().is_some()
-}
-
-/// Returns the name and the aliases of a task, each once.
-fn names_of(task: &NewTask) -> Vec<&String> {
-    let mut names = vec![&task.task];
-    for alias in &task.aliases {
-        if !names.contains(&alias) {
-            names.push(alias);
-        }
-    }
-    names
 }
 
 fn required_fields(name: &str, priority: Priority, policy: &Policy) -> Value {
@@ -127,7 +110,6 @@ fn key_fields(task: &NewTask) -> Value {
         None => task.merge_key().map(|_| "merge"),
     };
     let keys = object! {
-        "names": names_of(task),
         "ordering": ordering,
         "idempotency_key": task.idempotency.as_ref().map(|idempotency| &idempotency.key),
         "key_retention_ms": task.idempotency.as_ref().map(|idempotency| millis(idempotency.keep)),

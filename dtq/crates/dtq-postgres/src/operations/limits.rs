@@ -32,7 +32,6 @@ pub(super) fn manifest_json(manifest: &QueueManifest) -> Value {
             "group_concurrency": limits.groups.and_then(|groups| groups.concurrency),
             "group_rate": limits.groups.and_then(|groups| groups.rate).map(rate_json),
             "batch_size": limits.batch_size,
-            "counted_as": limits.counted_as,
         }
     };
     let tasks: Value = manifest.limits.iter().map(|(name, limits)| (name, of_task(limits))).collect();

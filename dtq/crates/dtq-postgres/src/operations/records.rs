@@ -30,7 +30,6 @@ struct Task {
     group: Option<String>,
     idempotency_key: Option<String>,
     unique_key: Option<String>,
-    aliases: Option<Vec<String>>,
     ordering: Option<String>,
     metadata: Option<Metadata>,
     on_failure: Option<FailureHandler>,
@@ -214,7 +213,6 @@ impl Task {
             waits_for: self.waits_for(),
             id: self.id,
             task: self.name,
-            aliases: self.aliases.unwrap_or_default(),
             status: self.status,
             attempt: self.attempt,
             max_attempts: self.policy.max_attempts,
@@ -276,7 +274,6 @@ impl TaskWithReports {
             cancel_requested: task.cancel_requested,
             idempotency_key: task.idempotency_key,
             unique_key: task.unique_key,
-            aliases: task.aliases.unwrap_or_default(),
             group: task.group,
             progress: progress.map(|StoredProgress { millionths, message, attempt, at }| build!(Progress {
                 done: Fraction::from_millionths(millionths),

@@ -60,7 +60,6 @@ fn settlement_json(settlement: &Settlement) -> Value {
         Transition::Failed { .. } => object! { "outcome": "failed" },
         Transition::Cancelled { reason } => object! { "outcome": "cancelled", "message": cancel_reason(reason) },
         Transition::Release => object! { "outcome": "release", "is_suspect": delivery.suspect },
-        Transition::Rename(name) => object! { "outcome": "release", "is_suspect": delivery.suspect, "new_name": name },
         Transition::Suspend(Suspension { until, wakes, writes, waits_for }) => {
             let until = until.filter(|until| *until < Timestamp::NEVER).map(Timestamp::as_millis);
             let suspension =

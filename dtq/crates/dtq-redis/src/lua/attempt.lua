@@ -195,14 +195,6 @@ local function follow_up(q, task, successor, outcome, delay, has_failed)
   return run_again(q, task, outcome, delay)
 end
 
--- Renames a task. If the new name was one of its aliases, the old name replaces that alias.
-local function rename(task, name)
-  for i, alias in ipairs(task.options.aliases or {}) do
-    if alias == name then task.options.aliases[i] = task.name end
-  end
-  task.name = name
-end
-
 -- Returns whether a step has created a task, or can share it.
 local function may_be_awaited(options)
   return options.step or options.was_step or options.idempotency_key or options.unique_key
@@ -215,7 +207,7 @@ end
 -- text       the message of the failure, except for these outcomes:
 --              succeeded   the result, or nil
 --              cancelled   the reason
---              release     `suspect` to make the task a suspect, or `as <name>` to rename it
+--              release     `suspect` to make the task a suspect
 --              suspend     `<wakes> <writes> <waits_for>`
 function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
@@ -241,8 +233,6 @@ function attempt.close(q, task, outcome, delay, kind, text)
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   if outcome == 'rate_limited' then limits.start_cooldown(q, task, delay) end
   if outcome == 'release' and text == 'suspect' then task.options.suspect = true end
-  local new_name = outcome == 'release' and string.match(text, '^as (.+)$')
-  if new_name then rename(task, new_name) end
 
   local successor = merging.successor(q, task)
   local has_expired = successor and tasks.is_expired(q, successor)

@@ -41,7 +41,7 @@ end
 
 -- Returns the reply if another task has the idempotency key of the new task.
 function create.duplicate(q, name, payload, options)
-  local task = options.idempotency_key and keys.idempotency_owner(q, name, options)
+  local task = options.idempotency_key and keys.find(q, name, options.idempotency_key)
   if not task then return nil end
   if not task.ended then workflows.join(q, task, options) end
   return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id)

@@ -48,7 +48,7 @@ function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
-  local owner = task.options.idempotency_key and keys.idempotency_owner(q, task.name, task.options)
+  local owner = task.options.idempotency_key and keys.find(q, task.name, task.options.idempotency_key)
   if owner and owner.id ~= task.id then return 'key_conflict', owner.id end
   if task.options.merges then
     for _, other in ipairs(order.members(q, task.name, task.options)) do

@@ -45,9 +45,7 @@ end
 
 -- How each field is combined.
 local OF_QUEUE = { depth = lower, concurrency = lower, rate = slower }
-local OF_TASK = {
-  declared_concurrency = lower, declared_rate = slower, groups = stricter_groups, batch_size = lower, counted_as = lower,
-}
+local OF_TASK = { declared_concurrency = lower, declared_rate = slower, groups = stricter_groups, batch_size = lower }
 
 local function merge(fields, merged, limits)
   -- A missing batch size means 1, so it is the strictest.
@@ -58,31 +56,13 @@ local function merge(fields, merged, limits)
   return merged
 end
 
--- Returns the stored `counted_as` of a task that declares no alias. The names stay linked, because a deployment may have been
--- rolled back, unless the other name is now a task of its own.
-local function former_link(q, name, of_tasks)
-  for _, other in ipairs(config.names_of(q, name)) do
-    if other ~= name and of_tasks[other] then return nil end
-  end
-  return (config.read(q).counted_as or {})[name]
-end
-
 -- Returns the changes that lead to the strictest limits of some declarations.
-local function changes_for(q, declarations)
+local function changes_for(declarations)
   local of_queue = nil
   local of_tasks = {}
   for _, declared in pairs(declarations) do
     if declared.queue then of_queue = merge(OF_QUEUE, of_queue, declared.queue) end
     for _, own in ipairs(declared.tasks) do of_tasks[own.task] = merge(OF_TASK, of_tasks[own.task], own) end
-  end
-
-  -- The names that are counted as one task share one table of limits.
-  local shared = {}
-  for name, own in pairs(of_tasks) do
-    if own.counted_as then
-      shared[own.counted_as] = merge(OF_TASK, shared[own.counted_as], own)
-      of_tasks[name] = shared[own.counted_as]
-    end
   end
 
   local changes = {}
@@ -92,7 +72,6 @@ local function changes_for(q, declarations)
     end
   end
   for name, limits in pairs(of_tasks) do
-    limits.counted_as = limits.counted_as or former_link(q, name, of_tasks)
     for field in pairs(OF_TASK) do changes[#changes + 1] = { field = field, task = name, limit = limits[field] } end
   end
   return changes
@@ -136,11 +115,7 @@ function declared_limits.set(q, hash, own)
   local all = config.read(q)
   all.manifests = {}
   for other, declared in pairs(declarations) do all.manifests[other] = declared.has_limits or nil end
-  if limit_changes.apply(q, changes_for(q, declarations)) then
-    limit_changes.inherit(q)
-  else
-    config.write(q)
-  end
+  if not limit_changes.apply(q, changes_for(declarations)) then config.write(q) end
   for name in pairs(config.names(q)) do round_robin.remove_unused(q, name) end
 end
 

@@ -94,8 +94,8 @@ end
 local function park_if_blocked(q, claim, task, was_parked)
   local is_unknown = claim.unknown[task.name]
   -- The limits were checked when the task was taken out of its lane. That check is outdated if a task has since started out of
-  -- turn, or if another name shares the limits.
-  local is_checked = was_parked and not claim.rechecks and not config.rules(q, task.name).counted_as
+  -- turn.
+  local is_checked = was_parked and not claim.rechecks
   if not is_unknown and (is_checked or limits.may_start(q, task)) then return false end
 
   limits.park(q, task)

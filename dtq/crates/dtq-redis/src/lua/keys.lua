@@ -1,23 +1,16 @@
--- keys.lua: task keys. Each is a string that contains the id of its task. A task owns its keys under its name and under each
--- of its aliases, so that they stay valid while it is renamed.
+-- keys.lua: task keys. Each is a string that contains the id of its task. A key belongs to a task name.
 --
 --   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms. The key of a call that was
 --                              merged into the task has this TTL from the start.
 --   unique:<name>/<key>        a unique key that skips calls: until the task finishes, or for `unique_period` ms
 --   keyed                      set: the task names that have had a key, which operations/find_by_key.lua searches
 --
--- Options: idempotency_key, key_retention, unique_key, unique_period, merges, aliases. A task releases only keys that contain
--- its own id.
+-- Options: idempotency_key, key_retention, unique_key, unique_period, merges. A task releases only keys that contain its own id.
 
 local queue = require('queue')
 local tasks = require('tasks')
 
 local keys = {}
-
-local function names_of(name, options)
-  return options.aliases and { name, unpack(options.aliases) } or { name }
-end
-keys.names_of = names_of
 
 local function idempotency(q, name, key) return q.root .. 'idempotency:' .. name .. '/' .. key end
 local function unique(q, name, key) return q.root .. 'unique:' .. name .. '/' .. key end
@@ -28,7 +21,7 @@ local function list_name(q, name)
   if not q.keyed[name] then q.keyed[name] = redis.call('SADD', q.root .. 'keyed', name) end
 end
 
--- Returns the task with an idempotency key under one name; nil if the key is free.
+-- Returns the task with an idempotency key; nil if the key is free.
 function keys.find(q, name, key)
   local stored = idempotency(q, name, key)
   local id = redis.call('GET', stored)
@@ -37,33 +30,21 @@ function keys.find(q, name, key)
   if task and (task.options.idempotency_key == key or redis.call('PTTL', stored) > 0) then return task end
 end
 
--- Returns the task with the idempotency key of these options; nil if the key is free.
-function keys.idempotency_owner(q, name, options)
-  for _, one in ipairs(names_of(name, options)) do
-    local task = keys.find(q, one, options.idempotency_key)
-    if task then return task end
-  end
-end
-
 -- Returns the unfinished task that owns a unique key, and its id. Returns nil and the id if the task has finished but its
 -- `unique_period` continues. Returns nothing if the key is free.
 function keys.unique_owner(q, name, options)
-  for _, one in ipairs(names_of(name, options)) do
-    local key = unique(q, one, options.unique_key)
-    local id = redis.call('GET', key)
-    local task = id and tasks.find_unfinished(q, id)
-    if task and task.options.unique_key == options.unique_key then return task, id end
-    if id and redis.call('PTTL', key) > 0 then return nil, id end
-  end
+  local key = unique(q, name, options.unique_key)
+  local id = redis.call('GET', key)
+  local task = id and tasks.find_unfinished(q, id)
+  if task and task.options.unique_key == options.unique_key then return task, id end
+  if id and redis.call('PTTL', key) > 0 then return nil, id end
 end
 
 -- Assigns the idempotency key of these options to a task. `...`: further arguments of SET.
 local function take_idempotency(q, id, name, options, ...)
   if not options.idempotency_key then return end
-  for _, one in ipairs(names_of(name, options)) do
-    redis.call('SET', idempotency(q, one, options.idempotency_key), id, ...)
-    list_name(q, one)
-  end
+  redis.call('SET', idempotency(q, name, options.idempotency_key), id, ...)
+  list_name(q, name)
 end
 
 -- Assigns the keys of these options to a task.
@@ -71,10 +52,8 @@ function keys.take(q, id, name, options)
   take_idempotency(q, id, name, options)
   if not options.unique_key then return end
   local expiry = options.unique_period and { 'PX', options.unique_period } or {}
-  for _, one in ipairs(names_of(name, options)) do
-    if not options.merges then redis.call('SET', unique(q, one, options.unique_key), id, unpack(expiry)) end
-    list_name(q, one)
-  end
+  if not options.merges then redis.call('SET', unique(q, name, options.unique_key), id, unpack(expiry)) end
+  list_name(q, name)
 end
 
 -- Assigns the idempotency key of a call to the task into which the call was merged.
@@ -83,30 +62,24 @@ function keys.merge(q, id, name, options)
 end
 
 local function release_unique(q, task)
-  for _, name in ipairs(names_of(task.name, task.options)) do
-    local key = unique(q, name, task.options.unique_key)
-    if redis.call('GET', key) == task.id then redis.call('DEL', key) end
-  end
+  local key = unique(q, task.name, task.options.unique_key)
+  if redis.call('GET', key) == task.id then redis.call('DEL', key) end
 end
 
 local function expire_idempotency(q, task, retention)
-  for _, name in ipairs(names_of(task.name, task.options)) do
-    local key = idempotency(q, name, task.options.idempotency_key)
-    if redis.call('GET', key) == task.id then
-      local expiry = queue.digits(task.options.key_retention)
-      if retention == 0 then
-        redis.call('DEL', key)
-      else
-        redis.call('PEXPIRE', key, expiry)
-      end
-    end
+  local key = idempotency(q, task.name, task.options.idempotency_key)
+  if redis.call('GET', key) ~= task.id then return end
+  if retention == 0 then
+    redis.call('DEL', key)
+  else
+    redis.call('PEXPIRE', key, queue.digits(task.options.key_retention))
   end
 end
 
 -- Releases the idempotency key of a task before its retention is over. Returns false if the task did not own one.
 function keys.release_idempotency(q, task)
   local key = task.options.idempotency_key
-  local owner = key and keys.idempotency_owner(q, task.name, task.options)
+  local owner = key and keys.find(q, task.name, key)
   if not owner or owner.id ~= task.id then return false end
   expire_idempotency(q, task, 0)
   return true

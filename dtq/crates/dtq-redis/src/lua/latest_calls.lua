@@ -4,7 +4,6 @@
 --   latest:<name>/<key>   string: `<expires at> <id of its task>`. It does not expire while the key has unfinished tasks, and is
 --                         then kept at least as long as their records.
 
-local keys = require('keys')
 local queue = require('queue')
 local tasks = require('tasks')
 
@@ -23,25 +22,17 @@ end
 
 -- Records that an unfinished task has the latest call.
 function latest_calls.set(q, id, name, options)
-  local names = keys.names_of(name, options)
   local time = q.now + (options.retention or tasks.RETENTION) + MARGIN
-  for i = 1, #names do
-    local key = key_of(q, names[i], options)
-    local before = redis.call('SET', key, queue.digits(time) .. ' ' .. id, 'GET')
-    local expires_at = before and split(before)
-    if expires_at and tonumber(expires_at) > time then redis.call('SET', key, expires_at .. ' ' .. id) end
-    -- A call can be merged into a task that lacks one of the call's aliases. `latest_calls.finish` never sees that alias, so
-    -- its key gets an expiry now.
-    if #names > 1 and redis.call('EXISTS', q.root .. 'order:' .. names[i] .. '/' .. options.unique_key) == 0 then
-      redis.call('PEXPIREAT', key, queue.digits(math.max(time, expires_at or 0)))
-    end
-  end
+  local key = key_of(q, name, options)
+  local before = redis.call('SET', key, queue.digits(time) .. ' ' .. id, 'GET')
+  local expires_at = before and split(before)
+  if expires_at and tonumber(expires_at) > time then redis.call('SET', key, expires_at .. ' ' .. id) end
 end
 
--- Called for each name of a task that finishes. Keeps the latest call for at least `retention` ms. `is_last`: the key has no
+-- Called when a task finishes. Keeps the latest call for at least `retention` ms. `is_last`: the key has no
 -- other unfinished task.
-function latest_calls.finish(q, task, name, retention, is_last)
-  local key = key_of(q, name, task.options)
+function latest_calls.finish(q, task, retention, is_last)
+  local key = key_of(q, task.name, task.options)
   local expires_at, id = split(redis.call('GET', key))
   if tonumber(expires_at) < q.now + retention then
     expires_at = queue.digits(q.now + retention)
@@ -53,17 +44,13 @@ end
 
 -- Called when a task is requeued.
 function latest_calls.reopen(q, task)
-  for _, name in ipairs(keys.names_of(task.name, task.options)) do
-    redis.call('PERSIST', key_of(q, name, task.options))
-  end
+  redis.call('PERSIST', key_of(q, task.name, task.options))
 end
 
 -- Returns the id of the task that has a later call than a finished one, or nil.
 function latest_calls.later_call(q, task)
-  for _, name in ipairs(keys.names_of(task.name, task.options)) do
-    local id = string.match(redis.call('GET', key_of(q, name, task.options)) or '', '^%d+ (%S+)')
-    if id and id ~= task.id then return id end
-  end
+  local id = string.match(redis.call('GET', key_of(q, task.name, task.options)) or '', '^%d+ (%S+)')
+  if id and id ~= task.id then return id end
 end
 
 return latest_calls

@@ -64,8 +64,7 @@ local function set_for_name(q, change)
   local has_changed = assign(all[field], name, limit)
   -- For `groups`, `limit[1]` is the concurrency limit of each group, or 0 for none.
   local limits_groups = field == 'groups' and has_changed and limit and limit[1] > 0
-  local is_recounted = field == 'counted_as' and has_changed
-  if limits_groups or is_recounted then return has_changed, true end
+  if limits_groups then return has_changed, true end
   local is_new = config.concurrency_of(q, name) and not had_limit
   return has_changed, is_new
 end
@@ -76,16 +75,14 @@ local function write(q, changes)
   for _, change in ipairs(changes) do
     local name = change.task
     if name and not config.concurrency_of(q, name) and parked.count(q, name) > 0 then all.has_parked = true end
-    if change.field == 'groups' or change.field == 'counted_as' then round_robin.begin_rescoring(q, name) end
+    if change.field == 'groups' then round_robin.begin_rescoring(q, name) end
   end
   config.write(q)
   limits.catch_up(q)
 
   for _, change in ipairs(changes) do
     local name = change.task
-    if name and not config.concurrency_of(q, name) and not config.rules(q, name).counted_as then
-      permits.clear(q, name)
-    end
+    if name and not config.concurrency_of(q, name) then permits.clear(q, name) end
     if name then eligible.invalidate(q, name) end
   end
   queue.notify(q)
@@ -106,48 +103,6 @@ function limit_changes.apply(q, changes)
   if needs_backfill then permits.begin_backfill(q, { blocks = true }) end
   write(q, effective)
   return true
-end
-
--- Copies overrides and cooldowns between a task's name and its aliases. An existing override stays, and the longest cooldown
--- wins.
-function limit_changes.inherit(q)
-  local all = config.read(q)
-  local changes = {}
-  for name in pairs(all.counted_as or {}) do
-    for _, other in ipairs(config.names_of(q, name)) do
-      for _, field in ipairs({ 'concurrency_override', 'rate_override' }) do
-        local by_name = all[field] or {}
-        if by_name[other] and not by_name[name] then
-          changes[#changes + 1] = { field = field, task = name, limit = by_name[other] }
-        end
-      end
-      local cooldown_until = cooldowns.name_until(q, other)
-      if cooldown_until > math.max(q.now, cooldowns.name_until(q, name)) then
-        cooldowns.start_for_name(q, name, cooldown_until - q.now)
-      end
-    end
-  end
-  limit_changes.apply(q, changes)
-end
-
--- Returns an operator's changes, repeated for the aliases of their tasks. An explicit change to an alias takes precedence.
-function limit_changes.for_all_names(q, changes)
-  local all = {}
-  local is_explicit = {}
-  for i, change in ipairs(changes) do
-    all[i] = change
-    is_explicit[change.field .. ' ' .. (change.task or '')] = true
-  end
-  for _, change in ipairs(changes) do
-    if change.task then
-      for _, name in ipairs(config.names_of(q, change.task)) do
-        if not is_explicit[change.field .. ' ' .. name] then
-          all[#all + 1] = { field = change.field, task = name, limit = change.limit }
-        end
-      end
-    end
-  end
-  return all
 end
 
 local function write_override(q, group, own)

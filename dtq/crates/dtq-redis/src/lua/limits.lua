@@ -97,40 +97,29 @@ end
 function limits.start(q, task)
   local rules = config.rules(q, task.name)
   local group = task.options.group
-  if rules.rate then rate.count_starts(q, rules.names, rules.rate, 1) end
+  if rules.rate then rate.count_starts(q, task.name, rules.rate, 1) end
   local group_rate = group and select(2, overrides.limits_of(q, task.name, group))
-  if group_rate then rate.count_starts(q, config.lanes(q, task.name, group), group_rate, 1) end
+  if group_rate then rate.count_starts(q, config.lane(task.name, group), group_rate, 1) end
   permits.acquire(q, task)
-end
-
--- Marks a name that has a free permit as stale, and also the names that share its permits.
-local function invalidate_counted(q, name, group)
-  eligible.invalidate(q, name, group)
-  local counted_as = config.read(q).counted_as
-  if not counted_as then return end
-  for alias, counted in pairs(counted_as) do
-    if counted == name and alias ~= name then eligible.invalidate(q, alias, group) end
-  end
 end
 
 -- Releases the permits of an attempt that ends, and notifies a worker if that may let another task start.
 function limits.release(q, task)
   local lane = task.record.permit
-  if not lane and task.record.damaged then lane = config.counted_lane(q, task.name, task.options.group) end
+  if not lane and task.record.damaged then lane = config.lane(task.name, task.options.group) end
   if not lane then return end
   if lane ~= '' then -- The lane is empty if only the queue has a limit, see limits/permits.lua.
     local name, group = config.parse_lane(lane)
     permits.release(q, task.entry, name, group)
-    invalidate_counted(q, name, group)
+    eligible.invalidate(q, name, group)
   end
   queue.notify(q)
 end
 
 -- Releases the permits of a task that is delivered again, because its consumer group was deleted.
 function limits.revoke(q, task)
-  local name = config.counted_lane(q, task.name)
   local group = task.options.group
-  if permits.release(q, task.entry, name, group) then invalidate_counted(q, name, group) end
+  if permits.release(q, task.entry, task.name, group) then eligible.invalidate(q, task.name, group) end
 end
 
 -- Returns whether a pause, a cooldown or a concurrency limit of zero stops a task that is already claimed.
@@ -147,7 +136,7 @@ end
 function limits.start_time(q, task)
   local name = task.name
   local group = task.options.group
-  if permits.available(q, config.counted_lane(q, name), config.rules(q, name).concurrency) == 0 then return nil end
+  if permits.available(q, name, config.rules(q, name).concurrency) == 0 then return nil end
   if group and round_robin.free_permits(q, name, group) == 0 then return nil end
 
   local by_group = q.now
@@ -172,16 +161,14 @@ function limits.started_out_of_turn(q, task)
   eligible.invalidate(q, task.name)
 end
 
-local function start_lane_cooldown(q, name, group, delay)
+-- Lets no task of the same lane start for `delay` ms.
+function limits.start_cooldown(q, task, delay)
+  local name = task.name
+  local group = task.options.group
   eligible.invalidate(q, name)
   if not group then return cooldowns.start_for_name(q, name, delay) end
 
   if cooldowns.start_for_group(q, name, group, delay) then round_robin.rescore(q, name, group) end
-end
-
--- Lets no task of the same lane start for `delay` ms, under any name of the task.
-function limits.start_cooldown(q, task, delay)
-  for _, name in ipairs(config.names_of(q, task.name)) do start_lane_cooldown(q, name, task.options.group, delay) end
 end
 
 -- Ends all cooldowns. The caller writes the configuration.

@@ -7,15 +7,12 @@
 --   order:<name> <group>   sorted set: the ids of the group's unfinished tasks and of the dead letter that holds it, by position
 --   order:<name>/<key>     sorted set: the unfinished tasks with a unique key that merges calls, see merging.lua
 --   held_groups            sorted set: the dead letters that hold a group, by the time of their failure
---   holds                  hash, by id: the `name`, `group` and `aliases` of each, because its record expires
+--   holds                  hash, by id: the `name` and `group` of each, because its record expires
 --
--- A task is in the group of its name and of each of its aliases, so that a rename preserves the order. It starts when it is the
--- first in all of them. A task is *lost* if it has ended without leaving its group, because its record was damaged or its entry
--- was deleted.
+-- A task is *lost* if it has ended without leaving its group, because its record was damaged or its entry was deleted.
 
 local backlog = require('backlog')
 local due = require('due')
-local keys = require('keys')
 local latest_calls = require('latest_calls')
 local queue = require('queue')
 local tasks = require('tasks')
@@ -30,13 +27,6 @@ local function key(q, name, options)
   return q.root .. 'order:' .. name .. ' ' .. options.group
 end
 
-local function keys_of(q, name, options)
-  local all = { key(q, name, options) }
-  if not options.aliases then return all end
-  for _, alias in ipairs(options.aliases) do all[#all + 1] = key(q, alias, options) end
-  return all
-end
-
 -- Returns whether a task with these options waits for earlier ones.
 function order.applies(options)
   return options.ordered or options.merges
@@ -44,12 +34,7 @@ end
 
 -- Returns the ids of the tasks with a unique key that merges calls, newest first.
 function order.members(q, name, options)
-  local longest = {}
-  for _, group_key in ipairs(keys_of(q, name, options)) do
-    local ids = redis.call('ZREVRANGE', group_key, '0', '-1')
-    if #ids > #longest then longest = ids end
-  end
-  return longest
+  return redis.call('ZREVRANGE', key(q, name, options), '0', '-1')
 end
 
 local function first_of(group_key)
@@ -58,29 +43,20 @@ end
 
 -- Returns whether no other task precedes a task. `id`: nil for a task that is not stored yet.
 function order.is_first(q, id, name, options)
-  for _, group_key in ipairs(keys_of(q, name, options)) do
-    local first = first_of(group_key)
-    if first and first ~= id then return false end
-  end
-  return true
+  local first = first_of(key(q, name, options))
+  return not first or first == id
 end
 
--- Returns the end of a task's groups: their `keys`, the next `position`, and whether they all are empty.
+-- Returns the end of a task's group: its `key`, the next `position`, and whether it is empty.
 function order.tail(q, name, options)
-  local tail = { keys = keys_of(q, name, options), position = 1, is_empty = true }
-  for _, group_key in ipairs(tail.keys) do
-    local last = redis.call('ZRANGE', group_key, '-1', '-1', 'WITHSCORES')[2]
-    if last then
-      tail.position = math.max(tail.position, last + 1)
-      tail.is_empty = false
-    end
-  end
-  return tail
+  local group_key = key(q, name, options)
+  local last = redis.call('ZRANGE', group_key, '-1', '-1', 'WITHSCORES')[2]
+  return { key = group_key, position = (last or 0) + 1, is_empty = not last }
 end
 
--- Appends a task to each group of a result of `order.tail`, unless the group already contains it.
+-- Appends a task at a result of `order.tail`, unless the group already contains it.
 function order.join(tail, id)
-  for _, group_key in ipairs(tail.keys) do redis.call('ZADD', group_key, 'NX', queue.digits(tail.position), id) end
+  redis.call('ZADD', tail.key, 'NX', queue.digits(tail.position), id)
 end
 
 -- Stores a task until it is the first of its group, or until it expires.
@@ -97,28 +73,22 @@ end
 
 -- Returns whether a task belongs to a group according to its own options.
 local function is_member(q, task, group_key)
-  if not order.applies(task.options) then return false end
-  for _, own in ipairs(keys_of(q, task.name, task.options)) do
-    if own == group_key then return true end
-  end
-  return false
+  return order.applies(task.options) and key(q, task.name, task.options) == group_key
 end
 
--- Makes the first task of a group ready if it is waiting and no other precedes it. A task whose time to live has ended is left
--- to the next promotion, so that one call does not expire a whole group. `name` and `options`: those of a task of the group.
-local function start_if_first(q, task, group_key, name, options)
+-- Makes the first task of a group ready if it is waiting. A task whose time to live has ended is left to the next
+-- promotion, so that one call does not expire a whole group. `name` and `options`: those of a task of the group.
+local function start_first(q, task, group_key, name, options)
   if not task.record.due or math.min(task.record.due, tasks.deadline(task) or math.huge) <= q.now then return end
   if not is_member(q, task, group_key) then
     -- The record is damaged. It gets the group's options, so that the dead letter that it becomes holds or leaves this group.
     tasks.set_damaged(task)
     task.name = name
     task.options = {
-      group = options.group, ordered = options.ordered, aliases = options.aliases,
+      group = options.group, ordered = options.ordered,
       merges = options.merges, unique_key = options.merges and options.unique_key,
     }
   elseif task.status ~= 'waiting' or tasks.is_started_workflow(task) then
-    return
-  elseif task.options.aliases and not order.is_first(q, task.id, task.name, task.options) then
     return
   end
 
@@ -129,32 +99,31 @@ end
 
 -- Records that a dead letter holds its group.
 local function start_hold(q, id, name, options)
-  local hold = { name = name, group = options.group, aliases = options.aliases }
+  local hold = { name = name, group = options.group }
   redis.call('HSET', q.root .. 'holds', id, cjson.encode(hold))
   redis.call('ZADD', q.root .. 'held_groups', q.now, id)
   due.set(q, due.hold_end(id), q.now + tasks.DEAD_LETTER_RETENTION)
 end
 
--- Returns whether a task waits only for tasks that have ended without leaving its groups.
+-- Returns whether a task waits only for tasks that have ended without leaving its group.
 function order.is_behind_lost(q, task)
   local has_lost = false
-  for _, group_key in ipairs(keys_of(q, task.name, task.options)) do
-    for _, id in ipairs(redis.call('ZRANGE', group_key, 0, MAX_LOST)) do
-      if id == task.id then break end
-      if tasks.find_unfinished(q, id) or redis.call('HEXISTS', q.root .. 'holds', id) == 1 then return false end
-      has_lost = true
-    end
+  for _, id in ipairs(redis.call('ZRANGE', key(q, task.name, task.options), 0, MAX_LOST)) do
+    if id == task.id then break end
+    if tasks.find_unfinished(q, id) or redis.call('HEXISTS', q.root .. 'holds', id) == 1 then return false end
+    has_lost = true
   end
   return has_lost
 end
 
 -- Removes lost tasks from the front of a group, and starts the first other task if it may start.
-local function continue_group(q, group_key, name, options)
+function order.continue(q, name, options)
+  local group_key = key(q, name, options)
   for _ = 1, MAX_LOST do
     local first = first_of(group_key)
     if not first then return end
     local task = tasks.find_unfinished(q, first)
-    if task then return start_if_first(q, task, group_key, name, options) end
+    if task then return start_first(q, task, group_key, name, options) end
     if redis.call('HEXISTS', q.root .. 'holds', first) == 1 then return end
 
     local finished = options.ordered == 'hold' and tasks.find_finished(q, first)
@@ -163,23 +132,17 @@ local function continue_group(q, group_key, name, options)
   end
 end
 
--- Starts the first task in each group of a task, if it may start.
-function order.continue(q, name, options)
-  for _, group_key in ipairs(keys_of(q, name, options)) do continue_group(q, group_key, name, options) end
-end
-
--- Returns whether a new task must wait. Continues its groups if their first task is lost.
+-- Returns whether a new task must wait. Continues its group if the first task is lost.
 function order.must_wait(q, tail, name, options)
   if tail.is_empty then return false end
-  if options.ordered and not options.aliases and tasks.is_unfinished(q, first_of(tail.keys[1])) then return true end
+  if options.ordered and tasks.is_unfinished(q, first_of(tail.key)) then return true end
   order.continue(q, name, options)
   return not order.is_first(q, nil, name, options)
 end
 
 local function leave(q, id, name, options)
-  local group_keys = keys_of(q, name, options)
-  for _, group_key in ipairs(group_keys) do redis.call('ZREM', group_key, id) end
-  for _, group_key in ipairs(group_keys) do continue_group(q, group_key, name, options) end
+  redis.call('ZREM', key(q, name, options), id)
+  order.continue(q, name, options)
 end
 
 -- Undoes `start_hold`. The dead letter keeps its position. Returns its value in `holds`, or nil if it held no group.
@@ -194,15 +157,11 @@ end
 
 -- Like `leave`, for a task whose key merges calls. It is usually alone.
 local function finish_merged(q, task, retention)
-  local has_others = false
-  for _, name in ipairs(keys.names_of(task.name, task.options)) do
-    local group_key = key(q, name, task.options)
-    redis.call('ZREM', group_key, task.id)
-    local is_last = redis.call('EXISTS', group_key) == 0
-    latest_calls.finish(q, task, name, retention, is_last)
-    has_others = has_others or not is_last
-  end
-  if has_others then order.continue(q, task.name, task.options) end
+  local group_key = key(q, task.name, task.options)
+  redis.call('ZREM', group_key, task.id)
+  local is_last = redis.call('EXISTS', group_key) == 0
+  latest_calls.finish(q, task, retention, is_last)
+  if not is_last then order.continue(q, task.name, task.options) end
 end
 
 -- Called when a task finishes. `retention`: for how many ms its record is kept.
@@ -216,7 +175,7 @@ end
 -- Continues the group that a dead letter holds, if there is one.
 function order.release(q, id)
   local hold = end_hold(q, id)
-  if hold then leave(q, id, hold.name, { group = hold.group, ordered = 'hold', aliases = hold.aliases }) end
+  if hold then leave(q, id, hold.name, { group = hold.group, ordered = 'hold' }) end
 end
 
 -- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may start.

@@ -51,7 +51,7 @@ end
 -- Returns whether a cancelled task has released the idempotency key of a call, and another task has taken it.
 local function has_lost_key(q, task, call)
   if task.status ~= 'cancelled' or not call.options.idempotency_key then return false end
-  local owner = keys.idempotency_owner(q, call.name, call.options)
+  local owner = keys.find(q, call.name, call.options.idempotency_key)
   return owner and owner.id ~= task.id
 end
 

@@ -42,7 +42,6 @@
 --   priority                               replaces the one in the id, after a merged call or a change
 --   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
---   aliases                                the other names of the task
 --   group                                  see limits.lua
 --   schedule                               the schedule whose later runs supersede its retries
 --   ordered                                see order.lua

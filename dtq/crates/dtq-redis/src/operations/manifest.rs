@@ -54,13 +54,12 @@ pub(super) async fn declare(store: &RedisStore, declaration: &Declaration) -> Re
 
 fn for_queue(store: &RedisStore, manifest: &QueueManifest) -> Request {
     let mut request = store.request(&LIBRARY.declare, &manifest.queue);
-    let tasks =
-        manifest.limits.iter().map(|(task, DeclaredLimits { concurrency, rate, groups, batch_size, counted_as })| {
-            json!({
-                "task": task, "declared_concurrency": concurrency, "declared_rate": rate.map(Rate::parts),
-                "groups": groups.map(GroupLimits::parts), "batch_size": batch_size, "counted_as": counted_as,
-            })
-        });
+    let tasks = manifest.limits.iter().map(|(task, DeclaredLimits { concurrency, rate, groups, batch_size })| {
+        json!({
+            "task": task, "declared_concurrency": concurrency, "declared_rate": rate.map(Rate::parts),
+            "groups": groups.map(GroupLimits::parts), "batch_size": batch_size,
+        })
+    });
     let schedules = Value::from_iter(manifest.schedules.iter().map(|spec| schedules::attach(&mut request, spec)));
     let of_queue = manifest.queue_limits.map(
         |own| json!({ "depth": own.max_depth, "concurrency": own.concurrency, "rate": own.rate.map(Rate::parts) }),

@@ -190,7 +190,6 @@ fn write_transition(command: &mut Cmd, Settlement { delivery, transition }: &Set
             command.arg("failed").arg("").arg(failure.kind.as_str()).arg(&failure.message)
         }
         Transition::Cancelled { reason } => command.arg("cancelled").arg("").arg("").arg(reason),
-        Transition::Rename(name) => command.arg("release").arg("").arg("").arg(format!("as {name}")),
         Transition::Release => {
             command.arg("release").arg("").arg("").arg(if delivery.suspect { "suspect" } else { "" })
         }

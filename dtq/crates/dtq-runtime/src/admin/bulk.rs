@@ -565,7 +565,7 @@ impl BulkAction {
         let mut errors = super::error_groups::Grouper::default();
         let mut scan = self.scan().await?;
         let mut skipped = BulkReport::default();
-        let mut dry_run = super::dry_run::DryRun::new(&self.tasks.client, self.action == Action::Requeue).await?;
+        let mut dry_run = super::dry_run::DryRun::new(self.action == Action::Requeue);
         while let Some(mut tasks) = self.next_page(&mut scan).await? {
             skipped.skipped_steps += self.remove_steps(&mut tasks);
             let may_be_refused = match self.action {

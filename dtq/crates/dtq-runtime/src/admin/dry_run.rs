@@ -8,18 +8,14 @@ use std::collections::BTreeMap;
 use dtq_core::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
 use dtq_core::types::{Actor, QueueName, TaskId, TaskSummary};
 
-use super::unavailable::{FLEET, Unavailable};
 use super::{BulkReport, requeue_guard};
 use crate::client::Client;
-use crate::registry::definition::Definition;
 
 /// A dry run of one action, over any number of calls.
 pub(super) struct DryRun {
     is_requeue: bool,
     /// The requeued tasks that would own a key by now, by queue, task name and key.
     owners: BTreeMap<(QueueName, String, Key), TaskId>,
-    /// The name of the task that each alias stands for. A task shares its keys with its aliases.
-    names: BTreeMap<String, String>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -34,15 +30,8 @@ fn keys(idempotency: Option<String>, unique: Option<String>) -> impl Iterator<It
 }
 
 impl DryRun {
-    pub(super) async fn new(client: &Client, is_requeue: bool) -> Result<Self, StoreError> {
-        let definitions = if is_requeue { client.store().definitions(None).await } else { Ok(BTreeMap::new()) };
-        // On a cluster, a requeue must work while the node with the definitions is down.
-        let definitions = Unavailable::default().skip(client, FLEET, definitions)?.unwrap_or_default();
-        let mut names = BTreeMap::new();
-        for definition in definitions.values().filter_map(|text| serde_json::from_str::<Definition>(text).ok()) {
-            names.extend(definition.aliases.into_iter().map(|alias| (alias, definition.name.clone())));
-        }
-        Ok(Self { is_requeue, owners: BTreeMap::new(), names })
+    pub(super) fn new(is_requeue: bool) -> Self {
+        Self { is_requeue, owners: BTreeMap::new() }
     }
 
     /// Returns those tasks to which the action would apply, and adds the others to `skipped`. All are in one queue.
@@ -77,7 +66,6 @@ impl DryRun {
         if !self.is_requeue || alone != ActionOutcome::Done {
             return alone;
         }
-        let name = self.names.get(name).map_or(name, String::as_str);
         let keys: Vec<_> = keys.map(|key| (id.queue().clone(), name.to_owned(), key)).collect();
         if let Some(owner) = keys.iter().filter_map(|key| self.owners.get(key)).find(|owner| *owner != id) {
             return ActionOutcome::KeyConflict(owner.clone());
@@ -95,7 +83,7 @@ impl Client {
         ids: &[TaskId],
         action: &TaskAction,
     ) -> Result<BTreeMap<TaskId, ActionOutcome>, StoreError> {
-        let mut dry_run = DryRun::new(self, matches!(action, TaskAction::Requeue { .. })).await?;
+        let mut dry_run = DryRun::new(matches!(action, TaskAction::Requeue { .. }));
         let mut all = BTreeMap::new();
         for id in ids {
             let mut outcome =

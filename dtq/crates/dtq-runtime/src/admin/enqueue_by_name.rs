@@ -85,8 +85,7 @@ impl Definition {
             Some(own) => client.with_secrets(|| own.keys(&payload)).map_err(PayloadError::Undecodable)?,
             None => Keys::default(),
         };
-        let task =
-            build!(NewTask { payload, aliases: self.other_names(&name), ..overrides.resolve(self.defaults(&name))? });
+        let task = build!(NewTask { payload, ..overrides.resolve(self.defaults(&name))? });
         let task = overrides.add_keys(task, built, self.unique_mode);
 
         // In the order of `templates`.

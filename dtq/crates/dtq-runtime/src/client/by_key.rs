@@ -107,9 +107,7 @@ impl KeyQuery {
             let (client, queue) = self.place.resolve()?;
             let mut found = client.store().find_by_key(&queue, &self.key).await?;
             let idempotent = self.def.names().find_map(|name| found.idempotent.remove(name));
-            // A task from before a rename has the key only under the old name, and a later one under both. So the longest
-            // list is the most complete.
-            let unique = self.def.names().filter_map(|name| found.unique.remove(name)).max_by_key(Vec::len);
+            let unique = self.def.names().find_map(|name| found.unique.remove(name));
             let ids = match idempotent {
                 Some(id) if !self.is_unique => vec![id],
                 _ => unique.unwrap_or_default(),

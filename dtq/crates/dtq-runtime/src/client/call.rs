@@ -79,7 +79,6 @@ impl Options {
     /// Returns the task without its arguments and the keys derived from them.
     fn template(&self) -> Result<NewTask, EnqueueError> {
         let mut task = self.overrides.resolve(self.def.defaults())?;
-        task.aliases = self.def.aliases.iter().map(|&alias| alias.to_owned()).collect();
         if let Some(deadline) = self.deadline {
             let time_left = deadline.saturating_duration_since(Instant::now());
             if time_left.is_zero() {
@@ -243,7 +242,7 @@ macro_rules! option_methods {
         /// While the key's task is unfinished, a repeated call fails with [`EnqueueError::InProgress`]. Afterwards it
         /// returns a handle to that task, for 24 hours by default. Pass a string of 1 to 512 bytes, or an
         /// [`Idempotency`] to change that time. Keys are scoped to the queue and the task name. This overrides the
-        /// task's `idempotency_key` option.
+        /// task's `idempotency_key` option. The enqueue fails if the task has `aliases`.
         pub fn idempotency_key(mut self, key: impl Into<Idempotency>) -> Self {
             self.options.overrides.keys.idempotency = Some(key.into());
             self
@@ -252,6 +251,7 @@ macro_rules! option_methods {
         /// Sets the unique key, which combines the calls that ask for the same work: a text of 1 to 512 bytes.
         ///
         /// It replaces the key of the task's `unique` or `debounce` option, and keeps its [mode](Self::unique_mode).
+        /// The enqueue fails if the task has `aliases`.
         pub fn unique(mut self, key: impl Into<String>) -> Self {
             self.options.overrides.keys.unique = Some(key.into());
             self

@@ -25,7 +25,7 @@ pub(super) async fn detect(client: &Client, awaited: &Record) -> Option<ResultEr
     // If this read fails, the wait continues, and its next check of the record repeats the read.
     let Ok(Some(caller)) = client.get(ctx.task_id()).await else { return None };
     // A function can outlast its task, for example after `complete_in`.
-    if caller.status != Status::Running || !share_name(&caller, awaited) {
+    if caller.status != Status::Running || caller.task != awaited.task {
         return None;
     }
     // A caller that was enqueued before its task became `ordered` does not block its group.
@@ -36,10 +36,4 @@ pub(super) async fn detect(client: &Client, awaited: &Record) -> Option<ResultEr
         return deadlock("it has the unique key of the current task, and starts only after it");
     }
     None
-}
-
-/// Groups and keys belong to a task name, and a renamed task also has them under its aliases.
-fn share_name(first: &Record, second: &Record) -> bool {
-    let names_second = |name: &String| *name == second.task || second.aliases.contains(name);
-    names_second(&first.task) || first.aliases.iter().any(names_second)
 }

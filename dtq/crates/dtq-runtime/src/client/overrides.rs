@@ -55,6 +55,15 @@ impl Overrides {
                 "an ordered task cannot overtake earlier tasks in its group: leave out this option",
             ));
         }
+        if task.has_aliases
+            && let Some(option) = self.key_option()
+        {
+            return Err(invalid(
+                option,
+                "a key belongs to one stored name, so a task with `aliases` cannot have one: \
+                 keep its stored name with `name = \"old_name\"` instead",
+            ));
+        }
         if self.unique_mode.is_some() && self.keys.unique.is_none() && !task.has_unique_key {
             return Err(invalid("unique", "the call has a mode but no unique key: set a key"));
         }
@@ -74,6 +83,17 @@ impl Overrides {
             metadata: self.metadata.clone(),
             ..NewTask::new(queue, task.name, Bytes::new())
         }))
+    }
+
+    /// Returns an option that gives the call an idempotency key or a unique key.
+    fn key_option(&self) -> Option<&'static str> {
+        if self.keys.idempotency.is_some() {
+            Some("idempotency_key")
+        } else if self.keys.unique.is_some() {
+            Some("unique")
+        } else {
+            None
+        }
     }
 
     /// Returns an option that limits the number or the length of the attempts.

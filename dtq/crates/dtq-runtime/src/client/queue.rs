@@ -118,8 +118,8 @@ impl Queue {
 
     /// Changes the limits of the queue, with immediate effect on all workers.
     ///
-    /// Limits that `changes` does not mention keep their values. Lowering a limit does not interrupt running tasks. A change
-    /// for a task also applies to its aliases.
+    /// Limits that `changes` does not mention keep their values. Lowering a limit does not interrupt running tasks. A limit
+    /// for a task applies to the tasks that are stored under that name.
     ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name or a task name is invalid, or another [`StoreError`] if the store
@@ -194,7 +194,6 @@ impl Queue {
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn find_by_key(&self, key: &str) -> Result<Vec<TaskId>, StoreError> {
         let by_name = self.client.store().find_by_key(self.name()?, key).await?.by_name();
-        // A task owns its key under each of its aliases, too.
         Ok(Vec::from_iter(BTreeSet::from_iter(by_name.into_values().flatten())))
     }
 }

@@ -50,8 +50,6 @@ pub(super) struct StoredTask {
     idempotency: Option<Idempotency>,
     #[serde(default, deserialize_with = "strictly", skip_serializing_if = "Option::is_none")]
     unique: Option<Unique>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    aliases: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     #[serde(default, deserialize_with = "strictly", skip_serializing_if = "Option::is_none")]
@@ -93,7 +91,6 @@ pub(super) fn write_task(new: NewTask) -> Columns {
     let Fields::<NewTask> {
         queue,
         task,
-        aliases,
         payload,
         priority,
         delay,
@@ -117,7 +114,6 @@ pub(super) fn write_task(new: NewTask) -> Columns {
         at_ms: at.map(Timestamp::as_millis),
         idempotency,
         unique,
-        aliases,
         group,
         on_failure: on_failure.map(Arc::unwrap_or_clone),
         meta: metadata,
@@ -153,7 +149,6 @@ impl StoredTask {
     pub(super) fn into_task(self, queue: &QueueName, name: &str, payload: String) -> NewTask {
         let delay = self.delay_ms.map(|delay| Delay::After(Duration::from_millis(delay)));
         build!(NewTask {
-            aliases: self.aliases,
             priority: self.priority,
             delay: delay.or(self.at_ms.map(|at| Delay::At(Timestamp::from_millis(at)))).unwrap_or_default(),
             policy: self.policy,

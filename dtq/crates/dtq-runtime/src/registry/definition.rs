@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dtq_core::internal::boxed;
-use dtq_core::store::{Store, StoreError};
-use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, TaskSummary, UniqueMode, millis};
+use dtq_core::store::StoreError;
+use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, UniqueMode, millis};
 use futures_util::future::BoxFuture;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -99,7 +99,7 @@ impl Definition {
             if let Some(signature) = Signature::find(own, task) {
                 return Ok(Self::of(signature));
             }
-            let Some(text) = stored_json(&**client.store(), task).await? else {
+            let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else {
                 return Ok(Self::unknown(task));
             };
             serde_json::from_str(&text).map_err(|error| {
@@ -110,12 +110,6 @@ impl Definition {
                 )
             })
         })
-    }
-
-    /// Returns the definition that a worker has stored. Unlike [`Self::find`], this ignores one that cannot be parsed.
-    pub async fn stored_if_readable(store: &dyn Store, task: &str) -> Result<Option<Self>, StoreError> {
-        let Some(json) = stored_json(store, task).await? else { return Ok(None) };
-        Ok(serde_json::from_str(&json).ok())
     }
 
     /// Returns the definitions that workers have stored, by name. Those of this program replace them.
@@ -210,12 +204,14 @@ impl Definition {
             // starts.
             announces_limits: self.signature.as_ref().is_some_and(|own| own.def.defaults().announces_limits),
             has_unique_key: self.unique.is_some(),
+            // A producer that still uses the former name keeps its keys under that name.
+            has_aliases: !self.aliases.is_empty() && name == self.name,
             on_failure: self.on_failure.clone().map(Arc::new),
         }
     }
 
     /// Returns the name and the aliases of the task, except the one that a call uses.
-    pub(crate) fn other_names(&self, used: &str) -> Vec<String> {
+    pub fn other_names(&self, used: &str) -> Vec<String> {
         std::iter::once(&self.name).chain(&self.aliases).filter(|name| *name != used).cloned().collect()
     }
 
@@ -240,30 +236,6 @@ impl Definition {
             None => Ok(()),
         }
     }
-}
-
-/// Returns the other names under which a task can run. The aliases of its `stored` definition apply to the tasks that have none of
-/// their own, such as `on_failure` tasks and the runs of a schedule.
-pub fn aliases_of<'a>(task: &'a TaskSummary, stored: Option<&'a Definition>) -> &'a [String] {
-    match stored {
-        // A key or a position in an ordered group exists only under the names that the task was enqueued with.
-        Some(stored) if task.aliases.is_empty() && task.key().is_none() && stored.ordered.is_none() => &stored.aliases,
-        _ => &task.aliases,
-    }
-}
-
-/// Returns `task`, followed by its other names in the stored definition. A limit from before a rename is still stored
-/// under the old name.
-pub async fn all_names(store: &dyn Store, task: &str) -> Result<Vec<String>, StoreError> {
-    let mut names = vec![task.to_owned()];
-    if let Some(definition) = Definition::stored_if_readable(store, task).await? {
-        names.extend(definition.other_names(task));
-    }
-    Ok(names)
-}
-
-async fn stored_json(store: &dyn Store, task: &str) -> Result<Option<String>, StoreError> {
-    Ok(store.definitions(Some(task)).await?.remove(task))
 }
 
 /// Formats the backoff of a task. A workflow has none.

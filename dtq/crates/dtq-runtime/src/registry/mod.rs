@@ -16,8 +16,7 @@ use dtq_core::build;
 use dtq_core::schedule::RecurrenceError;
 use dtq_core::store::Strictest;
 use dtq_core::types::{
-    DeclaredQueueLimits, NameError, NewTask, Priority, PriorityError, QueueName, ScheduleSpec, TaskSummary,
-    check_task_name,
+    DeclaredQueueLimits, NameError, NewTask, Priority, PriorityError, QueueName, ScheduleSpec, check_task_name,
 };
 
 use self::definition::Definition;
@@ -207,12 +206,6 @@ impl Registry {
     /// Returns the task with that name or alias.
     pub fn get(&self, name: &str) -> Option<&Registration> {
         self.tasks.get(self.aliases.get(name).copied().unwrap_or(name))
-    }
-
-    /// Returns an alias under which this program can run a task that another version has renamed. `stored` is the
-    /// definition of that version.
-    pub fn known_alias(&self, task: &TaskSummary, stored: Option<&Definition>) -> Option<String> {
-        definition::aliases_of(task, stored).iter().find(|alias| self.get(alias).is_some()).cloned()
     }
 
     /// Returns all tasks, ordered by name.

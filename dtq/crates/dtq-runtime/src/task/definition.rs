@@ -172,7 +172,7 @@ pub struct TaskDef {
     pub(crate) stored_types: &'static [crate::hooks::probe::StoredType],
     /// The names and aliases of the arguments whose written types mention [`Secret`](crate::Secret).
     pub(crate) secret_arguments: &'static [&'static str],
-    /// Other stored names of the task, such as its former names.
+    /// Other stored names under which a worker finds the function, such as its former names.
     pub aliases: &'static [&'static str],
     /// The cron expression of the schedule that its workers declare. The schedule has the name and the queue of the
     /// task, and its payload is empty.
@@ -290,6 +290,7 @@ impl TaskDef {
             // limit of batches.
             announces_limits: self.concurrency.is_some() || self.rate.is_some(),
             has_unique_key: self.unique.is_some(),
+            has_aliases: !self.aliases.is_empty(),
             on_failure: self.failure_handler(),
         }
     }
@@ -326,5 +327,7 @@ pub(crate) struct Defaults<'a> {
     /// declared yet. This hint, `NewTask::is_limited`, lets the store park the task at once.
     pub(crate) announces_limits: bool,
     pub(crate) has_unique_key: bool,
+    /// True if the call cannot have a key, because an equal call may be stored under another name.
+    pub(crate) has_aliases: bool,
     pub(crate) on_failure: Option<Arc<FailureHandler>>,
 }

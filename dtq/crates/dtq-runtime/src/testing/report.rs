@@ -59,7 +59,7 @@ impl AttemptReport {
             Transition::Snooze { delay } => due_in = Some(delay),
             Transition::Failed { failure: error } => failure = Some(error),
             Transition::Cancelled { reason } => failure = Some(Failure::new(ErrorKind::Cancelled, reason)),
-            Transition::Release | Transition::Rename(_) | Transition::Suspend(_) => {}
+            Transition::Release | Transition::Suspend(_) => {}
         }
         Self {
             id: delivery.lease.task_id,

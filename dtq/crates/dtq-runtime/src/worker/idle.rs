@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtq_core::store::{BATCH, Result};
-use dtq_core::types::{DatabaseProblem, QueueLimits, QueueName, QueueStats, Status};
+use dtq_core::types::{DatabaseProblem, GroupLimits, QueueLimits, QueueName, QueueStats, Status, TaskSummary};
 use tokio::time::Instant;
 
 use super::state::WorkerState;
-use super::state::unknown_tasks::OtherVersions;
 use crate::admin::scan::Scan;
+use crate::client::Queue;
 use crate::outbox::Outbox;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -101,18 +101,30 @@ impl IdleCheck {
             return Ok(false);
         }
         let worker = &*self.worker;
-        let unknown = &worker.unknown_tasks;
-        let ready = worker.client.queue(name).tasks().status(Status::Queued);
+        let queue = worker.client.queue(name);
+        let ready = queue.tasks().status(Status::Queued);
         let mut scan = Scan::start(&ready, None).await?;
-        let mut versions = OtherVersions::new(worker.store(), &worker.registry);
-        let mut stopped_lanes = HashSet::new();
+        let mut checked_lanes = HashSet::new();
         while let Some(tasks) = scan.next(BATCH).await? {
-            // After a rollback, claims may still be skipping the task's name.
-            if unknown.make_way_for_startable(&worker.client, &mut versions, &tasks, limits, &mut stopped_lanes).await?
-            {
-                return Ok(true);
+            for task in tasks {
+                if worker.registry.get(&task.task).is_some()
+                    && checked_lanes.insert((task.task.clone(), task.group.clone()))
+                    && !is_stopped(&queue, &task, limits).await?
+                {
+                    return Ok(true);
+                }
             }
         }
         Ok(false)
     }
+}
+
+/// Returns true if the task's group is paused, or if a concurrency limit of zero applies to it.
+async fn is_stopped(queue: &Queue, task: &TaskSummary, limits: &QueueLimits) -> Result<bool> {
+    if limits.tasks.iter().any(|own| own.task == task.task && own.concurrency().bound() == Some(0)) {
+        return Ok(true);
+    }
+    let Some(group) = &task.group else { return Ok(false) };
+    let Some(overrides) = queue.group(group).overrides().await? else { return Ok(false) };
+    Ok(overrides.limits_of(&task.task, GroupLimits::default()).concurrency == Some(0))
 }

@@ -256,8 +256,7 @@ impl RunningWorker {
         let watching = worker.clone();
         worker.tracker.spawn(in_process(boxed(async move {
             let watch = join(watching.slots.watch(monitor, &watching.liveness), watching.liveness.watch_runtime());
-            let renamed = watching.unknown_tasks.watch_renamed(&watching.client, &watching.registry);
-            watching.stopping.run_until_cancelled(join(watch, renamed)).await;
+            watching.stopping.run_until_cancelled(watch).await;
         })));
 
         let settling = worker.clone();

@@ -26,10 +26,6 @@ pub(super) async fn resume(store: &dyn Store, queues: &[QueueName]) {
 async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
     run_now(store, queue, store.with_unreadable_signals(queue, LIMIT).await?).await?;
 
-    let retrying = store.queue_status(queue).await?.stats.retrying;
-    if retrying == 0 {
-        return Ok(());
-    }
     let mut blocked = store.list(TaskQuery::new(queue.clone(), Status::Retrying, LIMIT)).await?.tasks;
     blocked.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked));
     let mut ids = Vec::new();

@@ -549,8 +549,7 @@ fn forced_cancellation(history: &History) -> Option<String> {
 
 /// Returns true if a running task owns a key of a call.
 fn owns_key(owner: &Record, call: &NewTask) -> bool {
-    let is_same_task = owner.task == call.task || call.aliases.contains(&owner.task);
-    if !is_same_task || *owner.id.queue() != call.queue {
+    if owner.task != call.task || *owner.id.queue() != call.queue {
         return false;
     }
     if let Some(idempotency) = &call.idempotency

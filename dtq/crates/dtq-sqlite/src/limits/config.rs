@@ -18,10 +18,6 @@ use crate::transaction::QueueTxn;
 #[derive(Default)]
 pub(super) struct Rules {
     pub(super) name: String,
-    /// The name under which its permits are counted.
-    pub(super) counted_as: String,
-    /// The other names of the task, see `aliases.rs`.
-    pub(super) aliases: Vec<String>,
     pub(super) concurrency: Option<u32>,
     pub(super) rate: Option<Rate>,
     pub(super) cooldown_until: Timestamp,
@@ -40,24 +36,21 @@ macro_rules! col {
 }
 
 impl Rules {
-    pub(super) const COLUMNS: &str = "name, coalesce(counted_as, name) AS counted_name, declared, setting,
-        coalesce(rate, declared_rate) AS effective_rate, cooldown_until, groups, batch_size, priorities,
-        coalesce(aliases, '') AS other_names";
+    pub(super) const COLUMNS: &str = "name, declared, setting, coalesce(rate, declared_rate) AS effective_rate,
+        cooldown_until, groups, batch_size, priorities";
 
     /// The number of [`Self::COLUMNS`].
-    pub(super) const COLUMN_COUNT: usize = col!("other_names") + 1;
+    pub(super) const COLUMN_COUNT: usize = col!("priorities") + 1;
 
     pub(super) fn read(row: &Row<'_>) -> JobResult<Self> {
         Ok(Self {
             name: row.get(col!("name"))?,
-            counted_as: row.get(col!("counted_name"))?,
             concurrency: effective_limit(row.get(col!("declared"))?, row.get(col!("setting"))?),
             rate: rate_at(row, col!("effective_rate"))?,
             cooldown_until: Timestamp::from_millis(row.get(col!("cooldown_until"))?),
             groups: row.get::<Option<String>>(col!("groups"))?.as_deref().and_then(read_groups),
             batch_size: row.get(col!("batch_size"))?,
             priorities: row.get(col!("priorities"))?,
-            aliases: row.get::<String>(col!("other_names"))?.split_whitespace().map(str::to_owned).collect(),
         })
     }
 
@@ -69,12 +62,7 @@ impl Rules {
 
     /// Returns the rules of a name that has no row.
     pub(super) fn none(name: &str) -> Self {
-        Self { name: name.to_owned(), counted_as: name.to_owned(), ..Self::default() }
-    }
-
-    /// Returns this name, followed by the other names of the task.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> + Clone {
-        std::iter::once(&self.name).chain(&self.aliases).map(String::as_str)
+        Self { name: name.to_owned(), ..Self::default() }
     }
 
     /// Returns true if the name itself is restricted. The limits of its groups do not count.
@@ -148,12 +136,12 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Deletes the rows of names without limits, aliases, cooldowns and parked tasks. Recent starts keep a row, because they count
+    /// Deletes the rows of names without limits, cooldowns and parked tasks. Recent starts keep a row, because they count
     /// if the name gets a rate again.
     fn delete_unused_limits(&self) -> JobResult<()> {
         // `tat` is in microseconds, see `rate.rs`.
         let sql = "DELETE FROM limits WHERE queue = ?1 AND coalesce(declared, setting) IS NULL
-                   AND coalesce(declared_rate, rate, groups, counted_as) IS NULL AND cooldown_until <= ?2 AND tat <= ?2 * 1000
+                   AND coalesce(declared_rate, rate, groups) IS NULL AND cooldown_until <= ?2 AND tat <= ?2 * 1000
                    AND priorities = 0 AND NOT EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name)";
         self.conn.execute(sql, [self.queue.id, self.now.as_millis()])
     }

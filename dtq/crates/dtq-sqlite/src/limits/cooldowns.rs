@@ -19,10 +19,8 @@ impl QueueTxn<'_> {
     /// of several cooldowns applies.
     pub(crate) fn start_cooldown(&mut self, head: &Head, delay: Duration) -> JobResult<()> {
         let Lane { name, group, .. } = self.lane_of(head)?;
+        let Some(group) = group else { return self.start_name_cooldown(&name, delay) };
         let rules = self.rules(&name)?;
-        let Some(group) = group else {
-            return rules.names().try_for_each(|name| self.start_name_cooldown(name, delay));
-        };
         let state = self.group_state(&rules, &group)?;
         let until = self.now.plus(delay);
         if until <= state.cooldown_until {
@@ -31,9 +29,7 @@ impl QueueTxn<'_> {
 
         let sql = "INSERT INTO group_cooldowns (queue, name, grp, cooldown_until, cooldown_ms) VALUES (?1, ?2, ?3, ?4, ?5)
                    ON CONFLICT (queue, grp, name) DO UPDATE SET cooldown_until = excluded.cooldown_until, cooldown_ms = excluded.cooldown_ms";
-        for name in rules.names() {
-            self.conn.execute(sql, params![self.queue.id, name, group, until.as_millis(), millis(delay)])?;
-        }
+        self.conn.execute(sql, params![self.queue.id, name, group, until.as_millis(), millis(delay)])?;
         self.rescore(&rules, &group)
     }
 
@@ -62,9 +58,6 @@ impl QueueTxn<'_> {
         for (name, group) in &groups {
             let sql = "DELETE FROM group_cooldowns WHERE queue = ?1 AND name = ?2 AND grp = ?3";
             self.conn.execute(sql, params![self.queue.id, name, group])?;
-        }
-        // A cooldown under an alias counts too, so all cooldowns are deleted first.
-        for (name, group) in &groups {
             self.rescore(&self.rules(name)?, group)?;
             self.queue.wakes.all();
         }

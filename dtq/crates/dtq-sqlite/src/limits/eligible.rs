@@ -61,8 +61,7 @@ pub(crate) struct TaskLimits {
     now: Timestamp,
     names: Vec<NameState>,
     permits: Permits,
-    /// The rate usage of all names, and of the groups that this claim has served. The key is the lane
-    /// under the name `counted_as`.
+    /// The rate usage of all names, and of the groups that this claim has served, by lane.
     usages: HashMap<String, RateUsage>,
     /// The turns of the current round, by lane.
     turns: HashMap<String, Turn>,
@@ -88,16 +87,14 @@ impl TaskLimits {
         // Counting permits reads all running tasks, so it is skipped unless a concurrency limit may apply.
         let mut needs_permits = false;
         for NameRow { state, usage, queue_has_overrides } in conn.query_all(&sql, [queue.id], read)? {
-            let Rules { counted_as, concurrency, groups, .. } = &state.rules;
+            let Rules { name, concurrency, groups, .. } = &state.rules;
             needs_permits |=
                 queue_has_overrides || concurrency.is_some() || groups.unwrap_or_default().concurrency.is_some();
-            let latest = limits.usages.entry(counted_as.clone()).or_default();
-            *latest = usage.merge(*latest);
+            limits.usages.insert(name.clone(), usage);
             limits.names.push(state);
         }
         if needs_permits {
-            let counted_as = limits.all_rules().map(|rules| (rules.name.as_str(), rules.counted_as.as_str())).collect();
-            limits.permits = Permits::count(conn, queue, &counted_as)?;
+            limits.permits = Permits::count(conn, queue)?;
         }
         Ok(limits)
     }
@@ -128,13 +125,13 @@ impl TaskLimits {
     }
 
     fn usage(&self, rules: &Rules) -> RateUsage {
-        self.usages.get(&rules.counted_as).copied().unwrap_or_default()
+        self.usages.get(&rules.name).copied().unwrap_or_default()
     }
 
     /// Returns from when the limits of a name permit a start; `None` if it needs a permit first.
     fn name_start_time(&self, rules: &Rules) -> Option<Timestamp> {
         let by_rate = rules.rate.map(|rate| rate.next_start(self.usage(rules), self.now)).unwrap_or_default();
-        if !self.permits.is_available(&rules.counted_as, rules.concurrency) {
+        if !self.permits.is_available(&rules.name, rules.concurrency) {
             return None;
         }
         Some(by_rate.max(rules.cooldown_until))
@@ -146,7 +143,7 @@ impl TaskLimits {
             return 0;
         }
         let by_rate = rules.rate.map(|rate| rate.permitted(self.usage(rules), self.now).max(1));
-        at_most(at_most(wanted, by_rate), self.permits.free(&rules.counted_as, rules.concurrency))
+        at_most(at_most(wanted, by_rate), self.permits.free(&rules.name, rules.concurrency))
     }
 
     /// Returns the number of running tasks of a name with a concurrency limit, and how many of its `parked` tasks wait for a limit
@@ -158,9 +155,9 @@ impl TaskLimits {
         let may_start = if is_slowed {
             self.allowance(rules, usize::MAX) as u64
         } else {
-            self.permits.free(&rules.counted_as, rules.concurrency).unwrap_or(parked)
+            self.permits.free(&rules.name, rules.concurrency).unwrap_or(parked)
         };
-        let running = if rules.concurrency.is_some() { self.permits.in_use(&rules.counted_as) } else { 0 };
+        let running = if rules.concurrency.is_some() { self.permits.in_use(&rules.name) } else { 0 };
         (running, parked.saturating_sub(may_start))
     }
 
@@ -170,12 +167,12 @@ impl TaskLimits {
             Some(turn) => turn.state,
             None => GroupState::load(conn, self.queue, rules, group)?,
         };
-        let usage = self.usages.get(&lane(&rules.counted_as, group)).copied().unwrap_or(state.usage);
+        let usage = self.usages.get(&lane(&rules.name, group)).copied().unwrap_or(state.usage);
         Ok(GroupState { usage, ..state })
     }
 
     fn has_permit(&self, rules: &Rules, group: &str, state: &GroupState) -> bool {
-        self.permits.is_available(&lane(&rules.counted_as, group), state.limits.concurrency)
+        self.permits.is_available(&lane(&rules.name, group), state.limits.concurrency)
     }
 
     /// Returns when a task may start by the limits of its name and its group; `None` if it needs a permit first.
@@ -373,10 +370,10 @@ impl TaskLimits {
             (None, Some(_)) => &Rules::none(&task.name),
             (None, None) => return Ok(()),
         };
-        self.permits.acquire(&rules.counted_as, task.group.as_deref(), 1);
+        self.permits.acquire(&rules.name, task.group.as_deref(), 1);
         if let Some(rate) = rules.rate {
             let usage = txn.count_name_start(rules, rate, self.usage(rules))?;
-            self.usages.insert(rules.counted_as.clone(), usage);
+            self.usages.insert(rules.name.clone(), usage);
         }
         let Some(group) = &task.group else { return Ok(()) };
 
@@ -384,7 +381,7 @@ impl TaskLimits {
         if let Some(rate) = state.limits.rate {
             state.usage = rate.start(state.usage, self.now, 1);
             txn.set_group_usage(rules, group, state.usage)?;
-            self.usages.insert(lane(&rules.counted_as, group), state.usage);
+            self.usages.insert(lane(&rules.name, group), state.usage);
         }
 
         let next_start = state.start_time(self.now);

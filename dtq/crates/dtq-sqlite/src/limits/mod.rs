@@ -4,7 +4,6 @@
 //! start is *parked* in its lane, so that it blocks no other task. A task with a group or a limit is parked as soon as it is
 //! ready. `task_format.rs` defines the *place* by which a lane is ordered.
 
-mod aliases;
 mod config;
 mod cooldowns;
 pub(super) mod eligible;

@@ -72,7 +72,6 @@ impl QueueTxn<'_> {
                 had_cooldown = self.end_cooldowns_of_group(group)?;
             }
             QueueChange::Limits(changes) => {
-                let changes = self.for_all_names(changes)?;
                 own.concurrency = changes.overrides().concurrency.unwrap_or(own.concurrency);
                 own.rate = changes.overrides().rate.unwrap_or(own.rate);
                 apply(&mut own.task_concurrency, &changes.overrides().tasks);

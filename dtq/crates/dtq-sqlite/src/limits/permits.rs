@@ -16,9 +16,8 @@ use crate::transaction::queue_row::Queue;
 pub(super) struct Permits(HashMap<String, u64>);
 
 impl Permits {
-    /// Counts the permits in use. This reads every running task of the queue. `counted_as` has the name under which each
-    /// name is counted.
-    pub(super) fn count(conn: &Connection, queue: &Queue, counted_as: &HashMap<&str, &str>) -> JobResult<Self> {
+    /// Counts the permits in use. This reads every running task of the queue.
+    pub(super) fn count(conn: &Connection, queue: &Queue) -> JobResult<Self> {
         let sql = "SELECT name, grp, count(*) FROM tasks WHERE queue = ?1 AND status = ?2 AND flags & ?3 = 0 GROUP BY name, grp";
         let params = [queue.id, status_code(Status::Running), TaskFlags::RESUMING.bits()];
         let lanes: Vec<(String, Option<String>, u64)> =
@@ -26,7 +25,7 @@ impl Permits {
 
         let mut permits = Self::default();
         for (name, group, count) in lanes {
-            permits.acquire(counted_as.get(name.as_str()).copied().unwrap_or(&name), group.as_deref(), count);
+            permits.acquire(&name, group.as_deref(), count);
         }
         Ok(permits)
     }

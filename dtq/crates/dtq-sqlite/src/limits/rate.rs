@@ -49,22 +49,17 @@ impl QueueTxn<'_> {
     pub(super) fn count_name_start(&self, rules: &Rules, rate: Rate, usage: RateUsage) -> JobResult<RateUsage> {
         let usage = rate.start(usage, self.now, 1);
         let sql = "UPDATE limits SET tat = ?3, rate_used_at = ?4, rate_interval = ?5 WHERE queue = ?1 AND name = ?2";
-        for name in rules.names() {
-            self.conn
-                .execute(sql, params![self.queue.id, name, usage.tat, usage.used_at.as_millis(), usage.interval])?;
-        }
+        self.conn
+            .execute(sql, params![self.queue.id, rules.name, usage.tat, usage.used_at.as_millis(), usage.interval])?;
         Ok(usage)
     }
 
     /// Stores the usage of a group's rate.
     pub(super) fn set_group_usage(&self, rules: &Rules, group: &str, usage: RateUsage) -> JobResult<()> {
         let sql = "REPLACE INTO group_rates (queue, name, grp, tat, rate_used_at, rate_interval) VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
-        for name in rules.names() {
-            self.conn.execute(
-                sql,
-                params![self.queue.id, name, group, usage.tat, usage.used_at.as_millis(), usage.interval],
-            )?;
-        }
-        Ok(())
+        self.conn.execute(
+            sql,
+            params![self.queue.id, rules.name, group, usage.tat, usage.used_at.as_millis(), usage.interval],
+        )
     }
 }

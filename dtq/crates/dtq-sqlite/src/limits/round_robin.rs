@@ -73,23 +73,9 @@ pub(super) struct GroupState {
 
 impl GroupState {
     pub(super) fn load(conn: &Connection, queue: i64, rules: &Rules, group: &str) -> JobResult<Self> {
-        Self::under_name(conn, queue, rules, &rules.name, group)?.with_aliases(conn, queue, rules, group)
-    }
-
-    fn under_name(conn: &Connection, queue: i64, rules: &Rules, name: &str, group: &str) -> JobResult<Self> {
         let sql =
             concat!("SELECT ", state_columns!(), " FROM (SELECT ?1 AS queue, ?2 AS name, ?3 AS grp)", state_joins!());
-        conn.query_one(sql, params![queue, name, group], |row| Self::read(row, rules))
-    }
-
-    /// Adds the starts and the cooldown under the other names of the task.
-    fn with_aliases(mut self, conn: &Connection, queue: i64, rules: &Rules, group: &str) -> JobResult<Self> {
-        for alias in &rules.aliases {
-            let other = Self::under_name(conn, queue, rules, alias, group)?;
-            self.usage = self.usage.merge(other.usage);
-            self.cooldown_until = self.cooldown_until.max(other.cooldown_until);
-        }
-        Ok(self)
+        conn.query_one(sql, params![queue, rules.name, group], |row| Self::read(row, rules))
     }
 
     fn read(row: &Row<'_>, rules: &Rules) -> JobResult<Self> {
@@ -97,7 +83,7 @@ impl GroupState {
         let own = row.get::<Option<String>>(col!("json"))?.map(|json| override_text::read(String::new(), &json));
         Ok(Self {
             limits: own.map_or(declared, |own| {
-                let GroupLimits { concurrency, rate, .. } = own.limits_of_any(&rules.names(), declared);
+                let GroupLimits { concurrency, rate, .. } = own.limits_of(&rules.name, declared);
                 // An operator's limit counts whole batches.
                 GroupLimits::new(concurrency.map(|max| max.saturating_mul(rules.batch_size.unwrap_or(1))), rate)
             }),
@@ -153,14 +139,7 @@ impl Rotation<'_> {
         let Self { queue, rules, priority } = self;
         let sql = concat!(turns!(), " ORDER BY next_start, sequence LIMIT ?5");
         let params = params![queue, rules.name, priority.level(), Timestamp::NEVER.as_millis(), sql_int(count)];
-        self.with_aliases(conn, conn.query_all(sql, params, |row| Turn::read(row, rules))?)
-    }
-
-    fn with_aliases(self, conn: &Connection, mut turns: Vec<Turn>) -> JobResult<Vec<Turn>> {
-        for turn in &mut turns {
-            turn.state = turn.state.with_aliases(conn, self.queue, self.rules, &turn.group)?;
-        }
-        Ok(turns)
+        conn.query_all(sql, params, |row| Turn::read(row, rules))
     }
 
     /// Returns the rest of a turn that a worker had too few slots for.
@@ -168,10 +147,9 @@ impl Rotation<'_> {
         let Self { queue, rules, priority } = self;
         let sql = concat!(turns!(), " AND turn_worker = ?5 LIMIT 1");
         let params = params![queue, rules.name, priority.level(), now.as_millis() + 1, worker.as_str()];
-        let turns = conn.query_all(sql, params, |row| {
+        conn.query_optional(sql, params, |row| {
             Ok(Turn { size: Some(row.get::<u32>(col!("turn_left"))?.max(1)), ..Turn::read(row, rules)? })
-        })?;
-        Ok(self.with_aliases(conn, turns)?.pop())
+        })
     }
 }
 
@@ -204,9 +182,7 @@ impl QueueTxn<'_> {
     pub(super) fn rescore(&self, rules: &Rules, group: &str) -> JobResult<()> {
         let next_start = self.group_state(rules, group)?.start_time(self.now);
         let sql = "UPDATE round_robin SET next_start = ?4 WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND max(next_start, ?4) > ?5";
-        rules.names().try_for_each(|name| {
-            self.conn.execute(sql, params![self.queue.id, name, group, next_start.as_millis(), self.now.as_millis()])
-        })
+        self.conn.execute(sql, params![self.queue.id, rules.name, group, next_start.as_millis(), self.now.as_millis()])
     }
 
     /// Lets claims [rescore](Self::rescore) all groups of a name. The empty cursor sorts before every group.
@@ -220,10 +196,10 @@ impl QueueTxn<'_> {
         let sql = "SELECT grp FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp > ?3 ORDER BY grp LIMIT ?4";
         let groups: Vec<String> =
             self.conn.query_all(sql, params![self.queue.id, rules.name, after, sql_int(BATCH)], |row| row.get(0))?;
-        for name in rules.names() {
-            groups.iter().try_for_each(|group| self.restart_group_cooldown(name, group))?;
+        for group in &groups {
+            self.restart_group_cooldown(&rules.name, group)?;
+            self.rescore(rules, group)?;
         }
-        groups.iter().try_for_each(|group| self.rescore(rules, group))?;
         self.set_limit(&rules.name, "rescore_after", &groups.get(BATCH - 1).cloned()).map(drop)
     }
 

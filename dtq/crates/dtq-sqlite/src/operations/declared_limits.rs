@@ -54,12 +54,6 @@ fn apply_strictest(txn: &mut Txn<'_>, queue: &QueueName) -> JobResult<()> {
             *merged = std::mem::take(merged).strictest(limits);
         }
     }
-    // All names of one task get the same limits.
-    let with_aliases: Vec<_> = tasks.values().filter(|limits| limits.counted_as.is_some()).cloned().collect();
-    for own in tasks.values_mut() {
-        let shared = with_aliases.iter().filter(|other| other.counted_as == own.counted_as);
-        *own = shared.cloned().fold(own.clone(), Strictest::strictest);
-    }
 
     // A declaration without limits does not create the queue.
     let declares_any_limit = of_queue.unwrap_or_default() != DeclaredQueueLimits::default()
@@ -67,30 +61,22 @@ fn apply_strictest(txn: &mut Txn<'_>, queue: &QueueName) -> JobResult<()> {
     if !declares_any_limit && txn.queue(queue)?.is_none() {
         return Ok(());
     }
-    apply(&mut txn.queue_or_create(queue)?, of_queue, &Vec::from_iter(tasks))
+    apply(&mut txn.queue_or_create(queue)?, of_queue, &tasks)
 }
 
 fn apply(
     txn: &mut QueueTxn<'_>,
     of_queue: Option<DeclaredQueueLimits>,
-    tasks: &[(String, DeclaredLimits)],
+    tasks: &BTreeMap<String, DeclaredLimits>,
 ) -> JobResult<()> {
     let mut changed = match of_queue {
         Some(limits) => txn.declare_queue_limits(&limits)?,
         None => false,
     };
-    let sql =
-        "SELECT declared, declared_rate, groups, batch_size, counted_as FROM limits WHERE queue = ?1 AND name = ?2";
-    let mut stored = Vec::new();
-    for (name, _) in tasks {
-        stored.push(txn.conn.query_optional(sql, params![txn.queue.id, name], read)?);
-    }
-
-    for ((name, new), old) in tasks.iter().zip(&stored) {
-        let old = old.clone().unwrap_or_default();
-        let new =
-            DeclaredLimits { counted_as: new.counted_as.clone().or_else(|| former_link(&old, &stored)), ..new.clone() };
-        if new == old {
+    for (name, new) in tasks {
+        let sql = "SELECT declared, declared_rate, groups, batch_size FROM limits WHERE queue = ?1 AND name = ?2";
+        let old = txn.conn.query_optional(sql, params![txn.queue.id, name], read)?.unwrap_or_default();
+        if *new == old {
             continue;
         }
         insert_row!(txn.conn, "INSERT INTO limits", {
@@ -100,26 +86,15 @@ fn apply(
             declared_rate: new.rate.map(Rate::write),
             groups: new.groups.map(GroupLimits::write),
             batch_size: new.batch_size,
-            counted_as: new.counted_as,
         }, "ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared, declared_rate = excluded.declared_rate,
-                groups = excluded.groups, batch_size = excluded.batch_size, counted_as = excluded.counted_as")?;
+                groups = excluded.groups, batch_size = excluded.batch_size")?;
         if new.groups.unwrap_or_default().rate != old.groups.unwrap_or_default().rate {
             txn.begin_rescoring(name)?;
         }
         changed = true;
     }
-    if changed {
-        txn.link_aliases()?;
-    }
     changed |= txn.remove_unused_priorities()?;
     if changed { txn.limits_changed() } else { Ok(()) }
-}
-
-/// Returns the stored `counted_as` of a task that declares no alias. The names stay linked, because a deployment may have been rolled
-/// back, unless the other name is now a task of its own. `all` has the stored limits of the declared names.
-fn former_link(own: &DeclaredLimits, all: &[Option<DeclaredLimits>]) -> Option<String> {
-    let linked = all.iter().flatten().filter(|other| other.counted_as == own.counted_as);
-    if linked.count() == 1 { own.counted_as.clone() } else { None }
 }
 
 fn read(row: &Row<'_>) -> JobResult<DeclaredLimits> {
@@ -128,6 +103,5 @@ fn read(row: &Row<'_>) -> JobResult<DeclaredLimits> {
         rate: rate_at(row, "declared_rate")?,
         groups: row.get::<Option<String>>("groups")?.as_deref().and_then(read_groups),
         batch_size: row.get("batch_size")?,
-        counted_as: row.get("counted_as")?,
     })
 }

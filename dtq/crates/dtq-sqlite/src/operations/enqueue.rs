@@ -58,7 +58,7 @@ pub(super) fn within_depth(
 /// Returns the reply for a task if another task has its idempotency key.
 pub(super) fn duplicate(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
     if let Some(idempotency) = &task.idempotency
-        && let Some((owner, Some(head))) = txn.owner_for(task, Kind::Idempotency, &idempotency.key)?
+        && let Some((owner, Some(head))) = txn.owner_for(&task.task, Kind::Idempotency, &idempotency.key)?
     {
         let id = owner.task.in_queue(&task.queue);
         let other_arguments = txn.differs(owner.task, &task.payload)?;
@@ -81,7 +81,7 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
     if unique.mode.merges_calls() {
         return txn.merge(task);
     }
-    let Some((owner, head)) = txn.owner_for(task, Kind::Unique, &unique.key)? else {
+    let Some((owner, head)) = txn.owner_for(&task.task, Kind::Unique, &unique.key)? else {
         return Ok(None);
     };
     let head = head.filter(|head| !head.status.is_terminal());

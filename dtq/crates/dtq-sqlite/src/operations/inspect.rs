@@ -13,15 +13,12 @@ use super::reports::Reports;
 use super::{failing, reports, resumptions, steps, task_keys, workers, workflows};
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::task_format::{
-    Body, Head, LocalId, SEQUENCE_MASK, aliases_at, count_at, head_and_body, queue_name, status_code,
-};
+use crate::task_format::{Body, Head, LocalId, SEQUENCE_MASK, count_at, head_and_body, queue_name, status_code};
 use crate::transaction::View;
 use crate::transaction::queue_row::Queue;
 
 /// The columns that only the record of a task needs.
 struct RecordColumns {
-    aliases: Vec<String>,
     payload: Bytes,
     finished_at: Timestamp,
     result: Option<Bytes>,
@@ -36,7 +33,7 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),
-        ", finished_at, result, requeues, earlier, discarded_at, on_failure, names, payload FROM tasks
+        ", finished_at, result, requeues, earlier, discarded_at, on_failure, payload FROM tasks
            WHERE seq = ?1 AND (SELECT name FROM queues WHERE id = queue) = ?2"
     );
     let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?, RecordColumns::read(row)?));
@@ -63,7 +60,6 @@ impl RecordColumns {
     fn read(row: &Row<'_>) -> JobResult<Self> {
         let result = row.get("result")?;
         Ok(Self {
-            aliases: aliases_at(row, "names", &row.get::<String>("name")?)?,
             finished_at: Timestamp::from_millis(row.get("finished_at")?),
             result,
             payload: row.get("payload")?,
@@ -118,7 +114,6 @@ fn record(
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
         idempotency_key: None,
         unique_key: None,
-        aliases: columns.aliases,
         group: body.group,
         progress: reports.progress,
         log: reports.log,

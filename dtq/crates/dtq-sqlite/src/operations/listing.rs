@@ -12,7 +12,7 @@ use crate::database::columns::position_in;
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::{JobError, JobResult};
-use crate::task_format::{Head, PARKED, aliases_at, count_at, head, metadata_at, sql_int, status_code};
+use crate::task_format::{Head, PARKED, count_at, head, metadata_at, sql_int, status_code};
 use crate::transaction::View;
 
 /// A payload of this size counts as another examined task, because SQLite reads all of it.
@@ -21,7 +21,7 @@ const BYTES_PER_TASK: u64 = 64 << 10;
 /// The columns of a [`TaskSummary`]. `?2` is the length of the payload preview.
 macro_rules! summary_columns {
     () => {
-        concat!(head!(), ", name, finished_at, requeues, substr(payload, 1, ?2) AS preview, meta, grp, names")
+        concat!(head!(), ", name, finished_at, requeues, substr(payload, 1, ?2) AS preview, meta, grp")
     };
 }
 
@@ -163,11 +163,9 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: &Head) -> Jo
     let finished_at = Timestamp::from_millis(row.get(col!("finished_at"))?);
     let finished_at = if head.status.is_terminal() { Some(finished_at) } else { None };
     let (idempotency_key, unique_key) = task_keys::of_task(view, head)?;
-    let name: String = row.get(col!("name"))?;
     Ok(build!(TaskSummary {
         id: head.id().in_queue(&query.queue),
-        aliases: aliases_at(row, col!("names"), &name)?,
-        task: name,
+        task: row.get(col!("name"))?,
         status: head.status,
         attempt: head.attempt,
         max_attempts: head.policy.max_attempts,

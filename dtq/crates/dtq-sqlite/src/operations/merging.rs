@@ -12,10 +12,10 @@ use dtq_core::types::{
 use rusqlite::params;
 
 use super::enqueue::{delay, due, has_other_group, insert};
+use super::suspects;
 use super::transitions::TaskEnd;
-use super::{order, suspects};
 use crate::errors::JobResult;
-use crate::task_format::{Head, TaskFlags, millis, stored_metadata};
+use crate::task_format::{Head, OrderedGroup, TaskFlags, millis, stored_metadata};
 use crate::transaction::QueueTxn;
 
 /// The longest backoff of a task whose arguments have changed since it failed.
@@ -24,7 +24,7 @@ const MAX_CHANGED_BACKOFF: Duration = Duration::from_secs(60);
 impl QueueTxn<'_> {
     /// Merges a call into the tasks that wait with its key. Returns `None` if there are none.
     pub(super) fn merge(&mut self, call: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
-        let Some(last) = self.last_in_order(call)?.filter(is_changeable) else { return Ok(None) };
+        let Some(last) = self.last_in_order(&OrderedGroup::of(call))?.filter(is_changeable) else { return Ok(None) };
         if let Some(first) = self.predecessor(&last, call)? {
             self.merge_into(first, call)?;
         }
@@ -42,16 +42,8 @@ impl QueueTxn<'_> {
         if !matches!(last.status, Status::Waiting | Status::Delayed) {
             return Ok(None);
         }
-        for (name, key) in order::groups(call) {
-            if let Some(first) = self.first_in_order(&name, key)?
-                && first.seq != last.seq
-                && is_changeable(&first)
-                && !first.flags.is_workflow()
-            {
-                return Ok(Some(first));
-            }
-        }
-        Ok(None)
+        let first = self.first_in_order(&OrderedGroup::of(call))?;
+        Ok(first.filter(|first| first.seq != last.seq && is_changeable(first) && !first.flags.is_workflow()))
     }
 
     /// Merges a call into one task. Returns true if the task continues from its checkpoint, so that the call needs a successor.
@@ -169,7 +161,7 @@ impl QueueTxn<'_> {
             head.flags.insert(TaskFlags::HAS_FAILURES);
             self.set_flags(successor.seq, TaskFlags::HAS_FAILURES)?;
         }
-        if transition.failure().is_some() || transition.is_release() && head.flags.is_failing() {
+        if transition.failure().is_some() || *transition == Transition::Release && head.flags.is_failing() {
             self.mark_failing(&head, &successor)?;
         }
         self.set_crashes(successor.seq, head.crashes)?;

@@ -74,7 +74,7 @@ use crate::transaction::Txn;
 
 /// Does the work that a job has left to its end.
 pub(crate) fn follow_up(txn: &mut Txn<'_>) -> JobResult<()> {
-    while let Some((queue, _)) = txn.follow_ups.left_groups.first().cloned() {
+    while let Some(queue) = txn.follow_ups.left_groups.first().map(|(queue, _)| queue.clone()) {
         txn.queue_or_create(&queue)?.start_followers()?;
     }
     while let Some(queue) = txn.follow_ups.changed_schedules.pop_first() {

@@ -1,11 +1,7 @@
 //! Ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are `waiting`, so no
 //! retry, release or reclaim can change the order.
 //!
-//! A task is in the group of its name and of each of its aliases, so that the order is preserved while it is renamed. It starts when it is
-//! the first in all of them.
-//!
-//! The tasks with a unique key that merges calls form such a group, too. Its `name` is the task name with a trailing
-//! slash, and its `grp` is the key.
+//! The tasks with a unique key that merges calls form such a group, too.
 //!
 //! With `OnDeadLetter::Hold`, a dead letter keeps its position and *holds* the group until it is requeued, discarded or deleted.
 
@@ -14,72 +10,50 @@ use std::collections::BTreeMap;
 use dtq_core::build;
 use dtq_core::store::BATCH;
 use dtq_core::types::{HeldGroup, NewTask, QueueName, QueuedGroup, Status, TaskId, Timestamp};
-use rusqlite::{ToSql, params};
+use rusqlite::params;
 
 use super::claim::promote_task;
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::task_format::{Head, LocalId, head, sql_int};
+use crate::task_format::{Head, LocalId, OrderedGroup, head, sql_int};
 use crate::transaction::{QueueTxn, View};
 
 /// The rows of the tasks that are in the same group as the row `own`.
 const SAME_GROUP: &str =
     "group_order WHERE queue = own.queue AND name = own.name AND grp = own.grp AND position IS NOT NULL";
 
-/// Returns the columns `name` and `grp` of each row of a new task.
-pub(super) fn groups(task: &NewTask) -> impl Iterator<Item = (String, &str)> {
-    std::iter::once(&task.task).chain(&task.aliases).map(|name| match task.merge_key() {
-        Some(key) => (format!("{name}/"), key),
-        None => (name.clone(), task.group.as_deref().unwrap_or_default()),
-    })
-}
-
 impl QueueTxn<'_> {
-    /// Returns the last task of the group that a new task would join.
-    pub(super) fn last_in_order(&self, task: &NewTask) -> JobResult<Option<Head>> {
-        self.last_among(groups(task))
-    }
-
-    fn last_among(&self, groups: impl IntoIterator<Item = (String, impl ToSql)>) -> JobResult<Option<Head>> {
-        let sql = "SELECT position, task FROM group_order WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND position IS NOT NULL
-                   ORDER BY position DESC LIMIT 1";
-        let mut last: Option<(i64, i64)> = None;
-        for (name, group) in groups {
-            last = last.max(
-                self.conn
-                    .query_optional(sql, params![self.queue.id, name, group], |row| Ok((row.get(0)?, row.get(1)?)))?,
-            );
-        }
-        let Some((_, seq)) = last else { return Ok(None) };
-        self.by_row(seq)
+    pub(super) fn last_in_order(&self, OrderedGroup { name, group }: &OrderedGroup) -> JobResult<Option<Head>> {
+        let sql = concat!(
+            "SELECT ",
+            head!(),
+            " FROM tasks WHERE seq = (SELECT task FROM group_order
+              WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND position IS NOT NULL ORDER BY position DESC LIMIT 1)"
+        );
+        self.conn.query_optional(sql, params![self.queue.id, name, group], Head::read)
     }
 
     /// Returns true if the group that a new task would join has a task.
     pub(super) fn has_predecessor(&self, task: &NewTask) -> JobResult<bool> {
         let sql = "SELECT 1 FROM group_order own JOIN tasks ON seq = task
                    WHERE own.queue = ?1 AND own.name = ?2 AND own.grp = ?3 AND position IS NOT NULL";
-        for (name, group) in groups(task) {
-            if self.conn.exists(sql, params![self.queue.id, name, group])? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let OrderedGroup { name, group } = OrderedGroup::of(task);
+        self.conn.exists(sql, params![self.queue.id, name, group])
     }
 
     /// Returns the last task of the group to which a task belongs or has belonged.
     pub(super) fn last_in_order_of(&self, head: &Head) -> JobResult<Option<Head>> {
-        self.last_among(self.groups_of(head.seq)?)
+        let Some(group) = self.group_of(head.seq)? else { return Ok(None) };
+        self.last_in_order(&group)
     }
 
     /// Adds a new task to the end of its group.
     pub(super) fn join_order(&mut self, seq: i64, task: &NewTask) -> JobResult<()> {
         let position = self.queue.next_sequence();
         let sql = "INSERT INTO group_order (task, name, grp, queue, position) VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
-        for (name, group) in groups(task) {
-            self.conn.execute(sql, params![seq, name, group, self.queue.id, position])?;
-        }
-        Ok(())
+        let OrderedGroup { name, group } = OrderedGroup::of(task);
+        self.conn.execute(sql, params![seq, name, group, self.queue.id, position])
     }
 
     /// Returns a requeued task to its group: to the front if it held the group, else to the end.
@@ -87,20 +61,13 @@ impl QueueTxn<'_> {
         let position = self.queue.next_sequence();
         let sql = "UPDATE group_order SET position = coalesce(position, ?2), held_until = NULL WHERE task = ?1";
         self.conn.execute(sql, [seq, position])?;
-        self.reopen_latest_call(&self.groups_of(seq)?)
+        self.reopen_latest_call(seq)
     }
 
     /// Returns true if a finished task would have to wait for another one after [`Self::rejoin_order`].
     pub(super) fn would_follow(&self, head: &Head) -> JobResult<bool> {
-        let sql = "SELECT task FROM group_order WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND position IS NOT NULL
-                   ORDER BY position LIMIT 1";
-        for (name, group) in self.groups_of(head.seq)? {
-            let first = self.conn.query_optional(sql, params![self.queue.id, name, group], |row| row.get::<i64>(0))?;
-            if first.is_some_and(|first| first != head.seq) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let Some(group) = self.group_of(head.seq)? else { return Ok(false) };
+        Ok(self.first_in_order(&group)?.is_some_and(|first| first.seq != head.seq))
     }
 
     /// Called when an ordered task finishes. `delete_at` is the end of its retention.
@@ -110,28 +77,27 @@ impl QueueTxn<'_> {
                 .conn
                 .execute("UPDATE group_order SET held_until = ?2 WHERE task = ?1", params![head.seq, delete_at]);
         }
-        let groups = self.groups_of(head.seq)?;
         self.leave_order(head.seq)?;
-        self.keep_latest_call(&groups, delete_at.unwrap_or(0))
+        self.keep_latest_call(head.seq, delete_at.unwrap_or(0))
     }
 
-    /// Returns the columns `name` and `grp` of the groups to which a task belongs or has belonged.
-    pub(super) fn groups_of(&self, seq: i64) -> JobResult<Vec<(String, String)>> {
+    /// Returns the group to which a task belongs or has belonged.
+    pub(super) fn group_of(&self, seq: i64) -> JobResult<Option<OrderedGroup>> {
         let sql = "SELECT name, grp FROM group_order WHERE task = ?1";
-        self.conn.query_all(sql, [seq], |row| Ok((row.get(0)?, row.get(1)?)))
+        self.conn.query_optional(sql, [seq], |row| Ok(OrderedGroup { name: row.get(0)?, group: row.get(1)? }))
     }
 
     /// Takes a task out of its group. [`Self::start_followers`] makes the next one ready.
     pub(super) fn leave_order(&mut self, seq: i64) -> JobResult<()> {
         let sql = "UPDATE group_order SET position = NULL, held_until = NULL WHERE task = ?1";
         self.conn.execute(sql, [seq])?;
-        for group in self.groups_of(seq)? {
+        if let Some(group) = self.group_of(seq)? {
             self.follow_ups.left_groups.push((self.queue.name.clone(), group));
         }
         Ok(())
     }
 
-    pub(super) fn first_in_order(&self, name: &str, group: &str) -> JobResult<Option<Head>> {
+    pub(super) fn first_in_order(&self, OrderedGroup { name, group }: &OrderedGroup) -> JobResult<Option<Head>> {
         let sql = concat!(
             "SELECT ",
             head!(),
@@ -146,8 +112,8 @@ impl QueueTxn<'_> {
         let groups: Vec<_> =
             self.follow_ups.left_groups.extract_if(.., |(queue, _)| *queue == self.queue.name).collect();
         let mut firsts = Vec::new();
-        for (_, (name, group)) in &groups {
-            firsts.extend(self.first_in_order(name, group)?);
+        for (_, group) in &groups {
+            firsts.extend(self.first_in_order(group)?);
         }
         firsts.iter().try_for_each(|head| self.start_if_first(head.seq))
     }
@@ -188,7 +154,7 @@ pub(super) fn merge_key(conn: &Connection, head: &Head) -> JobResult<Option<Stri
     if !head.flags.merges_calls() {
         return Ok(None);
     }
-    conn.query_optional("SELECT grp FROM group_order WHERE task = ?1 LIMIT 1", [head.seq], |row| row.get(0))
+    conn.query_optional("SELECT grp FROM group_order WHERE task = ?1", [head.seq], |row| row.get(0))
 }
 
 /// Returns the unfinished tasks with a unique key that merges calls: by task name, and newest first.
@@ -226,7 +192,7 @@ pub(super) fn next_hold_end(conn: &Connection, queue: i64) -> JobResult<Option<i
 
 /// Returns the number of held groups, and those that have been held longest.
 pub(super) fn held_groups(conn: &Connection, queue: i64, name: &QueueName) -> JobResult<(u64, Vec<HeldGroup>)> {
-    let holds = "FROM group_order own JOIN tasks ON tasks.seq = own.task AND tasks.name = own.name
+    let holds = "FROM group_order own JOIN tasks ON tasks.seq = own.task
                    WHERE own.queue = ?1 AND held_until IS NOT NULL";
     let count = conn.query_one(&format!("SELECT count(*) {holds}"), [queue], |row| row.get::<u64>(0))?;
 

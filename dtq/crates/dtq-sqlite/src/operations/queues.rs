@@ -59,7 +59,6 @@ fn set_paused(txn: &mut QueueTxn<'_>, actor: &Actor, pause: bool) -> JobResult<b
 }
 
 fn set_limits(txn: &mut QueueTxn<'_>, changes: &LimitChanges) -> JobResult<bool> {
-    let changes = &txn.for_all_names(changes)?;
     let mut changed = txn.override_queue_limits(changes)?;
     for (name, limit) in &changes.overrides().tasks {
         let setting = limit.map(|limit| limit.bound().map_or(UNLIMITED, i64::from));

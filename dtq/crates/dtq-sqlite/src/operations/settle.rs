@@ -74,7 +74,7 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
     if let Some(failure) = transition.failure() {
         txn.add_attempt(head, failure)?;
         txn.mark_failing(head, head)?;
-    } else if !transition.is_release() {
+    } else if *transition != Transition::Release {
         txn.unmark_failing(head)?;
     }
     return_to_backlog(txn, head, settlement)
@@ -103,30 +103,17 @@ fn return_to_backlog(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlemen
             Ok(Status::Queued)
         }
         Transition::Suspend(suspension) => txn.suspend(head, suspension, settled),
-        // `Release` or `Rename`: the other transitions end the task.
+        // `Release`: the other transitions end the task.
         _ => {
             if delivery.suspect {
                 suspects::release(txn, head, settled)?;
             } else {
                 txn.make_ready(head, head.attempt, settled, delivery.ready_at)?;
             }
-            if let Transition::Rename(name) = transition {
-                rename(txn, head.seq, name)?;
-            }
             txn.queue.event(EventKind::Released, head.attempt, head.id());
             Ok(Status::Queued)
         }
     }
-}
-
-/// Gives a released task another name, and moves it to the lane of that name. The release comes first, because it frees the permits
-/// of the old name. Since then, `started_at` is the time at which the task became ready.
-fn rename(txn: &mut QueueTxn<'_>, seq: i64, name: &str) -> JobResult<()> {
-    let Some(mut head) = txn.by_row(seq)? else { return Ok(()) };
-    txn.unpark(&head)?;
-    head.key = head.place();
-    txn.conn.execute("UPDATE tasks SET name = ?2 WHERE seq = ?1", rusqlite::params![seq, name])?;
-    if head.flags.is_suspect() { Ok(()) } else { txn.make_ready(&head, head.attempt, head.settled, head.started_at) }
 }
 
 /// Returns how the transition ends the task, or `None` if the task will run again.
@@ -157,8 +144,7 @@ fn task_end<'a>(head: &Head, transition: &'a Transition, settled: i64) -> Option
         | Transition::Postpone { .. }
         | Transition::RateLimited { .. }
         | Transition::Suspend(_)
-        | Transition::Release
-        | Transition::Rename(_) => None,
+        | Transition::Release => None,
     }
 }
 

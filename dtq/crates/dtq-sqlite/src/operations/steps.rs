@@ -344,7 +344,9 @@ impl QueueTxn<'_> {
         if head.status != Status::Cancelled {
             return Ok(false);
         }
-        Ok(self.owner_for(call, Kind::Idempotency, &idempotency.key)?.is_some_and(|(owner, _)| owner.task != head.id()))
+        Ok(self
+            .owner_for(&call.task, Kind::Idempotency, &idempotency.key)?
+            .is_some_and(|(owner, _)| owner.task != head.id()))
     }
 
     fn create_detached(&mut self, call: &NewTask) -> JobResult<()> {

@@ -1,5 +1,5 @@
-//! Idempotency keys and unique keys of tasks. A task has a row for each key under its name and under each of its aliases,
-//! so that the key stays valid while the task is renamed. Unique keys that merge calls are in `merging.rs` instead.
+//! Idempotency keys and unique keys of tasks. A task has a row for each of its keys.
+//! Unique keys that merge calls are in `merging.rs` instead.
 
 use std::collections::BTreeMap;
 
@@ -54,11 +54,6 @@ fn scoped(name: &str, key: &str) -> String {
     format!("{name}/{key}")
 }
 
-/// Returns the stored forms of a new task's key.
-fn scoped_keys<'a>(task: &'a NewTask, key: &'a str) -> impl Iterator<Item = String> {
-    std::iter::once(&task.task).chain(&task.aliases).map(move |name| scoped(name, key))
-}
-
 /// A key and the task that owns it.
 pub(super) struct KeyOwner {
     /// The task; it may be deleted.
@@ -78,22 +73,9 @@ impl KeyOwner {
 }
 
 impl QueueTxn<'_> {
-    /// Returns the owner of a new task's key under any of its names, and the owning task if that still exists. Returns
-    /// `None` if the key is free.
-    pub(super) fn owner_for(
-        &self,
-        task: &NewTask,
-        kind: Kind,
-        key: &str,
-    ) -> JobResult<Option<(KeyOwner, Option<Head>)>> {
-        for name in std::iter::once(&task.task).chain(&task.aliases) {
-            let found =
-                self.owner(kind, &scoped(name, key))?.filter(|(owner, head)| head.is_some() || owner.has_period());
-            if found.is_some() {
-                return Ok(found);
-            }
-        }
-        Ok(None)
+    /// Returns the owner of a task name's key, and the owning task if that still exists. Returns `None` if the key is free.
+    pub(super) fn owner_for(&self, name: &str, kind: Kind, key: &str) -> JobResult<Option<(KeyOwner, Option<Head>)>> {
+        self.owner(kind, &scoped(name, key))
     }
 
     fn owner(&self, kind: Kind, key: &str) -> JobResult<Option<(KeyOwner, Option<Head>)>> {
@@ -102,7 +84,7 @@ impl QueueTxn<'_> {
         let params = params![self.queue.id, kind as i64, key, self.now.as_millis()];
         let Some(owner) = self.conn.query_optional(sql, params, KeyOwner::read)? else { return Ok(None) };
         let head = self.by_row(owner.task.seq)?.filter(|head| !head.is_past_retention(self.now));
-        Ok(Some((owner, head)))
+        Ok(if head.is_some() || owner.has_period() { Some((owner, head)) } else { None })
     }
 
     /// Assigns the keys of a new task. A previous owner loses them.
@@ -135,21 +117,24 @@ impl QueueTxn<'_> {
     fn take(&self, id: LocalId, task: &NewTask, kind: Kind, key: &str, lifetime: Lifetime) -> JobResult<()> {
         // SQL adds the current time to it, and must not overflow.
         let time_ms = lifetime.time_ms.min(Timestamp::NEVER.as_millis());
-        for key in scoped_keys(task, key) {
+        // A task that expires on arrival only remembers its unique key, for a requeue.
+        let is_owner = matches!(kind, Kind::Idempotency) || !task.expires_on_arrival();
+        let key = scoped(&task.task, key);
+        if is_owner {
             self.free_key(kind, &key)?;
-            insert_row!(self.conn, "INSERT INTO keys", {
-                queue: self.queue.id,
-                kind: kind as i64,
-                key: key,
-                is_owner: true,
-                task: id.seq,
-                priority: id.priority.level(),
-                enqueued_at: id.enqueued_at.as_millis(),
-                until: lifetime.until,
-                time_ms: time_ms,
-                expires_at: lifetime.expires_at,
-            })?;
         }
+        insert_row!(self.conn, "INSERT INTO keys", {
+            queue: self.queue.id,
+            kind: kind as i64,
+            key: key,
+            is_owner: is_owner,
+            task: id.seq,
+            priority: id.priority.level(),
+            enqueued_at: id.enqueued_at.as_millis(),
+            until: lifetime.until,
+            time_ms: time_ms,
+            expires_at: lifetime.expires_at,
+        })?;
         Ok(())
     }
 
@@ -188,9 +173,7 @@ impl QueueTxn<'_> {
     }
 
     fn other_owner(&self, head: &Head, kind: Kind, key: &str) -> JobResult<Option<LocalId>> {
-        let Some((owner, other)) = self.owner(kind, key)? else { return Ok(None) };
-        let is_taken = other.is_some() || owner.has_period();
-        Ok(if is_taken && owner.task != head.id() { Some(owner.task) } else { None })
+        Ok(self.owner(kind, key)?.map(|(owner, _)| owner.task).filter(|owner| *owner != head.id()))
     }
 
     /// Assigns the keys of a requeued task again. The caller has checked [`Self::key_conflict`].

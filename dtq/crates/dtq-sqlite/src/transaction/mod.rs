@@ -15,6 +15,7 @@ use self::queue_row::Queue;
 use crate::database::connection::Connection;
 use crate::errors::JobResult;
 use crate::event_log;
+use crate::task_format::OrderedGroup;
 use crate::waiters::{Changes, Waiters};
 
 /// What the transactions of one store share within a process.
@@ -69,7 +70,7 @@ pub(crate) struct EndedStep {
 pub(crate) struct FollowUps {
     pub(crate) ended_steps: BTreeSet<EndedStep>,
     /// The ordered groups that a task has left: the queue, the name and the group.
-    pub(crate) left_groups: Vec<(QueueName, (String, String))>,
+    pub(crate) left_groups: Vec<(QueueName, OrderedGroup)>,
     /// The queues whose schedules have changed.
     pub(crate) changed_schedules: BTreeSet<QueueName>,
 }

@@ -19,7 +19,10 @@ async fn narrow(#[state] probe: &Probe) {
     probe.inside(probe.gate()).await;
 }
 
-#[dtq::task(aliases = ["wide_before"])]
+#[dtq::task(aliases = ["renamed_before"])]
+async fn renamed_since() {}
+
+#[dtq::task]
 async fn wide(#[state] probe: &Probe) {
     probe.note("wide");
 }
@@ -92,7 +95,7 @@ async fn what_is_set_by_hand_outlives_the_workers(w: &World) {
 async fn a_limit_that_no_version_declares_any_more_ends(w: &World) {
     let fixture = WorkerFixture::new(w);
     w.declare_limit("wide", Some(1)).await;
-    w.declare_limit("wide_before", Some(1)).await;
+    w.declare_limit("renamed_before", Some(1)).await;
     assert_eq!(w.limits().await.tasks.len(), 2);
     w.advance(DECLARATION_TTL);
     let worker = fixture.worker().await;

@@ -11,7 +11,7 @@ use crate::cli::filter::FilterArgs;
 use crate::cli::output::{Cell, Table, ago, name_column, note, relative, text_column};
 use crate::cli::progress::with_progress;
 use crate::cli::session::Session;
-use crate::common::unknown_tasks::without_worker_if_available;
+use crate::common::unknown_tasks;
 use crate::text::phrases::group_name;
 use crate::views;
 
@@ -56,8 +56,7 @@ impl List {
         tasks.truncate(self.limit);
 
         let workers = session.client.workers_if_available().await?;
-        let unknown = without_worker_if_available(&session.client, &workers, &tasks).await;
-        let lacks_worker = |task: &TaskSummary| unknown.contains(&task.id);
+        let lacks_worker = |task: &TaskSummary| unknown_tasks::lacks_worker(&workers, task);
         if self.json {
             tasks.iter().try_for_each(|task| session.out.json(&views::TaskView::new(task, lacks_worker(task))))?;
         } else {

@@ -38,15 +38,12 @@ struct Line {
     group_or_key: String,
 }
 
-/// Returns the lines that a task may be in. A renamed task is in those of each of its names.
+/// Returns the lines that a task may be in.
 fn lines_of(task: &TaskSummary) -> Vec<Line> {
-    let mut lines = Vec::new();
-    for name in task.aliases.iter().chain([&task.task]) {
-        let line = |waits_for, shared: &str| Line { waits_for, name: name.clone(), group_or_key: shared.to_owned() };
-        lines.extend(task.group.as_deref().map(|group| line(Record::WAITS_FOR_GROUP, group)));
-        lines.extend(task.unique_key.as_deref().map(|key| line(Record::WAITS_FOR_KEY, key)));
-    }
-    lines
+    let line = |waits_for, shared: &str| Line { waits_for, name: task.task.clone(), group_or_key: shared.to_owned() };
+    let of_group = task.group.as_deref().map(|group| line(Record::WAITS_FOR_GROUP, group));
+    let of_key = task.unique_key.as_deref().map(|key| line(Record::WAITS_FOR_KEY, key));
+    of_group.into_iter().chain(of_key).collect()
 }
 
 impl Sample {

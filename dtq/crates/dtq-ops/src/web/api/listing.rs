@@ -16,7 +16,7 @@ use super::fields::{Fields, FromFields, parse_field};
 use super::filters::{FilterParams, for_dead_letters};
 use super::lists::{Page, limit, selected_queues};
 use crate::common::queues::find_by_key;
-use crate::common::unknown_tasks::without_worker_if_available;
+use crate::common::unknown_tasks::lacks_worker;
 use crate::views::TaskView;
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, SiteState};
@@ -124,8 +124,7 @@ async fn page(site: &Site, access: &Access, mut tasks: Tasks, paging: Paging) ->
 
 async fn reply(client: &Client, listed: TaskPage, now: Timestamp, unavailable: &Unavailable) -> HandlerResult {
     let workers = client.workers_if_available().await?;
-    let unknown = without_worker_if_available(client, &workers, &listed.tasks).await;
-    let items = listed.tasks.iter().map(|task| TaskView::new(task, unknown.contains(&task.id)));
+    let items = listed.tasks.iter().map(|task| TaskView::new(task, lacks_worker(&workers, task)));
     let page = Page::new(items).at(listed.next, now).without(unavailable);
     Ok(Json(TaskList { page, incomplete: listed.incomplete }).into_response())
 }

@@ -59,7 +59,7 @@ pub(super) async fn scale(State(site): SiteState, PathParams(path): PathParams<Q
     let queue = site.client.queue(&name);
     let (QueueStatus { stats, next_due, .. }, limits, minutes) =
         tokio::try_join!(site.client.store().queue_status(&name), queue.limits(), queue.series(SeriesSpan::Hour))?;
-    let groups = GroupBacklogs::read(&site.client, &queue, &limits).await?;
+    let groups = GroupBacklogs::read(&queue, &limits).await?;
     let desired_slots = desired_slots(&stats, next_due, &limits, &groups, &minutes);
     Ok(Json(ScaleView { desired_slots, queued: stats.queued, running: stats.running }).into_response())
 }

@@ -45,7 +45,6 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
             finished_at: task.finished_at,
             attempts: task.attempts,
             cancel_requested: task.cancel_requested,
-            aliases: task.aliases,
             group: task.group,
             requeued: task.requeued,
             discarded_at: task.discarded_at,
@@ -74,7 +73,6 @@ pub(in crate::web) fn summaries(tasks: Vec<TaskSummary>, role: Role) -> Vec<Task
         build!(TaskSummary {
             id: task.id,
             task: task.task,
-            aliases: task.aliases,
             status: task.status,
             attempt: task.attempt,
             max_attempts: task.max_attempts,

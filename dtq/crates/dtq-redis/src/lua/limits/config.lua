@@ -11,7 +11,7 @@
 --              rate_override
 --              groups                    by task name, the limits of each of its groups: `[concurrency, starts, seconds,
 --                                        burst]`, with 0 for no limit
---              batch_size, counted_as    by task name, see `DeclaredLimits`
+--              batch_size                by task name, see `DeclaredLimits`
 --              priorities                by task name: a digit for each priority at which it may have groups with parked tasks
 --              has_overrides             see overrides.lua
 --              rescoring                 see round_robin.lua
@@ -90,18 +90,6 @@ function config.concurrency_of(q, name)
   return effective(all.concurrency_override, all.declared_concurrency, name)
 end
 
--- Returns a task name, followed by the other names of that task. Cooldowns, starts and overrides are written under all of
--- them and read from all of them, so they survive when an alias is added or removed.
-function config.names_of(q, name)
-  local names = { name }
-  local counted_as = config.read(q).counted_as
-  if not (counted_as and counted_as[name]) then return names end
-  for other, counted in pairs(counted_as) do
-    if counted == counted_as[name] and other ~= name then names[#names + 1] = other end
-  end
-  return names
-end
-
 -- Returns the effective limits of a task name and of each of its groups. They are cached until the configuration is written.
 -- `rotations` lists the rotations of the name, see round_robin.lua.
 function config.rules(q, name)
@@ -114,8 +102,6 @@ function config.rules(q, name)
   rules = {
     concurrency = config.concurrency_of(q, name),
     rate = effective(all.rate_override, all.declared_rate, name),
-    names = config.names_of(q, name),
-    counted_as = all.counted_as and all.counted_as[name],
     priorities = all.priorities and all.priorities[name] or '',
     rotations = {},
     group_concurrency = concurrency > 0 and concurrency,
@@ -142,24 +128,9 @@ function config.set_priorities(q, name, priorities)
   config.write(q)
 end
 
--- Returns the lane of a group in a task name or in one of its rotations.
+-- Returns the lane of a group in a task name or in one of its rotations. Without a group, returns that of the name.
 function config.lane(name, group)
-  return name .. ' ' .. group
-end
-
--- Returns the lane in which the permits of a task name, or of one of its groups, are counted.
-function config.counted_lane(q, name, group)
-  name = config.rules(q, name).counted_as or name
   return group and name .. ' ' .. group or name
-end
-
--- Returns the lanes of a task, or of one of its groups, under all of its names.
-function config.lanes(q, name, group)
-  local names = config.rules(q, name).names
-  local lanes = {}
-  if not group then return names end
-  for i = 1, #names do lanes[i] = config.lane(names[i], group) end
-  return lanes
 end
 
 -- Returns the task name of a lane, and its group if it has one.

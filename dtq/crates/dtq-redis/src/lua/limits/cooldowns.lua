@@ -22,20 +22,9 @@ function cooldowns.name_until(q, name)
   return cooldown_until and cooldown_until[name] or 0
 end
 
-local function stored_until(q, name, group)
-  return tonumber(redis.call('ZSCORE', groups_key(q, name), group) or 0)
-end
-
--- Returns the latest time that `read(q, name, group)` finds under any name of a task.
-local function latest(q, name, group, read)
-  local time = 0
-  for _, one in ipairs(config.rules(q, name).names) do time = math.max(time, read(q, one, group)) end
-  return time
-end
-
 -- Returns the end of a group's cooldown, or 0.
 function cooldowns.group_until(q, name, group)
-  return latest(q, name, group, stored_until)
+  return tonumber(redis.call('ZSCORE', groups_key(q, name), group) or 0)
 end
 
 -- Returns the end of a lane's cooldown, which begins again if it began in the future.
@@ -46,23 +35,16 @@ end
 
 -- Returns whether a task name has groups in a cooldown.
 function cooldowns.has_groups(q, name)
-  for _, one in ipairs(config.rules(q, name).names) do
-    if redis.call('EXISTS', groups_key(q, one)) == 1 then return true end
-  end
-  return false
-end
-
-local function restart_stored(q, name, group)
-  local stored = stored_until(q, name, group)
-  if stored <= q.now then return stored end
-  local time = restarted(q, config.lane(name, group), stored)
-  if time < stored then redis.call('ZADD', groups_key(q, name), time, group) end
-  return time
+  return redis.call('EXISTS', groups_key(q, name)) == 1
 end
 
 -- Like `group_until`, but first restarts the cooldown if the clock was set back.
 function cooldowns.restart_group(q, name, group)
-  return latest(q, name, group, restart_stored)
+  local stored = cooldowns.group_until(q, name, group)
+  if stored <= q.now then return stored end
+  local time = restarted(q, config.lane(name, group), stored)
+  if time < stored then redis.call('ZADD', groups_key(q, name), time, group) end
+  return time
 end
 
 local function write_length(q, lane, delay)
@@ -90,7 +72,7 @@ end
 
 -- Starts a cooldown of `delay` ms for a group. Returns false if its current one lasts at least as long.
 function cooldowns.start_for_group(q, name, group, delay)
-  if q.now + delay <= stored_until(q, name, group) then return false end
+  if q.now + delay <= cooldowns.group_until(q, name, group) then return false end
   write_length(q, config.lane(name, group), delay)
   redis.call('ZREMRANGEBYSCORE', groups_key(q, name), '-inf', q.now)
   redis.call('ZADD', groups_key(q, name), q.now + delay, group)
@@ -147,13 +129,13 @@ end
 
 -- Ends the cooldowns of a task name's groups.
 function cooldowns.end_for_groups(q, name)
-  for _, one in ipairs(config.rules(q, name).names) do redis.call('UNLINK', groups_key(q, one)) end
+  redis.call('UNLINK', groups_key(q, name))
 end
 
 -- Ends the cooldown of one group. Returns false if it had none.
 function cooldowns.end_for_group(q, name, group)
   if cooldowns.group_until(q, name, group) <= q.now then return false end
-  for _, one in ipairs(config.rules(q, name).names) do redis.call('ZREM', groups_key(q, one), group) end
+  redis.call('ZREM', groups_key(q, name), group)
   return true
 end
 

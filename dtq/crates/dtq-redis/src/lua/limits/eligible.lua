@@ -26,14 +26,14 @@ local function key(q) return q.root .. 'eligible' end
 -- Returns the time from which the rate and the cooldown of a task name permit a start.
 function eligible.name_start_time(q, name)
   local rules = config.rules(q, name)
-  return math.ceil(math.max(cooldowns.name_until(q, name), rate.next_start(q, rules.names, rules.rate)))
+  return math.ceil(math.max(cooldowns.name_until(q, name), rate.next_start(q, name, rules.rate)))
 end
 
 local function free_permits(q, name)
   local rules = config.rules(q, name)
   local all = config.read(q)
   if all.backfill_blocks and (rules.group_concurrency or all.has_overrides and rules.rotations[1]) then return 0 end
-  return permits.available(q, rules.counted_as or name, rules.concurrency)
+  return permits.available(q, name, rules.concurrency)
 end
 
 -- Returns how many tasks the limits of a name let start now.
@@ -41,14 +41,14 @@ function eligible.allowance(q, name)
   local count = free_permits(q, name)
   if count == 0 or eligible.name_start_time(q, name) > q.now then return 0 end
   local rules = config.rules(q, name)
-  return math.min(count, math.max(1, rate.available(q, rules.names, rules.rate)))
+  return math.min(count, math.max(1, rate.available(q, name, rules.rate)))
 end
 
 -- Returns how many parked tasks without a group wait for a limit instead of a worker. A rate limit counts only if recent
 -- starts have used some of it.
 function eligible.throttled(q, name)
   local is_slowed = cooldowns.name_until(q, name) > q.now
-    or rate.is_in_use(q, config.lanes(q, name), config.rules(q, name).rate)
+    or rate.is_in_use(q, name, config.rules(q, name).rate)
   local count = parked.count(q, name)
   local may_start = is_slowed and eligible.allowance(q, name) or free_permits(q, name)
   return math.max(0, count - may_start)

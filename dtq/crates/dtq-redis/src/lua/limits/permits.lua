@@ -9,7 +9,7 @@
 -- field of the configuration says where the next batch begins, and `backfill_blocks` keeps limited tasks from starting. A
 -- limit for a single group does not set `backfill_blocks`, because many such changes would stop all other groups.
 --
--- A call keeps no state. All lanes here are those of `config.counted_lane`.
+-- A call keeps no state.
 
 local config = require('limits/config')
 local overrides = require('limits/overrides')
@@ -38,17 +38,16 @@ end
 
 -- Returns whether a task has a permit of its name.
 function permits.has(q, task)
-  return redis.call('SISMEMBER', key(q, config.counted_lane(q, task.name)), task.entry) == 1
+  return redis.call('SISMEMBER', key(q, task.name), task.entry) == 1
 end
 
 -- Gives a running task its permits.
 function permits.acquire(q, task)
   local rules = config.rules(q, task.name)
   local group = task.options.group
-  local name = config.counted_lane(q, task.name)
-  local lane = config.counted_lane(q, task.name, group)
+  local lane = config.lane(task.name, group)
   local is_group_limited = group and overrides.limits_of(q, task.name, group)
-  if rules.concurrency then redis.call('SADD', key(q, name), task.entry) end
+  if rules.concurrency then redis.call('SADD', key(q, task.name), task.entry) end
   if is_group_limited then redis.call('SADD', key(q, lane), task.entry) end
 
   local is_lane_limited = rules.concurrency or is_group_limited
@@ -90,7 +89,7 @@ local function backfill_from(q, first_stream, from)
         local fields = ready.read(q, entry)
         if fields then
           local task = tasks.load(q, entry, fields)
-          -- It may have been counted under another name.
+          -- It may have a permit of a limit that was removed since.
           if task.record.permit then permits.release(q, entry, config.parse_lane(task.record.permit)) end
           permits.acquire(q, task)
         end

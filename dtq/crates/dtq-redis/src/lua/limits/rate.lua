@@ -7,12 +7,12 @@
 --   rate:<lane>   string: the time of the last start, the TAT after it, and the interval that applied then, all in ms.
 --                 The key expires when the TAT has passed. The whole queue uses `rate:`.
 --
--- A call keeps no state. `lanes` is a result of `config.lanes`, and `limit` is their rate, or nil if they have none.
+-- A call keeps no state. `limit` is the rate of a lane, or nil if it has none.
 
 local queue = require('queue')
 
--- QUEUE: the lanes of the whole queue.
-local rate = { QUEUE = { '' } }
+-- QUEUE: the lane of the whole queue.
+local rate = { QUEUE = '' }
 
 local function key(q, lane) return q.root .. 'rate:' .. lane end
 
@@ -21,25 +21,18 @@ local function interval_of(limit)
   return limit[2] * 1000 / limit[1] -- seconds / starts
 end
 
--- Returns the three stored numbers of the lane with the latest TAT, or zeros and nil.
-local function read_usage(q, lanes)
-  local used_at, tat, interval = 0, 0, nil
-  for i = 1, #lanes do
-    local text = redis.call('GET', key(q, lanes[i]))
-    if text then
-      local lane_used_at, lane_tat, lane_interval = string.match(text, '(%S+) (%S+) (%S+)')
-      if tonumber(lane_tat) > tat then
-        used_at, tat, interval = tonumber(lane_used_at), tonumber(lane_tat), tonumber(lane_interval)
-      end
-    end
-  end
-  return used_at, tat, interval
+-- Returns the three stored numbers of a lane, or nothing.
+local function read_usage(q, lane)
+  local text = redis.call('GET', key(q, lane))
+  if not text then return end
+  local used_at, tat, interval = string.match(text, '(%S+) (%S+) (%S+)')
+  return tonumber(used_at), tonumber(tat), tonumber(interval)
 end
 
 -- Returns how many ms it takes to refill one start, the whole burst, and its used part. After a change, the burst refills at the
 -- faster of the two rates until the next start: see `Rate::bucket` in dtq-core.
-local function bucket(q, lanes, limit)
-  local used_at, tat, old_interval = read_usage(q, lanes)
+local function bucket(q, lane, limit)
+  local used_at, tat, old_interval = read_usage(q, lane)
   local interval = interval_of(limit)
   if not old_interval then return interval, limit[3] * interval, 0 end
 
@@ -51,37 +44,37 @@ local function bucket(q, lanes, limit)
 end
 
 -- Returns the time from which the next task may start, or 0 if it need not wait.
-function rate.next_start(q, lanes, limit)
+function rate.next_start(q, lane, limit)
   if not limit then return 0 end
-  local interval, size, used = bucket(q, lanes, limit)
+  local interval, size, used = bucket(q, lane, limit)
   local wait = used + interval - size
   return wait > 0 and q.now + wait or 0
 end
 
 -- Returns how many tasks may start now.
-function rate.available(q, lanes, limit)
+function rate.available(q, lane, limit)
   if not limit then return math.huge end
-  local interval, size, used = bucket(q, lanes, limit)
+  local interval, size, used = bucket(q, lane, limit)
   local count = math.floor((size - used + 0.001) / interval) -- Stored times have three decimals.
   return math.max(0, math.min(count, limit[3]))
 end
 
 -- Counts tasks that start now.
-function rate.count_starts(q, lanes, limit, count)
+function rate.count_starts(q, lane, limit, count)
   if not limit or count == 0 then return end
-  local refill_interval, _, used_before = bucket(q, lanes, limit)
+  local refill_interval, _, used_before = bucket(q, lane, limit)
   local interval = interval_of(limit)
   local used = used_before * (interval / refill_interval) + count * interval
 
   local text = string.format('%s %.3f %.17g', q.now_text, q.now + used, interval)
   local ttl = queue.digits(math.min(math.ceil(used) + 1, queue.MAX_TTL))
-  for i = 1, #lanes do redis.call('SET', key(q, lanes[i]), text, 'PX', ttl) end
+  redis.call('SET', key(q, lane), text, 'PX', ttl)
 end
 
 -- Returns whether recent starts still count.
-function rate.is_in_use(q, lanes, limit)
+function rate.is_in_use(q, lane, limit)
   if not limit then return false end
-  local _, _, used = bucket(q, lanes, limit)
+  local _, _, used = bucket(q, lane, limit)
   return used > 0
 end
 

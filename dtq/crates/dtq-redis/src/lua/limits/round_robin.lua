@@ -50,14 +50,14 @@ function round_robin.start_time(q, name, group, cooldown_until)
   local concurrency, limit = overrides.limits_of(q, name, group)
   if concurrency == 0 then return nil end
   if not limit then return cooldown_until end
-  return math.max(cooldown_until, math.ceil(rate.next_start(q, config.lanes(q, name, group), limit)))
+  return math.max(cooldown_until, math.ceil(rate.next_start(q, config.lane(name, group), limit)))
 end
 
 -- Returns the number of free permits of a group.
 function round_robin.free_permits(q, name, group)
   local concurrency = overrides.limits_of(q, name, group)
   if not concurrency then return math.huge end
-  return permits.available(q, config.counted_lane(q, name, group), concurrency)
+  return permits.available(q, config.lane(name, group), concurrency)
 end
 
 -- Reserves `count` fractions that sort after all others of this ms. Returns a base: fraction `i` is
@@ -237,17 +237,12 @@ end
 local function take(q, turn, count)
   local concurrency, limit = overrides.limits_of(q, turn.name, turn.group)
   if concurrency or limit then
-    local lane = config.counted_lane(q, turn.name, turn.group)
-    local by_rate = limit and rate.available(q, config.lanes(q, turn.name, turn.group), limit) or math.huge
+    local lane = config.lane(turn.name, turn.group)
+    local by_rate = limit and rate.available(q, lane, limit) or math.huge
     turn.permits = permits.available(q, lane, concurrency)
     turn.moves = by_rate == 0
     turn.has_group_limit = true
     count = math.min(count, turn.permits, by_rate)
-  end
-  -- The group may have joined the rotation before the store knew that its task has another name.
-  if q.config.counted_as and cooldowns.group_until(q, turn.name, turn.group) > q.now then
-    count = 0
-    turn.moves = true
   end
 
   turn.members = count > 0 and parked.pop(q, turn.lane, count) or {}

@@ -39,7 +39,7 @@ local function of_task(q, name, max_listed)
     task = name, declared_concurrency = own('declared_concurrency'), concurrency_override = own('concurrency_override'),
     declared_rate = own('declared_rate'), rate_override = own('rate_override'), rate_limited_until = own('cooldown_until'),
     groups = own('groups') or (own('priorities') and { 0, 0, 0, 0 }), -- Zeros: the task has groups, but no limits for them.
-    running = permits.count(q, config.counted_lane(q, name)), throttled = eligible.throttled(q, name),
+    running = permits.count(q, name), throttled = eligible.throttled(q, name),
     queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name, max_listed),
   }
 end

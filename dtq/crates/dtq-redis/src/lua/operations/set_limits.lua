@@ -7,12 +7,11 @@ local protocol = require('protocol')
 local queue = require('queue')
 
 return protocol.operation(function(q, request)
-  local changes = limit_changes.for_all_names(q, request.changes)
   local has_changed
   if request.group then
-    has_changed = limit_changes.apply_to_group(q, request.group, changes)
+    has_changed = limit_changes.apply_to_group(q, request.group, request.changes)
   else
-    has_changed = limit_changes.apply(q, changes)
+    has_changed = limit_changes.apply(q, request.changes)
   end
   if has_changed then queue.audit(q, 'set_limits', request.audit, 0) end
   queue.close(q)

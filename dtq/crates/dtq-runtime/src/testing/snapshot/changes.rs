@@ -44,7 +44,7 @@ pub(super) fn between(recorded: &Snapshot, program: &Program) -> BTreeSet<Change
     for (old_name, old) in &recorded.tasks {
         let Some((name, new)) = current.task(old_name) else {
             let text = format!(
-                "no function runs its stored tasks; if it was renamed, add `aliases = [{old_name:?}]`, or `name = {old_name:?}` if it has a schedule"
+                "no function runs its stored tasks; if it was renamed, keep its stored name with `name = {old_name:?}`"
             );
             changes.insert(Change { severity: Severity::Breaking, task: old_name.clone(), text });
             continue;
@@ -52,13 +52,9 @@ pub(super) fn between(recorded: &Snapshot, program: &Program) -> BTreeSet<Change
         let call = &program.sample_calls[name];
         changes.extend(TaskComparison { recorded, current, name, old, new, call, changes: Vec::new() }.run());
     }
-    for (name, task) in current.tasks.iter().filter(|(name, _)| recorded.task(name).is_none()) {
-        // After a rollback, a worker runs a renamed task under the alias that it knows.
-        let runs_under_alias = task.aliases.iter().any(|alias| recorded.task(alias).is_some());
-        if !runs_under_alias {
-            let text = "the previous version does not know this name, and leaves these tasks in their queue".into();
-            changes.insert(Change { severity: Severity::PreventsRollback, task: name.clone(), text });
-        }
+    for name in current.tasks.keys().filter(|name| recorded.task(name).is_none()) {
+        let text = "the previous version does not know this name, and leaves these tasks in their queue".into();
+        changes.insert(Change { severity: Severity::PreventsRollback, task: name.clone(), text });
     }
     changes
 }
@@ -114,7 +110,7 @@ impl TaskComparison<'_> {
         for alias in old.aliases.iter().filter(|alias| current.task(alias).is_none()) {
             self.add(
                 Severity::Breaking,
-                format!("tasks or keys may still be stored under the alias {alias:?}; keep it until they are gone"),
+                format!("tasks may still be stored under the alias {alias:?}; keep it until they are gone"),
             );
         }
         if old.workflow && !new.workflow {

@@ -289,12 +289,7 @@ impl Executor {
         function: Option<FunctionPermit>,
     ) -> Transition {
         let Some(registration) = self.worker.registry.get(&delivery.task) else {
-            return Box::pin(self.worker.unknown_tasks.transition(
-                self.worker.store(),
-                &self.worker.registry,
-                delivery,
-            ))
-            .await;
+            return Box::pin(self.worker.unknown_tasks.transition(self.worker.store(), delivery)).await;
         };
         let slot = if registration.def.workflow {
             Some(self.worker.slots.for_workflow(permit))
@@ -551,7 +546,7 @@ impl Executor {
             let Some(mut own) = self.worker.client.queue(id.queue()).group(group).overrides().await? else { continue };
             // A pause would hide the limit, and may end while the function still runs.
             own.paused = None;
-            if own.limits_of_any(&def.names(), GroupLimits::default()).concurrency == Some(1) {
+            if own.limits_of(&record.task, GroupLimits::default()).concurrency == Some(1) {
                 return Ok(true);
             }
         }

@@ -54,7 +54,7 @@ impl AttemptMetrics {
             | Transition::Suspend(_)
             | Transition::Cancelled { .. }
             | Transition::RateLimited { .. } => |counts| counts.other += 1,
-            Transition::Release | Transition::Rename(_) => return,
+            Transition::Release => return,
         };
         self.change(delivery.lease.task_id.queue(), task, count);
     }

@@ -220,6 +220,5 @@ fn limits_of(def: &TaskDef) -> DeclaredLimits {
         rate: def.rate.map(with_burst),
         groups: if has_groups { Some(group_limits) } else { None },
         batch_size: if has_groups { def.batch.map(|batch| batch.size) } else { None },
-        counted_as: if def.aliases.is_empty() { None } else { def.names().min().map(str::to_owned) },
     }
 }

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use super::WorkerState;
 use super::unknown_tasks::CHECKS_PER_TIMEOUT;
-use crate::registry::definition::all_names;
 use crate::secret::POSTPONE_DELAY;
 use crate::task::outcome::AttemptOutcome;
 
@@ -109,8 +108,7 @@ impl WorkerState {
         if let Some(group) = &task.group
             && let Some(overrides) = self.client.queue(queue).group(group).overrides().await?
         {
-            let names = all_names(self.store(), &task.task).await?;
-            of_group = overrides.limits_of_any(&names.iter().map(String::as_str), of_group);
+            of_group = overrides.limits_of(&task.task, of_group);
         }
 
         let name = Some(task.task.clone());

@@ -7,11 +7,11 @@ use dtq_core::types::{
     GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, LimitOverrides, PauseInfo, QueueLimits, QueueName,
     QueuedGroup, Rate, TaskLimit, Timestamp,
 };
-use dtq_runtime::registry::definition::all_names;
+use dtq_runtime::registry::definition::Definition;
 
 use super::overrides;
 use crate::cli::error::CliResult;
-use crate::cli::output::{Cell, Style, Table, escape, name_column, number_column, span};
+use crate::cli::output::{Cell, Style, Table, escape, name_column, note, number_column, span};
 use crate::cli::session::Session;
 use crate::common::groups::{self, starts_per_second};
 use crate::text::phrases::{count, count_are, declared_limits, group_name, own_limits};
@@ -98,6 +98,7 @@ impl Limits {
         let names = self.task_concurrency.iter().map(|(name, _)| name).chain(self.rate.iter().map(|(name, _)| name));
         for name in names.filter(|name| !name.is_empty()) {
             session.warn_about_task(name).await?;
+            warn_about_aliases(session, name).await?;
         }
         if let Some(group) = &self.group {
             return self.on_group(session, group, changes).await;
@@ -139,7 +140,7 @@ impl Limits {
         rows.extend(queued.map(|queued| ("queued", queued.into())));
         rows.extend(limits.paused.as_ref().map(|pause| ("queue paused", pause_cell(Some(pause), now))));
         session.out.key_values(&rows)?;
-        show_tasks_of_group(session, own, &limits, now).await
+        show_tasks_of_group(session, &own, &limits, now)
     }
 
     pub(in crate::cli) fn changes(&self) -> LimitChanges {
@@ -153,6 +154,15 @@ impl Limits {
             rates,
         })
     }
+}
+
+/// Prints the other stored names of a renamed task, to which a limit for this name does not apply.
+async fn warn_about_aliases(session: &Session, name: &str) -> CliResult {
+    let definition = Definition::find(&session.client, session.registry.as_ref(), name).await?;
+    for other in definition.other_names(name) {
+        note(&format!("tasks of this function may also be stored as {other:?}, which needs a limit of its own"));
+    }
+    Ok(())
 }
 
 fn pause_cell(pause: Option<&PauseInfo>, now: Timestamp) -> Cell {
@@ -191,12 +201,7 @@ fn or_no_limit(bound: Option<impl ToString>) -> String {
 }
 
 /// Prints the effective and the declared limits of one group, for each task that has groups.
-async fn show_tasks_of_group(
-    session: &mut Session,
-    own: GroupOverride,
-    limits: &QueueLimits,
-    now: Timestamp,
-) -> CliResult {
+fn show_tasks_of_group(session: &mut Session, own: &GroupOverride, limits: &QueueLimits, now: Timestamp) -> CliResult {
     let mut table = Table::new(&[
         name_column("task"),
         number_column("concurrency"),
@@ -208,8 +213,7 @@ async fn show_tasks_of_group(
     let mut notes = Vec::new();
     for task in limits.tasks.iter().filter(|task| task.groups.is_some() || task.queued_groups > 0) {
         let declared = task.groups.unwrap_or_default();
-        let names = all_names(&**session.client.store(), &task.task).await?;
-        let effective = own.limits_of_any(&names.iter().map(String::as_str), declared);
+        let effective = own.limits_of(&task.task, declared);
         let listed = task.busiest_groups.iter().find(|listed| listed.group == own.group);
         let cooldown_until = listed.and_then(|listed| listed.rate_limited_until).max(task.rate_limited_until);
         table.row([

@@ -1,4 +1,0 @@
-#[dtq::task(every = "1h", aliases = ["tidy"])]
-async fn clean_up() {}
-
-fn main() {}
