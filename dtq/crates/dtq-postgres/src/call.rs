@@ -1,6 +1,5 @@
 //! Sends calls to the procedure `run` in entry_point.sql.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -8,7 +7,8 @@ use bytes::Bytes;
 use dtq_core::internal::clock::Clock;
 use dtq_core::internal::failpoint;
 use dtq_core::store::call_counts::counted;
-use dtq_core::store::{BATCH, BATCH_BYTES, Result, StoreError};
+use dtq_core::store::remote::batches::{self, Item};
+use dtq_core::store::{Result, StoreError};
 use dtq_core::types::QueueName;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -43,6 +43,11 @@ impl Attachments {
     /// Returns the next one, or `None` if it is NULL.
     pub(crate) fn take(&mut self) -> Option<Bytes> {
         self.0.next().flatten().map(Bytes::from)
+    }
+
+    /// Returns the remaining ones.
+    pub(crate) fn rest(self) -> Vec<Bytes> {
+        self.0.map(|bytes| bytes.unwrap_or_default().into()).collect()
     }
 }
 
@@ -90,7 +95,7 @@ impl Call {
         let began = Instant::now();
         let store = self.store.clone();
         let label = self.label;
-        let unreadable = |detail: String| partially_applied(store.corrupt(label, detail));
+        let unreadable = |detail: String| store.corrupt(label, detail).after_partial_success();
         let reply = match self.start().await {
             Ok(Ok(row)) => read(&row).map_err(|error| unreadable(error.to_string())),
             Ok(Err(error)) => Err(error),
@@ -206,51 +211,27 @@ fn read<T: DeserializeOwned>(row: &Row) -> Result<(T, Attachments), Box<dyn std:
     Ok((body, Attachments(attachments.unwrap_or_default().into_iter())))
 }
 
-/// Sends items in batches of one queue, with up to [`BATCH`] items and about [`BATCH_BYTES`]. Returns the outcomes in the order of the
-/// items.
+/// Sends items in [batches](batches::split), one after the other. Returns the outcomes in the order of the items.
 pub(crate) async fn in_batches<'a, I, T, F: Future<Output = Result<Vec<T>>>>(
     items: &'a [I],
     queue_of: impl Fn(&'a I) -> &'a QueueName,
     attachment_of: impl Fn(&'a I) -> Option<&'a Bytes>,
     send: impl Fn(&'a QueueName, Vec<&'a I>) -> F,
 ) -> Result<Vec<T>> {
-    let mut by_queue = BTreeMap::<_, Vec<_>>::new();
-    for (index, item) in items.iter().enumerate() {
-        by_queue.entry(queue_of(item)).or_default().push(index);
-    }
+    let describe = |(index, item)| Item {
+        index,
+        queue: queue_of(item),
+        once: None,
+        bytes: attachment_of(item).map_or(0, Bytes::len),
+    };
     let mut outcomes = Vec::with_capacity(items.len());
-    for (queue, indexes) in by_queue {
-        let mut rest = &indexes[..];
-        while !rest.is_empty() {
-            let sizes = rest.iter().map(|&index| attachment_of(&items[index]).map_or(0, Bytes::len));
-            let batch;
-            (batch, rest) = rest.split_at(batch_length(sizes));
-            match send(queue, batch.iter().map(|&index| &items[index]).collect()).await {
-                Ok(more) => outcomes.extend(batch.iter().copied().zip(more)),
-                Err(error) if outcomes.is_empty() => return Err(error),
-                Err(error) => return Err(partially_applied(error)),
-            }
+    for batch in batches::split(items.iter().enumerate().map(describe)) {
+        match send(batch.queue, batch.items.iter().map(|&index| &items[index]).collect()).await {
+            Ok(more) => outcomes.extend(batch.items.into_iter().zip(more)),
+            Err(error) if outcomes.is_empty() => return Err(error),
+            Err(error) => return Err(error.after_partial_success()),
         }
     }
     outcomes.sort_by_key(|&(index, _)| index);
     Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())
-}
-
-/// Returns how many items of these sizes fit into a batch: at least one.
-fn batch_length(sizes: impl Iterator<Item = usize>) -> usize {
-    let mut total = 0;
-    let mut length: usize = 0;
-    for size in sizes.take(BATCH) {
-        total += size;
-        if total > BATCH_BYTES {
-            break;
-        }
-        length += 1;
-    }
-    length.max(1)
-}
-
-/// Converts the error of a call that has followed a successful one.
-pub(crate) fn partially_applied(error: StoreError) -> StoreError {
-    if error.may_be_applied() { error } else { StoreError::PartiallyApplied(Box::new(error)) }
 }

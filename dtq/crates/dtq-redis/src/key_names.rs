@@ -34,11 +34,6 @@ impl Keys {
         self.fleet() + "queues"
     }
 
-    /// Returns the key of the hash with the definitions of tasks.
-    pub(crate) fn definitions(&self) -> String {
-        self.fleet() + "definitions"
-    }
-
     /// Returns the key of the workers' event log.
     pub(crate) fn fleet_events(&self) -> String {
         self.fleet() + "events"
@@ -52,11 +47,6 @@ impl Keys {
     /// Returns the key of the queue's running tasks whose cancellation was requested.
     pub(crate) fn cancelled(&self, queue: &QueueName) -> String {
         self.root(queue) + "cancelled"
-    }
-
-    /// Returns the prefix of the keys of work that is done at most once.
-    pub(crate) fn once(&self, queue: &QueueName) -> String {
-        self.root(queue) + "once:"
     }
 
     /// Returns the key of the queue's audit log.
@@ -96,7 +86,7 @@ pub(crate) fn queue_of(key: &str) -> Option<QueueName> {
 }
 
 /// Returns a pattern that matches only this text.
-pub(crate) fn literal(text: &str) -> String {
+fn literal(text: &str) -> String {
     let mut pattern = String::new();
     for letter in text.chars() {
         if matches!(letter, '*' | '?' | '[' | ']' | '\\' | '^') {

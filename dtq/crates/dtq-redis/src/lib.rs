@@ -4,7 +4,7 @@
 //! describe the keys and the format of a task. `key_names.rs` contains the key names that Rust uses, and
 //! `task_format.rs` parses tasks.
 //!
-//! `operations/` builds the calls and parses their replies, see `protocol.rs`. `connection/` sends them to the right server.
+//! `operations/` and `dtq_core::store::remote` build the calls and parse their replies. `connection/` sends them to the right server.
 //!
 //! How this store implements the contract:
 //!
@@ -38,6 +38,7 @@ mod task_format;
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
+use dtq_core::store::remote::{Reply, Request};
 use dtq_core::store::{StoreError, StoreKind, StoreLocation};
 use dtq_core::types::QueueName;
 use tokio::runtime::Handle;
@@ -46,11 +47,9 @@ use self::connection::router::Router;
 use self::connection::server::Settings;
 use self::connection::url::Url;
 use self::key_names::Keys;
-use self::library::Function;
 use self::operations::{enqueue, transfers, wait};
 use self::options::DEFAULT_PREFIX;
 pub use self::options::RedisOptions;
-use self::protocol::Request;
 
 /// A store that keeps tasks in Redis or Valkey: one server, the primary that Sentinel names, or a cluster.
 #[derive(Debug)]
@@ -92,14 +91,8 @@ impl RedisStore {
         Ok(Self::on(url, options, None))
     }
 
-    /// Starts a request on the keys of a queue.
-    fn request(&self, function: &'static Function, queue: &QueueName) -> Request {
-        Request::new(function, self.keys.root(queue))
-    }
-
-    /// Starts a request on the keys that belong to no queue.
-    fn fleet_request(&self, function: &'static Function) -> Request {
-        Request::new(function, self.keys.fleet())
+    async fn call(&self, request: &Request) -> Result<Reply, StoreError> {
+        protocol::send(&self.router, &self.keys, request).await
     }
 
     /// `home` is the runtime that runs the connections, or `None` for that of each caller.

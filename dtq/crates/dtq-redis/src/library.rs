@@ -126,7 +126,7 @@ operations! {
         add_to_series try_lock_sampling set_session;
     Read:
         next_work may_start get find_by_key list history steps with_unreadable_signals prunable_bytes
-        queue_status limits group_overrides schedules fleet series has_session;
+        queue_status limits group_overrides schedules fleet series has_session once_results definitions;
 }
 
 /// The manual actions once more, as functions that may only read.
@@ -225,6 +225,12 @@ fn script(Function { operation: name, code, access, .. }: &Function) -> Script {
 }
 
 impl Library {
+    /// Returns the function of an operation, or that of its dry run.
+    pub(crate) fn find(&self, operation: &str, is_dry_run: bool) -> Option<&'static Function> {
+        let is_wanted = |function: &&Function| function.operation == operation;
+        if is_dry_run { DRY_RUNS.iter().find(is_wanted) } else { OPERATIONS.iter().copied().find(is_wanted) }
+    }
+
     /// Returns the command that loads the library.
     pub(crate) fn load(&self) -> Cmd {
         let mut command = redis::cmd("FUNCTION");
@@ -254,11 +260,6 @@ const ARGUMENTS: usize = 32;
 const BYTES: usize = 512;
 
 impl Function {
-    /// Returns the function for the dry run of a manual action.
-    pub(crate) fn dry_run(&'static self) -> &'static Self {
-        DRY_RUNS.iter().find(|function| function.operation == self.operation).unwrap_or(self)
-    }
-
     fn name_with(&self, prefix: &str) -> String {
         let suffix = if self.access == Access::DryRun { "_dry_run" } else { "" };
         format!("{prefix}_{}{suffix}", self.operation)

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::internal::canonical;
 pub(crate) use dtq_core::internal::codec::json;
+pub(crate) use dtq_core::store::remote::{instant, millis};
 use dtq_core::types::{
     Attempt, Buildable, Delivery, ErrorKind, Failure, FailureHandler, Fields, Idempotency, Metadata, NewTask,
     OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp,
@@ -25,10 +26,6 @@ use serde_json::value::RawValue;
 
 use super::lease_token::Token;
 
-/// The maximum duration that can be stored: a hundred years.
-const MAX_MILLIS: u64 = 100 * 366 * 24 * 3600 * 1000;
-/// The maximum instant that can be stored. Lua writes numbers with up to 14 digits exactly.
-const MAX_INSTANT: i64 = Timestamp::NEVER.as_millis();
 /// The stored number of attempts if there is no limit.
 const UNLIMITED: u32 = 0;
 
@@ -41,16 +38,6 @@ const DEFAULT_RETENTION: u64 = 3_600_000;
 /// Returns `None` for the default value, which is not stored.
 fn unless_default<T: PartialEq>(value: T, default: T) -> Option<T> {
     if value == default { None } else { Some(value) }
-}
-
-/// Converts to milliseconds, rounded up, so that a short duration does not become zero.
-pub(crate) fn millis(duration: Duration) -> u64 {
-    dtq_core::types::millis(duration).min(MAX_MILLIS)
-}
-
-/// Converts to an instant that can be stored.
-pub(crate) fn instant(at: Timestamp) -> i64 {
-    at.as_millis().clamp(0, MAX_INSTANT)
 }
 
 /// Returns the part of an id that identifies the task within its queue, such as `5-1796025140123-7`.
@@ -727,10 +714,5 @@ mod tests {
         assert_eq!(local_id(&id), "5-1796025140123-7");
         assert_eq!(task_id(id.queue(), &local_id(&id)), Some(id));
         assert_eq!(task_id(&QueueName::default(), "5-7"), None);
-    }
-
-    #[test]
-    fn durations_are_rounded_up_and_bounded() {
-        assert_eq!((millis(Duration::from_nanos(1)), millis(Duration::MAX)), (1, MAX_MILLIS));
     }
 }

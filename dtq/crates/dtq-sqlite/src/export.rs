@@ -194,7 +194,6 @@ fn read_labelled(row: &Row<'_>) -> JobResult<Value> {
             continue;
         };
         let object = columns.entry(name).or_insert_with(|| json!({}));
-        // A missing field is not set, while `null` lifts a limit.
         if stored != ValueRef::Null {
             object[field] = convert(stored, conversion)?;
         }
@@ -207,15 +206,13 @@ fn read_labelled(row: &Row<'_>) -> JobResult<Value> {
 fn convert(stored: ValueRef<'_>, conversion: &str) -> JobResult<Value> {
     let text = String::from_utf8_lossy;
     Ok(match (stored, conversion) {
-        (ValueRef::Null, _) | (ValueRef::Integer(..0), "limit") => Value::Null,
+        (ValueRef::Null, _) => Value::Null,
         (ValueRef::Integer(code), "status") => status_of(code)?.as_str().into(),
         (ValueRef::Integer(number), _) => number.into(),
         (ValueRef::Real(number), _) => number.into(),
         (ValueRef::Text(json), "json") => serde_json::from_str(&text(json)).unwrap_or_default(),
-        (ValueRef::Text(rate), "rate") => read_rate(&text(rate)).map_or(Value::Null, |rate| {
-            let [starts, seconds, burst] = rate.parts();
-            json!({ "starts": starts, "seconds": seconds, "burst": burst })
-        }),
+        // Any other text lifts the limit.
+        (ValueRef::Text(rate), "rate") => read_rate(&text(rate)).map_or(json!(-1), |rate| json!(rate.parts())),
         (ValueRef::Text(bytes), _) => text(bytes).into(),
         (ValueRef::Blob(payload), "hash") => {
             hash_of_pruned(payload).unwrap_or_else(|| payload_hash(payload)).cast_signed().into()

@@ -11,8 +11,8 @@ SELECT id FROM identity;
 -- `0 +` converts a declared limit, which is stored as text, to a number.
 SELECT id, queues.name, 1 AS revision,
        iif(paused_at IS NULL, NULL, json_object('since', paused_at, 'actor', paused_by, 'reason', paused_reason)) AS "pause:json",
-       0 + depths.declared AS "declared.max_depth", iif(depths.overridden, coalesce(max_depth, -1), NULL) AS "overrides.max_depth:limit",
-       0 + permits.declared AS "declared.concurrency", iif(permits.overridden, coalesce(concurrency, -1), NULL) AS "overrides.concurrency:limit",
+       0 + depths.declared AS "declared.max_depth", iif(depths.overridden, coalesce(max_depth, -1), NULL) AS "overrides.max_depth",
+       0 + permits.declared AS "declared.concurrency", iif(permits.overridden, coalesce(concurrency, -1), NULL) AS "overrides.concurrency",
        rates.declared AS "declared.rate:rate", iif(rates.overridden, coalesce(rate, '-1'), NULL) AS "overrides.rate:rate"
 FROM queues
 LEFT JOIN queue_limits AS depths ON (depths.queue, depths.name) = (id, 'max_depth')
@@ -139,7 +139,7 @@ SELECT queue, name, tat / 1000 AS rate_used_to, rate_used_at, rate_interval,
        declared AS "declared.concurrency", declared_rate AS "declared.rate:rate", batch_size AS "declared.batch_size",
        iif(groups IS NULL, NULL, 'true') AS "declared.has_groups:json", nullif(CAST(groups AS INTEGER), 0) AS "declared.group_concurrency",
        nullif(substr(groups, instr(groups, ' ') + 1), '0 0 0') AS "declared.group_rate:rate",
-       setting AS "overrides.concurrency:limit", rate AS "overrides.rate:rate"
+       setting AS "overrides.concurrency", rate AS "overrides.rate:rate"
 FROM limits;
 
 -- name: group_states
@@ -148,10 +148,8 @@ FROM group_rates FULL JOIN group_cooldowns USING (queue, grp, name);
 
 -- name: group_overrides
 SELECT queue, grp AS group_name, json -> 'paused' AS "pause:json",
-       (SELECT json_group_object(key, nullif(value, -1)) FROM json_each(own.json, '$.concurrency')) AS "concurrency:json",
-       (SELECT json_group_object(key, json(iif(type = 'array', json_object('starts', value ->> 0, 'seconds', value ->> 1, 'burst', value ->> 2), NULL)))
-        FROM json_each(own.json, '$.rate')) AS "rates:json"
-FROM group_overrides AS own;
+       json -> 'concurrency' AS "concurrency:json", json -> 'rate' AS "rates:json"
+FROM group_overrides;
 
 -- name: schedules
 SELECT queue, name, spec, payload, revision, paused, since, next_at, check_at, last_at, last_task, enqueued, skipped,

@@ -575,17 +575,12 @@ pub(crate) struct OrderedGroup {
 }
 
 impl OrderedGroup {
-    /// Returns the group that a new task would join.
+    /// Returns the group that a new task would join. That of a unique key has a slash after the task name.
     pub(crate) fn of(task: &NewTask) -> Self {
         match task.merge_key() {
-            Some(key) => Self::of_key(&task.task, key),
+            Some(key) => Self { name: format!("{}/", task.task), group: key.to_owned() },
             None => Self { name: task.task.clone(), group: task.group.clone().unwrap_or_default() },
         }
-    }
-
-    /// Returns the group of a unique key that merges calls. A trailing slash tells its name from that of a task.
-    pub(crate) fn of_key(task: &str, key: &str) -> Self {
-        Self { name: format!("{task}/"), group: key.to_owned() }
     }
 }
 

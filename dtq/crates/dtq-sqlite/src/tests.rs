@@ -7,8 +7,8 @@ use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::internal::clock::{Clock, ManualClock};
 use dtq_core::store::{
-    ActionOutcome, ActionRequest, AdminStore, BATCH, Claim, EnqueueOutcome, EventQuery, SettleOutcome, Settlement,
-    StoreError, TaskQuery, TaskStore, TelemetryStore, Transition, WaitRequest,
+    ActionOutcome, ActionRequest, AdminStore, BATCH, Claim, EnqueueOutcome, EventQuery, LogStore, SearchStore,
+    SettleOutcome, Settlement, StoreError, TaskQuery, TaskStore, TelemetryStore, Transition, WaitRequest,
 };
 use dtq_core::types::{
     Actor, Delivery, ErrorKind, EventCursor, EventKind, Failure, NewTask, Policy, Priority, QueueName, Status, TaskId,

@@ -1,15 +1,15 @@
-//! Inspection and manual control of queues. `listing.rs` and `actions.rs` have the types of listings and bulk actions.
+//! Manual control of tasks and queues. `actions.rs` has the types of actions on tasks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
 
 use super::actions::{ActionOutcome, ActionRequest};
 use super::errors::Result;
-use super::listing::{ListedTasks, TaskQuery};
 #[cfg(doc)]
-use super::{MAX_SCAN, StoreError, TaskStore, Transition};
-use crate::types::{Actor, AuditEntry, GroupOverride, LimitChanges, QueueLimits, QueueName, buildable};
+use super::{TaskStore, Transition};
+use crate::types::{Actor, GroupOverride, LimitChanges, QueueLimits, QueueName, TaskId, buildable};
 
 /// The default size of the records of finished tasks in one queue, in bytes.
 pub const DEFAULT_RETENTION_SIZE: u64 = 512 << 20;
@@ -20,32 +20,11 @@ pub const RECORD_OVERHEAD: u64 = 150;
 /// Pruning leaves the payload of a task with a key if it has at most this many bytes.
 pub const SMALL_PAYLOAD: u32 = 256;
 
-/// The operations that list tasks, act on them by hand, and control queues.
+/// The operations that find tasks by their keys, act on them by hand, and control queues.
 #[async_trait]
 pub trait AdminStore: Send + Sync {
-    /// Returns the names of all queues that ever had a task, or were paused or limited, sorted by name.
-    async fn queues(&self) -> Result<Vec<QueueName>>;
-
-    /// Returns the queues that have had tasks on the nodes that reply, sorted by name. A cluster scans the keys of these
-    /// nodes, so use it only if [`AdminStore::queues`] fails.
-    async fn reachable_queues(&self) -> Result<Vec<QueueName>> {
-        self.queues().await
-    }
-
-    /// Lists the tasks that have one queue and status. The order, which can be reversed, is:
-    ///
-    /// - queued: highest priority first, then oldest first
-    /// - running: enqueued or claimed first, depending on the store
-    /// - delayed, retrying, waiting: due first
-    /// - dead letters, without the discarded ones: failed first
-    /// - other finished tasks: end of retention first
-    ///
-    /// A task whose status does not change between pages appears on exactly one page. One call examines at most
-    /// [`MAX_SCAN`] tasks.
-    ///
-    /// # Errors
-    /// Returns [`StoreError::InvalidCursor`] if the store did not write [`TaskQuery::after`].
-    async fn list(&self, query: TaskQuery) -> Result<ListedTasks>;
+    /// Returns the tasks that have a key as their idempotency key or their unique key.
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<KeyMatches>;
 
     /// Applies a manual action to tasks of one queue. Replies are in the order of the targets.
     ///
@@ -79,10 +58,24 @@ pub trait AdminStore: Send + Sync {
 
     /// Returns the approximate size of the records that [`prune`](Self::prune) could delete. It only reads.
     async fn prunable_bytes(&self, queue: &QueueName) -> Result<u64>;
+}
 
-    /// Returns the audit log of a queue, newest first. At least [`AuditEntry::MAX_KEPT`] entries are kept. Each entry
-    /// is written in the transition that it describes.
-    async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>>;
+/// The tasks with a key, by the task names under which they have it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeyMatches {
+    /// The task with this idempotency key, finished or not, unless the retention of the key is over.
+    pub idempotent: BTreeMap<String, TaskId>,
+    /// The unfinished tasks with this unique key, newest first, and a succeeded one whose period has not ended.
+    pub unique: BTreeMap<String, Vec<TaskId>>,
+}
+
+impl KeyMatches {
+    /// Returns the tasks of each name. An idempotency key hides an equal unique key.
+    pub fn by_name(self) -> BTreeMap<String, Vec<TaskId>> {
+        let mut all = self.unique;
+        all.extend(self.idempotent.into_iter().map(|(name, id)| (name, vec![id])));
+        all
+    }
 }
 
 /// A request to pause, resume or limit a queue.
@@ -130,17 +123,6 @@ pub enum QueueChange {
     /// Changes limits. Running tasks continue, even if they exceed a lower limit. Skipped tasks start as soon as a new limit
     /// permits them.
     Limits(LimitChanges),
-}
-
-/// A query for a page of a queue's audit log.
-#[derive(Debug, Clone)]
-pub struct AuditQuery {
-    /// The queue.
-    pub queue: QueueName,
-    /// The `position` of the last entry of the previous page.
-    pub before: Option<String>,
-    /// The maximum number of entries.
-    pub limit: usize,
 }
 
 /// A request to prune the records of one queue.

@@ -142,6 +142,13 @@ impl StoreError {
         matches!(self, Self::Unreachable { sent: true, .. } | Self::Timeout { .. } | Self::PartiallyApplied(_))
     }
 
+    /// Converts the error of a call that has followed a successful one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after_partial_success(self) -> Self {
+        if self.may_be_applied() { self } else { Self::PartiallyApplied(Box::new(self)) }
+    }
+
     /// Creates [`StoreError::Corrupt`].
     #[doc(hidden)]
     pub fn corrupt(operation: &'static str, store: String, detail: String) -> Self {

@@ -17,9 +17,11 @@
 // The contract.
 mod actions;
 mod admin;
+mod attempts;
 mod changes;
 mod errors;
 mod listing;
+mod logs;
 mod manifest;
 #[cfg(feature = "subscribers")]
 pub mod messages;
@@ -41,6 +43,8 @@ pub mod outbox_sql;
 pub mod override_text;
 pub mod point_text;
 pub mod positions;
+#[cfg(feature = "remote")]
+pub mod remote;
 pub mod sampling;
 pub mod schedule_text;
 pub mod worker_text;
@@ -50,13 +54,15 @@ use std::sync::Arc;
 
 pub use actions::{ActionOutcome, ActionRequest, OutcomeName, RequeueFrom, RequeueMode, Target, TaskAction};
 pub use admin::{
-    AdminStore, AuditQuery, DEFAULT_RETENTION_SIZE, OverrideQuery, PruneReply, PruneReport, PruneRequest, QueueChange,
+    AdminStore, DEFAULT_RETENTION_SIZE, KeyMatches, OverrideQuery, PruneReply, PruneReport, PruneRequest, QueueChange,
     QueueRequest, RECORD_OVERHEAD, SMALL_PAYLOAD,
 };
 use async_trait::async_trait;
+pub use attempts::{AttemptStore, BeginOnceRequest, EndOnceRequest, ONCE_IN_PROGRESS_TTL, OncePage, OnceState, Report};
 pub use changes::{ChangeRefusal, CheckedChanges};
 pub use errors::{Result, StoreError};
 pub use listing::{ListOrder, ListedTasks, MAX_SCAN, TaskPredicate, TaskQuery};
+pub use logs::{AuditQuery, EventQuery, LogStore};
 pub use manifest::{
     DECLARATION_INTERVAL, DECLARATION_TTL, Declaration, DeclareOutcome, DeclareReply, DeclaredLimits, ManifestPart,
     QueueManifest, Strictest,
@@ -72,17 +78,16 @@ pub use schema::{
 pub use search::{SearchRange, SearchStore, TaskSearch};
 pub use sessions::{MAX_SESSIONS, SessionId, SessionStore};
 pub use tasks::{
-    BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EndOnceRequest, EnqueueOutcome,
-    KeyMatches, LostAttempt, ONCE_IN_PROGRESS_TTL, OncePage, OnceState, QueueFull, Quota, Refusal, RenewOutcome,
-    Renewal, Report, SettleOutcome, Settlement, TaskStore, Transition, WaitRequest, WorkQuery,
+    CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EnqueueOutcome, LostAttempt, QueueFull, Quota,
+    Refusal, RenewOutcome, Renewal, SettleOutcome, Settlement, TaskStore, Transition, WaitRequest, WorkQuery,
 };
-pub use telemetry::{EventQuery, Measurement, QueueStatus, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
+pub use telemetry::{Measurement, QueueStatus, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
 pub use transactions::{Selection, TransactionOutcome, TransactionRequest, TransactionStore};
 pub use workers::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, WorkerStore, read_relay};
 pub use workflows::{
     AdvanceRequest, CancelMode, CancelStepsRequest, FailureStage, History, HistoryCursor, HistoryEntry, KeptStep,
-    MAX_STEPS_PER_TASK, MAX_UNREAD_SIGNALS, Milestone, Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension,
-    WorkflowStore,
+    MAX_STEPS_PER_TASK, MAX_UNREAD_SIGNALS, Milestone, Replacement, SignalOutcome, SignalRequest, StepEnd, StepStore,
+    Suspension, WorkflowStore,
 };
 
 use crate::types::Timestamp;
@@ -97,7 +102,9 @@ pub const BATCH_BYTES: usize = 512 << 10;
 #[async_trait]
 pub trait Store:
     TaskStore
+    + AttemptStore
     + WorkflowStore
+    + StepStore
     + ScheduleStore
     + OutboxStore
     + WorkerStore
@@ -105,6 +112,7 @@ pub trait Store:
     + SearchStore
     + SessionStore
     + TelemetryStore
+    + LogStore
     + 'static
 {
     /// Returns where the store is.

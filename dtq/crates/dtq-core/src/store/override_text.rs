@@ -1,4 +1,4 @@
-//! The stored form of a [`GroupOverride`]: a JSON object, which `redis/lua/limits/overrides.lua` reads and writes, too.
+//! The stored form of a [`GroupOverride`]: a JSON object, which Postgres and Redis also use in their replies.
 //!
 //! Limits are stored by task name. A rate is `[starts, seconds, burst]`, and -1 means unlimited:
 //!
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::{Actor, GroupOverride, Limit, PauseInfo, Rate, Timestamp};
 
 /// The name under which the limit of every task is stored.
-pub const EVERY_TASK: &str = "";
+const EVERY_TASK: &str = "";
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -25,15 +25,14 @@ struct Stored {
 
 /// The stored form of a [`PauseInfo`].
 #[derive(Serialize, Deserialize)]
-pub struct Pause {
+struct Pause {
     since: i64,
     actor: String,
     reason: String,
 }
 
 impl Pause {
-    /// Converts the pause to its public form.
-    pub fn into_info(self) -> PauseInfo {
+    fn into_info(self) -> PauseInfo {
         PauseInfo { since: Timestamp::from_millis(self.since), actor: Actor::new(self.actor, self.reason) }
     }
 }

@@ -123,7 +123,7 @@ pub struct ScheduleRun {
     /// The number of earlier runs that are skipped, because no worker was running in time. It is added to
     /// [`Schedule::skipped`].
     pub missed: u32,
-    /// One task for each run, for the schedule's queue and ready immediately; at most [`super::BATCH`].
+    /// One task for each run. They are equal, for the schedule's queue and ready immediately; at most [`super::BATCH`].
     pub tasks: Vec<NewTask>,
     /// Who requested a run by hand, and why; `None` for a scheduled run. A requested run applies even if the schedule is
     /// paused or its last task is unfinished, and does not change `next`.
@@ -131,8 +131,7 @@ pub struct ScheduleRun {
 }
 
 /// The reply to a [`ScheduleRun`].
-#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RunOutcome {
     /// The tasks were enqueued, with these ids, in the order of [`ScheduleRun::tasks`].
     Applied(Vec<TaskId>),

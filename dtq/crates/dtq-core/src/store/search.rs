@@ -1,4 +1,4 @@
-//! Finds the tasks of a name, a group or a key, in the order in which they were enqueued.
+//! Lists queues and tasks, and finds the tasks of a name, a group or a key.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
 
-use super::{AdminStore, BATCH, ListOrder, MAX_SCAN, Result, Selection, TaskQuery, TaskStore};
+use super::{BATCH, ListOrder, ListedTasks, MAX_SCAN, Result, Selection, TaskQuery, TaskStore};
 use crate::types::{QueueName, Record, Status, TaskId, TaskSummary};
 
 /// The conditions of a search. Discarded dead letters never match.
@@ -64,9 +64,33 @@ impl SearchRange {
     pub const ALL: Self = Self { order: ListOrder::OldestFirst, after: None, limit: usize::MAX };
 }
 
-/// Searches. The provided methods read the whole queue, for a store that has no indexes.
+/// The operations that list queues and tasks. The provided searches read the whole queue, for a store that has no indexes.
 #[async_trait]
-pub trait SearchStore: AdminStore + TaskStore {
+pub trait SearchStore: TaskStore {
+    /// Returns the names of all queues that ever had a task, or were paused or limited, sorted by name.
+    async fn queues(&self) -> Result<Vec<QueueName>>;
+
+    /// Returns the queues that have had tasks on the nodes that reply, sorted by name. A cluster scans the keys of these
+    /// nodes, so use it only if [`SearchStore::queues`] fails.
+    async fn reachable_queues(&self) -> Result<Vec<QueueName>> {
+        self.queues().await
+    }
+
+    /// Lists the tasks that have one queue and status. The order, which can be reversed, is:
+    ///
+    /// - queued: highest priority first, then oldest first
+    /// - running: enqueued or claimed first, depending on the store
+    /// - delayed, retrying, waiting: due first
+    /// - dead letters, without the discarded ones: failed first
+    /// - other finished tasks: end of retention first
+    ///
+    /// A task whose status does not change between pages appears on exactly one page. One call examines at most
+    /// [`MAX_SCAN`] tasks.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::InvalidCursor`](super::StoreError::InvalidCursor) if the store did not write [`TaskQuery::after`].
+    async fn list(&self, query: TaskQuery) -> Result<ListedTasks>;
+
     /// Returns a page of the matching tasks. Only the last page has fewer than requested.
     async fn search(&self, queue: &QueueName, search: &TaskSearch, range: SearchRange) -> Result<Vec<Record>> {
         let mut ids = Vec::from_iter(scan(self, queue, search).await?);
@@ -118,7 +142,7 @@ const SCAN_ORDER: [Status; 13] = {
     ]
 };
 
-async fn scan(store: &(impl AdminStore + ?Sized), queue: &QueueName, search: &TaskSearch) -> Result<BTreeSet<TaskId>> {
+async fn scan(store: &(impl SearchStore + ?Sized), queue: &QueueName, search: &TaskSearch) -> Result<BTreeSet<TaskId>> {
     let mut ids = BTreeSet::new();
     for status in SCAN_ORDER.into_iter().filter(|&status| search.includes(status)) {
         let search = search.clone();

@@ -1,4 +1,4 @@
-//! Counts, events and time series.
+//! Counts and time series.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,23 +6,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::errors::Result;
-use crate::types::{
-    AttemptCounts, EventCursor, EventPage, QueueName, QueueSample, QueueStats, SeriesPoint, SeriesSpan, Timestamp,
-    buildable,
-};
+use crate::types::{AttemptCounts, QueueName, QueueSample, QueueStats, SeriesPoint, SeriesSpan, Timestamp};
 
 /// The operations that record and report what happens in the queues.
 #[async_trait]
 pub trait TelemetryStore: Send + Sync {
     /// Returns the counts and waiting times of a queue. They are empty if the queue never had a task.
     async fn queue_status(&self, queue: &QueueName) -> Result<QueueStatus>;
-
-    /// Returns events after a cursor, oldest first. Waits up to `wait` for the first one. The log is bounded: old
-    /// events are dropped, even if no client has read them.
-    async fn events(&self, query: EventQuery) -> Result<EventPage>;
-
-    /// Returns true if the event at the cursor was dropped from its log. Later events may then be dropped, too.
-    async fn has_event_gap(&self, query: &EventQuery) -> Result<bool>;
 
     /// Adds a measurement to the current point of each span. A point is kept for the length of its span. Counts that
     /// are sent twice count twice.
@@ -49,43 +39,6 @@ pub struct QueueStatus {
     ///
     /// In a paused queue, only cancelled workflows run. There it is zero if one of them needs a worker, and otherwise `None`.
     pub next_due: Option<Duration>,
-}
-
-buildable!(
-    /// A query for a page of the event log. Pass it to [`Client::events`].
-    ///
-    /// [`Client::events`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.events
-    #[derive(Debug, Clone)]
-    #[non_exhaustive]
-    pub struct EventQuery {
-        /// The queues whose task events are returned. Worker events belong to no queue and are always returned.
-        pub queues: Vec<QueueName>,
-        /// The cursor to continue from.
-        pub after: EventCursor,
-        /// The approximate maximum number of events. A store may exceed it by the remaining events of one transition.
-        pub limit: usize,
-        /// The maximum time to wait for the first event.
-        pub wait: Duration,
-    }
-);
-
-impl EventQuery {
-    /// Creates a query for up to 1,000 events after a cursor. It does not wait.
-    pub fn new(queues: Vec<QueueName>, after: EventCursor) -> Self {
-        Self { queues, after, limit: 1_000, wait: Duration::ZERO }
-    }
-
-    /// Sets the approximate maximum number of events.
-    #[must_use]
-    pub fn limit(self, limit: usize) -> Self {
-        Self { limit, ..self }
-    }
-
-    /// Sets the maximum time to wait for the first event.
-    #[must_use]
-    pub fn wait(self, wait: Duration) -> Self {
-        Self { wait, ..self }
-    }
 }
 
 /// Numbers to add to the series of a queue.

@@ -18,7 +18,7 @@ pub const MAX_STEPS_PER_TASK: u64 = 10_000;
 
 /// The operations that a workflow needs in addition to those of a task.
 ///
-/// A workflow has *started* with its first [`advance`](Self::advance). From then on it has no time to live and no limit of
+/// A workflow has *started* with its first [`advance`](StepStore::advance). From then on it has no time to live and no limit of
 /// attempts, and it is claimed as a [resumption](super::ClaimKind::Resumptions). Only a worker ends it, unless its cancellation is
 /// forced while it is not running and has no unfinished steps.
 #[async_trait]
@@ -27,6 +27,23 @@ pub trait WorkflowStore: Send + Sync {
     /// the cursor, because it was replaced or a failover lost writes. The history of an unknown task is empty.
     async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History>;
 
+    /// Adds a signal to the history of an unfinished workflow or a dead letter. Resumes the workflow if it is waiting.
+    async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome>;
+
+    /// Returns up to `limit` unfinished workflows whose latest write had [`AdvanceRequest::has_unreadable_signals`].
+    async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>>;
+
+    /// Returns up to [`BATCH`](super::BATCH) [kept steps](KeptStep) of a queue whose check is due, and schedules their next check.
+    async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>>;
+
+    /// Deletes the records of steps that [`due_kept_steps`](Self::due_kept_steps) has returned, unless they have been requeued
+    /// since. No event.
+    async fn delete_kept_steps(&self, queue: &QueueName, steps: Vec<KeptStep>) -> Result<()>;
+}
+
+/// The operations that start, list and cancel the steps of a workflow.
+#[async_trait]
+pub trait StepStore: Send + Sync {
     /// Adds a worker's entry to the history and enqueues tasks, in one transition. A depth limit does not apply to them.
     ///
     /// Returns false, and changes nothing, if the lease is not current, if the history has lost entries that the worker knows,
@@ -54,19 +71,6 @@ pub trait WorkflowStore: Send + Sync {
     ///
     /// Changes nothing if the lease is not current, because the steps may then belong to a later attempt.
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()>;
-
-    /// Adds a signal to the history of an unfinished workflow or a dead letter. Resumes the workflow if it is waiting.
-    async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome>;
-
-    /// Returns up to `limit` unfinished workflows whose latest write had [`AdvanceRequest::has_unreadable_signals`].
-    async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>>;
-
-    /// Returns up to [`BATCH`](super::BATCH) [kept steps](KeptStep) of a queue whose check is due, and schedules their next check.
-    async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>>;
-
-    /// Deletes the records of steps that [`due_kept_steps`](Self::due_kept_steps) has returned, unless they have been requeued
-    /// since. No event.
-    async fn delete_kept_steps(&self, queue: &QueueName, steps: Vec<KeptStep>) -> Result<()>;
 }
 
 /// A finished step whose record is kept for as long as a dead letter, because a requeue of its workflow may need it: a child
@@ -223,7 +227,7 @@ pub enum Milestone {
     /// It undoes nothing any more, so a cancellation is [too late](super::ActionOutcome::TooLate). This lasts until it is restarted
     /// or continues as new.
     Committed,
-    /// It has begun to undo its steps, and no longer counts as [dropped](WorkflowStore::cancel_steps).
+    /// It has begun to undo its steps, and no longer counts as [dropped](StepStore::cancel_steps).
     Compensating,
 }
 

@@ -1,9 +1,9 @@
 -- `AdminStore::act`.
 --
 -- For each task, `act` asks `refusal` whether the action applies, and then calls `apply_action`. A dry run only asks. An outcome
--- is an `Outcome` of actions.rs, such as {"outcome": "invalid_status", "other": "running"}.
+-- is an object such as {"outcome": "unchangeable", "other": "reclaimed"}. Its name may be a status to which the action does not apply.
 
--- A `TaskAction`, as `action_json` in actions.rs writes it. It applies only to tasks that have one of `statuses`.
+-- A `TaskAction`, as `action_fields` in dtq-core writes it. It applies only to tasks that have one of `statuses`.
 CREATE TYPE action AS (
     name text, statuses status[], includes_discarded boolean, mode text, reason text, payload_hash bigint, has_secrets boolean,
     force boolean, dry_run boolean, priority int, delay_ms bigint, due_at_ms bigint, max_attempts bigint
@@ -72,9 +72,9 @@ BEGIN
         WHEN _needs_finished AND _task.discarded_at IS NOT NULL AND NOT _action.includes_discarded THEN outcome('discarded')
         -- The one exception to `statuses`: the workflow resumes, so that a worker tries again to read its signals.
         WHEN _action.name = 'run_now' AND _task.status = 'waiting' AND (workflow_of(_task.id)).has_unreadable_signals THEN NULL
-        WHEN _task.status <> ALL (_action.statuses) THEN outcome('invalid_status', _task.status::text)
+        WHEN _task.status <> ALL (_action.statuses) THEN outcome(_task.status::text)
         -- The next claim records the expiry.
-        WHEN _action.name IN ('run_now', 'change') AND has_expired(_task) THEN outcome('invalid_status', 'expired')
+        WHEN _action.name IN ('run_now', 'change') AND has_expired(_task) THEN outcome('expired')
         WHEN _action.name = 'drop_signals' AND (workflow_of(_task.id)).has_unreadable_signals IS NOT TRUE THEN outcome('no_unreadable_signals')
         WHEN _action.name IN ('cancel', 'purge_backlog') AND _action.force IS NOT TRUE THEN protection_of(_task)
         WHEN _action.name = 'change' THEN refusal_of_change(_task, _action)

@@ -1,4 +1,4 @@
--- `WorkflowStore::advance`, which states the rules.
+-- `StepStore::advance`, which states the rules.
 --
 -- `advance` appends a workflow's new commands to its history, and enqueues their steps. A step usually creates its task. If
 -- another task owns its key, the step *shares* that task, or fails. `steps` records which steps wait for a task, and `parents`

@@ -38,16 +38,16 @@ BEGIN
     RETURN false FROM tasks WHERE id = id_of(_lease.id);
 END $$;
 
--- Returns for each lease whether its task may still start, see `TaskStore::may_start`.
-CREATE FUNCTION may_start(_leases jsonb) RETURNS json LANGUAGE plpgsql AS $$
+-- Returns for each lease whether its task may still start, see `AttemptStore::may_start`.
+CREATE FUNCTION may_start(_attempts jsonb) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN to_json(ARRAY(
         SELECT EXISTS (
-            SELECT FROM leased_task(own) AS task JOIN queues ON queues.id = task.queue, limits_of(task.queue, task.name) AS limits
+            SELECT FROM leased_task(attempt.lease) AS task JOIN queues ON queues.id = task.queue, limits_of(task.queue, task.name) AS limits
             WHERE queues.pause IS NULL AND queues.concurrency IS DISTINCT FROM 0 AND task.cancel_reason IS NULL AND NOT has_expired(task)
               AND NOT (name_gate(queues, limits)).is_stopped
               AND (task.group_name = '' OR NOT (group_gate(queues, limits, task.group_name)).is_stopped))
-        FROM jsonb_populate_recordset(NULL::lease, _leases) AS own));
+        FROM jsonb_to_recordset(_attempts) AS attempt (lease lease)));
 END $$;
 
 -- Returns the running tasks whose cancellation was requested. `after` has the last number that the caller saw in each queue.
@@ -65,7 +65,7 @@ END $$;
 -- Stores an attempt's progress, checkpoint and latest log lines. Returns false if the lease is not current.
 CREATE FUNCTION store_report(_report jsonb, _checkpoint bytea) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    _lease lease := jsonb_populate_record(NULL::lease, _report);
+    _lease lease := jsonb_populate_record(NULL::lease, _report -> 'lease');
     _task tasks := lock_task(id_of(_lease.id));
     _time_and_attempt jsonb := jsonb_build_object('at', to_millis(clock()), 'attempt', _lease.attempt);
     _first_line bigint := _report -> 'first_line';
@@ -90,41 +90,41 @@ END $$;
 CREATE FUNCTION store_reports(_queue int, _reports jsonb, _checkpoints bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     -- Locking several tasks without their queue could deadlock, see queues.sql.
-    IF cardinality(_checkpoints) > 1 THEN
+    IF jsonb_array_length(_reports) > 1 THEN
         PERFORM lock_queue(_queue);
     END IF;
-    RETURN json_agg(store_report(value, _checkpoints[ordinality])) FROM jsonb_array_elements(_reports) WITH ORDINALITY;
+    RETURN json_agg(store_report(value, _checkpoints[(value -> 'checkpoint')::int])) FROM jsonb_array_elements(_reports);
 END $$;
 
--- `TaskStore::begin_once`. Returns a `OnceReply` of tasks.rs.
+-- `AttemptStore::begin_once`.
 CREATE FUNCTION begin_once(_queue queues, _request jsonb) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
-    _lease lease := jsonb_populate_record(NULL::lease, _request);
+    _lease lease := jsonb_populate_record(NULL::lease, _request -> 'lease');
     _known once;
 BEGIN
     SELECT * INTO _known FROM once WHERE queue = _queue.id AND key = _request ->> 'key' AND expires_at > clock();
     IF NOT EXISTS (SELECT FROM leased_task(_lease)) THEN
-        RETURN ('"lost"', NULL)::reply;
+        RETURN ('{"state": "lost"}', NULL)::reply;
     ELSIF _known.result IS NOT NULL THEN
-        RETURN ('"done"', ARRAY[_known.result])::reply;
+        RETURN ('{"state": "done", "result": 1}', ARRAY[_known.result])::reply;
     ELSIF _known.task <> id_of(_lease.id) AND _known.lease = (SELECT lease FROM tasks WHERE id = _known.task) THEN
-        RETURN ('"busy"', NULL)::reply;
+        RETURN ('{"state": "busy"}', NULL)::reply;
     END IF;
     DELETE FROM once WHERE queue = _queue.id AND key = _request ->> 'key';
     INSERT INTO once (queue, key, task, lease, run, expires_at)
-    VALUES (_queue.id, _request ->> 'key', id_of(_lease.id), _lease.lease, (_request -> 'run')::numeric, clock() + once_in_progress_ttl());
-    RETURN ('"begun"', NULL)::reply;
+    VALUES (_queue.id, _request ->> 'key', id_of(_lease.id), _lease.lease, (_request ->> 'run')::numeric, clock() + once_in_progress_ttl());
+    RETURN ('{"state": "begun"}', NULL)::reply;
 END $$;
 
 -- `_result` is NULL if the work has failed.
 CREATE FUNCTION end_once(_queue queues, _request jsonb, _result bytea) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    _lease lease := jsonb_populate_record(NULL::lease, _request);
+    _lease lease := jsonb_populate_record(NULL::lease, _request -> 'lease');
     _known once;
 BEGIN
     SELECT * INTO _known FROM once
     WHERE queue = _queue.id AND key = _request ->> 'key' AND expires_at > clock()
-      AND (task, lease, run) = (id_of(_lease.id), _lease.lease, (_request -> 'run')::numeric);
+      AND (task, lease, run) = (id_of(_lease.id), _lease.lease, (_request ->> 'run')::numeric);
     IF _known.result IS NOT NULL THEN
         -- The reply to an earlier copy of this call was lost.
         RETURN _result IS NOT NULL;
@@ -139,7 +139,7 @@ END $$;
 
 CREATE FUNCTION once_results(_queue int, _after text, OUT _reply reply) LANGUAGE plpgsql AS $$
 BEGIN
-    SELECT coalesce(json_agg(key), '[]'), array_agg(result) INTO _reply FROM (
+    SELECT json_build_object('keys', json_agg(key), 'next', max(key)), array_agg(result) INTO _reply FROM (
         SELECT * FROM once WHERE queue = _queue AND key > _after AND (expires_at > clock()) IS TRUE AND result IS NOT NULL
         ORDER BY key LIMIT batch_size()) AS page;
 END $$;

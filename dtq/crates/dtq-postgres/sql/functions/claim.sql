@@ -112,7 +112,6 @@ CREATE FUNCTION reclaim_interval_ms() RETURNS int IMMUTABLE RETURN 1000;
 CREATE FUNCTION claim_reply(_queue queues, _claim claim, _report claim_report) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _tasks json;
-    _schedules json;
     _payloads bytea[];
 BEGIN
     IF _claim.started <> '{}' THEN
@@ -136,9 +135,9 @@ BEGIN
         END IF;
     END IF;
     IF _claim.due_schedules IS NOT NULL THEN
-        SELECT json_agg(schedule_json(own)), _payloads || array_agg(payload) INTO _schedules, _payloads FROM unnest(_claim.due_schedules) AS own;
+        _payloads := _payloads || ARRAY(SELECT describe_schedule(own) FROM unnest(_claim.due_schedules) AS own);
     END IF;
-    RETURN (json_build_object('now', to_millis(clock()), 'lease', _claim.lease, 'tasks', _tasks, 'schedules', _schedules,
+    RETURN (json_build_object('now', to_millis(clock()), 'lease', _claim.lease, 'tasks', _tasks,
                               'report', json_strip_nulls(to_json(_report))), _payloads);
 END $$;
 

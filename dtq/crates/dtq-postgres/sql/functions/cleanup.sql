@@ -148,8 +148,8 @@ BEGIN
         RETURN json_build_object('tasks', 0, 'freed_bytes', 0, 'kept_bytes', greatest(_before, 0));
     END IF;
     -- This may have to pass many dead entries, so it comes before the lock.
-    -- An operator's request `sees_all`, and so skips the shortcut of `first_to_prune`.
-    _first := CASE WHEN _request -> 'sees_all' = 'true' THEN '-infinity' ELSE first_to_prune(_queue) END;
+    -- An operator expects an exact result, while a worker prunes again soon, and can take the shortcut of `first_to_prune`.
+    _first := CASE WHEN _request ? 'audit' THEN '-infinity' ELSE first_to_prune(_queue) END;
     _queue := lock_queue(_queue.id);
     _now := clock();
     _before := prunable_bytes_of(_queue);

@@ -42,7 +42,7 @@ BEGIN
         IF numbers_may_lag(_cleaned_at, _found.cleaned_number) THEN
             PERFORM catch_up_numbers(greatest(_found.cleaned_number, (_queue.mark).number, last_unknown_request()));
         END IF;
-        IF _queue.id IS NULL AND (_operation IN ('enqueue', 'change_queue') OR _operation = 'relay' AND _request @? '$[*].call'
+        IF _queue.id IS NULL AND (_operation IN ('enqueue', 'pause', 'set_limits') OR _operation = 'relay' AND _request @? '$[*].call'
                                   OR _operation = 'change_schedule' AND _request ->> 'action' = 'add') THEN
             _queue := create_queue(_queue_name);
         END IF;
@@ -75,51 +75,52 @@ BEGIN
         WHEN 'claim_resumptions' THEN _reply := claim_resumptions(_queue, _request, _events_to_keep);
         WHEN 'next_work' THEN _reply.body := next_work(_request);
         WHEN 'renew' THEN _reply.body := renew(_request);
-        WHEN 'may_start' THEN _reply.body := may_start(_request);
+        WHEN 'may_start' THEN _reply.body := may_start(_request -> 'attempts');
         WHEN 'cancellations' THEN _reply.body := read_cancellations(_request);
-        WHEN 'report' THEN _reply.body := store_reports(_queue.id, _request, _attachments);
+        WHEN 'report' THEN _reply.body := store_reports(_queue.id, _request -> 'attempts', _attachments);
         WHEN 'begin_once' THEN _reply := begin_once(lock_queue(_queue.id), _request);
         WHEN 'end_once' THEN _reply.body := to_json(end_once(lock_queue(_queue.id), _request, _attachments[1]));
-        WHEN 'once_results' THEN _reply := once_results(_queue.id, _request #>> '{}');
+        WHEN 'once_results' THEN _reply := once_results(_queue.id, coalesce(_request ->> 'after', ''));
         WHEN 'get' THEN _reply := get_task(resolve_id(_request #>> '{}'));
         WHEN 'has_completed' THEN _reply.body := to_json(has_completed(jsonb_populate_record(NULL::lease, _request)));
-        WHEN 'find_by_key' THEN _reply.body := find_by_key(_queue.id, _request #>> '{}');
+        WHEN 'find_by_key' THEN _reply.body := find_by_key(_queue.id, _request ->> 'key');
 
         WHEN 'history' THEN _reply := read_history(_request, clock());
         WHEN 'advance' THEN _reply.body := to_json(advance(lock_queue(_queue.id), _request, _attachments));
         WHEN 'signal' THEN _reply.body := send_signal(lock_queue(_queue.id), _request, _attachments[1]);
         WHEN 'unfinished_steps' THEN _reply.body := unfinished_steps(_request);
         WHEN 'cancel_steps' THEN PERFORM cancel_steps(lock_queue(_queue.id), _request);
-        WHEN 'with_unreadable_signals' THEN _reply.body := with_unreadable_signals(_queue.id, _request::bigint);
+        WHEN 'with_unreadable_signals' THEN _reply.body := with_unreadable_signals(_queue.id, (_request -> 'limit')::bigint);
         WHEN 'due_kept_steps' THEN _reply.body := due_kept_steps(_queue.id);
-        WHEN 'delete_kept_steps' THEN PERFORM delete_kept_steps(lock_queue(_queue.id), _request);
+        WHEN 'delete_kept_steps' THEN PERFORM delete_kept_steps(lock_queue(_queue.id), _request -> 'steps');
 
         WHEN 'change_schedule' THEN _reply.body := to_json(change_schedule(lock_queue(_queue.id), _request, _attachments[1]));
-        WHEN 'run_schedule' THEN _reply.body := run_schedule(lock_queue(_queue.id), _request, _attachments);
+        WHEN 'run_schedule' THEN _reply.body := run_schedule(lock_queue(_queue.id), _request, _attachments[1]);
         WHEN 'schedules' THEN _reply := list_schedules(_queue.id);
         WHEN 'relay' THEN _reply.body := relay(lock_queue(_queue.id), _request, _attachments);
         WHEN 'release_receipts' THEN PERFORM release_receipts(lock_queue(_queue.id), texts(_request));
         WHEN 'identity' THEN _reply.body := to_json(identify(_request #>> '{}'));
 
         WHEN 'heartbeat' THEN _reply.body := heartbeat(_request, _events_to_keep);
-        WHEN 'deregister' THEN PERFORM deregister(_request #>> '{}', _events_to_keep);
+        WHEN 'deregister' THEN PERFORM deregister(_request ->> 'id', _events_to_keep);
         WHEN 'fleet' THEN _reply.body := fleet();
-        WHEN 'declare_queue' THEN _reply.body := declare_queue(_queue_name, _request, _attachments);
-        WHEN 'declare_definitions' THEN _reply.body := json_build_object('now', declare_definitions(_request));
+        WHEN 'declare' THEN
+            _reply.body := CASE WHEN _queue_name IS NULL THEN json_build_object('now', declare_definitions(_request))
+                                ELSE declare_queue(_queue_name, _request, _attachments) END;
         WHEN 'definitions' THEN
-            _reply.body := coalesce(json_object_agg(name, definition), '{}') FROM definitions WHERE name = coalesce(_request #>> '{}', name);
+            _reply.body := coalesce(json_object_agg(name, definition), '{}') FROM definitions WHERE name = coalesce(_request ->> 'name', name);
 
         WHEN 'queues' THEN _reply.body := to_json(ARRAY(SELECT queue_names()));
         WHEN 'list' THEN _reply := list_tasks(_queue, _request);
         WHEN 'search' THEN _reply := search_tasks(_queue.id, _request);
         WHEN 'count' THEN _reply.body := to_json(count_tasks(_queue.id, _request));
-        WHEN 'act' THEN _reply.body := act(_queue.id, _request, _attachments[1]);
-        WHEN 'change_queue' THEN _reply.body := to_json(change_queue(lock_queue(_queue.id), _request));
-        WHEN 'end_group_cooldowns' THEN _reply.body := to_json(end_group_cooldowns(lock_queue(_queue.id)));
+        WHEN 'cancel', 'requeue', 'run_now', 'change', 'drop_signals', 'discard' THEN _reply.body := act(_queue.id, _request, _attachments[1]);
+        WHEN 'pause', 'set_limits' THEN _reply.body := change_queue(lock_queue(_queue.id), _request);
+        WHEN 'end_group_cooldowns' THEN _reply.body := json_build_object('has_more', end_group_cooldowns(lock_queue(_queue.id)) = batch_size());
         WHEN 'limits' THEN _reply.body := describe_limits(_queue.id);
         WHEN 'group_overrides' THEN _reply.body := read_overrides(_queue.id, _request);
         WHEN 'prune' THEN _reply.body := prune(_queue, _request);
-        WHEN 'counts' THEN _reply.body := counts_with_requests(_queue);
+        WHEN 'prunable_bytes' THEN _reply.body := to_json(greatest(prunable_bytes_of(_queue), 0));
         WHEN 'audit' THEN _reply.body := read_audit(_queue.id, _request);
 
         WHEN 'queue_status' THEN _reply.body := queue_status(_queue);

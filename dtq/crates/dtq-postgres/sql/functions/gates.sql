@@ -18,8 +18,9 @@ CREATE TYPE gate AS (
     rate_used_to timestamptz
 );
 
+-- A rate is `[starts, seconds, burst]`.
 CREATE FUNCTION micros_per_start(_rate jsonb) RETURNS bigint IMMUTABLE
-RETURN int8larger((_rate -> 'seconds')::bigint * 1000000 / (_rate -> 'starts')::bigint, 1);
+RETURN int8larger((_rate -> 1)::bigint * 1000000 / (_rate -> 0)::bigint, 1);
 
 CREATE FUNCTION micros_between(_from timestamptz, _to timestamptz) RETURNS numeric STABLE
 RETURN (extract(epoch FROM _to) - extract(epoch FROM _from)) * 1000000;
@@ -52,7 +53,7 @@ BEGIN
         _new_interval := micros_per_start(_rate);
         _rate_interval := CASE WHEN _rate_interval > 0 THEN _rate_interval ELSE _new_interval END;
         _interval := least(_rate_interval, _new_interval);
-        _size := (_rate -> 'burst')::bigint * _interval;
+        _size := (_rate -> 2)::bigint * _interval;
         _used := least(div(micros_between(_rate_used_at, _rate_used_to) * _interval, _rate_interval), _size)
                  - micros_between(_rate_used_at, _now);
         -- The result is NULL before the first start, negative after an idle period, and too large if the clock was set back.
@@ -121,11 +122,11 @@ BEGIN
     IF _own.pause IS NOT NULL THEN
         _concurrency := 0;
     ELSIF FOUND THEN
-        -- An override replaces the declared limit, and a JSON `null` lifts it. The empty name stands for all tasks.
-        _concurrency := nullif(coalesce(_own.concurrency -> _limits.name, _own.concurrency -> '', to_jsonb(_concurrency)), 'null');
+        -- An override replaces the declared limit, and -1 lifts it. The empty name stands for all tasks.
+        _concurrency := nullif(coalesce(_own.concurrency -> _limits.name, _own.concurrency -> '', to_jsonb(_concurrency)), '-1');
         -- An operator's limit counts whole batches. A task with batches cannot declare `group_concurrency`.
         _concurrency := _concurrency * coalesce((_limits.declared ->> 'batch_size')::bigint, 1);
-        _rate := nullif(coalesce(_own.rates -> _limits.name, _own.rates -> '', _rate), 'null');
+        _rate := nullif(coalesce(_own.rates -> _limits.name, _own.rates -> '', _rate), '-1');
     END IF;
 
     IF _concurrency IS NOT NULL THEN

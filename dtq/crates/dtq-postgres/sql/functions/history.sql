@@ -44,10 +44,9 @@ DECLARE
     _own workflows := workflow_of((SELECT id FROM find_task(resolve_id(_request ->> 'workflow'), _now)));
     _known bigint := CASE WHEN has_cursor(_own.task, _request -> 'after') THEN _request #> '{after,position}' ELSE '0' END;
 BEGIN
-    SELECT json_build_object('now', to_millis(_now), 'times', coalesce(array_agg(to_millis(at)), '{}'),
-                             'end', cursor_at(_own.task, _known + count(*)),
+    SELECT json_build_object('now', to_millis(_now), 'end', cursor_at(_own.task, _known + count(*)),
                              'writes', coalesce(_own.writes, 0), 'wakes', coalesce(_own.wakes, 0), 'signals', coalesce(_own.signals, 0)),
-           array_agg(convert_to(entry, 'UTF8'))
+           array_agg(convert_to(to_millis(at) || ' ' || entry, 'UTF8'))
     INTO _reply FROM (SELECT * FROM history WHERE task = _own.task AND position > _known ORDER BY position) AS entries;
 END $$;
 

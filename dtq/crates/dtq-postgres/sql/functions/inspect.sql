@@ -164,7 +164,7 @@ END $$;
 -- Counting groups or throttled tasks stops here.
 CREATE FUNCTION max_counted() RETURNS int IMMUTABLE RETURN 100000;
 
--- Returns a `NameDescription` of limits.rs.
+-- Returns a `TaskLimit`.
 CREATE FUNCTION describe_name(_queue queues, _limits limits) RETURNS json LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _now timestamptz := clock();
@@ -179,14 +179,18 @@ BEGIN
             FROM (SELECT * FROM turns_of(_queue) WHERE name = _limits.name LIMIT max_counted()) AS counted GROUP BY group_name
         )
         SELECT json_build_object(
-            'name', _limits.name, 'declared', coalesce(_limits.declared, '{}'), 'overrides', coalesce(_limits.overrides, '{}'),
-            'cooldown_until', CASE WHEN _limits.cooldown_until > _now THEN to_millis(_limits.cooldown_until) END,
+            'task', _limits.name, 'declared_concurrency', _limits.declared -> 'concurrency', 'declared_rate', _limits.declared -> 'rate',
+            'concurrency_override', _limits.overrides -> 'concurrency', 'rate_override', _limits.overrides -> 'rate',
+            -- See `GroupLimits::parts`.
+            'groups', CASE WHEN _limits.declared ? 'has_groups' OR EXISTS (TABLE groups) THEN
+                coalesce(_limits.declared -> 'group_concurrency', '0') || coalesce(_limits.declared -> 'group_rate', '[0, 0, 0]') END,
+            'rate_limited_until', CASE WHEN _limits.cooldown_until > _now THEN to_millis(_limits.cooldown_until) END,
             'running', coalesce(_gate.running, 0),
             'throttled', (SELECT count(*) FROM (SELECT FROM queued_with_name(_queue.id, _limits.name)
                                                 WHERE _capacity IS NOT NULL OFFSET _capacity LIMIT max_counted()) AS counted),
             'queued_groups', (SELECT count(*) FROM groups),
             'busiest_groups', ARRAY(
-                SELECT json_build_object('group', group_name, 'queued', queued, 'cooldown_until', (
+                SELECT json_build_object('group', group_name, 'queued', queued, 'rate_limited_until', (
                     SELECT CASE WHEN cooldown_until > _now THEN to_millis(cooldown_until) END FROM group_states
                     WHERE (queue, group_name, name) = (_limits.queue, busiest.group_name, _limits.name)))
                 FROM (SELECT * FROM groups ORDER BY queued DESC, group_name DESC LIMIT max_listed_groups()) AS busiest)));
@@ -209,7 +213,8 @@ BEGIN
             WHERE member.queue = _queue.id AND held_until IS NOT NULL
         )
         SELECT json_build_object(
-            'pause', _queue.pause, 'declared', _queue.declared, 'effective', _queue.declared || _queue.overrides, 'counts', counts_of(_queue),
+            'paused', _queue.pause, 'declared', _queue.declared, 'max_depth', _queue.max_depth, 'concurrency', _queue.concurrency,
+            'rate', _queue.rate, 'depth', depth_of(_queue), 'running', counts_of(_queue) -> 'running',
             'tasks', ARRAY(SELECT describe_name(_queue, limits_of(_queue.id, name)) FROM names ORDER BY name),
             'overridden_group_count', (SELECT count(*) FROM overridden),
             'paused_group_count', (SELECT count(pause) FROM overridden),
@@ -219,15 +224,16 @@ BEGIN
                 FROM (SELECT * FROM overridden WHERE pause IS NOT NULL ORDER BY pause -> 'since', group_name LIMIT max_listed_groups()) AS paused),
             'held_group_count', (SELECT count(*) FROM holds),
             'held_groups', ARRAY(
-                SELECT json_build_object('id', public_id, 'name', name, 'group', key, 'since', to_millis(finished_at),
+                SELECT json_build_object('dead_letter', public_id, 'task', name, 'group', key, 'since', to_millis(finished_at),
                                          'waiting', (SELECT count(*) - 1 FROM members_of(queue, key, name, _merges => false)))
                 FROM (SELECT * FROM holds ORDER BY held_until, task LIMIT max_listed_groups()) AS oldest))
         WHERE _queue.id IS NOT NULL);
 END $$;
 
 CREATE FUNCTION read_overrides(_queue int, _request jsonb) RETURNS json STABLE
-RETURN to_json(ARRAY(SELECT group_overrides FROM group_overrides WHERE queue = _queue AND group_name >= _request ->> 'from'
-                     ORDER BY group_name LIMIT (_request -> 'limit')::bigint));
+RETURN to_json(ARRAY(
+    SELECT json_build_object('group', group_name, 'json', json_build_object('paused', pause, 'concurrency', concurrency, 'rate', rates)::text)
+    FROM group_overrides WHERE queue = _queue AND group_name >= _request ->> 'from' ORDER BY group_name LIMIT (_request -> 'limit')::bigint));
 
 CREATE FUNCTION read_audit(_queue int, _request jsonb) RETURNS json STABLE
 RETURN (SELECT coalesce(json_agg(entry), '[]') FROM (

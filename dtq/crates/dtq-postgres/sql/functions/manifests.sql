@@ -7,12 +7,12 @@
 -- Returns limits that permit nothing that either of these forbids, like `Strictest` in dtq-core.
 CREATE FUNCTION stricter(_one jsonb, _other jsonb) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE STRICT AS $$
 BEGIN
-    IF jsonb_typeof(_one) <> 'object' THEN
-        RETURN least(_one, _other);
-    ELSIF _one ? 'starts' THEN
+    IF jsonb_typeof(_one) = 'array' THEN
         -- Of two rates, take the slower one and the smaller burst.
-        RETURN CASE WHEN (_one -> 'starts')::numeric * (_other -> 'seconds')::numeric <= (_other -> 'starts')::numeric * (_one -> 'seconds')::numeric
-                    THEN _one ELSE _other END || jsonb_build_object('burst', least(_one -> 'burst', _other -> 'burst'));
+        RETURN (CASE WHEN (_one -> 0)::numeric * (_other -> 1)::numeric <= (_other -> 0)::numeric * (_one -> 1)::numeric THEN _one ELSE _other END - 2)
+               || least(_one -> 2, _other -> 2);
+    ELSIF jsonb_typeof(_one) <> 'object' THEN
+        RETURN least(_one, _other);
     ELSIF (_one ? 'batch_size') <> (_other ? 'batch_size') THEN
         -- A missing batch size means 1, so it is the strictest.
         RETURN stricter(_one - 'batch_size', _other - 'batch_size');
@@ -58,8 +58,8 @@ END $$;
 -- Stores the limits and schedules of a manifest, or withdraws them.
 CREATE FUNCTION declare_queue(_queue text, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    _hash text := _request ->> 'hash';
-    _declares boolean := _request -> 'withdraws' = 'false';
+    _hash text := _request ->> 'manifest';
+    _declares boolean := NOT _request ? 'withdraws';
     _now timestamptz;
     _previous timestamptz;
     _id int;
@@ -73,13 +73,14 @@ BEGIN
     -- Expiry is measured at this manifest's previous declaration, so that an outage of the store does not expire the others.
     DELETE FROM manifests WHERE queue = _queue AND declared_at <= coalesce(_previous, _now) - declaration_ttl();
     INSERT INTO manifests (queue, hash, declared_at, queue_limits, task_limits)
-    SELECT _queue, _hash, _now, _request -> 'queue', _request -> 'tasks' WHERE _declares;
+    SELECT _queue, _hash, _now, _request #> '{limits,queue}', _request #> '{limits,tasks}' WHERE _declares;
     _id := apply_manifests(_queue, _creates_queue => _declares AND _request -> 'schedules' <> '[]');
 
     IF _declares THEN
         _outcomes := ARRAY(
-            SELECT declare_schedule(_id, value ->> 'name', value ->> 'spec', _payloads[ordinality], from_millis((_request -> 'stamp')::bigint))
-            FROM jsonb_array_elements(_request -> 'schedules') WITH ORDINALITY);
+            SELECT declare_schedule(_id, value ->> 'name', value ->> 'spec', _payloads[(value -> 'payload')::int],
+                                    from_millis((_request -> 'stamp')::bigint))
+            FROM jsonb_array_elements(_request -> 'schedules'));
     ELSE
         UPDATE schedules SET stamp = NULL FROM jsonb_array_elements(_request -> 'schedules')
         WHERE (queue, name, spec) = (_id, value ->> 'name', value ->> 'spec');
@@ -94,7 +95,7 @@ DECLARE
 BEGIN
     PERFORM lock_named('definitions');
     _now := clock();
-    IF _request -> 'withdraws' = 'true' THEN
+    IF _request ? 'withdraws' THEN
         UPDATE definitions SET declared_at = '-infinity' WHERE definition = _request -> 'definitions' ->> name;
         RETURN to_millis(_now);
     END IF;

@@ -1,10 +1,10 @@
 -- `AdminStore::change_queue`.
---
--- A *patch* is an object with new limits. `null` lifts a limit, and "declared" removes the override.
 
-CREATE FUNCTION apply_patch(_overrides jsonb, _patch jsonb) RETURNS jsonb STABLE
-RETURN (SELECT coalesce(jsonb_object_agg(key, value), '{}') FROM jsonb_each(coalesce(_overrides, '{}') || coalesce(_patch, '{}'))
-        WHERE value <> '"declared"');
+-- A change without a `task` is for the whole queue or group. Its `value` of -1 lifts the limit, and NULL removes the override.
+CREATE TYPE limit_change AS (field text, task text, value jsonb);
+
+CREATE FUNCTION with_override(_overrides jsonb, _key text, _value jsonb) RETURNS jsonb STABLE
+RETURN CASE WHEN _value IS NULL THEN _overrides - _key ELSE _overrides || jsonb_build_object(_key, _value) END;
 
 -- Ends the cooldowns of a batch of groups, and returns their number.
 CREATE FUNCTION end_group_cooldowns(_queue queues) RETURNS int LANGUAGE plpgsql AS $$
@@ -27,6 +27,7 @@ DECLARE
     _none constant group_overrides := (_queue, _group, NULL, '{}', '{}')::group_overrides;
     _old group_overrides;
     _new group_overrides;
+    _change limit_change;
     _had_cooldown boolean := false;
 BEGIN
     DELETE FROM group_overrides WHERE queue = _queue AND group_name = _group RETURNING * INTO _old;
@@ -34,8 +35,13 @@ BEGIN
         _old := _none;
     END IF;
     _new := _old;
-    _new.concurrency := apply_patch(_old.concurrency, _request -> 'concurrency');
-    _new.rates := apply_patch(_old.rates, _request -> 'rates');
+    FOR _change IN SELECT * FROM jsonb_populate_recordset(NULL::limit_change, _request -> 'changes') LOOP
+        IF _change.field = 'concurrency' THEN
+            _new.concurrency := with_override(_new.concurrency, coalesce(_change.task, ''), _change.value);
+        ELSIF _change.field = 'rate' THEN
+            _new.rates := with_override(_new.rates, coalesce(_change.task, ''), _change.value);
+        END IF;
+    END LOOP;
     IF _request -> 'paused' = 'true' THEN
         _new.pause := coalesce(_old.pause, _pause);
     ELSIF _request -> 'paused' = 'false' THEN
@@ -49,32 +55,29 @@ BEGIN
     RETURN _had_cooldown OR _new IS DISTINCT FROM _old;
 END $$;
 
-CREATE FUNCTION change_limits(_queue queues, _request jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
-DECLARE
-    -- Lifting a limit that the queue does not have must not override one that is declared later.
-    _patch jsonb := (SELECT jsonb_object_agg(key, CASE WHEN value = 'null' AND NOT _queue.declared ? key THEN '"declared"' ELSE value END)
-                     FROM jsonb_each(_request -> 'queue'));
-    _has_changed boolean;
-    _name text;
+-- Returns true if the limit was different.
+CREATE FUNCTION change_limit(_queue queues, _change limit_change) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE queues SET overrides = apply_patch(overrides, _patch) WHERE id = _queue.id AND overrides <> apply_patch(overrides, _patch);
-    _has_changed := FOUND;
-    FOR _name, _patch IN
-        SELECT key, jsonb_build_object('concurrency', value) FROM jsonb_each(_request -> 'concurrency')
-        UNION ALL
-        SELECT key, jsonb_build_object('rate', value) FROM jsonb_each(_request -> 'rates')
-    LOOP
-        INSERT INTO limits (queue, name) VALUES (_queue.id, _name) ON CONFLICT DO NOTHING;
-        UPDATE limits SET overrides = apply_patch(overrides, _patch)
-        WHERE queue = _queue.id AND name = _name AND overrides <> apply_patch(overrides, _patch);
-        _has_changed := _has_changed OR FOUND;
-    END LOOP;
-    RETURN _has_changed;
+    IF _change.task IS NOT NULL THEN
+        INSERT INTO limits (queue, name) VALUES (_queue.id, _change.task) ON CONFLICT DO NOTHING;
+        UPDATE limits SET overrides = with_override(overrides, _change.field, _change.value)
+        WHERE queue = _queue.id AND name = _change.task AND overrides -> _change.field IS DISTINCT FROM _change.value;
+        RETURN FOUND;
+    END IF;
+    -- Lifting a limit that the queue does not have must not override one that is declared later.
+    IF _change.value = '-1' AND NOT _queue.declared ? _change.field THEN
+        _change.value := NULL;
+    END IF;
+    UPDATE queues SET overrides = with_override(overrides, _change.field, _change.value)
+    WHERE id = _queue.id AND overrides -> _change.field IS DISTINCT FROM _change.value;
+    RETURN FOUND;
 END $$;
 
-CREATE FUNCTION change_queue(_queue queues, _request jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
+-- With `has_more`, the client calls `end_group_cooldowns` for the remaining groups.
+CREATE FUNCTION change_queue(_queue queues, _request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _pause jsonb := ((_request -> 'audit') - '{action,target}'::text[]) || jsonb_build_object('since', to_millis(clock()));
+    _ended_cooldowns int;
     _has_changed boolean;
 BEGIN
     IF _request ? 'group' THEN
@@ -86,13 +89,14 @@ BEGIN
         UPDATE queues SET pause = NULL WHERE id = _queue.id;
         PERFORM note_work(_queue.id, 'resumptions');
         UPDATE limits SET cooldown_until = NULL WHERE queue = _queue.id AND cooldown_until > clock();
-        _has_changed := end_group_cooldowns(_queue) > 0 OR FOUND OR _queue.pause IS NOT NULL;
+        _ended_cooldowns := end_group_cooldowns(_queue);
+        _has_changed := _ended_cooldowns > 0 OR FOUND OR _queue.pause IS NOT NULL;
     ELSE
-        _has_changed := change_limits(_queue, _request);
+        _has_changed := bool_or(change_limit(_queue, own)) FROM jsonb_populate_recordset(NULL::limit_change, _request -> 'changes') AS own;
     END IF;
 
     IF _has_changed THEN
         PERFORM rules_changed(_queue.id), write_audit(_queue.id, _request -> 'audit', _tasks => 0);
     END IF;
-    RETURN _has_changed;
+    RETURN json_build_object('has_changed', _has_changed, 'has_more', _ended_cooldowns = batch_size());
 END $$;

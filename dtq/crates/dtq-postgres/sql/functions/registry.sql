@@ -30,9 +30,9 @@ END $$;
 CREATE FUNCTION heartbeat(_request jsonb, _events_to_keep bigint) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _own members := jsonb_populate_record(NULL::members, _request);
+    _own members := jsonb_populate_record(NULL::members, _request -> 'member');
 BEGIN
-    _own.expires_at := _now + millis((_request -> 'ttl_ms')::bigint);
+    _own.expires_at := _now + millis((_request #> '{member,ttl_ms}')::bigint);
     UPDATE members SET seen_at = _now, expires_at = _own.expires_at, queues = _own.queues, report = _own.report
     WHERE id = _own.id AND expires_at > _now;
     IF NOT FOUND AND _own.id IS NOT NULL THEN
@@ -65,8 +65,7 @@ CREATE FUNCTION fleet() RETURNS json
 RETURN json_build_object(
     'members', ARRAY(SELECT json_build_object('id', id, 'is_worker', is_worker, 'report', report,
                                               'started_at', to_millis(started_at), 'seen_at', to_millis(seen_at))
-                     FROM members WHERE expires_at > clock() AND seen_at - clock() < expires_at - seen_at
-                     ORDER BY CASE WHEN is_worker THEN started_at END, id),
+                     FROM members WHERE expires_at > clock() AND seen_at - clock() < expires_at - seen_at),
     'versions', ARRAY(SELECT json_build_object('name', name, 'since', to_millis(since)) FROM versions ORDER BY number));
 
 -- Merges points into the stored ones. The first `maxima` numbers of a point are maxima, and the others are sums.
@@ -75,16 +74,17 @@ DECLARE
     _now timestamptz := clock();
 BEGIN
     INSERT INTO series AS old (queue, span, task, at, expires_at, numbers)
-    SELECT _queue, span, task, at, at + millis(length_ms), numbers
-    FROM jsonb_to_recordset(_request -> 'points') AS point (span text, task text, interval_ms bigint, length_ms bigint, numbers numeric[]),
+    SELECT _queue, span.name, task, at, at + millis(interval_ms * points), numbers
+    FROM jsonb_to_recordset(_request -> 'additions') AS addition (span jsonb, task text, numbers numeric[]),
+         jsonb_to_record(addition.span) AS span (name text, interval_ms bigint, points int),
          date_bin(millis(interval_ms), _now, 'epoch') AS at
-    ORDER BY span, task
+    ORDER BY span.name, task
     ON CONFLICT (queue, span, task, at) DO UPDATE SET numbers = ARRAY(
         SELECT CASE WHEN ordinality <= (_request -> 'maxima')::int THEN greatest(one, other) ELSE coalesce(one + other, one, other) END
         FROM unnest(old.numbers, excluded.numbers) WITH ORDINALITY AS pair (one, other));
 
     DELETE FROM series WHERE ctid = ANY (ARRAY(SELECT ctid FROM series WHERE expires_at <= _now
-                                               LIMIT jsonb_array_length(_request -> 'points') + batch_size() FOR UPDATE SKIP LOCKED));
+                                               LIMIT jsonb_array_length(_request -> 'additions') + batch_size() FOR UPDATE SKIP LOCKED));
     PERFORM unlock_early();
 END $$;
 
@@ -92,14 +92,15 @@ END $$;
 CREATE FUNCTION read_series(_queue text, _request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _interval interval := millis((_request -> 'interval_ms')::bigint);
+    _interval interval := millis((_request #> '{span,interval_ms}')::bigint);
 BEGIN
-    RETURN json_build_object('now', to_millis(_now), 'points', ARRAY(
-        SELECT json_build_object('task', task, 'at', to_millis(at), 'numbers', to_json(numbers)::text) FROM series
-        WHERE queue = _queue AND span = _request ->> 'span'
+    RETURN json_build_object('now', to_millis(_now), 'series', ARRAY(
+        SELECT json_build_object('task', task, 'values', array_agg(concat(to_millis(at), ' ', to_json(numbers)))) FROM series
+        WHERE queue = _queue AND span = _request #>> '{span,name}'
           -- The default range has all task names, but not the empty name of the whole queue.
           AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', after_all_names())
-          AND at BETWEEN date_bin(_interval, _now, 'epoch') - _interval * (_request -> 'earlier_intervals')::int AND _now));
+          AND at BETWEEN date_bin(_interval, _now, 'epoch') - _interval * ((_request -> 'intervals')::int - 1) AND _now
+        GROUP BY task));
 END $$;
 
 -- Without `ttl_ms`, this ends the session. If its owner has too many, those that expire first are deleted.

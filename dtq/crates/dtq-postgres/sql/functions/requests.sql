@@ -211,7 +211,7 @@ END $$;
 CREATE FUNCTION queues_behind(_operation text, _queue queues, _input jsonb, OUT _names text[]) LANGUAGE plpgsql AS $$
 BEGIN
     -- `locks` is false for plain successes, see `settle`.
-    IF _operation IN ('report', 'declare_queue', 'add_to_series', 'series', 'due_kept_steps') OR _input -> 'locks' = 'false' THEN
+    IF _operation IN ('report', 'heartbeat', 'declare', 'add_to_series', 'series', 'due_kept_steps') OR _input -> 'locks' = 'false' THEN
         _names := '{}';
     ELSIF _queue.name IS NOT NULL AND NOT _input ? 'other_queues' THEN
         _names := ARRAY(SELECT queue FROM committed_requests(_queue) LIMIT 1);
@@ -219,8 +219,6 @@ BEGIN
         _names := CASE
             WHEN _queue.name IS NOT NULL THEN _queue.name || texts(_input -> 'other_queues')
             WHEN _operation = 'get' THEN ARRAY[queue_of(_input #>> '{}')]
-            WHEN _operation = 'history' THEN ARRAY[queue_of(_input ->> 'workflow')]
-            WHEN _operation = 'may_start' THEN ARRAY(SELECT DISTINCT queue_of(value ->> 'id') FROM jsonb_array_elements(_input))
             WHEN _operation = 'next_work' THEN texts(_input -> 'names')
             WHEN _operation IN ('cancellations', 'events') THEN texts(_input -> 'queues') END;
         _names := ARRAY(SELECT own FROM unnest(_names) AS own, queue_named(own) AS named WHERE (SELECT true FROM committed_requests(named) LIMIT 1));

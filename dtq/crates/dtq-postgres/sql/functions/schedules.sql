@@ -3,19 +3,16 @@
 -- Returns true if a live worker has the schedule in its code.
 CREATE FUNCTION is_declared(_schedule schedules) RETURNS boolean RETURN (_schedule.declared_until > clock()) IS TRUE;
 
-CREATE FUNCTION schedule_json(_schedule schedules) RETURNS json
-RETURN json_build_object(
-    'name', _schedule.name, 'spec', _schedule.spec, 'revision', _schedule.revision, 'paused', _schedule.paused,
+-- Returns the text that `read_schedule` parses in Rust.
+CREATE FUNCTION describe_schedule(_schedule schedules) RETURNS bytea
+RETURN convert_to(format(E'%s\n%s\n', json_build_object(
+    'name', _schedule.name, 'revision', _schedule.revision, 'paused', _schedule.paused,
     'in_code', _schedule.declared_until IS NOT NULL, 'declared', is_declared(_schedule) AND NOT _schedule.is_suspended,
-    'since', to_millis(_schedule.since), 'next_at', to_millis(_schedule.next_at), 'last_at', to_millis(_schedule.last_at),
-    'last_task', _schedule.last_task, 'enqueued', _schedule.enqueued, 'skipped', _schedule.skipped);
+    'since', to_millis(_schedule.since), 'next', to_millis(_schedule.next_at), 'last', to_millis(_schedule.last_at),
+    'last_task', _schedule.last_task, 'enqueued', _schedule.enqueued, 'skipped', _schedule.skipped), _schedule.spec), 'UTF8') || _schedule.payload;
 
-CREATE FUNCTION list_schedules(_queue int, OUT _reply reply) LANGUAGE plpgsql AS $$
-BEGIN
-    SELECT json_build_object('now', to_millis(clock()), 'schedules', coalesce(json_agg(schedule_json(schedules) ORDER BY name), '[]')),
-           array_agg(payload ORDER BY name)
-    INTO _reply FROM schedules WHERE queue = _queue;
-END $$;
+CREATE FUNCTION list_schedules(_queue int) RETURNS reply
+RETURN (json_build_object('now', to_millis(clock())), ARRAY(SELECT describe_schedule(schedules) FROM schedules WHERE queue = _queue))::reply;
 
 CREATE FUNCTION find_schedule(_queue int, _name text, OUT _schedule schedules) LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -73,7 +70,7 @@ CREATE FUNCTION change_schedule(_queue queues, _request jsonb, _payload bytea) R
 DECLARE
     _action text := _request ->> 'action';
     _name text := _request ->> 'name';
-    _spec text := _request ->> 'spec';
+    _spec text := _request #>> '{schedule,spec}';
     _old schedules := find_schedule(_queue.id, _name);
     _is_from_client boolean := _old.name IS NOT NULL AND _old.declared_until IS NULL;
 BEGIN
@@ -148,11 +145,13 @@ CREATE FUNCTION is_throttled(_queue queues, _task tasks) RETURNS boolean
 RETURN (0 IN ((queue_gate(_queue)).capacity, (name_gate(_queue, limits_of(_queue.id, _task.name))).capacity,
               CASE WHEN _task.group_name <> '' THEN (group_gate(_queue, limits_of(_queue.id, _task.name), _task.group_name)).capacity END)) IS TRUE;
 
--- Returns a `RunOutcome`. A run has an `audit` entry if it was requested by hand.
-CREATE FUNCTION run_schedule(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+-- Returns the `outcome`, and the `ids` of the new tasks. A run has an `audit` entry if it was requested by hand.
+CREATE FUNCTION run_schedule(_queue queues, _request jsonb, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _own schedules := find_schedule(_queue.id, _request ->> 'name');
-    _calls call[] := ARRAY(SELECT jsonb_populate_recordset(NULL::call, _request -> 'calls'));
+    _count int := _request -> 'count';
+    _calls call[] := array_fill(jsonb_populate_record(NULL::call, _request -> 'task'), ARRAY[_count]);
+    _payloads bytea[] := array_fill(_payload, ARRAY[_count]);
     _is_by_hand boolean := _request ? 'audit';
     _previous tasks := lock_task(id_of(_own.last_task));
     _yields boolean := _calls[1].schedule IS NOT NULL AND yields_to_later_runs(_previous);
@@ -162,7 +161,7 @@ BEGIN
     IF (_own.revision, _own.next_at) IS DISTINCT FROM ((_request -> 'revision')::bigint, from_millis((_request -> 'from')::bigint))
        OR NOT _is_by_hand AND (_queue.pause IS NOT NULL OR _own.paused OR _own.is_suspended)
     THEN
-        RETURN '"stale"';
+        RETURN '{"outcome": "stale"}';
     END IF;
 
     IF _yields AND _previous.status = 'retrying' THEN
@@ -171,7 +170,7 @@ BEGIN
         UPDATE tasks SET attempt = least(_previous.attempt + 1, max_counter()), max_attempts = allow_attempts(max_attempts, _previous.attempt, 1)
         WHERE id = id_of(_ids[1]);
         PERFORM supersede_run(_previous, _ids[1]);
-    ELSIF cardinality(_calls) > 0 THEN
+    ELSIF _count > 0 THEN
         -- With any overlap policy, skip the run while a limit delays the previous one, unless the schedule has changed since.
         IF _previous.status <= 'running' AND NOT _is_by_hand THEN
             -- Postgres cannot parse JSON that contains U+0000.
@@ -193,5 +192,5 @@ BEGIN
         enqueued = enqueued + cardinality(_ids), skipped = skipped + (_request -> 'missed')::bigint + _is_skipped::int
     WHERE queue = _queue.id AND name = _own.name;
     PERFORM write_audit(_queue.id, _request -> 'audit', cardinality(_ids)), note_work(_queue.id);
-    RETURN CASE WHEN _is_skipped THEN '"skipped"' ELSE json_build_object('applied', _ids) END;
+    RETURN json_build_object('outcome', CASE WHEN _is_skipped THEN 'skipped' ELSE 'applied' END, 'ids', _ids);
 END $$;

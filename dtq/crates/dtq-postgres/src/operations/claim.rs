@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtq_core::store::remote::read_schedule;
 use dtq_core::store::{BATCH, Claim, ClaimReply, DueSchedule, LostAttempt, RenewOutcome, Renewal, Result, StoreError};
 use dtq_core::types::{Delivery, Lease, Metadata, Policy, Priority, Status, TaskId, Timestamp};
 use serde::Deserialize;
@@ -10,7 +11,6 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::records::enqueued_at;
-use super::schedules::StoredSchedule;
 use crate::PostgresStore;
 use crate::json::{Time, millis, object};
 
@@ -38,12 +38,12 @@ pub(super) fn concerns_others(lease: &Lease) -> bool {
     lease.token.ends_with(CONCERNS_OTHERS)
 }
 
+/// The attachments are the payloads of the tasks, and then the due schedules.
 #[derive(Deserialize)]
 struct Reply {
     now: Time,
     lease: Option<i64>,
     tasks: Option<Vec<StartedTask>>,
-    schedules: Option<Vec<StoredSchedule>>,
     report: Option<Report>,
 }
 
@@ -100,13 +100,13 @@ struct OwnedLease {
 impl PostgresStore {
     pub(super) async fn claim_tasks(&self, claim: &Claim) -> Result<ClaimReply> {
         let call = self.call(claim.kind.operation(), claim_json(claim)).in_queue(&claim.queue);
-        let (Reply { now, lease, tasks, schedules, report }, mut payloads) = call.send_for_attachments().await?;
+        let (Reply { now, lease, tasks, report }, mut payloads) = call.send_for_attachments().await?;
         let now = Timestamp::from(now);
         let report = report.unwrap_or_default();
         let deliver =
             |task: StartedTask| task.into_delivery(lease.unwrap_or_default(), payloads.take().unwrap_or_default(), now);
         let deliveries = tasks.into_iter().flatten().map(deliver).collect();
-        let schedules = schedules.into_iter().flatten().filter_map(|stored| stored.read(&claim.queue, &mut payloads));
+        let schedules = payloads.rest().into_iter().filter_map(|text| read_schedule(&claim.queue, &text));
         let lost = |LostTask { id, name, attempt, reason, status, metadata }| LostAttempt {
             task: id,
             name,

@@ -1,33 +1,27 @@
-//! Converts the calls of the store contract to JSON, and reads their replies.
+//! The calls of the store contract that Postgres does not share with Redis. The others are in `dtq_core::store::remote`.
 
-mod actions;
-mod admin;
 mod claim;
 mod enqueue;
-mod limits;
+mod logs;
 mod outbox;
 mod records;
-mod schedules;
 mod settle;
+mod steps;
 mod tasks;
-mod telemetry;
 pub(crate) mod transactions;
 mod wait;
-mod workers;
-mod workflows;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
-use dtq_core::store::{
-    Result, ServerSchema, SessionId, SessionStore, Store, StoreInfo, StoreLocation, StoreWarning, TransactionStore,
-};
-use dtq_core::types::Timestamp;
+use dtq_core::store::remote::{Reply, Request, Transport};
+use dtq_core::store::{Result, ServerSchema, Store, StoreInfo, StoreLocation, StoreWarning, TransactionStore};
+use dtq_core::types::{Lease, NewTask, Timestamp};
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::PostgresStore;
-use crate::json::{Time, millis, object};
+use crate::json::{Time, object};
 
 const SETTINGS: [&str; 4] = ["fsync", "synchronous_commit", "synchronous_standby_names", "max_connections"];
 
@@ -85,14 +79,25 @@ impl Store for PostgresStore {
 }
 
 #[async_trait]
-impl SessionStore for PostgresStore {
-    async fn set_session(&self, session: &SessionId, ttl: Option<Duration>) -> Result<()> {
-        self.call("set_session", object! { "owner": session.owner, "hash": session.hash, "ttl_ms": ttl.map(millis) })
-            .send()
-            .await
+impl Transport for PostgresStore {
+    async fn send(&self, Request { operation, label, queue, fields, attachments }: Request) -> Result<Reply> {
+        let mut call = self.call(operation, fields).labelled(label).attach(attachments.iter().map(Some));
+        if let Some(queue) = &queue {
+            call = call.in_queue(queue);
+        }
+        let (body, attachments) = call.send_for_attachments().await?;
+        Ok(Reply { label, address: self.location.address.clone(), body, attachments: attachments.rest() })
     }
 
-    async fn has_session(&self, session: &SessionId) -> Result<bool> {
-        self.call("has_session", object! { "owner": session.owner, "hash": session.hash }).send().await
+    fn encode_lease(&self, lease: &Lease) -> Option<Value> {
+        Some(claim::lease_json(lease))
+    }
+
+    fn encode_run(&self, task: &NewTask) -> Value {
+        enqueue::call_json(task)
+    }
+
+    fn fingerprint(&self, payload: &[u8]) -> Value {
+        enqueue::fingerprint(payload)
     }
 }

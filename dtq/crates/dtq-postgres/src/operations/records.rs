@@ -110,8 +110,16 @@ impl PostgresStore {
     pub(super) async fn read_record(&self, id: &TaskId) -> Result<Option<Record>> {
         Ok(read_records(self.call("get", id.to_string())).await?.pop())
     }
+}
 
-    pub(super) async fn list_tasks(&self, query: &TaskQuery) -> Result<ListedTasks> {
+#[async_trait]
+impl SearchStore for PostgresStore {
+    async fn queues(&self) -> Result<Vec<QueueName>> {
+        let names: Vec<String> = self.call("queues", ()).send().await?;
+        names.iter().map(|name| QueueName::new(name).map_err(|error| self.corrupt("queues", error))).collect()
+    }
+
+    async fn list(&self, query: TaskQuery) -> Result<ListedTasks> {
         let mut tasks = Vec::new();
         let mut examined = 0;
         let mut after = query.after.clone();
@@ -148,10 +156,7 @@ impl PostgresStore {
             size = BATCH;
         }
     }
-}
 
-#[async_trait]
-impl SearchStore for PostgresStore {
     async fn search(&self, queue: &QueueName, search: &TaskSearch, range: SearchRange) -> Result<Vec<Record>> {
         let range = object! { "newest_first": range.order == ListOrder::NewestFirst, "after": range.after, "limit": bigint(range.limit) };
         read_records(self.call("search", merge(search_json(search), range)).in_queue(queue)).await

@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use dtq_core::store::{Result, SettleOutcome, Settlement, Suspension, Transition};
-use dtq_core::types::{ErrorKind, Failure, QueueName, Status, Timestamp};
+use dtq_core::store::remote::cancel_reason;
+use dtq_core::store::{Result, SettleOutcome, Settlement, StoreError, Suspension, Transition};
+use dtq_core::types::{QueueName, Status, Timestamp};
 use serde_json::Value;
 
 use super::claim::{concerns_others, lease_json};
 use crate::PostgresStore;
-use crate::call::partially_applied;
 use crate::json::{bigint, merge, millis, object};
 
 impl PostgresStore {
@@ -22,7 +22,8 @@ impl PostgresStore {
             let skipped = statuses.iter_mut().zip(batch).filter(|(status, _)| status.is_none());
             let (gaps, batch): (Vec<_>, Vec<_>) = skipped.unzip();
             let locks = true;
-            let repeated = self.send_settlements(queue, &batch, locks).await.map_err(partially_applied)?;
+            let repeated =
+                self.send_settlements(queue, &batch, locks).await.map_err(StoreError::after_partial_success)?;
             for (gap, status) in gaps.into_iter().zip(repeated) {
                 *gap = status;
             }
@@ -85,9 +86,4 @@ fn has_repeats(batch: &[&Settlement]) -> bool {
 
 fn needs_lock(settlement: &Settlement) -> bool {
     !matches!(settlement.transition, Transition::Succeeded { .. }) || concerns_others(&settlement.delivery.lease)
-}
-
-/// Cuts a reason to the length of a failure's message.
-pub(super) fn cancel_reason(reason: &str) -> String {
-    Failure::new(ErrorKind::Cancelled, reason).message
 }

@@ -6,20 +6,17 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use dtq_core::internal::lock;
+use dtq_core::store::remote::{action_fields, audit, cancel_reason, encode_entry, without_nulls};
 use dtq_core::store::{
-    ChangeRefusal, QueueFull, Result, Selection, SignalOutcome, TaskAction, TransactionOutcome, TransactionRequest,
-    TransactionStore,
+    ChangeRefusal, HistoryEntry, QueueFull, Result, Selection, SignalOutcome, TaskAction, TransactionOutcome,
+    TransactionRequest, TransactionStore,
 };
 use dtq_core::types::{Actor, Lease, NewTask, QueueName, TaskId};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::actions::action_json;
-use super::admin::audit_json;
 use super::claim::lease_json;
 use super::enqueue::call_json;
-use super::settle::cancel_reason;
-use super::workflows::signal_entry;
 use crate::json::{self, merge, object};
 use crate::{PostgresStore, schema};
 
@@ -132,7 +129,7 @@ fn request_json(request: TransactionRequest) -> Value {
         TransactionRequest::Change(tasks, changes, actor) => audited(&tasks, &TaskAction::Change(changes), &actor),
         TransactionRequest::Signal(tasks, name, value) => {
             let action = merge(selection_json(&tasks), object! { "kind": "signal" });
-            with_payload(object! { "action": action }, Some(&signal_entry(name, value)))
+            with_payload(object! { "action": action }, Some(&encode_entry(&HistoryEntry::Signal { name, value })))
         }
         TransactionRequest::Complete(lease, result) => {
             with_payload(object! { "lease": lease_json(&lease) }, result.as_deref())
@@ -141,8 +138,9 @@ fn request_json(request: TransactionRequest) -> Value {
 }
 
 fn audited(tasks: &Selection, action: &TaskAction, actor: &Actor) -> Value {
-    let audit = audit_json(action.audited_as(), &action.audited_target(describe(tasks)), actor);
-    let body = merge(action_json(action), object! { "reason": cancel_reason(&actor.reason), "audit": audit });
+    let audit = audit(action.audited_as(), &action.audited_target(describe(tasks)), actor);
+    let body =
+        merge(without_nulls(action_fields(action)), object! { "reason": cancel_reason(&actor.reason), "audit": audit });
     object! { "action": merge(selection_json(tasks), object! { "kind": body["name"], "body": body }) }
 }
 

@@ -105,7 +105,7 @@ end
 
 -- Ends a task because the one with this id runs instead.
 local function supersede(q, task, id)
-  local full_id = queue.name(q) .. ':' .. id
+  local full_id = queue.full_id(q, id)
   task.record.cancel = 'superseded by task ' .. full_id
   tasks.add_failure(q, task, 'superseded', task.record.cancel, full_id)
   attempt.finish(q, task, 'cancelled')

@@ -43,11 +43,11 @@ function dead.delete(q, task)
 end
 
 -- Returns why a finished task cannot run again, or nil: `key_conflict` and the id of the task that owns one of its keys,
--- `steps` if it has steps that have not ended, or `pruned` or `damaged` if its payload is gone.
+-- `has_steps` if it has steps that have not ended, or `pruned` or `damaged` if its payload is gone.
 function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
-  if workflows.has_steps(q, task) then return 'steps' end
+  if workflows.has_steps(q, task) then return 'has_steps' end
   local owner = task.options.idempotency_key and keys.find(q, task.name, task.options.idempotency_key)
   if owner and owner.id ~= task.id then return 'key_conflict', owner.id end
   if task.options.merges then

@@ -2,8 +2,8 @@
 --
 --   declared_limits   hash, by the hash of a manifest: JSON with
 --                       time         when it was last declared
---                       queue        the `depth`, `concurrency` and `rate` of the queue, if the manifest mentions them
---                       tasks        a list: each has its `task`, and its values for some fields of limits/config.lua
+--                       queue        the `max_depth`, `concurrency` and `rate` of the queue, if the manifest mentions them
+--                       tasks        by task name, the fields of `OF_TASK`
 --                       has_limits   true if claims with this manifest need its declaration
 --
 -- The `manifests` field of the configuration lists the manifests with `has_limits`. operations/claim.lua starts no task for a
@@ -35,17 +35,13 @@ local function slower(one, other)
   return { rate[1], rate[2], math.min(one[3], other[3]) }
 end
 
--- Combines two limits for groups. Each is `{ concurrency, starts, seconds, burst }`, with 0 for no limit.
-local function stricter_groups(one, other)
-  local function concurrency(limits) return limits[1] > 0 and limits[1] end
-  local function rate(limits) return limits[2] > 0 and { unpack(limits, 2) } end
-  local slowest = strictest(slower, rate(one), rate(other)) or { 0, 0, 0 }
-  return { strictest(lower, concurrency(one), concurrency(other)) or 0, unpack(slowest) }
-end
+local function either(one, other) return one or other end
 
 -- How each field is combined.
-local OF_QUEUE = { depth = lower, concurrency = lower, rate = slower }
-local OF_TASK = { declared_concurrency = lower, declared_rate = slower, groups = stricter_groups, batch_size = lower }
+local OF_QUEUE = { max_depth = lower, concurrency = lower, rate = slower }
+local OF_TASK = {
+  concurrency = lower, rate = slower, has_groups = either, group_concurrency = lower, group_rate = slower, batch_size = lower,
+}
 
 local function merge(fields, merged, limits)
   -- A missing batch size means 1, so it is the strictest.
@@ -62,7 +58,7 @@ local function changes_for(declarations)
   local of_tasks = {}
   for _, declared in pairs(declarations) do
     if declared.queue then of_queue = merge(OF_QUEUE, of_queue, declared.queue) end
-    for _, own in ipairs(declared.tasks) do of_tasks[own.task] = merge(OF_TASK, of_tasks[own.task], own) end
+    for name, own in pairs(declared.tasks) do of_tasks[name] = merge(OF_TASK, of_tasks[name], own) end
   end
 
   local changes = {}
@@ -72,7 +68,13 @@ local function changes_for(declarations)
     end
   end
   for name, limits in pairs(of_tasks) do
-    for field in pairs(OF_TASK) do changes[#changes + 1] = { field = field, task = name, limit = limits[field] } end
+    local groups = limits.has_groups and { limits.group_concurrency or 0, unpack(limits.group_rate or { 0, 0, 0 }) }
+    queue.extend(changes, {
+      { task = name, field = 'declared_concurrency', limit = limits.concurrency },
+      { task = name, field = 'declared_rate', limit = limits.rate },
+      { task = name, field = 'groups', limit = groups },
+      { task = name, field = 'batch_size', limit = limits.batch_size },
+    })
   end
   return changes
 end

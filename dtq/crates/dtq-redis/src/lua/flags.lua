@@ -11,7 +11,7 @@ local flags = {
   STARTED_WORKFLOW = 'h',
   ATTEMPTED = 'a', -- An attempt has ended without success. Only a task that a step may wait for has this flag.
 
-  -- Who needs the task of a step, see `WorkflowStore::cancel_steps`.
+  -- Who needs the task of a step, see `StepStore::cancel_steps`.
   CREATOR_LEFT = 'x', -- The step that created the task no longer needs it.
   JOINED = 'o', -- A caller that is not a step needs the task.
   WANTS_DEAD_LETTER = 'd', -- That caller wants a dead letter.

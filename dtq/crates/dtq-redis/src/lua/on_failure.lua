@@ -8,7 +8,7 @@ local tasks = require('tasks')
 local workflows = require('workflows')
 
 local function payload_for(q, task, argument, kind, message)
-  return '{' .. cjson.encode(argument) .. ':{"id":"' .. queue.name(q) .. ':' .. task.id .. '","error":{"kind":'
+  return '{' .. cjson.encode(argument) .. ':{"id":"' .. queue.full_id(q, task.id) .. '","error":{"kind":'
     .. cjson.encode(kind) .. ',"message":' .. cjson.encode(message) .. '},"args":' .. task.payload .. '}}'
 end
 
@@ -23,7 +23,7 @@ return function(q, task, kind, message)
   local id = create.enqueue(q, handler.priority, handler.name, payload, options, options_json, how)
   -- The history of a workflow links to its handler. Without retention it was just deleted, and must not be created again.
   if tasks.is_started_workflow(task) and redis.call('EXISTS', workflows.counters_key(q, task.id)) == 1 then
-    workflows.append(q, task.id, cjson.encode({ on_failure = { name = handler.name, task = queue.name(q) .. ':' .. id } }))
+    workflows.append(q, task.id, cjson.encode({ on_failure = { name = handler.name, task = queue.full_id(q, id) } }))
   end
   queue.notify(q)
   q.has_new_tasks = true

@@ -139,6 +139,10 @@ function queue.name(q)
   return string.match(q.root, '{(.*)}')
 end
 
+-- Converts between the ids in keys and those that clients know, which begin with the name of the queue. `id` may be nil.
+function queue.full_id(q, id) return id and queue.name(q) .. ':' .. id end
+function queue.local_id(id) return string.match(id, ':(.*)') end
+
 -- Adds an event for each first attempt in a list of ids. Takes ownership of the list.
 function queue.add_events(q, kind, ids)
   local events = q.events
@@ -210,9 +214,9 @@ function queue.acknowledge(q, stream, ids)
 end
 
 -- Adds a manual action to the audit log. `audit`: see protocol.lua. `count`: the number of tasks that changed.
-function queue.audit(q, action, audit, count)
+function queue.audit(q, audit, count, action)
   redis.call('XADD', q.root .. 'audit', 'MAXLEN', '~', queue.AUDIT_ENTRIES, '*',
-    'action', action, 'target', audit.target, 'tasks', count, 'actor', audit.actor, 'reason', audit.reason)
+    'action', action or audit.action, 'target', audit.target, 'tasks', count, 'actor', audit.actor, 'reason', audit.reason)
 end
 
 local function write_finished(q)

@@ -16,6 +16,7 @@
 
 local due = require('due')
 local parse = require('parse')
+local queue = require('queue')
 local tasks = require('tasks')
 
 local schedules = { MAX = 1000, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
@@ -30,6 +31,19 @@ function schedules.read(q, name)
   return schedule, text
 end
 
+-- Returns the text that `read_schedule` parses in Rust. `schedule` is nil if it is damaged, which the client then logs.
+function schedules.describe(q, name, schedule)
+  if not schedule then return cjson.encode({ name = name }) end
+  local in_code = schedule.origin == 'code'
+  local state = {
+    name = name, revision = schedule.revision, paused = schedule.paused, in_code = in_code,
+    declared = in_code and not schedule.undeclared and q.now < schedule.declared_until,
+    since = schedule.since, next = schedule.next, last = schedule.last, last_task = queue.full_id(q, schedule.last_task),
+    enqueued = schedule.runs, skipped = schedule.skipped,
+  }
+  return cjson.encode(state) .. '\n' .. schedule.definition
+end
+
 function schedules.write(q, name, schedule)
   local definition = schedule.definition
   schedule.definition = nil
@@ -37,13 +51,18 @@ function schedules.write(q, name, schedule)
   schedule.definition = definition
 end
 
+-- Returns the definition of a schedule in a request.
+function schedules.definition(new, attachments)
+  return new.spec .. '\n' .. attachments[new.payload]
+end
+
 -- Returns the part by which definitions are compared: the first line, which has a hash of the payload that follows it.
-function schedules.signature(definition)
+local function signature(definition)
   return string.match(definition, '^[^\n]*')
 end
 
 function schedules.is_defined_as(schedule, skips_overlaps, definition)
-  return schedule.skips_overlaps == skips_overlaps and schedules.signature(schedule.definition) == schedules.signature(definition)
+  return schedule.skips_overlaps == skips_overlaps and signature(schedule.definition) == signature(definition)
 end
 
 -- Returns whether a later run of a task's schedule supersedes its retries.
@@ -98,15 +117,13 @@ function schedules.restart(q, name, schedule)
   end
 end
 
--- Checks a schedule that is due. Adds its name and text to `found` if a worker must compute its next run. The text of a
--- damaged one is empty, and the worker logs it.
+-- Checks a schedule that is due. Adds its description to `found` if a worker must compute its next run.
 function schedules.claim(q, name, found)
   local schedule, text = schedules.read(q, name)
   if not text then return end
   if schedule and schedule.paused and not schedule.undeclared then return end
   if not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
-    found[#found + 1] = name
-    found[#found + 1] = schedule and text or ''
+    found[#found + 1] = schedules.describe(q, name, schedule)
     -- Hidden from other workers in the meantime.
     due.set(q, due.schedule(name), q.now + schedules.VISIBILITY_TIMEOUT)
   elseif not schedule.undeclared then

@@ -8,7 +8,7 @@
 
 local series = {}
 
--- Returns the key of a series. `span` has its `name`, its number of `points`, and the `interval` between them in ms. `task`
+-- Returns the key of a series. `span` has its `name`, its number of `points`, and the `interval_ms` between them. `task`
 -- is empty for the whole queue.
 local function key_of(q, span, task)
   return q.root .. 'series:' .. span.name .. (task ~= '' and ':' .. task or '')
@@ -16,8 +16,8 @@ end
 
 -- Returns the start and the field of the point that is `back` intervals before the current one.
 local function locate(q, span, back)
-  local number = math.floor(q.now / span.interval) - back
-  return number * span.interval, number % span.points
+  local number = math.floor(q.now / span.interval_ms) - back
+  return number * span.interval_ms, number % span.points
 end
 
 -- Lists a task name that has a new point, and removes the names whose points have left the span.
@@ -44,8 +44,8 @@ function series.add(q, span, task, more, maxima)
   -- cjson would encode an empty list as `{}`.
   redis.call('HSET', key, field, start .. ' ' .. (numbers[1] and cjson.encode(numbers) or '[]'))
   if before then return end
-  redis.call('PEXPIRE', key, span.interval * span.points)
-  if task ~= '' then list_name(q.root .. 'counted:' .. span.name, task, start, span.interval * span.points) end
+  redis.call('PEXPIRE', key, span.interval_ms * span.points)
+  if task ~= '' then list_name(q.root .. 'counted:' .. span.name, task, start, span.interval_ms * span.points) end
 end
 
 -- Returns the series of one task name, or of each if `task` is nil: its `task` and its `values`. They include those of the latest

@@ -66,7 +66,7 @@ local function continue_previous(q, call, step, how)
 
   local obstacle, owner = dead.obstacle(to, task)
   if obstacle == 'pruned' or obstacle == 'damaged' then return end
-  if obstacle == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
+  if obstacle == 'has_steps' then return refuse(to, step, id, 'has steps that have not ended') end
   if obstacle then return refuse(to, step, owner, 'owns one of its keys') end
 
   dead.requeue(to, task, { step = step, inherits_protection = call.options.inherits_protection })

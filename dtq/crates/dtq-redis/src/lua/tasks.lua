@@ -13,7 +13,7 @@
 --                   merged         the options in MERGED, which replace those of the entry
 --                   payload_hash   with a payload: replaces this option of the entry
 --                   cancel         reason of a cancellation request
---                   dropped        the step that made this request, see `WorkflowStore::cancel_steps`
+--                   dropped        the step that made this request, see `StepStore::cancel_steps`
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
 --                   suspended      what a workflow waits for, see workflows.lua

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use dtq_core::store::{BATCH, Claim, ClaimKind, ClaimReply, LostAttempt, Result, WorkQuery};
+use dtq_core::store::remote::{Request, read_schedule};
+use dtq_core::store::{BATCH, Claim, ClaimKind, ClaimReply, DueSchedule, LostAttempt, Result, WorkQuery};
 use dtq_core::types::{Delivery, Lease, QueueName, Timestamp};
 use redis::Value;
 use serde::Serialize;
 use serde_json::json;
 
-use super::schedules;
 use crate::lease_token::Token;
 use crate::library::LIBRARY;
 use crate::task_format::Options;
@@ -55,8 +55,8 @@ pub(super) async fn next_work(store: &RedisStore, query: &WorkQuery) -> Result<V
     for queues in queues.chunks(BATCH) {
         let roots: Vec<_> = queues.iter().map(|queue| store.keys.root(queue)).collect();
         let fields = json!({ "roots": roots, "resumptions": *kind == ClaimKind::Resumptions, "skipped": unknown });
-        let reply = store.request(&LIBRARY.next_work, &queues[0]).with(fields).send(&store.router).await?;
-        times.extend(reply.fields().list("waits").iter().map(|wait| wait.as_u64().map(Duration::from_millis)));
+        let reply = store.call(&Request::in_queue("next_work", &queues[0]).with(fields)).await?;
+        times.extend(reply.fields().list("waits").map(|wait| wait.parse().map(Duration::from_millis)));
     }
     Ok(times)
 }
@@ -102,7 +102,9 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
     let next_upkeep = time_until(reply::int(&values.next()?)?);
     let next_due = next_due.filter(|due| now.plus(*due) < Timestamp::NEVER);
 
-    let due_schedules = schedules::due_schedules(&claim.queue, now, values.next()?);
+    let schedules = reply::list(values.next()?).unwrap_or_default().into_iter();
+    let schedules = schedules.filter_map(|text| read_schedule(&claim.queue, &reply::bytes(text)?));
+    let due_schedules = schedules.map(|schedule| DueSchedule { schedule, now }).collect();
     let lost = lost(&claim.queue, reply::list_or_nil(values.next()?)?)?;
     let has_suspects = values.next()? != Value::Nil;
     let over_quota = values.next()? != Value::Nil;

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::sync::Mutex;
 
 use dtq_core::internal::lock;
+use dtq_core::store::remote::Request;
+use dtq_core::store::remote::batches::{self, Batch, Item};
 use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, Result, StoreError};
 use dtq_core::types::{NewTask, QueueName};
 use futures_util::StreamExt;
@@ -12,7 +14,6 @@ use redis::Cmd;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::calls::{self, Call, Item};
 use crate::connection::errors::is_out_of_memory;
 use crate::library::LIBRARY;
 use crate::{RedisStore, reply, task_format};
@@ -58,7 +59,7 @@ pub(super) fn partially_applied(error: StoreError) -> StoreError {
 
 pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
     let items = tasks.iter().enumerate();
-    let calls = calls::split(items.map(|(index, task)| Item {
+    let calls = batches::split(items.map(|(index, task)| Item {
         index,
         queue: &task.queue,
         once: None,
@@ -104,7 +105,7 @@ pub(super) async fn index_queue_once(store: &RedisStore, queue: &QueueName) -> R
     repeat_once(|| index_queue(store, queue)).await
 }
 
-/// Adds a queue to the index that `AdminStore::queues` reads. Callers do so before they write to the queue. It is a
+/// Adds a queue to the index that `SearchStore::queues` reads. Callers do so before they write to the queue. It is a
 /// separate command, because on a cluster the index may be on another node.
 pub(super) async fn index_queue(store: &RedisStore, queue: &QueueName) -> Result<()> {
     let mut command = redis::cmd("SADD");
@@ -113,12 +114,7 @@ pub(super) async fn index_queue(store: &RedisStore, queue: &QueueName) -> Result
         Ok(_) => {}
         // Workflows must still start their steps on a full server, and its queues must still be paused and limited.
         Err(error) if is_out_of_memory(&error) => {
-            store
-                .fleet_request(&LIBRARY.index_queue)
-                .named(OPERATION)
-                .with(json!({ "name": queue }))
-                .send(&store.router)
-                .await?;
+            store.call(&Request::new("index_queue").labelled(OPERATION).with(json!({ "name": queue }))).await?;
         }
         // An outage of the index's node must not stop a queue that was indexed before.
         Err(error) if store.router.is_cluster() && error.is_transient() && has_had_tasks(store, queue).await? => {}
@@ -133,7 +129,7 @@ async fn has_had_tasks(store: &RedisStore, queue: &QueueName) -> Result<bool> {
     Ok(reply::int(&exists) == Some(1))
 }
 
-async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<Vec<(usize, EnqueueOutcome)>> {
+async fn send(store: &RedisStore, tasks: &[NewTask], call: &Batch<'_>) -> Result<Vec<(usize, EnqueueOutcome)>> {
     // After an error the sender is not reused, because the server may still receive its call.
     let mut sender = store.senders.take();
     sender.calls += 1;

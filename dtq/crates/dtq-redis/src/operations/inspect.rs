@@ -1,21 +1,20 @@
-//! Reads tasks, counts and queues.
+//! Reads tasks, the list of queues, and the time.
 
 use std::sync::Arc;
 
 use dtq_core::build;
-use dtq_core::store::{KeyMatches, QueueStatus, Result};
-use dtq_core::types::{Fraction, LogLine, Progress, QueueName, QueueStats, Record, TaskId, Timestamp};
+use dtq_core::store::Result;
+use dtq_core::store::remote::{Fields, Request};
+use dtq_core::types::{Fraction, LogLine, Progress, QueueName, Record, TaskId, Timestamp};
 use redis::Value;
 use serde_json::json;
 
 use crate::connection::server::Connections;
-use crate::library::LIBRARY;
-use crate::protocol::Fields;
 use crate::{RedisStore, key_names, reply, task_format};
 
 pub(super) async fn get(store: &RedisStore, id: &TaskId) -> Result<Option<Record>> {
-    let request = store.request(&LIBRARY.get, id.queue()).with(json!({ "id": task_format::local_id(id) }));
-    let reply = request.send(&store.router).await?;
+    let request = Request::in_queue("get", id.queue()).with(json!({ "id": task_format::local_id(id) }));
+    let reply = store.call(&request).await?;
     if !reply.fields().flag("exists") {
         return Ok(None);
     }
@@ -31,7 +30,7 @@ fn record(id: &TaskId, fields: Fields<'_>) -> Option<Record> {
             Some(fields) => Some(progress(fields)?),
             None => None,
         },
-        log: fields.objects("log").map(log_line).collect::<Option<_>>()?,
+        log: fields.list("log").map(log_line).collect::<Option<_>>()?,
         ..task_format::record(id, &fields.attachment("description")?)?
     }))
 }
@@ -47,52 +46,6 @@ fn progress(fields: Fields<'_>) -> Option<Progress> {
 
 fn log_line(fields: Fields<'_>) -> Option<LogLine> {
     Some(build!(LogLine { at: fields.time("at")?, attempt: fields.get("attempt")?, text: fields.get("text")? }))
-}
-
-pub(super) async fn find_by_key(store: &RedisStore, queue: &QueueName, key: &str) -> Result<KeyMatches> {
-    let reply = store.request(&LIBRARY.find_by_key, queue).with(json!({ "key": key })).send(&store.router).await?;
-    reply.read("the tasks with this key", |reply| {
-        let mut found = KeyMatches::default();
-        for task in reply.objects("idempotent") {
-            found.idempotent.insert(task.get("name")?, task.task_id(queue, "id")?);
-        }
-        for task in reply.objects("unique") {
-            found.unique.entry(task.get("name")?).or_default().push(task.task_id(queue, "id")?);
-        }
-        Some(found)
-    })
-}
-
-pub(super) async fn queue_status(store: &RedisStore, queue: &QueueName) -> Result<QueueStatus> {
-    let reply = store.request(&LIBRARY.queue_status, queue).send(&store.router).await?;
-    reply.read(format_args!("the counts of {queue:?}"), |reply| {
-        let stats = stats(reply.object("counts")?);
-        Some(QueueStatus {
-            stats,
-            oldest_ready: reply.time("oldest_ready"),
-            failing_since: reply.time("failing_since"),
-            next_due: reply.duration("next_due"),
-        })
-    })
-}
-
-fn stats(counts: Fields<'_>) -> QueueStats {
-    // A counter that was set to a negative value by hand is read as zero.
-    let count = |name| counts.get(name).unwrap_or(0);
-    build!(QueueStats {
-        queued: count("queued"),
-        running: count("running"),
-        delayed: count("delayed"),
-        retrying: count("retrying"),
-        waiting: count("waiting"),
-        dead_letters: count("dead_letters"),
-        succeeded: count("succeeded"),
-        failed: count("failed"),
-        dead_lettered: count("dead_lettered"),
-        cancelled: count("cancelled"),
-        expired: count("expired"),
-        retries: count("retries"),
-    })
 }
 
 pub(super) async fn queues(store: &RedisStore) -> Result<Vec<QueueName>> {

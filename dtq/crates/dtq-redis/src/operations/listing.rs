@@ -1,12 +1,11 @@
 //! Lists the tasks that have one queue and status.
 
+use dtq_core::store::remote::{Fields, Request};
 use dtq_core::store::{ListOrder, ListedTasks, Result, StoreError, TaskQuery};
 use dtq_core::types::{Status, Timestamp};
 use serde_json::json;
 
 use crate::RedisStore;
-use crate::library::LIBRARY;
-use crate::protocol::Fields;
 use crate::task_format;
 
 /// The first call reads as many tasks as the page needs, and each further call doubles the total.
@@ -21,13 +20,13 @@ pub(super) async fn list(store: &RedisStore, query: &TaskQuery) -> Result<Listed
     let mut examined = 0;
     while examined < query.max_scan {
         let count = query.limit.max(examined).clamp(1, query.max_scan - examined);
-        let request = store.request(&LIBRARY.list, &query.queue).with(json!({
+        let request = Request::in_queue("list", &query.queue).with(json!({
             "status": query.status,
             "after": page.next,
             "count": count,
             "newest_first": query.order == ListOrder::NewestFirst,
         }));
-        request.send(&store.router).await?.read("the tasks", |reply| add_matches(&mut page, query, reply))?;
+        store.call(&request).await?.read("the tasks", |reply| add_matches(&mut page, query, reply))?;
         examined += count;
         if page.next.is_none() || page.tasks.len() >= query.limit {
             break;
@@ -40,10 +39,10 @@ pub(super) async fn list(store: &RedisStore, query: &TaskQuery) -> Result<Listed
 fn add_matches(page: &mut ListedTasks, query: &TaskQuery, reply: Fields<'_>) -> Option<()> {
     page.now = reply.time("now")?;
     page.next = reply.get("next");
-    let mut rows = reply.objects("tasks");
+    let mut rows = reply.list("tasks");
     while let Some(row) = rows.next() {
         // Another program may have added a dead letter without an id.
-        let Some(id) = row.task_id(&query.queue, "id") else { continue };
+        let Some(id) = row.text("id").and_then(|id| task_format::task_id(&query.queue, id)) else { continue };
         let Some(task) = task_format::summary(&id, &row.attachment("summary")?) else {
             tracing::warn!(task_id = %id, "task left out of a listing: its record is damaged");
             continue;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dtq_core::store::remote::Request;
 use dtq_core::store::{Result, StoreError, StoreInfo, StoreWarning};
 use dtq_core::types::Timestamp;
 use redis::Value;
@@ -11,7 +12,6 @@ use crate::connection::address::Host;
 use crate::connection::errors::{self, NODE_OF_CLUSTER};
 use crate::connection::server::Connections;
 use crate::connection::url::{Servers, Url};
-use crate::library::LIBRARY;
 use crate::options::DEFAULT_PREFIX;
 use crate::{RedisStore, reply};
 
@@ -64,7 +64,7 @@ pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
     let warnings = found.into_iter().map(with_nodes).collect();
 
     // A trial call shows whether the server and the user permit Lua code that reads undeclared keys.
-    match store.fleet_request(&LIBRARY.queue_status).named(OPERATION).send(&store.router).await {
+    match store.call(&Request::new("queue_status").labelled(OPERATION)).await {
         Err(error) if !error.is_transient() => Err(error),
         _ => Ok(warnings),
     }

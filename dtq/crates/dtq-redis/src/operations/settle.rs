@@ -6,11 +6,11 @@
 //!
 //! The server replies only for attempts that did not end as requested.
 
+use dtq_core::store::remote::batches::{self, Batch, Item};
 use dtq_core::store::{Result, SettleOutcome, Settlement, Suspension, Transition};
 use dtq_core::types::{QueueName, Timestamp};
 use redis::{Cmd, Value};
 
-use super::calls::{self, Call, Item};
 use crate::lease_token::Token;
 use crate::library::LIBRARY;
 use crate::task_format::{self, SuccessOptions};
@@ -29,7 +29,7 @@ pub(super) async fn settle(store: &RedisStore, settlements: Vec<Settlement>) -> 
         outcomes[*index] = SettleOutcome::Applied(settlement.transition.status(settlement.delivery.policy.dead_letter));
     }
 
-    for call in calls::split(attempts.iter().enumerate().map(|(position, attempt)| attempt.item(position))) {
+    for call in batches::split(attempts.iter().enumerate().map(|(position, attempt)| attempt.item(position))) {
         let of_call = call.items.iter().map(|&position| &attempts[position]).collect();
         for (index, outcome) in send(store, &call, of_call).await? {
             outcomes[index] = outcome;
@@ -96,7 +96,7 @@ impl<'a> Attempt<'a> {
 /// Sends one call. Returns the replies that differ from the requested status.
 async fn send(
     store: &RedisStore,
-    call: &Call<'_>,
+    call: &Batch<'_>,
     mut attempts: Vec<&Attempt<'_>>,
 ) -> Result<Vec<(usize, SettleOutcome)>> {
     // This puts the general path first, because `None` sorts first, and then each run. Within those, entries are in

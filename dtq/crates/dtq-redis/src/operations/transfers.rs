@@ -20,13 +20,13 @@ use std::time::Duration;
 
 use dtq_core::internal::{boxed, join_boxed, lock};
 use dtq_core::store::Result;
+use dtq_core::store::remote::{Fields, Reply, Request};
 use dtq_core::types::QueueName;
 use serde_json::{Value, json};
 
 use crate::connection::router::Router;
 use crate::key_names::Keys;
-use crate::library::LIBRARY;
-use crate::protocol::{Fields, Reply, Request};
+use crate::protocol;
 
 /// The maximum number of calls that pass on a batch in one exchange. If transfers are left, another exchange follows.
 const MAX_CALLS: usize = 16;
@@ -141,7 +141,7 @@ impl Exchanges {
         for _ in 0..MAX_CALLS {
             reply = self.call(receiver, sender, reply.fields().object("batch")).await?;
             let Some(batch) = reply.fields().object("batch") else { return Ok(ExchangeEnd::Refused) };
-            let is_empty = batch.list("transfers").is_empty();
+            let is_empty = batch.list("transfers").next().is_none();
             if is_empty && previous_was_empty {
                 return Ok(ExchangeEnd::Drained);
             }
@@ -152,10 +152,11 @@ impl Exchanges {
     }
 
     /// Applies a batch from `peer` to `queue`, see `lua/operations/exchange.lua`.
-    async fn call(&self, queue: &QueueName, peer: &QueueName, batch: Option<Fields<'_>>) -> Result<Reply<'_>> {
-        let mut request = Request::new(&LIBRARY.exchange, self.keys.root(queue));
+    async fn call(&self, queue: &QueueName, peer: &QueueName, batch: Option<Fields<'_>>) -> Result<Reply> {
+        let mut request = Request::in_queue("exchange", queue);
         let batch = batch.map(|batch| attach_batch(&mut request, batch));
-        let reply = request.with(json!({ "peer": peer, "batch": batch })).send(&self.router).await?;
+        let request = request.with(json!({ "peer": peer, "batch": batch }));
+        let reply = protocol::send(&self.router, &self.keys, &request).await?;
         for error in reply.fields().texts("errors") {
             tracing::error!(%queue, %peer, error, "workflow transfer failed; later transfers continue");
         }
@@ -165,7 +166,7 @@ impl Exchanges {
 
 /// Copies a batch from the reply of one queue to the request for the other.
 fn attach_batch(request: &mut Request, batch: Fields<'_>) -> Value {
-    let transfers = batch.objects("transfers").map(|transfer| {
+    let transfers = batch.list("transfers").map(|transfer| {
         json!({ "id": transfer.text("id"), "text": transfer.attachment("text").map(|text| request.attach(text)) })
     });
     json!({ "applied": batch.text("applied"), "read_after": batch.text("read_after"), "transfers": Value::from_iter(transfers) })

@@ -84,7 +84,7 @@ enum Abort {
     Stop(Stop),
     Store(StoreError),
     /// The store refused a write, so the next attempt must read the history again. See
-    /// [`WorkflowStore::advance`](dtq_core::store::WorkflowStore::advance).
+    /// [`StepStore::advance`](dtq_core::store::StepStore::advance).
     Refused,
 }
 

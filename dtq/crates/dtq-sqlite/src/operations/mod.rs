@@ -53,15 +53,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use dtq_core::store::{
-    ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BATCH, BeginOnceRequest, CancelStepsRequest,
-    CancellationQuery, Cancellations, Claim, ClaimReply, DEFAULT_RETENTION_SIZE, Declaration, DeclareReply,
-    EndOnceRequest, EnqueueOutcome, EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor, KeptStep,
-    KeyMatches, ListedTasks, Measurement, OncePage, OnceState, OutboxRow, OutboxStore, OverrideQuery, PruneReply,
-    PruneRequest, QueueChange, QueueRequest, QueueStatus, RelayOutcome, RenewOutcome, Renewal, Report, Result,
-    RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SearchRange, SearchStore,
-    SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo,
-    StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskSearch, TaskStore, TelemetryStore, WaitRequest,
-    WorkQuery, WorkerStore, WorkflowStore,
+    ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AttemptStore, AuditQuery, BATCH, BeginOnceRequest,
+    CancelStepsRequest, CancellationQuery, Cancellations, Claim, ClaimReply, DEFAULT_RETENTION_SIZE, Declaration,
+    DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor,
+    KeptStep, KeyMatches, ListedTasks, LogStore, Measurement, OncePage, OnceState, OutboxRow, OutboxStore,
+    OverrideQuery, PruneReply, PruneRequest, QueueChange, QueueRequest, QueueStatus, RelayOutcome, RenewOutcome,
+    Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
+    SearchRange, SearchStore, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome,
+    SignalRequest, StepStore, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskSearch,
+    TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
 use dtq_core::types::{
     AuditEntry, Delivery, EventPage, GroupOverride, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
@@ -115,18 +115,8 @@ impl TaskStore for SqliteStore {
         self.write_batches("enqueue", tasks, enqueue::run).await
     }
 
-    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<KeyMatches> {
-        let queue = queue.clone();
-        let key = key.to_owned();
-        self.read("find_by_key", move |view| task_keys::find(view, &queue, &key)).await
-    }
-
     async fn claim(&self, claim: Claim) -> Result<ClaimReply> {
         self.write(claim.kind.operation(), move |txn| claim::run(txn, &claim)).await
-    }
-
-    async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>> {
-        self.read("may_start", move |view| may_start::run(view, &deliveries)).await
     }
 
     async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>> {
@@ -150,6 +140,18 @@ impl TaskStore for SqliteStore {
         self.await_cancellations(query).await
     }
 
+    async fn get(&self, id: &TaskId) -> Result<Option<Record>> {
+        let id = id.clone();
+        self.read("get", move |view| inspect::get(view, &id)).await
+    }
+}
+
+#[async_trait]
+impl AttemptStore for SqliteStore {
+    async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>> {
+        self.read("may_start", move |view| may_start::run(view, &deliveries)).await
+    }
+
     async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>> {
         self.write_batches("report", reports, reports::run).await
     }
@@ -167,15 +169,18 @@ impl TaskStore for SqliteStore {
         let after = after.unwrap_or_default();
         self.read("once_results", move |view| once::results(view, &queue, &after)).await
     }
-
-    async fn get(&self, id: &TaskId) -> Result<Option<Record>> {
-        let id = id.clone();
-        self.read("get", move |view| inspect::get(view, &id)).await
-    }
 }
 
 #[async_trait]
 impl SearchStore for SqliteStore {
+    async fn queues(&self) -> Result<Vec<QueueName>> {
+        self.read("queues", inspect::queues).await
+    }
+
+    async fn list(&self, query: TaskQuery) -> Result<ListedTasks> {
+        self.read("list", move |view| listing::list(view, &query)).await
+    }
+
     async fn search(&self, queue: &QueueName, search: &TaskSearch, range: SearchRange) -> Result<Vec<Record>> {
         let queue = queue.clone();
         let search = search.clone();
@@ -197,15 +202,6 @@ impl WorkflowStore for SqliteStore {
         self.read("history", move |view| workflows::history(view, &workflow, &after)).await
     }
 
-    async fn advance(&self, advance: AdvanceRequest) -> Result<bool> {
-        self.write("advance", move |txn| workflows::advance(txn, &advance)).await
-    }
-
-    async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
-        let workflow = workflow.clone();
-        self.read("unfinished_steps", move |view| steps::unfinished(view, &workflow)).await
-    }
-
     async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>> {
         let queue = queue.clone();
         self.read("with_unreadable_signals", move |view| workflows::with_unreadable_signals(view, &queue, limit)).await
@@ -221,6 +217,22 @@ impl WorkflowStore for SqliteStore {
         self.write("delete_kept_steps", move |txn| kept_steps::delete(txn, &queue, &steps)).await
     }
 
+    async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome> {
+        self.write("signal", move |txn| outbox::signal_once(txn, &signal)).await
+    }
+}
+
+#[async_trait]
+impl StepStore for SqliteStore {
+    async fn advance(&self, advance: AdvanceRequest) -> Result<bool> {
+        self.write("advance", move |txn| workflows::advance(txn, &advance)).await
+    }
+
+    async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
+        let workflow = workflow.clone();
+        self.read("unfinished_steps", move |view| steps::unfinished(view, &workflow)).await
+    }
+
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()> {
         let CancelStepsRequest { lease, numbers, reason, mode } = request;
         let workflow = lease.task_id.clone();
@@ -231,10 +243,6 @@ impl WorkflowStore for SqliteStore {
             self.write("cancel_steps", move |txn| steps::cancel(txn, &lease, &rows, &reason, mode)).await?;
         }
         Ok(())
-    }
-
-    async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome> {
-        self.write("signal", move |txn| outbox::signal_once(txn, &signal)).await
     }
 }
 
@@ -302,12 +310,10 @@ impl WorkerStore for SqliteStore {
 
 #[async_trait]
 impl AdminStore for SqliteStore {
-    async fn queues(&self) -> Result<Vec<QueueName>> {
-        self.read("queues", inspect::queues).await
-    }
-
-    async fn list(&self, query: TaskQuery) -> Result<ListedTasks> {
-        self.read("list", move |view| listing::list(view, &query)).await
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<KeyMatches> {
+        let queue = queue.clone();
+        let key = key.to_owned();
+        self.read("find_by_key", move |view| task_keys::find(view, &queue, &key)).await
     }
 
     async fn act(&self, mut request: ActionRequest) -> Result<Vec<ActionOutcome>> {
@@ -356,10 +362,6 @@ impl AdminStore for SqliteStore {
         let queue = queue.clone();
         self.read("prunable_bytes", move |view| pruning::prunable_bytes(view, &queue)).await
     }
-
-    async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
-        self.read("audit", move |view| audit::list(view, &query)).await
-    }
 }
 
 #[async_trait]
@@ -382,15 +384,6 @@ impl TelemetryStore for SqliteStore {
         self.read("queue_status", move |view| inspect::queue_status(view, &queue)).await
     }
 
-    async fn events(&self, query: EventQuery) -> Result<EventPage> {
-        self.read_events(query).await
-    }
-
-    async fn has_event_gap(&self, query: &EventQuery) -> Result<bool> {
-        let query = query.clone();
-        self.read("events", move |view| events::has_gap(view, &query)).await
-    }
-
     async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
         let queue = queue.clone();
         self.write("add_to_series", move |txn| series::add(txn, &queue, &measurement)).await
@@ -402,5 +395,21 @@ impl TelemetryStore for SqliteStore {
 
     async fn try_lock_sampling(&self) -> Result<Option<Timestamp>> {
         self.write("try_lock_sampling", series::try_lock_sampling).await
+    }
+}
+
+#[async_trait]
+impl LogStore for SqliteStore {
+    async fn events(&self, query: EventQuery) -> Result<EventPage> {
+        self.read_events(query).await
+    }
+
+    async fn has_event_gap(&self, query: &EventQuery) -> Result<bool> {
+        let query = query.clone();
+        self.read("events", move |view| events::has_gap(view, &query)).await
+    }
+
+    async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
+        self.read("audit", move |view| audit::list(view, &query)).await
     }
 }

@@ -117,17 +117,13 @@ impl QueueTxn<'_> {
     fn take(&self, id: LocalId, task: &NewTask, kind: Kind, key: &str, lifetime: Lifetime) -> JobResult<()> {
         // SQL adds the current time to it, and must not overflow.
         let time_ms = lifetime.time_ms.min(Timestamp::NEVER.as_millis());
-        // A task that expires on arrival only remembers its unique key, for a requeue.
-        let is_owner = matches!(kind, Kind::Idempotency) || !task.expires_on_arrival();
         let key = scoped(&task.task, key);
-        if is_owner {
-            self.free_key(kind, &key)?;
-        }
+        self.free_key(kind, &key)?;
         insert_row!(self.conn, "INSERT INTO keys", {
             queue: self.queue.id,
             kind: kind as i64,
             key: key,
-            is_owner: is_owner,
+            is_owner: true,
             task: id.seq,
             priority: id.priority.level(),
             enqueued_at: id.enqueued_at.as_millis(),

@@ -2,7 +2,8 @@
 --
 --   limits   string, exists while any of these JSON fields does:
 --              paused                    `since`, `actor` and `reason`
---              depth, concurrency, rate  of the queue. A rate is `[starts, seconds, burst]`.
+--              max_depth, concurrency,   of the queue. A rate is `[starts, seconds, burst]`.
+--              rate
 --              queue_declared            these three limits as the code of workers declares them
 --              queue_overridden          the set of those that an operator has overridden
 --              declared_concurrency,     by task name: the limits in the code of workers

@@ -1,6 +1,6 @@
 -- cancel.lua: cancels tasks, see ../cancellation.lua.
--- Request  see ../actions.lua; reason, statuses (empty for all unfinished ones), force (workflows end without compensation),
---          delete (the tasks that end at once)
+-- Request  see ../actions.lua; reason, statuses, force (workflows end without compensation). With the name `purge_backlog`, the
+--          tasks that end at once are deleted.
 -- Reply    the outcomes `done`, `requested`, `requested_before`, `too_late` and `protected`
 
 local actions = require('actions')
@@ -14,8 +14,7 @@ return protocol.operation(function(q, request)
   local action = {}
 
   function action.refusal(task)
-    if task.ended then return task.status end
-    if next(statuses) and not statuses[task.status] then return task.status end
+    if not statuses[task.status] then return task.status end
     if not request.force then return workflows.protection(q, task) end
   end
 
@@ -25,7 +24,7 @@ return protocol.operation(function(q, request)
       task.record.dropped = nil
       workflows.update(q, task)
     end
-    return cancellation.apply(q, task, request.reason, request.force, request.delete)
+    return cancellation.apply(q, task, request.reason, request.force == true, request.name == 'purge_backlog')
   end
 
   return actions.apply(q, action, request)

@@ -1,6 +1,6 @@
 -- change.lua: gives tasks in the backlog new options. `TaskAction::Change` states the rules.
--- Request  see ../actions.lua; any of priority, max_attempts, and either delay or at (ms)
--- Reply    the outcomes `done`, `damaged`, `expired` if the time to live has ended, and the names of `ChangeRefusal`
+-- Request  see ../actions.lua; any of priority, max_attempts, and either delay_ms or due_at_ms
+-- Reply    the outcomes `done`, `damaged`, `expired` if the time to live has ended, and `unchangeable` with a `ChangeRefusal`
 
 local actions = require('actions')
 local backlog = require('backlog')
@@ -8,11 +8,8 @@ local order = require('order')
 local protocol = require('protocol')
 local tasks = require('tasks')
 
-local function refusal_of_change(q, task, changes, time)
-  if task.ended or task.status == 'running' then return task.status end
-  if task.defect then return 'damaged' end
-  if tasks.is_expired(q, task) then return 'expired' end -- The next claim records the expiry.
-
+-- Returns why a task in the backlog cannot be changed, or nil.
+local function refusal_of_change(task, changes, time)
   local options = task.options
   local used_attempts = tasks.used_attempts(task)
   if tasks.is_started_workflow(task) then return 'started_workflow' end
@@ -20,7 +17,7 @@ local function refusal_of_change(q, task, changes, time)
   if changes.max_attempts and options.workflow then return 'workflow_attempts' end
   if changes.max_attempts and changes.max_attempts <= used_attempts then return 'no_attempt_left' end
   if time and options.ordered then return 'ordered' end
-  if changes.at and options.merges then return 'merges_calls' end
+  if changes.due_at_ms and options.merges then return 'merges_calls' end
   if time and time >= (tasks.deadline(task) or math.huge) then return 'would_expire' end
 end
 
@@ -38,7 +35,7 @@ local function change_task(q, task, changes, time)
   task.from = task.record.from -- A repeated settlement is still recognized.
   if time and time > q.now then
     backlog.withdraw(q, task)
-    backlog.reschedule(q, task, task.status == 'retrying' and 'retrying' or 'delayed', time, changes.delay)
+    backlog.reschedule(q, task, task.status == 'retrying' and 'retrying' or 'delayed', time, changes.delay_ms)
   elseif time and (task.status == 'delayed' or task.status == 'retrying') then
     backlog.withdraw(q, task)
     order.promote(q, task)
@@ -52,10 +49,18 @@ local function change_task(q, task, changes, time)
 end
 
 return protocol.operation(function(q, request)
-  local time = request.at
-  if not time and request.delay then time = q.now + request.delay end
+  local time = request.due_at_ms
+  if not time and request.delay_ms then time = q.now + request.delay_ms end
   local action = {}
-  function action.refusal(task) return refusal_of_change(q, task, request, time) end
+
+  function action.refusal(task)
+    if task.ended or task.status == 'running' then return task.status end
+    if task.defect then return 'damaged' end
+    if tasks.is_expired(q, task) then return 'expired' end -- The next claim records the expiry.
+    local reason = refusal_of_change(task, request, time)
+    if reason then return 'unchangeable', reason end
+  end
+
   function action.apply(task) return change_task(q, task, request, time) end
   return actions.apply(q, action, request)
 end)

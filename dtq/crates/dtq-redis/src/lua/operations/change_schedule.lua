@@ -1,6 +1,6 @@
 -- change_schedule.lua: adds, changes, pauses, resumes or removes a schedule.
--- Request  action, name, audit; to add or change: schedule (skips_overlaps, and its definition, attached)
--- Reply    outcome: `done`, `not_found`, `exists`, `in_code` (declared by workers), or `full`
+-- Request  action, name, audit; to add or change: schedule (see declare.lua)
+-- Reply    `done`, `not_found`, `exists`, `in_code` (declared by workers), or `full`
 
 local protocol = require('protocol')
 local queue = require('queue')
@@ -13,7 +13,7 @@ local function is_same(schedule, skips_overlaps, definition)
   return schedule.origin == 'client' and schedules.is_defined_as(schedule, skips_overlaps, definition)
 end
 
-function actions.add_schedule(q, name, schedule, in_code, skips_overlaps, definition)
+function actions.add(q, name, schedule, in_code, skips_overlaps, definition)
   if schedule and schedule.origin == 'client' then
     return is_same(schedule, skips_overlaps, definition) and 'unchanged' or 'exists'
   end
@@ -25,7 +25,7 @@ function actions.add_schedule(q, name, schedule, in_code, skips_overlaps, defini
   schedules.write(q, name, new)
 end
 
-function actions.change_schedule(q, name, schedule, in_code, skips_overlaps, definition)
+function actions.change(q, name, schedule, in_code, skips_overlaps, definition)
   if in_code then return 'in_code' end
   if is_same(schedule, skips_overlaps, definition) then return 'unchanged' end
   schedule.origin = 'client'
@@ -36,7 +36,7 @@ function actions.change_schedule(q, name, schedule, in_code, skips_overlaps, def
   schedules.write(q, name, schedule)
 end
 
-function actions.pause_schedule(q, name, schedule)
+function actions.pause(q, name, schedule)
   if schedule.paused then return 'unchanged' end
   schedule.paused = true
   schedule.revision = schedule.revision + 1
@@ -44,14 +44,14 @@ function actions.pause_schedule(q, name, schedule)
   schedules.write(q, name, schedule)
 end
 
-function actions.resume_schedule(q, name, schedule)
+function actions.resume(q, name, schedule)
   if not schedule.paused then return 'unchanged' end
   schedule.paused = false
   if not schedule.undeclared then schedules.restart(q, name, schedule) end
   schedules.write(q, name, schedule)
 end
 
-function actions.remove_schedule(q, name, _, in_code)
+function actions.remove(q, name, _, in_code)
   if in_code then return 'in_code' end
   schedules.remove(q, name)
 end
@@ -59,16 +59,17 @@ end
 return protocol.operation(function(q, request, attachments)
   local action = request.action
   local name = request.name
-  local new = request.schedule or {}
+  local new = request.schedule
   local schedule, text = schedules.read(q, name)
   -- A schedule that no worker declares any more can be replaced, but keeps its pause.
   local in_code = schedule and schedule.origin == 'code' and q.now < schedule.declared_until
-  local needs_no_schedule = action == 'add_schedule' or (action == 'remove_schedule' and text)
-  if not schedule and not needs_no_schedule then return { outcome = 'not_found' } end
-  local refusal = actions[action](q, name, schedule, in_code, new.skips_overlaps, attachments[new.definition])
-  if refusal == 'unchanged' then return { outcome = 'done' } end
-  if refusal then return { outcome = refusal } end
-  queue.audit(q, action, request.audit, 0)
+  local needs_no_schedule = action == 'add' or (action == 'remove' and text)
+  if not schedule and not needs_no_schedule then return 'not_found' end
+  local definition = new and schedules.definition(new, attachments)
+  local refusal = actions[action](q, name, schedule, in_code, new and new.skips_overlaps, definition)
+  if refusal == 'unchanged' then return 'done' end
+  if refusal then return refusal end
+  queue.audit(q, request.audit, 0)
   queue.close(q)
-  return { outcome = 'done' }
+  return 'done'
 end)

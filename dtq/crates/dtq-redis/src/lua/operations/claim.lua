@@ -19,7 +19,7 @@
 --          limits of the manifest are not stored, or empty
 --        3 ms until the next task or schedule is due, or -1
 --        4 ms until an overdue lease expires, or -1
---        5 name and text of each schedule that is due, or nil
+--        5 the description of each schedule that is due, or nil
 --        6 lost attempts that ended (see reclaim.lua), or nil
 --        7 1 if suspects are queued, or nil
 --        8 1 if tasks could start with a larger quota, or nil

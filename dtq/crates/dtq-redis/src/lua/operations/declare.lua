@@ -3,12 +3,11 @@
 --          stamp         the time of this worker's first declaration; missing in the first one
 --          withdraws     true to end the declaration
 --        for the whole store:
---          definitions   a list of `{ task, json }`
+--          definitions   their JSON by task name
 --        or for one queue:
 --          limits        see ../declared_limits.lua
---          schedules     a list of `{ name, skips_overlaps, definition (attached) }`
--- Reply    stamp         for the worker's later requests
---          outcomes      for each schedule: `created`, `stored` (it existed), or a rejection of `DeclareOutcome`
+--          schedules     a list of `{ name, skips_overlaps, spec, payload (attached) }`
+-- Reply    now, has_created_schedule, and outcomes: a `DeclareOutcome` for each schedule
 --
 --   definitions   hash, by task name
 
@@ -22,21 +21,20 @@ local function declare_definitions(q, definitions, try_declare)
   local key = q.root .. 'definitions'
   local stored = queue.read_hash(key)
   local changed = {}
-  for _, one in ipairs(definitions) do
-    if try_declare('definition ' .. one.task, one.json) and stored[one.task] ~= one.json then
-      queue.extend(changed, { one.task, one.json })
-    end
+  for name, json in pairs(definitions) do
+    if try_declare('definition ' .. name, json) and stored[name] ~= json then queue.extend(changed, { name, json }) end
   end
   queue.in_parts(changed, function(...) redis.call('HSET', key, ...) end)
 end
 
+-- Returns the outcome, and whether the schedule is new.
 local function declare_schedule(q, name, skips_overlaps, definition)
   local schedule = schedules.read(q, name)
   if not schedule and schedules.is_full(q) then return 'full' end
   if schedule and schedule.origin ~= 'code' then return 'taken' end
   local differs = schedule and not schedules.is_defined_as(schedule, skips_overlaps, definition)
-  local answer = schedule and 'stored' or 'created'
-  if not schedule then
+  local is_new = not schedule
+  if is_new then
     schedule = schedules.new(q, 'code', skips_overlaps, definition)
     schedules.restart(q, name, schedule)
   elseif differs then
@@ -52,33 +50,30 @@ local function declare_schedule(q, name, skips_overlaps, definition)
   schedule.undeclared = nil
   schedule.declared_until = math.max(schedule.declared_until or 0, q.now + manifest.TTL)
   schedules.write(q, name, schedule)
-  return answer
+  return 'stored', is_new
 end
 
-local function withdraw(q, request, attachments)
-  for _, one in ipairs(request.definitions or {}) do manifest.withdraw(q, 'definition ' .. one.task, one.json) end
-  for _, one in ipairs(request.schedules or {}) do
-    manifest.withdraw(q, 'schedule ' .. one.name, schedules.signature(attachments[one.definition]))
-  end
+local function withdraw(q, request)
+  for name, json in pairs(request.definitions or {}) do manifest.withdraw(q, 'definition ' .. name, json) end
+  for _, one in ipairs(request.schedules or {}) do manifest.withdraw(q, 'schedule ' .. one.name, one.spec) end
   if request.limits then declared_limits.set(q, request.manifest, nil) end
   queue.close(q)
 end
 
 return protocol.operation(function(q, request, attachments)
-  if request.withdraws then return withdraw(q, request, attachments) end
+  if request.withdraws then return withdraw(q, request) end
   local try_declare = manifest.declarer(q, request.stamp)
-  local reply = { stamp = request.stamp or q.now, outcomes = {} }
+  local reply = { now = q.now, outcomes = {} }
   if request.definitions then declare_definitions(q, request.definitions, try_declare) end
   if request.limits then declared_limits.set(q, request.manifest, request.limits) end
 
   for i, one in ipairs(request.schedules or {}) do
-    local definition = attachments[one.definition]
-    local is_newest = try_declare('schedule ' .. one.name, schedules.signature(definition))
-    if is_newest then
-      reply.outcomes[i] = declare_schedule(q, one.name, one.skips_overlaps, definition)
-    else
-      reply.outcomes[i] = 'outdated'
+    local outcome, is_new = 'outdated', false
+    if try_declare('schedule ' .. one.name, one.spec) then
+      outcome, is_new = declare_schedule(q, one.name, one.skips_overlaps, schedules.definition(one, attachments))
     end
+    reply.outcomes[i] = outcome
+    reply.has_created_schedule = reply.has_created_schedule or is_new
   end
   -- Schedules store future times, which ../clock_changes.lua corrects only if it notices that the clock was set back.
   if request.schedules and #request.schedules > 0 then queue.record_time(q) end

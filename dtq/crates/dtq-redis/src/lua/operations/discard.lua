@@ -1,5 +1,5 @@
 -- discard.lua: removes dead letters from the list, or deletes them. A damaged record is always deleted.
--- Request  see ../actions.lua; delete (the records, too)
+-- Request  see ../actions.lua. With the name `purge`, the records are deleted, too.
 -- Reply    the outcome `done`, or the refusal `discarded` if the task was already discarded
 
 local actions = require('actions')
@@ -17,7 +17,7 @@ return protocol.operation(function(q, request)
   function action.apply(task)
     order.release(q, task.id)
     -- A discard rewrites the record, which is impossible if it could not be read.
-    if request.delete or task.defect then
+    if request.name == 'purge' or task.defect then
       dead.delete(q, task)
     else
       dead.discard(q, task)

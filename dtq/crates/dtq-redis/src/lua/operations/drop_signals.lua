@@ -1,6 +1,6 @@
 -- drop_signals.lua: requests that workflows drop their unreadable signals.
 -- Request  see ../actions.lua
--- Reply    the outcomes `done` and `no_signals`
+-- Reply    the outcomes `done` and `no_unreadable_signals`
 
 local actions = require('actions')
 local protocol = require('protocol')
@@ -11,7 +11,7 @@ return protocol.operation(function(q, request)
 
   function action.refusal(task)
     if task.ended then return task.status end
-    if not workflows.has_unreadable_signals(q, task) then return 'no_signals' end
+    if not workflows.has_unreadable_signals(q, task) then return 'no_unreadable_signals' end
   end
 
   function action.apply(task)

@@ -1,6 +1,6 @@
 -- end_once.lua: ends work that is done at most once per key.
--- Request  lease, key, run; if it was done: result (attached) and its retention
--- Reply    is_applied: the work belonged to this run
+-- Request  lease, key, run; if it was done: result (attached) and retention_ms
+-- Reply    whether the work belonged to this run
 
 local leases = require('leases')
 local once = require('once')
@@ -11,14 +11,14 @@ return protocol.operation(function(q, request, attachments)
   local entry = request.lease.entry
   local result = attachments[request.result]
   local work = once.read(q, request.key)
-  if not work or work.entry ~= entry or work.run ~= request.run then return { is_applied = false } end
-  if work.done then return { is_applied = result ~= nil } end -- an earlier copy of this call
-  if result and not leases.is_owned(q, request.lease) then return { is_applied = false } end
+  if not work or work.entry ~= entry or work.run ~= request.run then return false end
+  if work.done then return result ~= nil end -- an earlier copy of this call
+  if result and not leases.is_owned(q, request.lease) then return false end
 
   if result then
-    once.write(q, request.key, entry, request.run, result, queue.digits(request.retention))
+    once.write(q, request.key, entry, request.run, result, queue.digits(request.retention_ms))
   else
     once.delete(q, request.key)
   end
-  return { is_applied = true }
+  return true
 end)

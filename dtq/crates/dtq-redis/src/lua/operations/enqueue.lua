@@ -43,7 +43,7 @@ end
 -- Stores the tasks of a run one by one, and adds their lines to the reply.
 local function store_each(q, call, run, ARGV)
   for i = run.first, run.last do
-    local full = call.free_depth <= 0 and 'full ' .. call.depth .. ' ' .. config.read(q).depth
+    local full = call.free_depth <= 0 and 'full ' .. call.depth .. ' ' .. config.read(q).max_depth
     local options = tasks.decode(run.text)
     local line, is_new, time = create.enqueue(q, run.priority, run.name, ARGV[i], options, run.text, run.how, full)
     if is_new then
@@ -105,7 +105,7 @@ end
 local function store_all(q, ARGV, priorities)
   -- `free_depth`: how many more tasks the depth limit permits.
   local call = { free_depth = math.huge, depth = 0, is_ready = false, lines = {} }
-  local limit = config.read(q).depth
+  local limit = config.read(q).max_depth
   if limit then call.free_depth, call.depth = free_depth(q, priorities or '', limit) end
 
   -- All runs reuse this table. `first` and `last` are the positions of a run's payloads in ARGV. The first run follows ARGV[3].

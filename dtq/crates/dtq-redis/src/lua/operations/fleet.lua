@@ -1,9 +1,10 @@
 -- fleet.lua: returns the contents of the registry. See ../registry.lua.
--- Reply    workers, relays, versions
+-- Reply    members, versions
 
 local protocol = require('protocol')
+local queue = require('queue')
 local registry = require('registry')
 
 return protocol.operation(function(q)
-  return { workers = registry.members(q, 'workers'), relays = registry.members(q, 'relays'), versions = registry.versions(q) }
+  return { members = queue.extend(registry.members(q, 'workers'), registry.members(q, 'relays')), versions = registry.versions(q) }
 end)

@@ -1,5 +1,5 @@
 -- heartbeat.lua: sends a heartbeat to the registry, or to a queue of a cluster.
--- Request  manifest (a hash); for the registry: member and max_versions (see ../registry.lua)
+-- Request  manifest (a hash); for the registry: member (see ../registry.lua)
 -- Reply    now, needs_manifest; for a queue: the peers with which this worker exchanges transfers now (see ../transfers.lua)
 --
 --   exchanged   exists for a second after a worker got the peers, so that not every worker exchanges
@@ -19,9 +19,9 @@ end
 
 return protocol.operation(function(q, request)
   local member = request.member
-  if member and registry.renew(q, member) and member.kind == 'workers' then
+  if member and registry.renew(q, member) and member.is_worker then
     queue.event(q, 'worker_started', member.id, 1)
-    registry.record_version(q, member, request.max_versions)
+    registry.record_version(q, member)
   end
   queue.close(q)
   return {

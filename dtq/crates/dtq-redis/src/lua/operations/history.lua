@@ -1,8 +1,9 @@
 -- history.lua: returns a part of the history of a workflow. See `History` in workflows.rs.
--- Request  id, cursor (position, fingerprint)
--- Reply    now, writes, wakes, signals, position and fingerprint of the next cursor, has_more. The attachments are the entries.
+-- Request  workflow, after (a cursor: position, fingerprint)
+-- Reply    now, writes, wakes, signals, end (the next cursor), has_more. The attachments are the entries.
 
 local protocol = require('protocol')
+local queue = require('queue')
 local ready = require('ready')
 local workflows = require('workflows')
 
@@ -25,12 +26,12 @@ local function read(history, position)
 end
 
 return protocol.operation(function(q, request)
-  local counters, history = workflows.keys(q, request.id)
+  local counters, history = workflows.keys(q, queue.local_id(request.workflow))
   local writes, wakes, signals, generation = unpack(redis.call('HMGET', counters, 'writes', 'wakes', 'signals', 'generation'))
-  local position = request.cursor.position
+  local position = request.after.position
   local last = position > 0 and redis.call('LINDEX', history, position - 1)
   -- If the history was replaced or has lost entries since the cursor was made, it is read from the beginning.
-  if not last or workflows.fingerprint(generation, last) ~= request.cursor.fingerprint then
+  if not last or workflows.fingerprint(generation, last) ~= request.after.fingerprint then
     position = 0
     last = false
   end
@@ -39,8 +40,7 @@ return protocol.operation(function(q, request)
   for i = 1, #entries do protocol.attach(q, entries[i]) end
   return {
     now = q.now, writes = tonumber(writes or 0), wakes = tonumber(wakes or 0), signals = tonumber(signals or 0),
-    position = position + #entries,
-    fingerprint = workflows.fingerprint(generation, entries[#entries] or last),
+    ['end'] = { position = position + #entries, fingerprint = workflows.fingerprint(generation, entries[#entries] or last) },
     has_more = has_more,
   }
 end)

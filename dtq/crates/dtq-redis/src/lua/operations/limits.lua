@@ -1,5 +1,4 @@
 -- limits.lua: returns the limits of a queue and whether it is paused.
--- Request  groups (how many to list)
 -- Reply    the fields of `QueueLimits`. Limits have the form of ../limits/config.lua.
 
 local config = require('limits/config')
@@ -9,12 +8,16 @@ local order = require('order')
 local overrides = require('limits/overrides')
 local permits = require('limits/permits')
 local protocol = require('protocol')
+local queue = require('queue')
 local ready = require('ready')
 local round_robin = require('limits/round_robin')
 
-local function largest_groups(q, name, count)
+-- `QueuedGroup::LISTED`
+local LISTED = 20
+
+local function largest_groups(q, name)
   local list = {}
-  for group in pairs(round_robin.largest(q, name, count)) do
+  for group in pairs(round_robin.largest(q, name, LISTED)) do
     local queued = round_robin.size(q, name, group)
     local cooldown_until = cooldowns.group_until(q, name, group)
     list[#list + 1] = { group = group, queued = queued, rate_limited_until = cooldown_until > q.now and cooldown_until or nil }
@@ -22,8 +25,8 @@ local function largest_groups(q, name, count)
   return list
 end
 
-local function paused_groups(q, count)
-  local total, list = overrides.paused(q, count)
+local function paused_groups(q)
+  local total, list = overrides.paused(q, LISTED)
   for i, group in ipairs(list) do
     local queued = 0
     -- The field `priorities` has an entry for each task name that may have groups with parked tasks.
@@ -33,34 +36,35 @@ local function paused_groups(q, count)
   return total, list
 end
 
-local function of_task(q, name, max_listed)
+local function of_task(q, name)
   local function own(field) return (config.read(q)[field] or {})[name] end
   return {
     task = name, declared_concurrency = own('declared_concurrency'), concurrency_override = own('concurrency_override'),
     declared_rate = own('declared_rate'), rate_override = own('rate_override'), rate_limited_until = own('cooldown_until'),
     groups = own('groups') or (own('priorities') and { 0, 0, 0, 0 }), -- Zeros: the task has groups, but no limits for them.
     running = permits.count(q, name), throttled = eligible.throttled(q, name),
-    queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name, max_listed),
+    queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name),
   }
 end
 
-return protocol.operation(function(q, request)
+return protocol.operation(function(q)
   cooldowns.drop_ended(q)
   local all = config.read(q)
-  local reply = { paused = all.paused, max_depth = all.depth, concurrency = all.concurrency, rate = all.rate, tasks = {} }
+  local reply = { paused = all.paused, max_depth = all.max_depth, concurrency = all.concurrency, rate = all.rate, tasks = {} }
   reply.declared = all.queue_declared
   -- Unlike the field of that name, the key `priorities` lists the priorities that have a stream.
   reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')
-  reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
+  reply.held_group_count, reply.held_groups = order.held_groups(q, LISTED)
+  for _, held in ipairs(reply.held_groups) do held.dead_letter = queue.full_id(q, held.dead_letter) end
   reply.paused_group_count = 0
   reply.overridden_group_count = 0
   if all.has_overrides then
-    reply.paused_group_count, reply.paused_groups = paused_groups(q, request.groups)
+    reply.paused_group_count, reply.paused_groups = paused_groups(q)
     reply.overridden_group_count = overrides.count(q)
   end
 
   local names = config.names(q)
   for name in pairs(eligible.names(q)) do names[name] = true end
-  for name in pairs(names) do table.insert(reply.tasks, of_task(q, name, request.groups)) end
+  for name in pairs(names) do table.insert(reply.tasks, of_task(q, name)) end
   return reply
 end)

@@ -1,6 +1,6 @@
 -- may_start.lua: checks whether tasks that waited after their claim may still start.
 -- Request  attempts: each with its lease
--- Reply    attempts: each with may_start
+-- Reply    true or false for each
 
 local leases = require('leases')
 local limits = require('limits')
@@ -23,7 +23,7 @@ return protocol.operation(function(q, request)
     local task = found[i] and leases.is_owned(q, one.lease) and tasks.open(entries[i], found[i])
     if task then tasks.attach(task, records[i]) end
     local is_refused = not task or task.record.cancel or tasks.is_expired(q, task) or limits.is_stopped(q, task)
-    replies[i] = { may_start = not is_refused }
+    replies[i] = not is_refused
   end
-  return { attempts = replies }
+  return replies
 end)

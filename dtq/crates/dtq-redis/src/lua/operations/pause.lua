@@ -1,6 +1,6 @@
 -- pause.lua: pauses or resumes a queue or a group. While paused, it accepts tasks but delivers none. Resuming also ends its
 -- cooldowns.
--- Request  pause (false to resume), group (unless it is for the queue), audit
+-- Request  paused (false to resume), group (unless it is for the queue), audit
 -- Reply    has_changed
 
 local config = require('limits/config')
@@ -33,7 +33,7 @@ end
 
 return protocol.operation(function(q, request)
   local pause
-  if request.pause then pause = { since = q.now, actor = request.audit.actor, reason = request.audit.reason } end
+  if request.paused then pause = { since = q.now, actor = request.audit.actor, reason = request.audit.reason } end
   local has_changed
   if request.group then
     has_changed = limit_changes.pause_group(q, request.group, pause)
@@ -42,7 +42,7 @@ return protocol.operation(function(q, request)
   else
     has_changed = resume_queue(q)
   end
-  if has_changed then queue.audit(q, pause and 'pause' or 'resume', request.audit, 0) end
+  if has_changed then queue.audit(q, request.audit, 0) end
   queue.close(q)
   return { has_changed = has_changed }
 end)

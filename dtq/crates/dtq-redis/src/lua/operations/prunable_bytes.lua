@@ -1,9 +1,8 @@
 -- prunable_bytes.lua: returns the size of the records that may be pruned, see ../finished.lua.
--- Reply    bytes
 
 local finished = require('finished')
 local protocol = require('protocol')
 
 return protocol.operation(function(q)
-  return { bytes = finished.prunable_bytes(q) }
+  return finished.prunable_bytes(q)
 end)

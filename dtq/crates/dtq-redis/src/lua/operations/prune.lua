@@ -1,5 +1,5 @@
 -- prune.lua: prunes records of finished tasks, see ../finished.lua.
--- Request  keep (bytes), min_age, audit (for a manual action)
+-- Request  keep (bytes), min_age_ms, audit (for a manual action)
 -- Reply    tasks, freed_bytes, kept_bytes
 
 local finished = require('finished')
@@ -7,8 +7,8 @@ local protocol = require('protocol')
 local queue = require('queue')
 
 return protocol.operation(function(q, request)
-  local count, freed, kept = finished.prune(q, request.keep, request.min_age)
-  if count > 0 and request.audit then queue.audit(q, 'prune', request.audit, count) end
+  local count, freed, kept = finished.prune(q, request.keep, request.min_age_ms)
+  if count > 0 and request.audit then queue.audit(q, request.audit, count) end
   queue.close(q)
   return { tasks = count, freed_bytes = freed, kept_bytes = kept }
 end)

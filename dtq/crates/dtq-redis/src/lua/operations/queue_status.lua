@@ -1,6 +1,6 @@
 -- queue_status.lua: returns the counts and waiting times of a queue.
 -- Reply    counts (by status, dead_letters, and the counters of ../queue.lua), oldest_ready, failing_since,
---          next_due (the time until then)
+--          next_due_ms (the time until then)
 
 local config = require('limits/config')
 local due = require('due')
@@ -65,6 +65,6 @@ return protocol.operation(function(q)
     counts = counts,
     oldest_ready = counts.queued > 0 and oldest_ready(q, priorities) or nil,
     failing_since = failing.since(q),
-    next_due = tonumber(next_due) and math.max(0, math.floor(next_due - q.now)),
+    next_due_ms = tonumber(next_due) and math.max(0, math.floor(next_due - q.now)),
   }
 end)

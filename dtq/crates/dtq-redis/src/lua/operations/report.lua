@@ -1,6 +1,6 @@
 -- report.lua: stores the progress, log lines and checkpoints of running attempts.
 -- Request  attempts: each with its lease, progress (millionths, message), checkpoint (attached), lines and first_line
--- Reply    attempts: each with is_owned. Without that, nothing is stored.
+-- Reply    for each whether its lease is current. Otherwise nothing is stored.
 
 local leases = require('leases')
 local protocol = require('protocol')
@@ -10,8 +10,8 @@ local tasks = require('tasks')
 return protocol.operation(function(q, request, attachments)
   local replies = {}
   for i, report in ipairs(request.attempts) do
-    replies[i] = { is_owned = leases.is_owned(q, report.lease) }
-    if replies[i].is_owned then
+    replies[i] = leases.is_owned(q, report.lease) or false
+    if replies[i] then
       local task = { id = report.lease.id, entry = report.lease.entry, record = {} }
       tasks.attach(task, tasks.text(q, task.id))
       local before = task.record.flags
@@ -19,5 +19,5 @@ return protocol.operation(function(q, request, attachments)
       if task.record.flags ~= before then tasks.update(q, task) end
     end
   end
-  return { attempts = replies }
+  return replies
 end)

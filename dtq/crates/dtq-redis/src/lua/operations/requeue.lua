@@ -1,6 +1,6 @@
 -- requeue.lua: runs finished tasks again. They keep their ids, and their attempts begin at 1.
 -- Request  see ../actions.lua; statuses, includes_discarded, mode (see `RequeueMode`), payload (attached)
---          and payload_hash of new arguments, cancel (a reason to cancel the tasks at once)
+--          and payload_hash of new arguments, reason (for the mode `cancel`)
 -- Reply    the outcomes `done`, `discarded`, `superseded`, `obsolete` (a superseded dead letter),
 --          and those of `dead.obstacle`
 
@@ -25,14 +25,15 @@ return protocol.operation(function(q, request, attachments)
     if later then
       -- A workflow's dead letter stays, because it may still need a compensation. See `ActionOutcome::Superseded`.
       local discards = task.record.dead and not changes.payload and not tasks.is_started_workflow(task)
-      return discards and 'obsolete' or 'superseded', later
+      return discards and 'obsolete' or 'superseded', queue.full_id(q, later)
     end
-    return dead.obstacle(q, task)
+    local obstacle, owner = dead.obstacle(q, task)
+    return obstacle, queue.full_id(q, owner)
   end
 
   function action.apply(task)
     dead.requeue(q, task, changes)
-    if request.cancel then cancellation.apply(q, tasks.find_unfinished(q, task.id), request.cancel) end
+    if request.mode == 'cancel' then cancellation.apply(q, tasks.find_unfinished(q, task.id), request.reason) end
     return 'done'
   end
 

@@ -1,6 +1,6 @@
 -- run_schedule.lua: enqueues the tasks of a schedule's due runs, and stores the time of its next run. See `ScheduleRun`.
--- Request  name, revision, from, next, latest, missed, count (of tasks), task, audit (if a person asked for the run)
--- Reply    outcome: `done` with the ids of the tasks, `skipped` (the last task is unfinished), or `outdated`
+-- Request  name, revision, from, next, latest, missed, count (of tasks), task, payload (attached), audit (if a person asked for the run)
+-- Reply    outcome: `applied` with the ids of the tasks, `skipped` (the last task is unfinished), or `stale`
 
 local attempt = require('attempt')
 local backlog = require('backlog')
@@ -40,6 +40,7 @@ local function enqueue(q, schedule, task, payload, count, retrying)
   schedule.last_task = ids[count]
   schedule.runs = schedule.runs + count
   if not config.read(q).paused then queue.notify(q) end
+  for i, id in ipairs(ids) do ids[i] = queue.full_id(q, id) end
   return ids
 end
 
@@ -48,14 +49,14 @@ return protocol.operation(function(q, request, attachments)
   local is_manual = request.audit ~= nil
   local schedule = schedules.read(q, name)
   if not schedule or schedule.revision ~= request.revision or schedule.next ~= request.from then
-    return { outcome = 'outdated' }
+    return { outcome = 'stale' }
   end
   if not is_manual and (config.read(q).paused or schedule.paused or schedule.undeclared) then
-    return { outcome = 'outdated' }
+    return { outcome = 'stale' }
   end
 
   schedule.skipped = schedule.skipped + request.missed
-  local reply = { outcome = 'done' }
+  local reply = { outcome = 'applied' }
   local task = request.task
   local previous = task and schedule.last_task and tasks.find_unfinished(q, schedule.last_task)
   local is_replaceable = previous and schedules.yields_to_later_runs(previous) and tasks.decode(task.options).schedule
@@ -68,13 +69,13 @@ return protocol.operation(function(q, request, attachments)
     schedule.skipped = schedule.skipped + 1
   else
     if task then
-      reply.ids = enqueue(q, schedule, task, attachments[task.payload], request.count, supersedes and previous)
+      reply.ids = enqueue(q, schedule, task, attachments[request.payload], request.count, supersedes and previous)
     end
     schedule.last = request.latest or schedule.last
   end
 
   if is_manual then
-    queue.audit(q, 'run_schedule', request.audit, request.count)
+    queue.audit(q, request.audit, request.count)
   else
     schedule.next = request.next
     schedules.set_next_check(q, name, schedule.next)

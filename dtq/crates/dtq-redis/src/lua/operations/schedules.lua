@@ -1,13 +1,12 @@
 -- schedules.lua: returns the schedules of a queue.
--- Reply    now, schedules: each with its name and text (attached, see ../schedules.lua)
+-- Reply    now. The attachments are the descriptions, see ../schedules.lua.
 
 local protocol = require('protocol')
-local queue = require('queue')
+local schedules = require('schedules')
 
 return protocol.operation(function(q)
-  local found = {}
-  for name, text in pairs(queue.read_hash(q.root .. 'schedules')) do
-    found[#found + 1] = { name = name, text = protocol.attach(q, text) }
+  for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do
+    protocol.attach(q, schedules.describe(q, name, schedules.read(q, name)))
   end
-  return { now = q.now, schedules = found }
+  return { now = q.now }
 end)

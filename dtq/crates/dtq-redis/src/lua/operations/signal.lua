@@ -1,6 +1,6 @@
 -- signal.lua: sends a signal to a workflow.
--- Request  id, token (a random text that identifies the call), entry (attached, for the history)
--- Reply    outcome: see `send`
+-- Request  workflow, id (a random text that identifies the call), entry (attached, for the history)
+-- Reply    see `send`
 
 local flags = require('flags')
 local protocol = require('protocol')
@@ -11,12 +11,11 @@ local workflows = require('workflows')
 
 local DEDUPLICATION_TTL = 600000
 
--- Sends a signal to a task, which may be nil. `entry`: the entry for its history. Returns `stored`, `too_many`,
--- `not_found`, or the status of a finished task.
+-- Sends a signal to a task, which may be nil. `entry`: the entry for its history. Returns a `SignalOutcome`.
 local function send(q, task, entry)
   if not task then return 'not_found' end
   -- A dead letter keeps its signals for a requeue. Its new keys get the rest of its retention below.
-  if task.ended and not task.record.dead then return task.status end
+  if task.ended and not task.record.dead then return { finished = task.status } end
   local counters = workflows.keys(q, task.id)
   local sent, handled = unpack(redis.call('HMGET', counters, 'signals', 'handled'))
   if (sent or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS then return 'too_many' end
@@ -29,12 +28,12 @@ local function send(q, task, entry)
 end
 
 return protocol.operation(function(q, request, attachments)
-  local sent = q.root .. 'sent:' .. request.token
+  local sent = q.root .. 'sent:' .. request.id
   -- PEXPIRE instead of EXISTS, because a repeated call must write. See ../protocol.lua.
-  if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return { outcome = 'stored' } end
+  if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return 'stored' end
 
-  local outcome = send(q, tasks.find(q, request.id), attachments[request.entry])
+  local outcome = send(q, tasks.find(q, queue.local_id(request.workflow)), attachments[request.entry])
   if outcome == 'stored' then redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL) end
   queue.close(q)
-  return { outcome = outcome }
+  return outcome
 end)

@@ -1,35 +1,18 @@
-//! The client's side of history.sql, advance.sql and cancellation.sql.
+//! The client's side of advance.sql and cancellation.sql.
 
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use dtq_core::internal::codec;
-use dtq_core::store::{
-    AdvanceRequest, BATCH, CancelStepsRequest, History, HistoryCursor, HistoryEntry, KeptStep, Result, SignalOutcome,
-    SignalRequest, WorkflowStore,
-};
+use dtq_core::store::remote::{cancel_reason, encode_entry};
+use dtq_core::store::{AdvanceRequest, BATCH, CancelStepsRequest, HistoryEntry, Result, StepStore};
 use dtq_core::types::{Lease, NewTask, QueueName, TaskId, Timestamp, WorkflowStep};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 use super::claim::lease_json;
 use super::enqueue::{call_json, fingerprint, has_key_or_order};
-use super::settle::cancel_reason;
 use crate::PostgresStore;
-use crate::json::{Time, bigint, merge, object};
-
-/// The result of `read_history`. The entries are attachments.
-#[derive(Deserialize)]
-struct StoredHistory {
-    now: Time,
-    times: Vec<Time>,
-    end: HistoryCursor,
-    writes: u64,
-    wakes: u64,
-    signals: u64,
-}
+use crate::json::{bigint, merge, object};
 
 #[derive(Serialize, Deserialize)]
 struct UnfinishedStep {
@@ -37,14 +20,6 @@ struct UnfinishedStep {
     position: i64,
     task: TaskId,
     is_running: bool,
-}
-
-#[derive(Deserialize)]
-struct StoredKeptStep {
-    id: TaskId,
-    finished_at: Time,
-    workflow: String,
-    number: u32,
 }
 
 impl PostgresStore {
@@ -56,16 +31,7 @@ impl PostgresStore {
 }
 
 #[async_trait]
-impl WorkflowStore for PostgresStore {
-    async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History> {
-        let call = self.call("history", object! { "workflow": workflow, "after": after });
-        let (StoredHistory { now, times, end, writes, wakes, signals }, mut texts) =
-            call.send_for_attachments().await?;
-        let read =
-            |at: Time| (at.into(), HistoryEntry::read(&String::from_utf8_lossy(&texts.take().unwrap_or_default())));
-        Ok(History { entries: times.into_iter().map(read).collect(), end, now: now.into(), writes, wakes, signals })
-    }
-
+impl StepStore for PostgresStore {
     async fn advance(&self, advance: AdvanceRequest) -> Result<bool> {
         let AdvanceRequest { lease, tasks, .. } = &advance;
         let previous_queues = tasks.iter().filter_map(|task| Some(task.step.as_ref()?.previous.as_ref()?.queue()));
@@ -82,10 +48,10 @@ impl WorkflowStore for PostgresStore {
 
         // The store expects the new arguments or NULL, the new entry, and then either the entries that a replacement keeps or
         // the payloads of the tasks.
-        let mut attachments = vec![encode(&HistoryEntry::Worker(advance.entry.clone()))];
+        let mut attachments = vec![encode_entry(&HistoryEntry::Worker(advance.entry.clone()))];
         let arguments = advance.replace.as_ref().and_then(|new| new.payload.as_ref());
         let changes = if let Some(new) = &advance.replace {
-            attachments.extend(new.kept.iter().map(|(_, entry)| encode(entry)));
+            attachments.extend(new.kept.iter().map(|(_, entry)| encode_entry(entry)));
             // The new entry comes first, and the store gives it the current time.
             let times: Value = [None].into_iter().chain(new.kept.iter().map(|(at, _)| Some(at.as_millis()))).collect();
             let fields = object! { "replacement_times": times };
@@ -121,39 +87,6 @@ impl WorkflowStore for PostgresStore {
         }
         Ok(())
     }
-
-    async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome> {
-        let SignalRequest { workflow, id, name, value } = signal;
-        let call = self.call("signal", object! { "workflow": workflow, "id": id }).in_queue(workflow.queue());
-        call.attach([Some(&signal_entry(name, value))]).send().await
-    }
-
-    async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>> {
-        self.call("with_unreadable_signals", bigint(limit)).in_queue(queue).send().await
-    }
-
-    async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>> {
-        // If the id of its workflow is damaged, a step is kept for the full time.
-        let read = |StoredKeptStep { id, finished_at, workflow, number }| {
-            Some(KeptStep { id, finished_at: finished_at.into(), workflow: workflow.parse().ok()?, number })
-        };
-        let stored: Vec<_> = self.call("due_kept_steps", ()).in_queue(queue).send().await?;
-        Ok(stored.into_iter().filter_map(read).collect())
-    }
-
-    async fn delete_kept_steps(&self, queue: &QueueName, steps: Vec<KeptStep>) -> Result<()> {
-        let steps: Value =
-            steps.iter().map(|step| object! { "id": step.id, "finished_at": step.finished_at.as_millis() }).collect();
-        self.call("delete_kept_steps", steps).in_queue(queue).send().await
-    }
-}
-
-fn encode(entry: &HistoryEntry) -> Bytes {
-    codec::json(entry).into()
-}
-
-pub(super) fn signal_entry(name: String, value: Box<RawValue>) -> Bytes {
-    encode(&HistoryEntry::Signal { name, value })
 }
 
 /// Returns the lease of a workflow, with the further queues that a call must lock. `also_lock_all` needs them sorted.

@@ -1,63 +1,22 @@
-//! Counts, events and time series.
+//! Reads the event log and the audit log.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use dtq_core::build;
-use dtq_core::store::point_text::{self, Addition};
 use dtq_core::store::positions::Positions;
-use dtq_core::store::{
-    EventQuery, Measurement, QueueStatus, Result, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore,
-};
-use dtq_core::types::{Event, EventCursor, EventKind, EventPage, QueueName, QueueStats, Timestamp, WorkerId};
+use dtq_core::store::{AuditQuery, EventQuery, LogStore, Result, StoreError};
+use dtq_core::types::{Actor, AuditAction, AuditEntry, Event, EventCursor, EventKind, EventPage, WorkerId};
 use serde::Deserialize;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::PostgresStore;
-use crate::json::{Time, bigint, millis, object};
+use crate::json::{Time, bigint, object};
 
 /// Nearly every transaction has events, so they are not announced. A reader polls with pauses that grow between these two.
 const MIN_EVENT_PAUSE: Duration = Duration::from_millis(10);
 const MAX_EVENT_PAUSE: Duration = Duration::from_millis(250);
-
-/// The result of `counts_of`.
-#[derive(Deserialize)]
-pub(super) struct Counts(BTreeMap<String, i64>);
-
-impl Counts {
-    pub(super) fn get(&self, name: &str) -> u64 {
-        self.0.get(name).and_then(|&count| count.try_into().ok()).unwrap_or(0)
-    }
-}
-
-impl From<Counts> for QueueStats {
-    fn from(counts: Counts) -> Self {
-        build!(Self {
-            delayed: counts.get("delayed"),
-            queued: counts.get("queued"),
-            running: counts.get("running"),
-            retrying: counts.get("retrying"),
-            waiting: counts.get("waiting"),
-            dead_letters: counts.get("dead_letters"),
-            succeeded: counts.get("succeeded"),
-            failed: counts.get("failed"),
-            dead_lettered: counts.get("dead_lettered"),
-            cancelled: counts.get("cancelled"),
-            expired: counts.get("expired"),
-            retries: counts.get("retries"),
-        })
-    }
-}
-
-#[derive(Deserialize)]
-struct StoredStatus {
-    counts: Counts,
-    next_due_ms: Option<u64>,
-    failing_since: Option<Time>,
-    oldest_ready: Option<Time>,
-}
 
 /// The events of a queue, or those of workers, after `position`.
 #[derive(Deserialize)]
@@ -94,16 +53,14 @@ impl StoredEvent {
 }
 
 #[derive(Deserialize)]
-struct Series {
-    now: Time,
-    points: Vec<Point>,
-}
-
-#[derive(Deserialize)]
-struct Point {
-    task: String,
+struct StoredAuditEntry {
+    number: i64,
     at: Time,
-    numbers: String,
+    tasks: u64,
+    action: String,
+    target: String,
+    actor: String,
+    reason: String,
 }
 
 /// Returns `None` for the end of all logs.
@@ -146,17 +103,7 @@ impl PostgresStore {
 }
 
 #[async_trait]
-impl TelemetryStore for PostgresStore {
-    async fn queue_status(&self, queue: &QueueName) -> Result<QueueStatus> {
-        let status: StoredStatus = self.call("queue_status", ()).in_queue(queue).send().await?;
-        Ok(QueueStatus {
-            stats: status.counts.into(),
-            oldest_ready: status.oldest_ready.map(Timestamp::from),
-            failing_since: status.failing_since.map(Timestamp::from),
-            next_due: status.next_due_ms.map(Duration::from_millis),
-        })
-    }
-
+impl LogStore for PostgresStore {
     async fn events(&self, mut query: EventQuery) -> Result<EventPage> {
         let began = Instant::now();
         loop {
@@ -181,36 +128,24 @@ impl TelemetryStore for PostgresStore {
         Ok(self.read_logs(query, 0).await?.iter().any(has_gap))
     }
 
-    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
-        let point = |Addition { task, span, numbers }| {
-            object! { "span": span.as_str(), "task": task, "interval_ms": millis(span.interval()), "length_ms": millis(span.length()), "numbers": numbers }
+    async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
+        let before: i64 = match query.before {
+            Some(text) => text.parse().map_err(|_| StoreError::InvalidCursor(text))?,
+            None => i64::MAX,
         };
-        let points: Value = point_text::additions(&measurement).into_iter().map(point).collect();
-        self.call("add_to_series", object! { "points": points, "maxima": point_text::MAXIMA })
-            .in_queue(queue)
-            .send()
-            .await
-    }
-
-    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
-        // The series of the whole queue is stored under the empty name.
-        let task = match &query.of {
-            SeriesSelector::Queue => Some(""),
-            SeriesSelector::Task(name) => Some(name.as_str()),
-            SeriesSelector::EachTask => None,
+        let call =
+            self.call("audit", object! { "before": before, "limit": bigint(query.limit) }).in_queue(&query.queue);
+        let read = |entry: StoredAuditEntry| {
+            build!(AuditEntry {
+                position: entry.number.to_string(),
+                at: entry.at.into(),
+                queue: query.queue.clone(),
+                action: AuditAction::from_name(&entry.action),
+                target: entry.target,
+                tasks: entry.tasks,
+                actor: Actor::new(entry.actor, entry.reason),
+            })
         };
-        let request = object! {
-            "span": query.span.as_str(),
-            "task": task,
-            "interval_ms": millis(query.span.interval()),
-            "earlier_intervals": u16::try_from(query.intervals.saturating_sub(1)).unwrap_or(u16::MAX),
-        };
-        let Series { now, points } = self.call("series", request).in_queue(&query.queue).send().await?;
-        let read = |point: Point| Some((point.task, point_text::read(point.at.into(), &point.numbers)?));
-        Ok(StoredPoints { points: points.into_iter().filter_map(read).collect(), now: now.into() })
-    }
-
-    async fn try_lock_sampling(&self) -> Result<Option<Timestamp>> {
-        Ok(self.call("try_lock_sampling", ()).send::<Option<Time>>().await?.map(Timestamp::from))
+        Ok(call.send::<Vec<_>>().await?.into_iter().map(read).collect())
     }
 }

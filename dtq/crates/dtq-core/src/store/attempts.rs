@@ -1,0 +1,113 @@
+//! What a running attempt asks of the store.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use super::errors::Result;
+use crate::types::{Delivery, Fraction, Lease, QueueName};
+
+/// How long the store keeps the record of work that has [begun](AttemptStore::begin_once), but not ended.
+pub const ONCE_IN_PROGRESS_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The operations between the claim of a task and its settlement.
+#[async_trait]
+pub trait AttemptStore: Send + Sync {
+    /// Returns for each claimed task whether its function may still start. A worker asks if the task had to wait after
+    /// its claim, such as for its batch. Changes nothing: the worker releases the tasks that may not start.
+    ///
+    /// A task may not start if its lease is not current, its cancellation was requested, or its time to live has ended.
+    /// The same applies if its queue or group is paused, its name or group is in a cooldown, or any of them has a concurrency limit
+    /// of zero. Other limits and rates counted the task at its claim.
+    async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>>;
+
+    /// Stores the progress, log lines and checkpoints of running attempts. Returns true for each report whose lease is
+    /// current, and discards the others. The data is deleted with the task's record. No event.
+    async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>>;
+
+    /// Begins the work of `Context::once`. It is not repeated once its result is stored, but a crash before that can repeat it.
+    ///
+    /// The attempt may do the work if there is no record of it. It may
+    /// also do it if the recorded attempt is no longer current, or is the same attempt: this run then replaces the
+    /// recorded one. The record of work in progress expires after [`ONCE_IN_PROGRESS_TTL`].
+    async fn begin_once(&self, request: BeginOnceRequest) -> Result<OnceState>;
+
+    /// Ends the work of `Context::once`: stores its result, or deletes the record if the work failed. Returns true
+    /// if this call or an earlier copy of it did so. Returns false if the work no longer belongs to this attempt; then
+    /// nothing changes.
+    async fn end_once(&self, end: EndOnceRequest) -> Result<bool>;
+
+    /// Returns a page of the stored results of such work. `after` is [`OncePage::next`] of the previous page. It only reads.
+    async fn once_results(&self, queue: &QueueName, after: Option<String>) -> Result<OncePage>;
+}
+
+/// Progress, log lines and a checkpoint of a running attempt.
+#[derive(Debug, Clone)]
+pub struct Report {
+    /// The lease of the attempt.
+    pub lease: Lease,
+    /// The progress; replaces the previous one.
+    pub progress: Option<(Fraction, String)>,
+    /// Lines for the task's log. Lines are numbered from zero in each lease, so that a repeated report stores none
+    /// twice.
+    pub lines: Vec<String>,
+    /// The number of the first line.
+    pub first_line: u64,
+    /// The state for the next attempt; replaces the previous checkpoint.
+    pub checkpoint: Option<Bytes>,
+}
+
+/// A request to begin the work of `Context::once`. Keys belong to the queue of the attempt's task.
+#[derive(Debug, Clone)]
+pub struct BeginOnceRequest {
+    /// The lease of the attempt.
+    pub lease: Lease,
+    /// The key of the work.
+    pub key: String,
+    /// The number of this run of the work. Each run has its own number, so an attempt that abandoned a run and began
+    /// again can only end the second one.
+    pub run: u64,
+}
+
+/// The reply to a [`BeginOnceRequest`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OnceState {
+    /// The attempt may do the work: it is not done, and no other attempt is doing it.
+    Begun,
+    /// The work is done, with this result.
+    Done(Bytes),
+    /// Another attempt with a current lease is doing the work.
+    Busy,
+    /// The lease of this attempt is not current.
+    Lost,
+}
+
+/// A request to end the work that a [`BeginOnceRequest`] began.
+#[derive(Debug, Clone)]
+pub struct EndOnceRequest {
+    /// The lease of the attempt that did the work.
+    pub lease: Lease,
+    /// The key of the work.
+    pub key: String,
+    /// The run that ends.
+    pub run: u64,
+    /// The result and its retention; `None` if the work failed and may begin again.
+    pub done: Option<(Bytes, Duration)>,
+}
+
+/// The reply to [`AttemptStore::once_results`].
+#[derive(Debug, Clone)]
+pub struct OncePage {
+    /// Each key with its result. This may be empty although further pages follow.
+    pub results: Vec<(String, Bytes)>,
+    /// The cursor of the next page, or `None` after the last one.
+    pub next: Option<String>,
+}
+
+impl OncePage {
+    /// Creates a page of a store that reads in the order of the keys.
+    pub fn in_order(results: Vec<(String, Bytes)>) -> Self {
+        Self { next: results.last().map(|(key, _)| key.clone()), results }
+    }
+}

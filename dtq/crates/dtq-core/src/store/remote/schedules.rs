@@ -1,0 +1,110 @@
+//! Changes, runs and lists schedules.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::{Fields, Request, Transport, audit, instant};
+use crate::store::{
+    Result, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
+    schedule_text,
+};
+use crate::types::{AuditAction, OverlapPolicy, QueueName, Schedule, ScheduleId, ScheduleOrigin, ScheduleSpec};
+
+#[async_trait]
+impl<T: Transport> ScheduleStore for T {
+    async fn change_schedule(&self, request: ScheduleRequest) -> Result<ScheduleOutcome> {
+        self.send(change_request(&request)).await?.read("the outcome", Fields::parse)
+    }
+
+    async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome> {
+        self.send(run_request(self, &run)).await?.read("the outcome", |reply| match reply.text("outcome")? {
+            "applied" => reply.list("ids").map(Fields::parse).collect::<Option<_>>().map(RunOutcome::Applied),
+            "skipped" => Some(RunOutcome::Skipped),
+            "stale" => Some(RunOutcome::Stale),
+            _ => None,
+        })
+    }
+
+    async fn schedules(&self, queue: &QueueName) -> Result<Schedules> {
+        let reply = self.send(Request::in_queue("schedules", queue)).await?;
+        let now = reply.read("the time", |reply| reply.time("now"))?;
+        let mut schedules = Vec::from_iter(reply.attachments.iter().filter_map(|text| read_schedule(queue, text)));
+        schedules.sort_by(|one, other| one.spec.id.cmp(&other.spec.id));
+        Ok(Schedules { now, schedules })
+    }
+}
+
+fn change_request(ScheduleRequest { id, action, actor }: &ScheduleRequest) -> Request {
+    let (name, spec) = match action {
+        ScheduleAction::Add(spec) => ("add", Some(spec)),
+        ScheduleAction::Change(spec) => ("change", Some(spec)),
+        ScheduleAction::Pause => ("pause", None),
+        ScheduleAction::Resume => ("resume", None),
+        ScheduleAction::Remove => ("remove", None),
+    };
+    let mut request = Request::in_queue("change_schedule", id.queue());
+    let schedule = spec.map(|spec| attach(&mut request, spec));
+    let audit = audit(action.audited(), &id.to_string(), actor);
+    request.with(json!({ "action": name, "name": id.name(), "schedule": schedule, "audit": audit }))
+}
+
+/// Attaches the payload of a schedule, and returns its object.
+pub(super) fn attach(request: &mut Request, spec: &ScheduleSpec) -> Value {
+    json!({
+        "name": spec.id.name(),
+        "spec": schedule_text::write(spec),
+        "skips_overlaps": spec.overlap == OverlapPolicy::Skip,
+        "payload": request.attach(spec.payload.clone()),
+    })
+}
+
+fn run_request(store: &dyn Transport, run: &ScheduleRun) -> Request {
+    let mut request = Request::in_queue("run_schedule", run.id.queue());
+    // The tasks of all runs are equal, so only one is sent.
+    let task = run.tasks.first();
+    let payload = task.map(|task| request.attach(task.payload.clone()));
+    request.with(json!({
+        "name": run.id.name(),
+        "revision": run.revision,
+        "from": run.from.map(instant),
+        "next": run.next.map(instant),
+        "latest": run.latest.map(instant),
+        "missed": run.missed,
+        "count": run.tasks.len(),
+        "task": task.map(|task| store.encode_run(task)),
+        "payload": payload,
+        "audit": run.requested_by.as_ref().map(|actor| audit(AuditAction::RunSchedule, &run.id.to_string(), actor)),
+    }))
+}
+
+/// Parses a schedule: its state as JSON, its [definition](schedule_text) and its payload, separated by line breaks. Logs a schedule
+/// that cannot be read, so that it does not hide the others.
+pub fn read_schedule(queue: &QueueName, text: &Bytes) -> Option<Schedule> {
+    let mut lines = text.splitn(3, |&byte| byte == b'\n');
+    let state: Value = serde_json::from_str(&String::from_utf8_lossy(lines.next()?)).unwrap_or_default();
+    let state = Fields::new(&state);
+    let name = state.text("name").unwrap_or_default();
+    let mut read = || {
+        let id = ScheduleId::new(queue.clone(), name).ok()?;
+        let definition = std::str::from_utf8(lines.next()?).ok()?;
+        Some(Schedule {
+            spec: schedule_text::read(id, definition, text.slice_ref(lines.next()?))?,
+            origin: if state.flag("in_code") { ScheduleOrigin::Code } else { ScheduleOrigin::Client },
+            revision: state.get("revision")?,
+            paused: state.flag("paused"),
+            declared: !state.flag("in_code") || state.flag("declared"),
+            since: state.time("since")?,
+            next_run_at: state.time("next"),
+            last_run_at: state.time("last"),
+            last_task_id: state.get("last_task"),
+            enqueued: state.get("enqueued")?,
+            skipped: state.get("skipped")?,
+        })
+    };
+    let schedule = read();
+    if schedule.is_none() {
+        tracing::error!(%queue, name, "schedule ignored: it is damaged, or a newer version wrote it");
+    }
+    schedule
+}
