@@ -53,7 +53,7 @@ BEGIN
             _start_at := least(_start_at, greatest(_of_name.start_at, _of_group.start_at));
         ELSIF NOT awaits_overdue_lease(_claim, _queue, least(_task.waiting_since, _now)) THEN
             -- Both capacities are 1. `has_rate` is true, so that `count_starts` looks the rates up.
-            _found := ARRAY[(_task.id, _task.name, _task.name, _task.group_name, suspect_level(), 1, 1, NULL, true, _task.position)::candidate];
+            _found := ARRAY[(_task.id, _task.name, _task.group_name, suspect_level(), 1, 1, NULL, true, _task.position)::candidate];
             EXIT;
         END IF;
     END LOOP;
