@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::{AdminStore, EventQuery, SettleOutcome, Settlement, TaskQuery, TaskStore, TelemetryStore, Transition};
+use dtq::store::{
+    EventQuery, LogStore, SearchStore, SettleOutcome, Settlement, TaskQuery, TaskStore, TelemetryStore, Transition,
+};
 use dtq::types::event::{EventCursor, EventKind};
 use dtq::types::{Attempt, QueueStats, Status, TaskId};
 use dtq_tests::{DEFAULT, RedisServer, Reply, claim_request, failure, queue, task};
