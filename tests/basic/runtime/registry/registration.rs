@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dtq::__private::{AttemptOutcome, Fields, Payload, Read, Written};
 use dtq::prelude::*;
+use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::{ErrorKind, Status};
 use dtq::{TaskDef, Worker, WorkerConfig, WorkerError};
 use dtq_tests::{TIMEOUT, WorkerFixture, World, failures, on_all_stores, task};
@@ -116,25 +117,32 @@ async fn after_a_rollback_a_task_with_a_new_name_waits_and_uses_no_attempt(w: &W
     assert_eq!((waiting.lease.task_id, &*waiting.task, waiting.lease.attempt), (newer, "takes_an_integer", 1));
 }
 
-async fn undecodable_tasks_outlast_an_outage(w: &World) {
+async fn undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate(w: &World) {
     const HOUR: Duration = Duration::from_secs(3600);
     let fixture = WorkerFixture::new(w);
+    let limits = LimitChanges::new().task_rate("takes_a_number", Rate::per_hour(1).burst(3));
+    fixture.client.queue("default").set_limits(limits, "").await.unwrap();
     let ids = w.enqueue_new(vec![task("takes_a_number").payload(r#"{"n":300}"#).max_attempts(1).build(); 3]).await;
 
     for _ in 0..2 {
         let worker = fixture.worker().await;
         tokio::time::timeout(TIMEOUT, worker.idle()).await.unwrap();
         worker.stop().await;
+        let mut hours = Vec::new();
         for id in &ids {
-            assert_eq!(w.status(id).await, Status::Delayed);
+            let record = w.record(id).await;
+            let delay = record.due_at.unwrap().since(record.attempts.last().unwrap().ended_at);
+            hours.push((delay + HOUR / 2).as_secs() / 3600);
         }
+        hours.sort_unstable();
+        assert_eq!(hours, [2, 4, 6]);
         w.advance(48 * HOUR);
     }
 }
 
 on_all_stores! {
     after_a_rollback_a_task_with_a_new_name_waits_and_uses_no_attempt,
-    undecodable_tasks_outlast_an_outage,
+    undecodable_tasks_outlast_an_outage_and_leave_half_of_a_rate,
     arguments_that_no_worker_decodes_are_a_permanent_failure,
     an_unregistered_task_is_a_permanent_failure,
     a_worker_does_not_start_with_missing_state_or_two_tasks_of_one_name,
