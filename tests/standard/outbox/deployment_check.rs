@@ -8,7 +8,7 @@ use dtq::{NewSchedule, Recurrence};
 use dtq_tests::{World, on_all_stores, queue, with};
 
 use crate::fixture::Fixture;
-use crate::tasks::{Explosive, echo, explode, hook, hook_failed, order};
+use crate::tasks::{Explosive, echo, explode, order};
 
 async fn the_check_finds_missing_names_and_keys_wherever_they_are(w: &World) {
     let fixture = Fixture::new(w).await;
@@ -20,20 +20,17 @@ async fn the_check_finds_missing_names_and_keys_wherever_they_are(w: &World) {
         .unwrap();
     let hourly = Recurrence::every(Duration::from_secs(3600)).unwrap();
     client.schedules().add(NewSchedule::new("hourly", hourly, &explode::enqueue(Explosive)).unwrap()).await.unwrap();
-    fixture.commit(hook::enqueue(1, Secret::new("token".into()))).await;
     let workflow = order::enqueue(1).on(client).await.unwrap();
     workflow.signal(Signal::new("later"), Secret::new(1)).await.unwrap();
     order::enqueue(2).on(client).await.unwrap().signal(Signal::new("approved"), 17).await.unwrap();
 
     // The new version has neither the encryption key, nor the scheduled task, nor the old handler.
     let mut app = App::new();
-    app.only_registered().register::<echo>().register::<hook>().register::<hook_failed>().register::<order>();
-    app.outbox(fixture.db.pool.clone());
+    app.only_registered().register::<echo>().register::<order>();
     let found = dtq::run_command(&w.client(), &app, &["tasks", "--check", "--json"]).await.unwrap();
     let expected = [
         ["its `on_failure` task `renamed`", "no task with this name"],
         ["in a schedule", "no task with this name"],
-        ["in an outbox row", "encryption key"],
         ["in its history", "encryption key"],
         ["in its history", "cannot be decoded"],
     ];

@@ -54,7 +54,6 @@ fn statements_with_the_search_path_of_the_application_use_no_overload() {
     for sql in [
         all.insert,
         all.read_due,
-        all.read_pending,
         all.read_owner,
         all.insert_owner,
         all.postpone,

@@ -30,5 +30,3 @@ pub mod workflow;
 #[cfg(feature = "task-log")]
 pub use context::task_log::has_task_log_layer;
 pub use exports::*;
-// `dtq` exports all of the `outbox` module, and must not export this type.
-pub use outbox::table::Outbox;

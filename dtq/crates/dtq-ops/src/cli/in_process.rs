@@ -40,7 +40,7 @@ pub async fn run_command(client: &Client, app: &App, arguments: &[&str]) -> Resu
         unavailable: Unavailable::default(),
     };
     let ended: CliResult = match command {
-        Command::Tasks(tasks) if tasks.check => tasks.check(&mut session, &registry, &app.outboxes()).await,
+        Command::Tasks(tasks) if tasks.check => tasks.check(&mut session, &registry).await,
         Command::Tasks(tasks) => tasks.list(&registry, &mut session.out),
         Command::Session(command) => command.run(&mut session).await,
     };

@@ -31,7 +31,6 @@ use args::{Command, ProgramArgs, ServeCommand, ToolArgs, WorkerArgs, command_lin
 use clap::{ArgMatches, FromArgMatches};
 use commands::SessionCommand;
 use dtq_core::internal::boxed_local;
-use dtq_runtime::Outbox;
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::Client;
 use dtq_runtime::registry::{Registry, RegistryError};
@@ -151,11 +150,11 @@ fn run_program(program: Program<'_>, args: ProgramArgs, set_up: SetUpFn<'_>) -> 
         Command::Store(command) => command.run(store)?,
         Command::Tasks(tasks) => {
             let store = store?;
-            with_app(&store, set_up, tasks.set_up, |registry, outboxes| {
+            with_app(&store, set_up, tasks.set_up, |registry| {
                 if tasks.check {
                     store.check_exists()?;
                     with_session(program, &store, None, async |session| {
-                        boxed_local(tasks.check(session, &registry, outboxes)).await
+                        boxed_local(tasks.check(session, &registry)).await
                     })
                 } else {
                     tasks.list(&registry, &mut Output::standard())
@@ -166,7 +165,7 @@ fn run_program(program: Program<'_>, args: ProgramArgs, set_up: SetUpFn<'_>) -> 
             let store = store?;
             let registry = if command.task().is_some() {
                 let force_set_up = false;
-                Some(with_app(&store, set_up, force_set_up, |registry, _| Ok(registry))?)
+                Some(with_app(&store, set_up, force_set_up, Ok)?)
             } else {
                 // The set-up function may open connections that this command does not need.
                 App::new().registry().ok()
@@ -246,16 +245,16 @@ fn with_session(
     })
 }
 
-/// Calls `work` with the program's tasks and outboxes, for commands other than the worker. The set-up function may enqueue tasks
+/// Calls `work` with the program's tasks, for commands other than the worker. The set-up function may enqueue tasks
 /// and open connections. It runs only if `force_set_up` is true, or if the program has no other tasks than those that it registers.
 fn with_app<T>(
     store: &StoreSettings,
     set_up: SetUpFn<'_>,
     force_set_up: bool,
-    work: impl FnOnce(Registry, &[Outbox]) -> CliResult<T>,
+    work: impl FnOnce(Registry) -> CliResult<T>,
 ) -> CliResult<T> {
     match App::new().registry() {
-        Ok(registry) if !force_set_up => return work(registry, &[]),
+        Ok(registry) if !force_set_up => return work(registry),
         Ok(_) | Err(RegistryError::Empty) => {}
         Err(error) => return Err(CliError::usage(error)),
     }
@@ -265,5 +264,5 @@ fn with_app<T>(
     let _entered = runtime.enter();
     let mut app = App::new();
     let _set_up_value = runtime.block_on(set_up(&mut app)).map_err(CliError::set_up)?;
-    work(app.registry().map_err(CliError::usage)?, &app.outboxes())
+    work(app.registry().map_err(CliError::usage)?)
 }

@@ -41,11 +41,10 @@ mod row_format;
 mod delivery;
 mod in_flight;
 mod ownership;
-mod pending_rows;
 mod relay;
 mod resolve;
 mod status;
-pub(crate) mod table;
+mod table;
 #[cfg(feature = "sqlite")]
 mod test_relay;
 

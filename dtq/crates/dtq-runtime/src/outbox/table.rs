@@ -37,7 +37,7 @@ const EXPIRY_BATCH: usize = 1000;
 
 /// The tables of dtq in one database of the application.
 #[derive(Clone)]
-pub struct Outbox {
+pub(crate) struct Outbox {
     database: Arc<dyn Database<()>>,
 }
 
@@ -146,12 +146,6 @@ impl Outbox {
         let row_size = max_payload.saturating_add(MAX_OVERHEAD);
         let parameter = json!({ "queues": omitted, "row_size": row_size, "batch_size": MAX_BATCH_BYTES });
         read_batch(&self.query(|sql| sql.read_due, parameter.to_string()).await?, max_payload)
-    }
-
-    /// Returns the next rows after a sequence number that the store has not accepted, whether they are due or not.
-    pub(super) async fn read_pending(&self, after: i64, max_payload: usize) -> Result<Vec<DueRow>, DatabaseError> {
-        let parameter = json!({ "after": after, "row_size": max_payload.saturating_add(MAX_OVERHEAD) });
-        Ok(read_batch(&self.query(|sql| sql.read_pending, parameter.to_string()).await?, max_payload)?.rows)
     }
 
     pub(super) async fn owner(&self) -> Result<Option<Owner>, DatabaseError> {

@@ -259,8 +259,7 @@ impl App {
     }
 
     /// Returns the configured outboxes.
-    #[doc(hidden)]
-    pub fn outboxes(&self) -> Vec<Outbox> {
+    pub(crate) fn outboxes(&self) -> Vec<Outbox> {
         self.outboxes.clone()
     }
 }

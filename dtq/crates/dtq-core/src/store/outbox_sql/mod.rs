@@ -56,8 +56,6 @@ pub struct Statements {
     /// The result is hexadecimal, because some databases accept text that is not UTF-8, and a driver would reject the
     /// whole batch for it.
     pub read_due: &'static str,
-    /// Takes `{after, row_size}`. Returns the next rows by `seq` that the store has not accepted, like [`Statements::read_due`].
-    pub read_pending: &'static str,
     /// Takes any value. Returns the owner as `[store, location]`, if there is one.
     pub read_owner: &'static str,
     /// Takes `[store, location]`, and makes that store the owner unless there is one.
@@ -108,14 +106,6 @@ const POSTGRES: Statements = Statements {
         FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - (size * fits::int)::numeric AS bytes_before FROM sized) AS batch
         WHERE bytes_before < (SELECT ($1::text::jsonb ->> text 'batch_size')::numeric)
         ORDER BY due_at, seq",
-    // The zero is a placeholder for the age, which the caller does not need.
-    read_pending: "SELECT encode(pg_catalog.convert_to(pg_catalog.json_build_array(token, seq, 0, left(error, 10000), left(queue, 100), task, payload, options)::text,
-            CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
-        FROM (SELECT * FROM dtq_outbox WHERE seq > ($1::text::jsonb ->> text 'after')::bigint AND (due_at = '-infinity' OR error IS NOT NULL)
-                AND (octet_length(task)::bigint + octet_length(payload) + octet_length(options))::numeric
-                    <= ($1::text::jsonb ->> text 'row_size')::numeric
-            ORDER BY seq LIMIT 128) AS page
-        ORDER BY seq",
     read_owner: "SELECT pg_catalog.json_build_array(store, location)::text FROM dtq_outbox_owner WHERE $1::text IS NOT NULL",
     insert_owner: "INSERT INTO dtq_outbox_owner VALUES (1, $1::text::json ->> 0, $1::text::json ->> 1)
         ON CONFLICT DO NOTHING RETURNING store",
@@ -179,11 +169,6 @@ const SQLITE: Statements = Statements {
         WHERE bytes_before < ?1 ->> 'batch_size'
         ORDER BY due_at, seq"
     ),
-    read_pending:
-        "SELECT hex(json_array(token, seq, 0, error, substr(queue, 1, 100), task, payload, options)) FROM dtq_outbox
-        WHERE seq > ?1 ->> 'after' AND (due_at = 0 OR error IS NOT NULL)
-            AND length(CAST(task || payload || options AS BLOB)) <= ?1 ->> 'row_size'
-        ORDER BY seq LIMIT 128",
     read_owner: "SELECT json_array(store, location) FROM dtq_outbox_owner WHERE ?1 IS NOT NULL",
     insert_owner: "INSERT INTO dtq_outbox_owner VALUES (1, ?1 ->> 0, ?1 ->> 1) ON CONFLICT DO NOTHING RETURNING store",
     postpone: with_now!(

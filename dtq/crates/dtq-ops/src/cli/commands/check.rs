@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::QueueName;
-use dtq_runtime::Outbox;
 use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
 use dtq_runtime::registry::definition::Definition;
@@ -24,12 +23,9 @@ const NAMED_WORKFLOWS: usize = 20;
 pub(in crate::cli) async fn run(
     session: &mut Session,
     registry: &Registry,
-    outboxes: &[Outbox],
     queues: &[QueueName],
     json: bool,
 ) -> CliResult {
-    // The rows of an outbox may be for a queue that does not exist yet.
-    let row_queues = [queues, &registry.queues()].concat();
     let queues = match queues {
         [] => {
             let own = registry.queues();
@@ -52,8 +48,6 @@ pub(in crate::cli) async fn run(
         runtime: Runtime::new(0, Host::Check).map_err(CliError::failure)?,
     };
     let mut report = Report::default();
-    // Rows come first, so that one which is relayed meanwhile is found as a task.
-    check_outboxes(&checker, outboxes, &row_queues, &mut report).await?;
     for queue in BTreeSet::from_iter(queues) {
         checker.check_queue(&queue, &mut report).await?;
     }
@@ -62,34 +56,8 @@ pub(in crate::cli) async fn run(
         note(&format!("warning: {task} ({}, such as {example}): {reason}", count(tasks, "task")));
     }
     let found = report.problems.into_views();
-    print(session, &found, !outboxes.is_empty(), json)?;
+    print(session, &found, json)?;
     if found.is_empty() { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
-}
-
-async fn check_outboxes(
-    checker: &Checker<'_>,
-    outboxes: &[Outbox],
-    queues: &[QueueName],
-    report: &mut Report,
-) -> CliResult {
-    if outboxes.is_empty() && !checker.client.relays().await?.is_empty() {
-        note("skipped the rows in the outbox; add `--set-up` to check them, in a program that calls `app.outbox`");
-    }
-    for outbox in outboxes {
-        let visit = outbox.visit_pending_rows(checker.client, checker.registry, |token, queue, name, task| {
-            let problem = match task {
-                Ok(task) => checker.call_problem(&task.task, &task.payload, task.on_failure.as_deref()),
-                Err(reason) => Some(reason),
-            };
-            if let Some(reason) = problem
-                && queues.contains(&queue)
-            {
-                report.problems.add(queue, name, format!("in an outbox row: {reason}"), token);
-            }
-        });
-        visit.await.map_err(CliError::failure)?;
-    }
-    Ok(())
 }
 
 /// Names the queues that have unfinished tasks and are not checked. They may belong to another program, or to an
@@ -108,7 +76,7 @@ async fn note_unchecked(client: &Client, queues: &[QueueName]) -> Result<(), Sto
     Ok(())
 }
 
-fn print(session: &mut Session, found: &[IncompatibleTasksView], has_outbox: bool, json: bool) -> CliResult {
+fn print(session: &mut Session, found: &[IncompatibleTasksView], json: bool) -> CliResult {
     if json {
         return found.iter().try_for_each(|tasks| session.out.json(tasks));
     }
@@ -122,8 +90,7 @@ fn print(session: &mut Session, found: &[IncompatibleTasksView], has_outbox: boo
     for IncompatibleTasksView { queue, task, count, reason, example, .. } in found {
         table.row([queue.into(), task.into(), count.into(), example.into(), reason.into()]);
     }
-    let outbox = if has_outbox { " and in the outbox" } else { "" };
-    session.out.table(&table, &format!("this program can run every task in the checked queues{outbox}"))?;
+    session.out.table(&table, "this program can run every task in the checked queues")?;
     found.iter().filter(|tasks| !tasks.workflows.is_empty()).try_for_each(|tasks| name_workflows(session, tasks))
 }
 

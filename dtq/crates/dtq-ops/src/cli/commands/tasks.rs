@@ -6,7 +6,6 @@ use clap::Args;
 use dtq_core::internal::backoff;
 use dtq_core::types::{OnDeadLetter, QueueName, UniqueMode};
 use dtq_runtime::__private::ALL_ARGUMENTS;
-use dtq_runtime::Outbox;
 use dtq_runtime::registry::Registry;
 use dtq_runtime::registry::definition::{self, Definition};
 use dtq_runtime::task::definition::TaskDef;
@@ -24,8 +23,7 @@ pub(in crate::cli) struct Tasks {
     #[arg(long)]
     json: bool,
 
-    /// Run the set-up function first, to find the tasks that it registers and the outbox to check (automatic if the
-    /// program has no other tasks)
+    /// Run the set-up function first, to find the tasks that it registers (automatic if the program has no other tasks)
     #[arg(long)]
     pub(in crate::cli) set_up: bool,
 
@@ -41,13 +39,8 @@ pub(in crate::cli) struct Tasks {
 
 impl Tasks {
     /// Lists stored tasks that this program cannot run.
-    pub(in crate::cli) async fn check(
-        &self,
-        session: &mut Session,
-        registry: &Registry,
-        outboxes: &[Outbox],
-    ) -> CliResult {
-        check::run(session, registry, outboxes, &self.queue, self.json).await
+    pub(in crate::cli) async fn check(&self, session: &mut Session, registry: &Registry) -> CliResult {
+        check::run(session, registry, &self.queue, self.json).await
     }
 
     pub(in crate::cli) fn list(&self, registry: &Registry, out: &mut Output) -> CliResult {
