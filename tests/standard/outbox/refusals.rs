@@ -44,12 +44,13 @@ async fn a_refused_call_inserts_nothing(w: &World) {
         (refresh::enqueue(7).unique("own").via_outbox(&mut tx).await, "unique"),
         (export::enqueue(7, "csv".into()).unique_mode(UniqueMode::Latest).via_outbox(&mut tx).await, "unique"),
         (export::enqueue(7, "csv".into()).ttl(HOUR).via_outbox(&mut tx).await, "ttl"),
+        (refresh::enqueue(7).ttl(HOUR).via_outbox(&mut tx).await, "ttl"),
     ];
     for (result, refused) in refusals {
         assert!(matches!(result, Err(EnqueueError::Invalid { option, .. }) if option == refused), "{result:?}");
     }
 
-    refresh::enqueue(7).ttl(HOUR).via_outbox(&mut tx).await.unwrap();
+    refresh::enqueue(7).via_outbox(&mut tx).await.unwrap();
     render_version::enqueue(7, 1).via_outbox(&mut tx).await.unwrap();
     export::enqueue(7, "csv".into()).via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();

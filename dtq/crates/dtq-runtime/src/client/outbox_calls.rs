@@ -23,19 +23,18 @@ pub(crate) fn check(task: &NewTask, template: Option<&str>, arguments: &[impl As
              a `unique` task that applies them in order",
         );
     }
-    let merges = task.merge_key().is_some();
-    if merges && !names_all(template.unwrap_or_default(), arguments) {
+    if task.merge_key().is_some() && !names_all(template.unwrap_or_default(), arguments) {
         return refuse(
             "unique",
             "a late outbox row would replace the arguments of a newer call: build the key from all arguments in the \
              task's attribute, and let the task read the data that changes from your database",
         );
     }
-    if task.unique.is_some() && !merges && task.policy.ttl.is_some() {
+    if task.unique.is_some() && task.policy.ttl.is_some() {
         return refuse(
             "ttl",
-            "a row that has expired in the outbox would take the unique key, and newer calls would be skipped: leave \
-             out this option",
+            "a row that has expired in the outbox would take the place of newer calls with its unique key: leave out \
+             this option",
         );
     }
     Ok(())
