@@ -51,6 +51,15 @@ impl Fixture {
     }
 }
 
+/// A trigger names the stored task itself, so the first step of a rename must not fail it.
+#[tokio::test]
+async fn a_call_from_sql_keeps_its_key_when_its_task_gets_an_alias() {
+    let f = Fixture::new().await;
+    let call = r#"'compress', '{"file": 1}', idempotency_key => 'k'"#;
+    let first = f.enqueue_in_sql(call);
+    assert_eq!(compress::by_key("k").await.unwrap().unwrap().id(), &first);
+}
+
 #[tokio::test]
 async fn a_call_from_sql_has_the_options_keys_and_hash_of_one_from_rust() {
     let f = Fixture::new().await;
@@ -95,8 +104,6 @@ async fn bad_input_raises_an_error_with_a_remedy() {
         (r#"enqueue('resize', '{"scale": 1.5}')"#, "pass unique_key =>"),
         (r#"enqueue('log_in', '{"user": "", "password": ""}')"#, "is a secret"),
         (r#"enqueue('mail', '{"to": "a", "n": 1, "is_urgent": true}', delay => '2 h')"#, "would expire"),
-        (r#"enqueue('compress', '{"file": 1}', idempotency_key => 'k')"#, "a task with aliases cannot have one"),
-        (r#"enqueue('compress', '{"file": 1}', unique_key => 'k')"#, "a task with aliases cannot have one"),
         ("cancel('7')", "not a task id"),
         ("cancel(task => 'echo', group_name => NULL)", "none may be NULL"),
         ("signal('paid', task => 'echo', key => 'k')", "not a workflow"),

@@ -36,7 +36,7 @@ pub(crate) struct IncompatibleTasksView {
     pub(crate) task: String,
     pub(crate) count: u64,
     pub(crate) reason: String,
-    /// The id of a task or a schedule, the token of an outbox row, a key of `ctx.once`, or the queue or group with a limit.
+    /// The id of a task or a schedule, a key of `ctx.once`, or the queue or group with a limit.
     pub(crate) example: String,
     /// All of them, if they are workflows.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -50,8 +50,8 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Counts a task, a schedule or an outbox row. `example` identifies it.
-    pub(crate) fn add(&mut self, queue: QueueName, task: String, reason: String, example: String) {
+    /// Counts anything but a task. `example` identifies it.
+    fn add(&mut self, queue: QueueName, task: String, reason: String, example: String) {
         self.group(queue, task, reason, example).count += 1;
     }
 
@@ -289,16 +289,12 @@ impl Checker<'_> {
     }
 
     /// Returns why the program cannot run a call, or the `on_failure` task that is stored with it.
-    pub(crate) fn call_problem(
-        &self,
-        name: &str,
-        payload: &[u8],
-        on_failure: Option<&FailureHandler>,
-    ) -> Option<String> {
+    fn call_problem(&self, name: &str, payload: &[u8], on_failure: Option<&FailureHandler>) -> Option<String> {
         let Some(function) = self.registry.get(name) else {
             return Some(match Signature::declared(name) {
                 Some(_) => "this program declares the task, but has no function with `#[dtq::implement]` for it".into(),
-                None => "this program has no task with this name; if it was renamed, add the old name to its `aliases`"
+                None => "this program has no task with this name; if it was renamed, add the old name to its `aliases`, or keep a \
+                         function with that name"
                     .into(),
             });
         };

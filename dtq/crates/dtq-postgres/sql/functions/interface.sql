@@ -76,8 +76,6 @@ RETURN CASE
     WHEN _definition ->> 'ordered' IS NOT NULL
          AND (_call.priority <> (_definition -> 'priority')::int OR _call.ordering = 'merge' OR coalesce(_call.delay_ms, _call.due_at_ms) IS NOT NULL) THEN
         'its groups are ordered, so leave out priority, delay, due_at and unique_key'
-    WHEN _definition -> 'aliases' <> '[]' AND _call.name = _definition ->> 'name' AND coalesce(_call.idempotency_key, _call.unique_key) IS NOT NULL THEN
-        'a key belongs to one stored name, so a task with aliases cannot have one; keep its stored name with name = "old_name" instead'
     WHEN _call.due_at_ms IS NOT NULL AND _call.ordering = 'merge' THEN 'its calls are merged, so it might not run at that time; pass delay instead of due_at'
     WHEN _call.due_at_ms IS NOT NULL AND _call.delay_ms IS NOT NULL THEN 'pass either delay or due_at'
     WHEN millis(_call.delay_ms) NOT BETWEEN '0' AND '366 days' THEN 'the delay must be between 0 and 366 days; for other times, pass due_at'

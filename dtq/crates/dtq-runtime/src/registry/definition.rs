@@ -204,8 +204,8 @@ impl Definition {
             // starts.
             announces_limits: self.signature.as_ref().is_some_and(|own| own.def.defaults().announces_limits),
             has_unique_key: self.unique.is_some(),
-            // A producer that still uses the former name keeps its keys under that name.
-            has_aliases: !self.aliases.is_empty() && name == self.name,
+            // The caller chooses the stored name, so a deployment does not move its keys to another one.
+            has_aliases: false,
             on_failure: self.on_failure.clone().map(Arc::new),
         }
     }
