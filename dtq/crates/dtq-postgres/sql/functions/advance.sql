@@ -146,7 +146,7 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- A *plain* batch has new steps in one queue, without keys or orders. Any other batch has one call. See `batch_json` in workflows.rs.
+-- A *plain* batch has new steps in one queue, without keys or orders. Any other batch has one call. See `batch_json` in steps.rs.
 CREATE FUNCTION enqueue_steps(_batches jsonb, _payloads bytea[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _batch record;

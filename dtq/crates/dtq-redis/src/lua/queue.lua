@@ -214,6 +214,7 @@ function queue.acknowledge(q, stream, ids)
 end
 
 -- Adds a manual action to the audit log. `audit`: see protocol.lua. `count`: the number of tasks that changed.
+-- `action`, if given, replaces the one in `audit`.
 function queue.audit(q, audit, count, action)
   redis.call('XADD', q.root .. 'audit', 'MAXLEN', '~', queue.AUDIT_ENTRIES, '*',
     'action', action or audit.action, 'target', audit.target, 'tasks', count, 'actor', audit.actor, 'reason', audit.reason)

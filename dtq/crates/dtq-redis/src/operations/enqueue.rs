@@ -47,14 +47,9 @@ impl Senders {
 /// Repeats a call once on a new connection if its connection broke. The call must be safe to apply twice.
 pub(super) async fn repeat_once<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
     match call().await {
-        Err(StoreError::Unreachable { sent: true, .. }) => call().await.map_err(partially_applied),
+        Err(StoreError::Unreachable { sent: true, .. }) => call().await.map_err(StoreError::after_partial_success),
         reply => reply,
     }
-}
-
-/// Returns the error of a call that may have been applied in part.
-pub(super) fn partially_applied(error: StoreError) -> StoreError {
-    StoreError::PartiallyApplied(Box::new(error))
 }
 
 pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
@@ -85,7 +80,7 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
         in_progress.extend(next.by_ref().take(free).map(|call| send(store, &tasks, call)));
         let Some(answered) = in_progress.next().await else { break };
         // If a later call fails, earlier ones were already applied.
-        let answered = if is_first { answered? } else { answered.map_err(partially_applied)? };
+        let answered = if is_first { answered? } else { answered.map_err(StoreError::after_partial_success)? };
         is_first = false;
         for (index, reply) in answered {
             replies[index] = Some(reply);
@@ -145,7 +140,7 @@ async fn send(store: &RedisStore, tasks: &[NewTask], call: &Batch<'_>) -> Result
     let mut lines = text.lines();
     if lines.next() == Some("new") {
         // This is the queue's first task, or the server has lost its data, including the index.
-        index_queue(store, call.queue).await.map_err(partially_applied)?;
+        index_queue(store, call.queue).await.map_err(StoreError::after_partial_success)?;
     }
     let replies: Option<Vec<_>> = lines.map(|line| read(call.queue, line)).collect();
     Ok(call.items.iter().copied().zip(replies.ok_or_else(unexpected)?).collect())

@@ -3,7 +3,9 @@
 use async_trait::async_trait;
 use dtq_core::store::remote::batches::{self, Batch, Item};
 use dtq_core::store::remote::{Fields, Request, millis};
-use dtq_core::store::{OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, Result};
+use dtq_core::store::{
+    OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, Result, StoreError,
+};
 use dtq_core::types::QueueName;
 use serde_json::{Value, json};
 
@@ -49,7 +51,7 @@ async fn send(store: &RedisStore, rows: &[OutboxRow], batch: &Batch<'_>) -> Resu
     let reply = protocol::send(&store.replicated, &store.keys, &request).await?;
     if reply.fields().flag("is_new_queue") && has_tasks {
         // The server may have lost its data, including the index, since this handle indexed the queue.
-        enqueue::index_queue(store, batch.queue).await.map_err(enqueue::partially_applied)?;
+        enqueue::index_queue(store, batch.queue).await.map_err(StoreError::after_partial_success)?;
     }
     reply.read("the outcomes", |reply| reply.list("rows").map(|row| outcome(batch.queue, row)).collect())
 }

@@ -12,8 +12,9 @@ return protocol.operation(function(q, request)
   local keys = {}
   for _, name in ipairs(found) do
     local key = string.sub(name, #prefix + 1)
-    local work, result = once.read(q, key)
-    if work and work.done then keys[protocol.attach(q, result)] = key end
+    -- A damaged record must not hide the others.
+    local is_read, work, result = pcall(once.read, q, key)
+    if is_read and type(work) == 'table' and work.done and result then keys[protocol.attach(q, result)] = key end
   end
   return { keys = keys, next = cursor ~= '0' and cursor }
 end)

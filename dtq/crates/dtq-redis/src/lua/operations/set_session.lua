@@ -6,6 +6,7 @@
 local protocol = require('protocol')
 local queue = require('queue')
 
+-- As in sessions.rs.
 local MAX_SESSIONS = 100
 
 return protocol.operation(function(q, request)
