@@ -30,6 +30,8 @@ pub(crate) struct Ledger {
     pub(crate) reached: BTreeMap<Label, Tick>,
     /// When an operator first forced a requeue.
     pub(crate) first_forced_requeue: Option<Tick>,
+    /// The tasks that have changed during a forced requeue, and when the first such requeue began.
+    pub(crate) forced_requeues: BTreeMap<TaskId, Tick>,
     /// The workflows that have polled a race in random order.
     pub(crate) in_unbiased_race: BTreeSet<TaskId>,
     /// The results that workflows have received: the label of the step, and its task.

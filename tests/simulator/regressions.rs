@@ -188,6 +188,7 @@ fn only_force_ships_a_refunded_order() {
             // The promise would notice if the same requeue passed without force.
             let forced = crate::platform::simulated::run(&scenario(Insist(requeue)));
             assert!(forced.ledger().first_forced_requeue.take().is_some());
+            forced.ledger().forced_requeues.clear();
             crate::promises::check_at_end(&forced);
             assert!(forced.ledger().violation_of(crate::promises::Promise::RefundedOrdersAreNotShipped).is_some());
         }

@@ -89,9 +89,15 @@ impl Driver<'_> {
         }
         let now = self.run.ledger().note("the operator forces the requeue".to_owned());
         self.run.ledger().first_forced_requeue.get_or_insert(now);
+        let before = self.listing.clone();
         self.forces = true;
         self.checked_answer(operation).await?;
         self.forces = false;
+
+        let is_changed = |task: &&TaskSummary| !before.contains(task) || !self.listing.contains(task);
+        for task in before.iter().chain(&self.listing).filter(is_changed) {
+            self.run.ledger().forced_requeues.entry(task.id.clone()).or_insert(now);
+        }
         Ok(())
     }
 

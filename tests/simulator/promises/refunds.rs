@@ -51,7 +51,11 @@ fn refund_before<'a>(ledger: &'a Ledger, shipment: &TaskId) -> Option<&'a TaskId
         return None;
     }
 
-    let is_unforced = |at: &Tick| ledger.first_forced_requeue.is_none_or(|forced| *at < forced);
+    // A forced requeue excuses only the tasks that have the same outermost workflow.
+    let root = ledger.lineage(shipment).last();
+    let in_tree = ledger.forced_requeues.iter().filter(|(id, _)| ledger.lineage(id).last() == root);
+    let first_forced = in_tree.map(|(_, &at)| at).min();
+    let is_unforced = |at: &Tick| first_forced.is_none_or(|forced| *at < forced);
     let enqueued = ticks(chain[0], EventKind::Queued).chain(requeues_to_run(chain[0])).filter(is_unforced).max()?;
     let requeued = chain.iter().flat_map(|task| ticks(task, EventKind::Requeued)).filter(|&at| at <= enqueued).max()?;
 

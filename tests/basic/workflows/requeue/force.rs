@@ -1,6 +1,7 @@
 //! A requeue ships no refunded order unless it is forced.
 
 use dtq::store::ActionOutcome;
+use dtq::types::UniqueMode;
 
 use crate::*;
 
@@ -201,7 +202,7 @@ async fn flow_refunded_earlier(flow: &Flow, is_refunded: bool) -> Result<u32, Ta
         flow.run(step_refund::enqueue()).await?;
         return flow.continue_as_new(flow_refunded_earlier::enqueue(true)).await;
     }
-    Ok(flow.run(step_gated::enqueue(1)).await?)
+    Err("fails before it starts a task".into())
 }
 
 async fn a_restart_in_a_later_round_needs_force(w: &World) {
@@ -209,7 +210,114 @@ async fn a_restart_in_a_later_round_needs_force(w: &World) {
     let worker = fixture.worker().await;
     let handle = flow_refunded_earlier::enqueue(false).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
-    assert_eq!(started(requeue_of(&fixture, &handle).restart()).await, ["step_gated"]);
+    assert!(risk(requeue_of(&fixture, &handle).restart()).await.contains("its earlier rounds"));
+    worker.stop().await;
+}
+
+/// Fails to ship, refunds, and then fails in its final step.
+#[dtq::task]
+async fn flow_refunded_and_archived(flow: &Flow) -> Result<u32, TaskError> {
+    flow.finally(step_gated::enqueue(3));
+    let shipped = flow.run(step_gated::enqueue(1)).await;
+    if shipped.is_err() {
+        flow.run(step_refund::enqueue()).await?;
+    }
+    Ok(shipped?)
+}
+
+#[dtq::task]
+async fn flow_with_archived_child(flow: &Flow) -> Result<u32, TaskError> {
+    Ok(flow.run(flow_refunded_and_archived::enqueue()).await?)
+}
+
+async fn the_failed_final_step_of_a_child_does_not_hide_its_refund(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let parent = flow_with_archived_child::enqueue().on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &parent).await;
+    let child = task_of_step(&fixture, parent.id(), 0).await;
+    worker.stop().await;
+    let refusal = outcome(requeue_of(&fixture, &parent)).await.to_string();
+    assert!(refusal.contains(&format!("`requeue {child}`")), "{refusal}");
+
+    // Of the two dead letters, only the child is requeued.
+    fixture.probe.note("opened");
+    requeue(&fixture).await;
+    assert!(risk(requeue_of(&fixture, &parent)).await.contains(&format!("{child} has not ended")));
+
+    let worker = fixture.worker().await;
+    eventually("the child fails again", || async { w.status(&child).await.is_unsuccessful().then_some(()) }).await;
+    assert_eq!(started(requeue_of(&fixture, &parent)).await, ["step_gated", "step_refund"]);
+    assert_eq!(["gated 1", "refund", "gated 3"].map(|note| fixture.probe.count(note)), [1, 1, 2]);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_unique_order(flow: &Flow) -> Result<u32, TaskError> {
+    flow.run(step_pay::enqueue(1)).await?;
+    flow.signal(GO).await;
+    let shipped = flow.run(step_gated::enqueue(1)).await;
+    if shipped.is_err() {
+        flow.run(step_refund::enqueue()).await?;
+    }
+    Ok(shipped?)
+}
+
+fn unique_order() -> Call<flow_unique_order> {
+    flow_unique_order::enqueue().unique("order").unique_mode(UniqueMode::UntilFinished)
+}
+
+#[dtq::task]
+async fn flow_sharing_an_order(flow: &Flow) -> Result<u32, TaskError> {
+    Ok(flow.run(unique_order()).await?)
+}
+
+async fn a_failed_child_of_another_caller_needs_force(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let order = unique_order().on(&fixture.client).await.unwrap();
+    waits_for(&order, "signal go").await;
+    let sharing = flow_sharing_an_order::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&sharing, "flow_unique_order").await;
+    order.signal(GO, ()).await.unwrap();
+    dead_letter(&fixture, &sharing).await;
+
+    let risk = risk(requeue_of(&fixture, &sharing)).await;
+    assert!(risk.contains(&format!("its child workflow {}", order.id())), "{risk}");
+    worker.stop().await;
+}
+
+#[dtq::task(max_attempts = 1)]
+async fn step_unconfirmed_refund() -> Result<(), TaskError> {
+    Err("the money is sent, but the bank has not replied".into())
+}
+
+/// Refunds only when a second step has ended, while a third one is still open.
+#[dtq::task]
+async fn flow_refunded_late(flow: &Flow) -> Result<u32, TaskError> {
+    let survey = async { Ok::<_, TaskError>(flow.run(step_note::enqueue("survey".into()).queue("unread")).await?) };
+    let order = async {
+        let (shipped, invoiced) = tokio::join!(flow.run(step_gated::enqueue(1)), flow.run(step_wait::enqueue()));
+        invoiced?;
+        if shipped.is_err() {
+            flow.run(step_unconfirmed_refund::enqueue()).await?;
+        }
+        Ok::<_, TaskError>(shipped?)
+    };
+    let (_, shipped) = futures_util::try_join!(survey, order)?;
+    Ok(shipped)
+}
+
+async fn a_refund_that_has_failed_needs_force(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_refunded_late::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("waits", 1).await;
+    let has_failed = || async { steps(&fixture, handle.id()).await.iter().any(|step| step.ended == 1).then_some(()) };
+    eventually("the shipment has failed", has_failed).await;
+    fixture.probe.open(1);
+    dead_letter(&fixture, &handle).await;
+    assert_eq!(started(requeue_of(&fixture, &handle)).await, ["step_unconfirmed_refund"]);
     worker.stop().await;
 }
 
@@ -293,6 +401,9 @@ on_all_stores! {
     giving_up_never_creates_a_new_dead_letter,
     a_step_that_another_workflow_has_shared_needs_force,
     a_restart_in_a_later_round_needs_force,
+    the_failed_final_step_of_a_child_does_not_hide_its_refund,
+    a_failed_child_of_another_caller_needs_force,
+    a_refund_that_has_failed_needs_force,
     a_failed_compensation_is_requeued_by_itself_and_not_through_its_parent,
     a_later_failure_does_not_hide_a_refund,
     a_task_whose_failure_a_workflow_has_shared_is_not_taken_for_harmless,

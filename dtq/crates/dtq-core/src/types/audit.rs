@@ -146,8 +146,8 @@ buildable!(
         pub queue: QueueName,
         /// What was done.
         pub action: AuditAction,
-        /// What it was done to: a task id, a queue, a schedule, or a filter as text. A requeue adds its options and
-        /// confirmations in parentheses.
+        /// What it was done to: a task id, a queue, a schedule, or a filter as text. A requeue adds its options in
+        /// parentheses.
         pub target: String,
         /// The number of tasks that the action changed.
         pub tasks: u64,

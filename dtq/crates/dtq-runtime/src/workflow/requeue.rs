@@ -34,15 +34,10 @@ impl<'a> Rewind<'a> {
         Self { journal, activations }
     }
 
-    /// Returns the commands whose tasks have started since the failures that are taken back, apart from the failed steps themselves.
+    /// Returns the commands whose tasks have started since the first of the failures that are taken back.
     pub(super) fn started_since(&self) -> Vec<&'a Recorded> {
         let Some(&activation) = self.activations.first() else { return Vec::new() };
-        let failed = self
-            .activations
-            .iter()
-            .filter_map(|&activation| Some(self.journal.activations[activation].received?.command));
-        let failed: BTreeSet<_> = failed.collect();
-        started_from(self.journal, activation).filter(|recorded| !failed.contains(&recorded.number)).collect()
+        started_from(self.journal, activation).collect()
     }
 
     /// Returns the steps that may run again: those that have not succeeded, and were still open at the first of the failures.
@@ -140,7 +135,7 @@ pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Sto
     if !journal.can_resume() || journal.cancellation.is_some() {
         return Ok(Entry::ContinueEnding);
     }
-    // A step in doubt has to run again, so that requeue waits for a version without the invalid call.
+    // Failing again would leave the steps in doubt unanswered. With such steps, the workflow is blocked until the call is fixed.
     let may_fail_again = matches!(journal.saga.ending, Some(Ending::Aborted(_))) && !journal.has_steps_in_doubt();
     journal.saga.ending = None;
     match reopening(program, &journal) {

@@ -3,7 +3,8 @@
 //!
 //! A requeue returns a workflow to its failure, and a restart to its beginning. **It needs force if the workflow has started a task
 //! since that point**, because a history does not show whether that task was an alert or a refund. The same goes for the failed
-//! children that continue with it. For the same reason, a step needs force to run again without its workflow.
+//! children that continue with it. It also needs force if the histories do not tell the whole story, and a step needs force to run
+//! again without its workflow.
 //!
 //! No force helps if the requeue would leave a saga half undone, or would resume one that has compensated.
 //!
@@ -147,7 +148,8 @@ impl Check<'_> {
         Ok(cannot_continue(describe_debt(&id, &journal)))
     }
 
-    /// Returns the child workflows that continue with a workflow. Notes those that are gone, and the steps that others have shared.
+    /// Returns the child workflows that continue with a workflow. Notes those that cannot be checked, and the steps that others have
+    /// shared.
     async fn failed_children(
         &self,
         workflow: &TaskId,
@@ -174,7 +176,13 @@ impl Check<'_> {
                         let name = &call.task;
                         risks.others.insert(format!("the record of `{name}` is gone, so it runs from the beginning"));
                     }
-                    // The step only waits for such a task, or gets a new one.
+                    Some(task) if step.calls_workflow && tasks.is_forward_step && task.status != Status::Succeeded => {
+                        risks.others.insert(format!(
+                            "its child workflow {id} has not ended or belongs to another caller, and may run again after \
+                             undoing its work"
+                        ));
+                    }
+                    // What is left has succeeded, has never started, is a cleanup, or is no workflow.
                     Some(_) | None => {}
                 }
             }
@@ -182,11 +190,12 @@ impl Check<'_> {
         Ok(children)
     }
 
-    /// Returns a refusal if a failed child cannot continue.
+    /// Returns a refusal if a failed child cannot continue. It must first finish its cleanups, because only then does its history
+    /// show what it would repeat.
     async fn child_conflict(&self, child: &TaskId, journal: &Journal) -> Result<Option<ActionOutcome>, StoreError> {
         Ok(if !self.store.unfinished_steps(child).await?.is_empty() {
             Some(ActionOutcome::HasSteps)
-        } else if !journal.can_resume() && is_half_undone(journal) {
+        } else if !goes_forward(journal, RequeueMode::Continue) || (!journal.can_resume() && is_half_undone(journal)) {
             cannot_continue(describe_debt(child, journal))
         } else if journal.saga.has_compensated() {
             cannot_continue(format!(
@@ -203,9 +212,7 @@ impl Risks {
     /// Notes the workflows that have received the outcome of a task.
     fn add_callers(&mut self, task: &Record) {
         if let Some(parent) = &task.parent {
-            self.others.insert(format!(
-                "it is a step of workflow {parent}, which may have acted on its outcome, so requeue that workflow instead"
-            ));
+            self.others.insert(format!("it is a step of workflow {parent}, which may have acted on its outcome"));
         }
         if task.is_shared {
             self.add_shared(task);
@@ -224,6 +231,9 @@ impl Risks {
         let rewind = Rewind::new(journal);
         let restarts = mode == RequeueMode::Restart;
         let mut commands = if restarts { started_from(journal, 0).collect() } else { rewind.started_since() };
+        if restarts && journal.round > 0 {
+            self.others.insert("it has continued as new, so what its earlier rounds have done is unknown".to_owned());
+        }
         // The final steps before a new round are in their proper place.
         if restarts || !journal.has_cleanups_left() {
             commands.extend(journal.saga.runs());
