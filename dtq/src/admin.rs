@@ -6,18 +6,14 @@
 //!
 //! ```
 //! # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! // Find out why tasks failed, and requeue those that timed out.
+//! // Requeue the dead letters that timed out.
 //! let dead_letters = client.queue("billing").dead_letters();
-//! for group in dead_letters.error_groups().await?.groups {
-//!     println!("{} x {}: {}", group.count, group.task, group.error_pattern);
-//! }
 //! let report = dead_letters.error_contains("timed out").requeue("the gateway is back").await?;
 //! println!("requeued {} tasks", report.done);
 //! # Ok(()) }
 //! ```
 
 pub use dtq_runtime::admin::{
-    ActionOutcome, BulkError, BulkReport, ChangeError, ChangeRefusal, ErrorGroup, ErrorGroups, InvalidChanges,
-    KeyConflict, ParseFilterError, RefusedTask, Requeue, RequeueError, TaskChanges, TaskFilter, TaskPage, Tasks,
-    TimeBound,
+    ActionOutcome, BulkError, BulkReport, ChangeError, ChangeRefusal, InvalidChanges, KeyConflict, ParseFilterError,
+    RefusedTask, Requeue, RequeueError, TaskChanges, TaskFilter, TaskPage, Tasks, TimeBound,
 };

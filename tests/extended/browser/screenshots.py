@@ -15,7 +15,7 @@ with running() as shop:
     folder, pictures = (requested, everything) if requested else (ROOT / "docs/images", OF_DOCS)
     page = shop.open()
     # The version is known once a real worker has failed.
-    page.get_by_text("roll back version").wait_for()
+    page.get_by_text("only on the new version").first.wait_for()
     for name, width, theme in pictures:
         page.set_viewport_size({"width": width, "height": 844})
         page.emulate_media(color_scheme=theme)

@@ -60,10 +60,8 @@ async fn all_that_fit_are_requeued_discarded_and_removed(w: &World) {
         let arguments = ["dlq", verb, "--queue", "high", "--task", task, "--reason", "tested"];
         let ended = fixture.dtq(&arguments);
         assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{verb}: {ended:?}");
-        let question = format!(
-            "2 tasks will be {done} (queue:high status:dead_lettered task:{task}):\ndtq:        2  in high\n\
-             dtq: The most common errors:\ndtq:        2  {task}  first #\n"
-        );
+        let question =
+            format!("2 tasks will be {done} (queue:high status:dead_lettered task:{task}):\ndtq:        2  in high\n");
         assert!(ended.err.contains(&question) && ended.err.contains("--yes"), "{verb}: {}", ended.err);
         let ended = fixture.dtq(&[&arguments[..], &["--yes"]].concat());
         assert_eq!((ended.code, ended.out), (Some(0), format!("2 {done}\n")), "{}", ended.err);

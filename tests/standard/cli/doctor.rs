@@ -17,7 +17,7 @@ async fn a_sound_store_is_fine(w: &World) {
     w.heartbeat(info("w1"), std::time::Duration::from_secs(3600)).await;
     let findings = fixture.json(&["doctor"]);
     let checks: Vec<_> = findings.iter().map(|look| look["check"].as_str().unwrap()).collect();
-    assert_eq!(checks, ["store", "version", "clock", "settings", "workers", "outbox", "queues"]);
+    assert_eq!(checks, ["store", "version", "settings", "workers", "outbox", "queues"]);
     assert!(findings.iter().all(|look| look["level"] == "ok" && look["remedy"].is_null()), "{findings:?}");
     assert_eq!(fixture.stdout(&["doctor", "--quiet"]), "");
     same_in_a_users_program(&fixture, &["doctor", "--quiet"]);

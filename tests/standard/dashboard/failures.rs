@@ -308,7 +308,50 @@ async fn larger_errors_do_not_hide_an_incident(w: &World) {
     assert_eq!(problems(w).await[0], "The task charge is failing in default.");
 }
 
+async fn larger_errors_that_have_stopped_do_not_hide_a_new_one(w: &World) {
+    deploy(w, "1.0").await;
+    for name in ["mail", "hook", "resize", "report", "import"] {
+        fail_many(w, 9, || task(name), &format!("{name} was refused")).await;
+    }
+    w.advance(HOUR);
+    fail_many(w, 6, || task("charge"), "declined").await;
+    count_named(w, "charge", 6).await;
+    assert_eq!(problems(w).await, ["The task charge is failing in default."]);
+}
+
+async fn suspensions_do_not_hide_failed_workflows(w: &World) {
+    deploy(w, "1.0").await;
+    fail_many(w, 6, || task("renew"), "not renewed").await;
+    let counts = [("renew".into(), with!(AttemptCounts::default(), failed = 6, other = 60))];
+    w.store().add_to_series(&queue("default"), Measurement::Counts(counts.into())).await.unwrap();
+    w.advance(10 * MINUTE);
+    assert_eq!(problems(w).await, ["6 dead letters are left in default."]);
+}
+
+async fn many_names_that_each_fail_once_are_a_problem(w: &World) {
+    deploy(w, "1.0").await;
+    for name in ["mail", "hook", "resize", "report", "import", "charge"] {
+        fail_many(w, 1, || task(name), "the database is gone").await;
+        count_named(w, name, 1).await;
+    }
+    assert_eq!(problems(w).await, ["Several tasks are failing in default."]);
+}
+
+async fn a_task_that_leaves_no_record_is_found_by_its_counts(w: &World) {
+    deploy(w, "1.0").await;
+    fail_many(w, 6, || task("ping").no_dead_letter().retention(Duration::ZERO), "refused").await;
+    count_named(w, "ping", 6).await;
+    assert_eq!(problems(w).await, ["The task ping is failing in default."]);
+    open(w, "/").await.shows("left no record").shows("the logs of the workers");
+    w.advance(6 * MINUTE);
+    assert_eq!(problems(w).await, [""; 0]);
+}
+
 on_all_stores!(
+    larger_errors_that_have_stopped_do_not_hide_a_new_one,
+    suspensions_do_not_hide_failed_workflows,
+    many_names_that_each_fail_once_are_a_problem,
+    a_task_that_leaves_no_record_is_found_by_its_counts,
     a_rollback_names_the_version_on_which_the_task_worked,
     a_pause_asks_for_a_rollback_only_until_it_is_done,
     the_group_with_most_dead_letters_is_blamed_only_if_others_succeed,

@@ -150,5 +150,6 @@ async fn recent_dead_letters_are_counted_exactly_if_only_old_ones_are_unread() {
 
     w.advance(9 * HOUR);
     fail_many(w, 3, || task("refund"), "declined").await;
-    without_time_limits(open(w, "/failures")).await.shows("3 refund tasks").shows("997+ charge tasks");
+    without_time_limits(open(w, "/failures")).await.shows("3 refund tasks").shows("97+ charge tasks");
+    assert!(!open(w, "/failures").await.html.contains("997+"), "only one page of old dead letters is read");
 }

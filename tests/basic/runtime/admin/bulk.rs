@@ -113,50 +113,6 @@ async fn arguments_that_are_not_json_are_refused_before_anything_is_done(w: &Wor
     assert_eq!(w.record(&ids[1]).await.payload, exact);
 }
 
-async fn letters_are_grouped_by_what_they_share(w: &World) {
-    let old = die(w, 3, "charge", "timed out after").await;
-    w.advance(Duration::from_secs(60));
-    let new = die(w, 4, "charge", "timed out after").await;
-    die(w, 2, "send", "timed out after").await;
-    die(w, 1, "charge", "refused").await;
-    let client = client(w);
-    let found = client.queue(DEFAULT).dead_letters().error_groups().await.expect("groups");
-    let seen: Vec<_> =
-        found.groups.iter().map(|group| (group.task.as_str(), group.error_pattern.as_str(), group.count)).collect();
-    assert_eq!(
-        seen,
-        [("charge", "timed out after #", 7), ("send", "timed out after #", 2), ("charge", "refused #", 1)]
-    );
-    assert_eq!(found.others, 0);
-    let first = &found.groups[0];
-    assert_eq!((first.error_kind, &first.example), (ErrorKind::Error, &new[3]));
-    assert_eq!(Some(first.first_at), w.record(&old[0]).await.finished_at);
-    assert_eq!(Some(first.last_at), w.record(&new[3]).await.finished_at);
-    let one = client.queue(DEFAULT).dead_letters().task("send").error_groups().await.expect("groups");
-    assert_eq!(one.groups.len(), 1);
-    assert_eq!(client.queue(DEFAULT).dead_letters().error_group(first).count().await.unwrap(), 7);
-    assert_eq!(client.queue("{invalid}").dead_letters().error_group(first).count().await.unwrap(), 7);
-}
-
-async fn groups_take_a_bounded_place(w: &World) {
-    let surplus = 30;
-    let ids = w.enqueue_many(dtq::admin::ErrorGroups::MAX_GROUPS + surplus, || task("t")).await;
-    let mut n = 0;
-    while n < ids.len() {
-        let held = w.claim(BATCH).await;
-        let fail = |delivery| {
-            n += 1;
-            // Letters, since numbers are alike.
-            let name: String = n.to_string().bytes().map(|digit| char::from(digit - b'0' + b'g')).collect();
-            Settlement { delivery, transition: Transition::Failed { failure: dtq_tests::failure(&name) } }
-        };
-        let settlements = held.into_iter().map(fail).collect();
-        w.store().settle(settlements).await.expect("settle");
-    }
-    let found = client(w).queue(DEFAULT).dead_letters().error_groups().await.expect("groups");
-    assert_eq!((found.groups.len(), found.others), (dtq::admin::ErrorGroups::MAX_GROUPS, surplus as u64));
-}
-
 async fn a_step_returns_an_outcome_for_each_kind_of_target(w: &World) {
     let dead = die(w, 2, "t", "x").await;
     w.act_on(&dead[1], TaskAction::Discard).await;
@@ -203,8 +159,6 @@ on_all_stores! {
     thousands_are_purged_in_bounded_steps,
     ids_of_several_queues_are_answered_in_order,
     arguments_that_are_not_json_are_refused_before_anything_is_done,
-    letters_are_grouped_by_what_they_share,
-    groups_take_a_bounded_place,
     a_step_returns_an_outcome_for_each_kind_of_target,
     an_action_on_finished_tasks_needs_their_status,
     an_invalid_queue_name_selects_nothing,

@@ -63,7 +63,7 @@ fn queues(queue: &dtq::Queue, span: SeriesSpan) {
 
 fn listings(tasks: &dtq::admin::Tasks) {
     assert_send!(tasks.page(None, 1), tasks.list(1), tasks.count(), tasks.cancel(""));
-    assert_send!(tasks.error_groups(), tasks.run_now(""), tasks.requeue(""), tasks.discard(""), tasks.purge(""));
+    assert_send!(tasks.run_now(""), tasks.requeue(""), tasks.discard(""), tasks.purge(""));
     assert_send!(tasks.purge_backlog(""));
 }
 

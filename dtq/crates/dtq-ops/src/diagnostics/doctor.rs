@@ -1,24 +1,14 @@
 //! The report of `doctor`: all problems with their remedies, and what is in order.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use dtq_core::internal::clock::Clock;
 use dtq_core::store::{StoreError, StoreInfo};
 use dtq_core::types::{Timestamp, WorkerInfo};
 use dtq_runtime::client::Client;
-use dtq_runtime::registry::Registry;
-use tokio::time::Instant;
 
 use super::failures::Failures;
 use super::finding::{Finding, Kind};
 use super::{checks, store};
 use crate::common::overview::{CheckDepth, Overview, QueueState};
 use crate::text::phrases::count_are;
-use crate::text::times::span;
-
-/// Clock differences above this limit are reported.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
 /// `ok` and `note` need no action. A `problem` has a remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
@@ -67,9 +57,9 @@ impl CheckResult {
     }
 }
 
-/// Runs all checks. `registry` has the tasks of the program, and `program` is the name of the command in remedies.
-pub(crate) async fn report(client: &Client, registry: Option<&Registry>, program: &str) -> Vec<CheckResult> {
-    let error = match check_all(client, registry, program).await {
+/// Runs all checks. `program` is the name of the command in remedies.
+pub(crate) async fn report(client: &Client, program: &str) -> Vec<CheckResult> {
+    let error = match check_all(client, program).await {
         Ok(results) => return results,
         // The store's own check may know the cause, such as the holder of a lock.
         Err(error @ (StoreError::Refused { .. } | StoreError::Unusable { .. })) => {
@@ -86,18 +76,12 @@ pub(crate) async fn report(client: &Client, registry: Option<&Registry>, program
     vec![CheckResult::problem("store", message, remedy), CheckResult::note("store", "all other checks were skipped")]
 }
 
-async fn check_all(
-    client: &Client,
-    registry: Option<&Registry>,
-    program: &str,
-) -> Result<Vec<CheckResult>, StoreError> {
-    let began = Instant::now();
+async fn check_all(client: &Client, program: &str) -> Result<Vec<CheckResult>, StoreError> {
     let overview = Overview::read(client, CheckDepth::Full).await?;
     let Overview { store, address, latency, workers, queues, .. } = &overview;
     let mut results = vec![
         CheckResult::ok("store", format!("{address} replies in {:.1} ms", latency.as_secs_f64() * 1000.0)),
         CheckResult::ok("version", format!("{} {}", store.product, store.version)),
-        clock(store.now, Clock::System.now(), began.elapsed()),
     ];
     results.extend(settings(store));
 
@@ -117,7 +101,6 @@ async fn check_all(
         let message = format!("{count} in queue {queue:?}: run `{program} failures --queue {queue}` to see the errors");
         CheckResult::note("dead letters", message)
     }));
-    results.extend(queues.iter().filter_map(|queue| paused_groups(queue, program)));
     let healthy = queues
         .iter()
         .filter(|queue| findings.iter().all(|finding| finding.queue.as_ref() != Some(&queue.name)))
@@ -125,7 +108,6 @@ async fn check_all(
     if healthy > 0 {
         results.push(CheckResult::ok("queues", format!("{healthy} healthy")));
     }
-    results.extend(registry.and_then(|registry| undeployed(registry, workers)));
     Ok(results)
 }
 
@@ -164,33 +146,6 @@ fn problem(finding: &Finding, program: &str, now: Timestamp) -> CheckResult {
         message += &format!(" First seen at {start}.");
     }
     CheckResult::problem(check, message, finding.remedy(program))
-}
-
-/// Counts all paused groups. Only those with queued tasks are also problems.
-fn paused_groups(queue: &QueueState, program: &str) -> Option<CheckResult> {
-    let QueueState { name, limits, .. } = queue;
-    let paused = limits.paused_group_count;
-    if paused == 0 {
-        return None;
-    }
-    let message = format!("{paused} paused in queue {name:?}: run `{program} queue overrides {name}` for details");
-    Some(CheckResult::note("groups", message))
-}
-
-/// Compares the clocks of the store and of this machine. Only log lines use the clock of this machine.
-///
-/// `store_time` was read up to `elapsed` before `local_time`, so it may be that much behind.
-fn clock(store_time: Timestamp, local_time: Timestamp, elapsed: Duration) -> CheckResult {
-    let ahead = store_time.since(local_time);
-    let behind = local_time.since(store_time).saturating_sub(elapsed);
-    let skew = ahead.max(behind);
-    if skew <= MAX_CLOCK_SKEW {
-        return CheckResult::ok("clock", "the store's clock matches the local clock");
-    }
-    let skew = span(skew);
-    let direction = if ahead > behind { "ahead of" } else { "behind" };
-    let message = format!("the store's clock is {skew} {direction} the local clock; this only affects log timestamps");
-    CheckResult::note("clock", message)
 }
 
 fn relays(overview: &Overview, findings: &[Finding]) -> Option<CheckResult> {
@@ -238,35 +193,4 @@ fn busy_threads(workers: &[WorkerInfo], queues: &[QueueState]) -> Option<CheckRe
     let workers = count_are(affected as u64, "worker");
     let advice = "raise --threads if they mostly wait for I/O";
     Some(CheckResult::note("workers", format!("{workers} out of threads for functions that are not async; {advice}")))
-}
-
-/// Reports tasks of this program that no live worker has, if workers report their tasks.
-fn undeployed(registry: &Registry, workers: &[WorkerInfo]) -> Option<CheckResult> {
-    let known: BTreeSet<&str> = workers.iter().flat_map(|worker| &worker.tasks).map(String::as_str).collect();
-    let own = registry.iter().map(|task| task.def.name);
-    let missing: Vec<_> = own.filter(|name| !known.contains(name)).collect();
-    if known.is_empty() || missing.is_empty() {
-        return None;
-    }
-    Some(CheckResult::note(
-        "tasks",
-        format!("this program has tasks that no live worker can run: {}", missing.join(", ")),
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn clocks_that_differ_are_a_note_and_no_more() {
-        let at = Timestamp::from_millis;
-        let elapsed = Duration::from_secs(3);
-        assert_eq!(clock(at(10_000), at(9_000), elapsed).level, Level::Ok);
-        assert_eq!(clock(at(10_000), at(14_000), elapsed).level, Level::Ok, "the answer took its time");
-        let ahead = clock(at(100_000), at(10_000), elapsed);
-        assert_eq!((ahead.level, ahead.message.contains("1m 30s ahead of")), (Level::Note, true), "{ahead:?}");
-        let behind = clock(at(10_000), at(103_000), elapsed);
-        assert!(behind.message.contains("1m 30s behind"), "{behind:?}");
-    }
 }

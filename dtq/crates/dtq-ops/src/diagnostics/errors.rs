@@ -1,11 +1,13 @@
 //! Turns the errors that need attention into findings.
 
+use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, Timestamp};
+use dtq_runtime::client::Client;
 
-use super::failures::{CommonError, ErrorState, Failures, MIN_FAILURES};
+use super::failures::{CommonError, ErrorState, Failures, MIN_FAILURES, is_broken};
 use super::finding::{Cause, Finding, Kind};
 use crate::common::overview::{Overview, QueueState};
-use crate::text::phrases::{at_least, count_are, duration, list, minute, time_of_day};
+use crate::text::phrases::{at_least, count, count_are, duration, list, minute, time_of_day};
 
 /// How many findings of each kind a queue has at most. The Failures page lists all errors.
 const MAX_REPORTED: usize = 3;
@@ -25,6 +27,28 @@ pub(super) fn find(queue: &QueueState, failures: &Failures, now: Timestamp) -> V
         }
     }
     found
+}
+
+/// Reports a task name that keeps failing permanently without leaving a record, so that only its counts show it.
+pub(super) async fn unrecorded(
+    client: &Client,
+    queue: &QueueState,
+    failures: &Failures,
+) -> Result<Option<Finding>, StoreError> {
+    let last_minutes: u64 = queue.minutes.iter().rev().take(5).map(|point| point.counts.failed).sum();
+    if last_minutes == 0 || queue.stats.failed < MIN_FAILURES {
+        return Ok(None);
+    }
+    let (time, mut tasks) = client.queue(&queue.name).task_counts().await?;
+    let is_recorded = |name: &String| {
+        failures.in_queue(&queue.name).any(|error| error.state != ErrorState::Old && error.names.contains(name))
+    };
+    tasks.retain(|name, counts| counts.failed >= MIN_FAILURES && is_broken(counts) && !is_recorded(name));
+    Ok(tasks.first_key_value().map(|(name, counts)| {
+        let failed = count(counts.failed, "task");
+        let detail = format!("{failed} failed permanently in the last {}, and left no record.", duration(time));
+        Finding::new(Kind::FailingTask, format!("The task {name} is failing in {}.", queue.name), detail)
+    }))
 }
 
 fn finding_of(error: &CommonError, now: Timestamp) -> Option<Finding> {

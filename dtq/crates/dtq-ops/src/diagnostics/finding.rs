@@ -184,7 +184,8 @@ impl Finding {
             Kind::NoWorker => format!("start a worker with --queues {queue}"),
             Kind::Stalled => "check the logs of the idle workers for store errors, then restart them".into(),
             Kind::FailingVersion | Kind::FailingTask | Kind::FailingGroup | Kind::AwaitingRetry | Kind::Failed => {
-                self.error.as_ref().map(|error| remedy_for_error(error, program)).unwrap_or_default()
+                let without_records = || "find the error in the logs of the workers, and fix its cause".into();
+                self.error.as_ref().map_or_else(without_records, |error| remedy_for_error(error, program))
             }
             Kind::FailingForLong => format!(
                 "`{program} failures --queue {queue}` shows the errors; once the cause is fixed, the tasks continue by themselves; to \
@@ -220,9 +221,8 @@ impl Finding {
             Kind::Full => format!(
                 "let the backlog drain, or raise the limit if the store has room: {program} queue limits {queue} --max-depth N"
             ),
-            Kind::Expiring | Kind::Behind => {
-                self.reported_remedy.as_deref().unwrap_or("start more workers, or raise the queue's limits").into()
-            }
+            Kind::Expiring => "start more workers, or lift the pause or limit that holds the tasks back".into(),
+            Kind::Behind => "start more workers, or raise the queue's limits".into(),
             Kind::Paused | Kind::PausedGroup => format!("{program} queue resume {queue}{group}"),
             Kind::Stopped | Kind::StoppedGroup => match &self.task {
                 Some(task) => format!("{program} queue limits {queue}{group} --task-concurrency {task}=declared"),
@@ -230,7 +230,8 @@ impl Finding {
             },
             Kind::UnknownTask => format!(
                 "start a worker that has these task functions; if a task was renamed, add the old name to its \
-                 `aliases`; to abandon a task, run `{program} cancel --force ID` (for a workflow, cancel its steps first)"
+                 `aliases`, or keep a function with that name; to abandon a task, run `{program} cancel --force ID` (for a \
+                 workflow, cancel its steps first)"
             ),
             Kind::BlockedWorker => {
                 "restart the worker, and add timeouts to the blocking calls in the task functions that its \
@@ -266,7 +267,7 @@ fn remedy_for_error(error: &CommonError, program: &str) -> String {
         actions.push(format!("requeue the dead letters with {}", command("requeue", &error.dead_letters)));
     }
     if error.failed_steps > 0 {
-        actions.push(format!("requeue the workflows of the failed steps, which `{program} failures` lists"));
+        actions.push(format!("requeue the workflows of the failed steps (`{program} failures` shows the command)"));
     }
     if error.state == ErrorState::Recovering {
         return list(&actions);

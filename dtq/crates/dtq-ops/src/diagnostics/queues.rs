@@ -49,6 +49,7 @@ pub(super) async fn find(
     let found = [no_worker(overview, queue), expiring(queue), paused(queue, now), stopped, unknown(queue, now)];
     let mut found: Vec<_> = found.into_iter().flatten().collect();
     found.extend(errors::find(queue, failures, now));
+    found.extend(errors::unrecorded(client, queue, failures).await?);
 
     // A backlog is only a symptom, so it is reported only if no finding above explains it.
     let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
@@ -181,11 +182,7 @@ fn expiring(queue: &QueueState) -> Option<Finding> {
         return None;
     }
     let detail = format!("{} did not start in time in the last {RECENT_MINUTES} min.", count(expired, "task"));
-    let of_groups = "if the tasks are in a paused or limited group, lift its override; otherwise start more workers";
-    Some(Finding {
-        reported_remedy: if queue.groups.restricted() > 0 { Some(of_groups.into()) } else { None },
-        ..Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name), detail)
-    })
+    Some(Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name), detail))
 }
 
 fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {

@@ -1,4 +1,4 @@
-//! Views of listed, enqueued and cancelled tasks, and of error groups.
+//! Views of listed, enqueued and cancelled tasks.
 
 use dtq_core::store::ActionOutcome;
 use dtq_core::types::{Failure, Metadata, Priority, QueueName, Status, TaskId, TaskSummary, Timestamp};

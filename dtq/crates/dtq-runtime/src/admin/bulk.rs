@@ -552,8 +552,6 @@ impl fmt::Display for Passes {
 pub struct Preview {
     /// The number of tasks in each queue that has any.
     pub counts: BTreeMap<dtq_core::types::QueueName, u64>,
-    /// Their last errors.
-    pub errors: super::ErrorGroups,
     /// The matching tasks that it would leave out.
     pub skipped: BulkReport,
 }
@@ -562,7 +560,6 @@ impl BulkAction {
     /// Reads the tasks to which the action would apply.
     pub async fn preview(&self) -> Result<Preview, StoreError> {
         let mut counts = BTreeMap::new();
-        let mut errors = super::error_groups::Grouper::default();
         let mut scan = self.scan().await?;
         let mut skipped = BulkReport::default();
         let mut dry_run = super::dry_run::DryRun::new(self.action == Action::Requeue);
@@ -579,10 +576,9 @@ impl BulkAction {
             }
             for task in tasks {
                 *counts.entry(task.id.queue().clone()).or_default() += 1;
-                errors.add(task);
             }
         }
-        Ok(Preview { counts, errors: errors.finish(), skipped })
+        Ok(Preview { counts, skipped })
     }
 
     /// Returns the selection, with the statuses that the action implies.

@@ -11,7 +11,7 @@ use dtq_core::internal::suggest;
 use dtq_core::internal::times::TimeBound;
 use dtq_core::types::{ErrorKind, Metadata, QueueName, Status, TaskSummary, Timestamp, buildable};
 
-use super::ErrorGroup;
+use super::error_pattern::is_alike;
 
 buildable!(
     /// The conditions that select tasks. A task matches if it meets all conditions that are set, so the default matches
@@ -48,7 +48,7 @@ buildable!(
         pub error_kind: Option<ErrorKind>,
         /// The last error message contains this text. Case-sensitive.
         pub error_contains: Option<String>,
-        /// The last error message has this [pattern](ErrorGroup::error_pattern).
+        /// The last error message has this [pattern](super::Tasks::error_pattern).
         pub error_pattern: Option<String>,
         /// The task was enqueued at this time or later.
         pub enqueued_since: Option<TimeBound>,
@@ -82,7 +82,7 @@ impl TaskFilter {
         } = self;
         let failure = task.last_failure.as_ref();
         let error_has = |text: &String| failure.is_some_and(|failure| failure.message.contains(text));
-        let error_is_like = |text: &String| failure.is_some_and(|failure| ErrorGroup::is_alike(&failure.message, text));
+        let error_is_like = |text: &String| failure.is_some_and(|failure| is_alike(&failure.message, text));
 
         (queue.is_empty() || queue.contains(task.id.queue()))
             && (status.is_empty() || status.contains(&task.status))

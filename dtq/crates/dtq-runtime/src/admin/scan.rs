@@ -12,7 +12,6 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::Tasks;
-use super::error_groups::{ErrorGroups, Grouper};
 use super::unavailable::Unavailable;
 
 /// The order of a listing without a status filter.
@@ -259,15 +258,6 @@ impl<'a> Scan<'a> {
             count += found.len() as u64;
         }
         Ok(count)
-    }
-
-    /// Reads the remaining tasks, and groups them by their errors.
-    pub async fn error_groups(mut self) -> Result<ErrorGroups, StoreError> {
-        let mut grouper = Grouper::default();
-        while let Some(found) = self.next(MAX_SCAN).await? {
-            found.into_iter().for_each(|task| grouper.add(task));
-        }
-        Ok(grouper.finish())
     }
 }
 

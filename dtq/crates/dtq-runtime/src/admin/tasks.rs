@@ -1,4 +1,4 @@
-//! A selection of tasks: list, count and group them, or apply an action to all of them.
+//! A selection of tasks: list or count them, or apply an action to all of them.
 
 use std::sync::Arc;
 
@@ -7,7 +7,6 @@ use dtq_core::store::{ListOrder, MAX_SCAN, StoreError, TaskSearch};
 use dtq_core::types::{ErrorKind, NameError, QueueName, Status, TaskSummary};
 
 use super::bulk::{Action, BulkAction, BulkError, BulkReport};
-use super::error_groups::{ErrorGroup, ErrorGroups};
 use super::filter::TaskFilter;
 use super::scan::{Progress, Scan, TaskPage};
 use crate::client::action_call::{Place, Targets};
@@ -152,17 +151,11 @@ impl Tasks {
         self
     }
 
-    /// Selects tasks whose last error message has this [pattern](super::ErrorGroup::error_pattern).
+    /// Selects tasks whose last error message has this pattern, such as `order # not found`. A pattern is the first
+    /// line of a message, with `#` for each number or hexadecimal id. HTTP status codes are kept.
     pub fn error_pattern(mut self, pattern: impl Into<String>) -> Self {
         self.filter.error_pattern = Some(pattern.into());
         self
-    }
-
-    /// Selects the tasks of an error group. This replaces the selected queues, and keeps the statuses.
-    pub fn error_group(mut self, group: &ErrorGroup) -> Self {
-        self.filter.queue = vec![group.queue.clone()];
-        self.invalid_queue = None;
-        self.task(&group.task).error_kind(group.error_kind).error_pattern(&group.error_pattern)
     }
 
     /// Selects tasks that were enqueued at this time or later. Pass an instant, or an age as a `Duration`.
@@ -237,15 +230,6 @@ impl Tasks {
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn count(&self) -> Result<u64, StoreError> {
         self.start_scan().await?.count().await
-    }
-
-    /// Counts the tasks by queue, task name and last error, by reading all of them. Tasks without an error are left
-    /// out.
-    ///
-    /// # Errors
-    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
-    pub async fn error_groups(&self) -> Result<ErrorGroups, StoreError> {
-        self.start_scan().await?.error_groups().await
     }
 
     /// Starts a scan that fails if a queue is unavailable.

@@ -23,7 +23,7 @@ pub(in crate::cli) struct Doctor {
 impl Doctor {
     /// Runs all checks. The exit code is 1 when there is a problem.
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
-        let results = doctor::report(&session.client, session.registry.as_ref(), session.program).await;
+        let results = doctor::report(&session.client, session.program).await;
         for result in results.iter().filter(|result| !self.quiet || result.level == Level::Problem) {
             self.print(session, result)?;
         }

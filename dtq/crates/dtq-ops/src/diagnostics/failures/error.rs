@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 
 use dtq_core::types::{ErrorKind, QueueName, TaskId, Timestamp};
-use dtq_runtime::admin::{ErrorGroup, TaskFilter};
+use dtq_runtime::admin::TaskFilter;
+use dtq_runtime::admin::error_pattern::pattern_of;
 
 use super::versions::Suspect;
 use crate::common::overview::Overview;
@@ -167,7 +168,7 @@ impl CommonError {
         match self.pattern.as_deref() {
             Some("") => self.kind.to_string(),
             Some(pattern) => pattern.to_owned(),
-            None => format!("various errors, such as: {}", ErrorGroup::pattern_of(&self.message)),
+            None => format!("various errors, such as: {}", pattern_of(&self.message)),
         }
     }
 

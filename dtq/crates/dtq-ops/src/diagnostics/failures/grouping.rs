@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtq_core::types::{ErrorKind, TaskSummary};
-use dtq_runtime::admin::ErrorGroup;
+use dtq_runtime::admin::error_pattern::pattern_of;
 
 use super::sample::{MIN_FAILURES, Sample, failed_at};
 use crate::common::overview::QueueState;
@@ -29,7 +29,7 @@ impl Alike<'_> {
     pub(super) fn matches(&self, other: &TaskSummary) -> bool {
         let Some(failure) = &other.last_failure else { return false };
         failure.kind == self.kind
-            && self.pattern.as_ref().is_none_or(|pattern| *pattern == ErrorGroup::pattern_of(&failure.message))
+            && self.pattern.as_ref().is_none_or(|pattern| *pattern == pattern_of(&failure.message))
     }
 
     /// Separates the tasks of each group that is paused, or that fails while others succeed. The remaining tasks come last.
@@ -98,7 +98,7 @@ fn by_pattern(tasks: &[TaskSummary]) -> Vec<Alike<'_>> {
     let mut groups = BTreeMap::new();
     for task in tasks {
         let Some(failure) = &task.last_failure else { continue };
-        let pattern = ErrorGroup::pattern_of(&failure.message);
+        let pattern = pattern_of(&failure.message);
         let entry = groups.entry((failure.kind.as_str(), pattern.clone()));
         entry.or_insert(Alike { kind: failure.kind, pattern: Some(pattern), tasks: Vec::new() }).tasks.push(task);
     }

@@ -11,11 +11,12 @@ use dtq_runtime::workflow::attempt::QUICK_RETRIES;
 use super::error::{CommonError, ErrorState, Selection};
 use super::grouping::{Alike, by_error};
 use super::sample::{MIN_FAILURES, RecentSuccesses, Sample, failed_at, latest_successes, names_of};
-use super::series::TaskSeries;
+use super::series::{INTERVAL, TaskSeries};
 use super::versions::Evidence;
 use crate::common::overview::{Overview, QueueState};
 
-/// Finding the cause of an error takes several reads, so it is only done for this many errors of a queue.
+/// Finding the cause of an error takes several reads, so it is only done for this many ongoing errors of a queue, and as
+/// many that have stopped.
 const MAX_INVESTIGATED: usize = 5;
 
 /// A busy service always has tasks that fail once and succeed seconds later. A first failure only counts towards a problem if
@@ -44,8 +45,12 @@ impl Investigation<'_> {
     pub(super) async fn recent_errors(&self, sample: &Sample) -> Result<Vec<CommonError>, StoreError> {
         let mut errors = Vec::new();
         let mut successes = RecentSuccesses::default();
-        for (rank, same_error) in by_error(&sample.tasks).into_iter().enumerate() {
-            let is_investigated = rank < MAX_INVESTIGATED;
+        let (mut ongoing, mut stopped) = (0, 0);
+        let is_new = |task: &&TaskSummary| failed_at(task).is_none_or(|at| self.overview.now().since(at) < LONG_QUIET);
+        for same_error in by_error(&sample.tasks) {
+            let rank = if same_error.tasks.iter().any(is_new) { &mut ongoing } else { &mut stopped };
+            *rank += 1;
+            let is_investigated = *rank <= MAX_INVESTIGATED;
             if is_investigated {
                 successes.read_for(self.client, self.queue, &same_error.tasks).await?;
             }
@@ -140,22 +145,20 @@ impl Investigation<'_> {
         let mut evidence = Evidence::read(client, overview, affected, error.pattern.as_deref()).await?;
 
         if is_frequent {
-            let task = &error.names[0];
-            let series = TaskSeries::read(client, &queue.name, task).await?;
+            let series = TaskSeries::read(client, &queue.name, &alike.tasks).await?;
             if let Some(outage) = series.last_outage() {
                 // An outage begins and ends somewhere within an interval, which may itself look healthy.
-                let interval = TaskSeries::interval();
-                let around = outage.start.minus(interval)..outage.end.plus(interval);
+                let around = outage.start.minus(INTERVAL)..outage.end.plus(INTERVAL);
                 let during = alike.tasks.iter().filter_map(|task| task.status_since).filter(|at| around.contains(at));
                 error.is_outage = during.count() as u64 >= MIN_FAILURES;
                 // A sample of the newest dead letters does not reach back to the start.
                 if error.is_outage && error.is_partial {
-                    evidence.first_at = evidence.first_at.min(Some(outage.start.plus(interval)));
+                    evidence.first_at = evidence.first_at.min(Some(outage.start.plus(INTERVAL)));
                 }
             }
             // An error of a single tenant may well begin during a deployment.
             if error.group.is_none() {
-                error.suspect = evidence.suspect(client, overview, &queue.name, task, &series).await?;
+                error.suspect = evidence.suspect(client, overview, &queue.name, &error.names[0], &series).await?;
             }
         }
         error.first_failure_at = error.first_failure_at.into_iter().chain(evidence.first_at).min();

@@ -21,6 +21,7 @@ pub(crate) use error::{CommonError, ErrorState, Selection};
 use investigation::Investigation;
 pub(super) use sample::MIN_FAILURES;
 use sample::{Sample, failed_lately};
+pub(super) use series::is_broken;
 
 use crate::common::overview::{CheckDepth, Overview, QueueState, read_each};
 
@@ -81,7 +82,8 @@ async fn errors_of(client: &Client, overview: &Overview, queue: &QueueState) -> 
         recent = Sample::read_unfinished(client, queue, sample_size(overview, has_retries), overview.now()).await?;
     }
     if has_permanent_failures(queue) {
-        old = recent.add_finished(client, queue, sample_size(overview, has_permanent_failures), horizon).await?;
+        let size = sample_size(overview, has_permanent_failures);
+        old = recent.add_finished(client, queue, size, horizon, overview.depth).await?;
     }
 
     let investigation = Investigation { client, overview, queue, horizon };

@@ -5,17 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, Limit, Record, Status, TaskId, TaskLimit, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, Record, Status, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::client::Client;
 use dtq_runtime::worker::MAX_UNDECODABLE_DELAY;
 
-use crate::common::overview::QueueState;
+use crate::common::overview::{CheckDepth, QueueState};
 
 /// Fewer tasks with the same error are no problem.
 pub(in crate::diagnostics) const MIN_FAILURES: u64 = 5;
 
 /// Bounds a search among finished tasks, which would otherwise examine 25,000 of them before it gives up.
 pub(super) const MAX_SCAN: usize = 100;
+
+/// How many dead letters a light check reads at a time.
+const PAGE: usize = 100;
 
 /// The longest delay with which a worker postpones a task, doubled to leave a margin.
 const LONGEST_POSTPONEMENT: Duration = MAX_UNDECODABLE_DELAY.saturating_mul(2);
@@ -59,7 +62,7 @@ impl Sample {
         let mut seen = BTreeSet::new();
         for status in [Status::Retrying, Status::Queued, Status::Running, Status::Delayed] {
             let Listing { mut tasks, is_partial } = list(client, queue, status, size).await?;
-            tasks.retain(|task| is_failing(task, queue, now) && seen.insert(task.id.clone()));
+            tasks.retain(|task| is_failing(task, now) && seen.insert(task.id.clone()));
             sample.is_partial |= is_partial && !tasks.is_empty();
             sample.tasks.extend(tasks);
         }
@@ -80,23 +83,34 @@ impl Sample {
     }
 
     /// Adds up to `size` of the newest dead letters, and as many tasks that failed without becoming one, such as steps. Returns
-    /// the dead letters from before `horizon` as a separate sample.
+    /// the dead letters from before `horizon` as a separate sample. A light check stops after the first page that has one.
     pub(super) async fn add_finished(
         &mut self,
         client: &Client,
         queue: &QueueState,
         size: usize,
         horizon: Timestamp,
+        depth: CheckDepth,
     ) -> Result<Self, StoreError> {
         let tasks = || client.queue(&queue.name).tasks().newest_first();
         let mut old = Self::default();
         if queue.stats.dead_letters > 0 {
-            let letters = tasks().status(Status::DeadLettered).list(size).await?;
-            old.is_partial = letters.len() == size && queue.stats.dead_letters > size as u64;
-            for letter in letters {
-                let is_old = letter.finished_at < Some(horizon);
-                if is_old { old.tasks.push(letter) } else { self.tasks.push(letter) }
+            let letters = tasks().status(Status::DeadLettered);
+            let (mut read, mut after) = (0, None::<String>);
+            loop {
+                let limit = if depth == CheckDepth::Light { PAGE.min(size - read) } else { size - read };
+                let page = letters.page(after.as_deref(), limit).await?;
+                read += page.tasks.len();
+                after = page.next;
+                for letter in page.tasks {
+                    let is_old = letter.finished_at < Some(horizon);
+                    if is_old { old.tasks.push(letter) } else { self.tasks.push(letter) }
+                }
+                if after.is_none() || read >= size || (depth == CheckDepth::Light && !old.tasks.is_empty()) {
+                    break;
+                }
             }
+            old.is_partial = after.is_some() && queue.stats.dead_letters > read as u64;
             self.is_partial |= old.is_partial && old.tasks.is_empty();
         }
 
@@ -184,26 +198,18 @@ pub(super) fn failed_at(task: &TaskSummary) -> Option<Timestamp> {
 
 /// Returns true if the last attempt of a task failed. `last_failure` alone does not tell, because a task keeps it after a requeue
 /// or a snooze, and a workflow keeps it after it has continued.
-fn is_failing(task: &TaskSummary, queue: &QueueState, now: Timestamp) -> bool {
+fn is_failing(task: &TaskSummary, now: Timestamp) -> bool {
     let Some(failure) = &task.last_failure else { return false };
     match task.status {
         Status::Retrying => true,
-        Status::Delayed => failure.kind.postpones() && !has_snoozed(task, queue, now),
+        Status::Delayed => failure.kind.postpones() && !has_snoozed(task, now),
         // The retry is due, or has begun.
         _ => !task.is_workflow && (task.attempt > 1 || failure.kind == ErrorKind::RateLimited),
     }
 }
 
 /// Returns true if a task that was postponed is due so late that it must have found its worker, and snoozed since.
-fn has_snoozed(task: &TaskSummary, queue: &QueueState, now: Timestamp) -> bool {
-    // Under a rate limit, a postponement can be of any length.
-    let has_rate = |limit: &TaskLimit| {
-        limit.rate() != Limit::Unlimited || limit.groups.is_some_and(|groups| groups.rate.is_some())
-    };
-    if queue.limits.rate.is_some() || queue.limits.tasks.iter().any(|limit| limit.task == task.task && has_rate(limit))
-    {
-        return false;
-    }
+fn has_snoozed(task: &TaskSummary, now: Timestamp) -> bool {
     task.due_at.is_some_and(|due| due.since(task.status_since.unwrap_or(now)) > LONGEST_POSTPONEMENT)
 }
 

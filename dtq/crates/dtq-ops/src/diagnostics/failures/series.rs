@@ -1,50 +1,61 @@
 //! What the time series of a task name adds to a sample of its failures: how many of its attempts succeeded meanwhile.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{QueueName, SeriesPoint, SeriesSpan, Timestamp};
+use dtq_core::types::{AttemptCounts, QueueName, SeriesSpan, TaskSummary, Timestamp};
 use dtq_runtime::client::Client;
 
-use super::sample::MIN_FAILURES;
+use super::sample::{MIN_FAILURES, names_of};
 use crate::text::phrases::percent;
 
 /// How far back failures are examined.
 pub(super) const RECENT: SeriesSpan = SeriesSpan::EightHours;
 
+/// The length of an interval.
+pub(super) const INTERVAL: Duration = RECENT.interval();
+
 /// The share of failed attempts at which a task is broken, in percent.
 const BROKEN_PERCENT: u64 = 20;
 
-/// The intervals in which a task name had attempts, oldest first.
-pub(super) struct TaskSeries(Vec<SeriesPoint>);
+/// The attempts of some task names, by the start of their interval. Intervals without a success or a failure are left out.
+pub(super) struct TaskSeries(Vec<(Timestamp, AttemptCounts)>);
 
 impl TaskSeries {
-    pub(super) async fn read(client: &Client, queue: &QueueName, task: &str) -> Result<Self, StoreError> {
-        let mut points = client.queue(queue).task_series(task, RECENT).await?;
-        points.retain(|point| point.counts.attempts() > 0);
-        Ok(Self(points))
-    }
-
-    /// Returns the length of an interval.
-    pub(super) fn interval() -> Duration {
-        RECENT.interval()
+    /// Adds up the series of the most frequent names among these tasks, until they cover `MIN_FAILURES` of the tasks.
+    pub(super) async fn read(client: &Client, queue: &QueueName, tasks: &[&TaskSummary]) -> Result<Self, StoreError> {
+        let mut sums = BTreeMap::<_, AttemptCounts>::new();
+        let mut covered = 0;
+        for name in names_of(tasks) {
+            for point in client.queue(queue).task_series(&name, RECENT).await? {
+                sums.entry(point.at).or_default().add(&point.counts);
+            }
+            covered += tasks.iter().filter(|task| task.task == name).count() as u64;
+            if covered >= MIN_FAILURES {
+                break;
+            }
+        }
+        Ok(Self(sums.into_iter().filter(|(_, counts)| counts.succeeded + counts.failures() > 0).collect()))
     }
 
     /// Returns the latest time during which the task was broken.
     pub(super) fn last_outage(&self) -> Option<Range<Timestamp>> {
-        let failures = |points: &[SeriesPoint]| points.iter().map(|point| point.counts.failures()).sum::<u64>();
-        let outage = self.0.rsplit(|point| !is_broken(point)).find(|points| failures(points) >= MIN_FAILURES)?;
-        Some(outage.first()?.at..outage.last()?.at.plus(Self::interval()))
+        let mut outages = self.0.rsplit(|(_, counts)| !is_broken(counts));
+        let outage =
+            outages.find(|points| points.iter().map(|(_, counts)| counts.failures()).sum::<u64>() >= MIN_FAILURES)?;
+        Some(outage.first()?.0..outage.last()?.0.plus(INTERVAL))
     }
 
     /// Returns true if the task worked for a whole interval within this time.
     pub(super) fn has_worked(&self, time: Range<Timestamp>) -> bool {
-        let is_within = |point: &&SeriesPoint| point.at >= time.start && point.at.plus(Self::interval()) <= time.end;
-        self.0.iter().filter(is_within).any(|point| point.counts.succeeded > 0 && !is_broken(point))
+        let is_within = |at: Timestamp| at >= time.start && at.plus(INTERVAL) <= time.end;
+        self.0.iter().any(|(at, counts)| is_within(*at) && !is_broken(counts))
     }
 }
 
-fn is_broken(point: &SeriesPoint) -> bool {
-    percent(point.counts.failures(), point.counts.attempts()) >= BROKEN_PERCENT
+/// Returns true if a large share of the attempts failed. Suspensions do not count, because even a workflow that fails has many.
+pub(in crate::diagnostics) fn is_broken(counts: &AttemptCounts) -> bool {
+    percent(counts.failures(), counts.succeeded + counts.failures()) >= BROKEN_PERCENT
 }

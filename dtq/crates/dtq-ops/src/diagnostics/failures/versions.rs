@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq_core::internal::ids;
 use dtq_core::store::StoreError;
 use dtq_core::types::{ProgramVersion, QueueName, Record, Status, TaskId, TaskSummary, Timestamp, WorkerId};
-use dtq_runtime::admin::ErrorGroup;
+use dtq_runtime::admin::error_pattern::pattern_of;
 use dtq_runtime::client::Client;
 
 use super::sample::{MAX_SCAN, failed_at};
@@ -50,7 +50,7 @@ impl Evidence {
         let records = records(client, &examples(tasks)).await?;
         let mut attempts: Vec<_> = records.iter().flat_map(|task| &task.attempts).collect();
         if let Some(pattern) = pattern {
-            attempts.retain(|attempt| pattern == ErrorGroup::pattern_of(&attempt.failure.message));
+            attempts.retain(|attempt| pattern == pattern_of(&attempt.failure.message));
         }
         let versions = attempts.iter().filter_map(|attempt| version_of(overview, attempt.worker.as_ref()));
         Ok(Self {

@@ -98,6 +98,6 @@ pub(super) async fn audit(
 #[utoipa::path(get, path = "/doctor", operation_id = "listChecks", responses((status = 200, body = Page<CheckView>)))]
 pub(super) async fn doctor(State(site): SiteState) -> HandlerResult {
     let _scan_guard = site.scan_lock.lock().await;
-    let results = doctor::report(&site.client, site.registry(), site.program).await;
+    let results = doctor::report(&site.client, site.program).await;
     Ok(Page::new(results.iter().map(CheckView::new)).into_response())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dtq_core::types::{Failure, TaskId};
+use dtq_core::types::TaskId;
 use dtq_runtime::admin::bulk::{Action, Preview};
 use dtq_runtime::admin::{ActionOutcome, BulkReport, TaskFilter};
 
@@ -10,9 +10,6 @@ use crate::cli::error::CliResult;
 use crate::cli::output::note;
 use crate::cli::session::Session;
 use crate::text::phrases::count;
-
-/// The number of error groups that a confirmation shows.
-const SHOWN_ERRORS: usize = 5;
 
 /// Explains why an action was not applied to `subject`, which names one or more tasks.
 pub(super) fn note_refusal(subject: &str, action: Action, outcome: &ActionOutcome) {
@@ -58,7 +55,7 @@ pub(super) async fn describe_ids(session: &Session, action: Action, ids: &[TaskI
     Ok(lines.join("\n"))
 }
 
-/// Describes a bulk action for a confirmation: the number of tasks in each queue, and their most common errors.
+/// Describes a bulk action for a confirmation: the number of tasks in each queue.
 pub(super) fn describe_preview(action: Action, filter: &TaskFilter, preview: &Preview) -> String {
     let tasks = count(preview.counts.values().sum(), "task");
     let mut lines = vec![format!("{tasks} will be {} ({filter}):", action.past_participle())];
@@ -68,13 +65,6 @@ pub(super) fn describe_preview(action: Action, filter: &TaskFilter, preview: &Pr
     if preview.skipped.discarded > 0 {
         let letters = count(preview.skipped.discarded, "dead letter");
         lines.push(format!("{letters} will be discarded (superseded by a later call)."));
-    }
-    if !preview.errors.groups.is_empty() {
-        lines.push("The most common errors:".to_owned());
-    }
-    for group in preview.errors.groups.iter().take(SHOWN_ERRORS) {
-        let error = Failure::new(group.error_kind, &group.error_pattern);
-        lines.push(format!("  {:>6}  {}  {error}", group.count, group.task));
     }
     lines.join("\n")
 }
