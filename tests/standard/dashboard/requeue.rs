@@ -51,7 +51,7 @@ async fn a_refused_requeue_offers_force(w: &World) {
 async fn a_bulk_requeue_offers_force_for_the_workflows_that_it_has_refused(w: &World) {
     let id = refunded_order(w).await;
     let question = open(w, "/tasks?filter=status:dead_lettered").await.press("Requeue all", &[]).await;
-    assert_eq!(question.shows("it has started sample_refund").headline(), "0 requeued.");
+    question.shows("0 requeued. 1 skipped (needs force).").shows("it has started sample_refund");
     assert_eq!(question.press(FORCE, &[]).await.headline(), "1 requeued.");
     assert_eq!(w.status(&id).await, Status::Queued);
 }

@@ -213,7 +213,7 @@ async fn an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable(w: &W
     let errors = [
         (hello().on(&strict).via_outbox(&mut tx).await, "exceed the limit of 10 bytes"),
         (hello().meta("a b", "").via_outbox(&mut tx).await, "meta is invalid"),
-        (hello().delay(1000 * 24 * HOUR).via_outbox(&mut tx).await, "delay is invalid"),
+        (hello().delay(1000 * 24 * HOUR).via_outbox(&mut tx).await, "longer than the limit of 366d"),
     ];
     for (result, words) in errors {
         let error = result.unwrap_err().to_string();

@@ -78,8 +78,11 @@ impl<'w> Fixture<'w> {
     pub(crate) async fn numbers(&self) -> Vec<(u32, u32)> {
         let mut numbers = Vec::new();
         for event in self.w.events(&[queue(numbered::DEF.queue)]).await {
-            if let (EventKind::Queued, Some(id)) = (event.kind, event.task) {
-                let call = numbered::from_payload(&self.w.record(&id).await.payload).unwrap();
+            if let (EventKind::Queued, Some(id)) = (event.kind, event.task)
+                && let record = self.w.record(&id).await
+                && record.task == numbered::DEF.name
+            {
+                let call = numbered::from_payload(&record.payload).unwrap();
                 numbers.push((call.producer, call.number));
             }
         }

@@ -29,7 +29,7 @@ async fn the_row_of_a_trigger_gets_the_options_and_keys_of_its_task(w: &World) {
     f.db.execute("CREATE TABLE orders (id bigint)").await;
     f.db.execute(f.db.choose(postgres, sqlite)).await;
     f.db.execute("INSERT INTO orders VALUES (17), (17)").await;
-    f.db.insert_row("high", "bill", r#"{"order": 17}"#, "{}").await;
+    f.db.insert_row("high", "charge", r#"{"order": 17}"#, "{}").await;
     f.relay().await;
 
     assert_eq!((w.stats_of("high").await.queued, f.db.errors().await), (1, vec![]));

@@ -278,7 +278,8 @@ async fn interleave_sql([first, second, rest, check]: [&str; 4]) -> Vec<String> 
 #[tokio::test]
 async fn the_stricter_of_two_simultaneous_manifests_applies() {
     let declare = |limit| {
-        let manifest = json!({ "hash": limit, "withdraws": false, "queue": { "concurrency": limit }, "tasks": {}, "schedules": [] });
+        let limits = json!({ "queue": { "concurrency": limit }, "tasks": {} });
+        let manifest = json!({ "manifest": limit, "limits": limits, "schedules": [] });
         format!("SELECT declare_queue('default', '{manifest}', NULL)")
     };
     assert_eq!(interleave_sql([&declare(1), &declare(2), "", "SELECT concurrency FROM queues"]).await, ["1"]);
@@ -289,7 +290,7 @@ async fn two_workers_that_start_together_record_their_version_once() {
     let start = |id| {
         let worker =
             json!({ "id": id, "is_worker": true, "version": "2", "queues": [], "report": "", "ttl_ms": 600_000 });
-        format!("SELECT heartbeat('{worker}', 100)")
+        format!("SELECT heartbeat('{}', 100)", json!({ "member": worker }))
     };
     assert_eq!(interleave_sql([&start("a"), &start("b"), "", "SELECT name FROM versions"]).await, ["2"]);
 }

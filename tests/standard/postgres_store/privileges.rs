@@ -54,7 +54,7 @@ const REACHED_AS_THE_OWNER: &str = r"
         SELECT * FROM own WHERE prosecdef OR proname = 'redacted_json'
         UNION SELECT own.* FROM reached JOIN own ON own.proname IN (SELECT (regexp_matches(reached.source, '(\w+)\(', 'g'))[1])
     )
-    SELECT reached.oid::regprocedure FROM reached JOIN pg_language ON pg_language.oid = prolang WHERE lanname = 'plpgsql'";
+    SELECT proname FROM reached JOIN pg_language ON pg_language.oid = prolang WHERE lanname = 'plpgsql'";
 
 /// Hides every built-in type behind one that no variable can have.
 const UNUSABLE_TYPES: &str = "
@@ -73,14 +73,15 @@ fn no_caller_can_choose_the_type_of_a_variable() {
     let caller = SqlSession::open(&server.url());
     caller.run("SET search_path = unusable, pg_catalog");
     let compile =
-        |function: &str| caller.try_run(&format!("SELECT plpgsql_validator('{function}'::pg_catalog.regprocedure)"));
+        |function: &str| caller.try_run(&format!("SELECT plpgsql_validator('{function}'::pg_catalog.regproc)"));
 
     let functions = admin.run(REACHED_AS_THE_OWNER);
-    assert!(functions.iter().any(|function| function.starts_with("dtq.key_of_call(")), "{functions:?}");
+    assert!(functions.iter().any(|function| function == "key_of_call"), "{functions:?}");
     for function in functions {
-        assert!(compile(&function).is_ok(), "name the schemas of the types in {function}: {:?}", compile(&function));
+        let outcome = compile(&format!("dtq.{function}"));
+        assert!(outcome.is_ok(), "name the schemas of the types in {function}: {outcome:?}");
     }
 
     admin.run("CREATE FUNCTION public.careless() RETURNS void LANGUAGE plpgsql AS $$ DECLARE _key text; BEGIN END $$");
-    assert_has(format!("{:?}", compile("public.careless()")), "only a shell");
+    assert_has(format!("{:?}", compile("public.careless")), "only a shell");
 }

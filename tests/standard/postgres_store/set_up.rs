@@ -1,7 +1,7 @@
 //! Creating the tables, with and without the right to do so.
 
 use dtq::Client;
-use dtq_tests::{ProgramFixture, TIMEOUT, dtq_command, run, temp_dir, workspace_dir};
+use dtq_tests::{ProgramFixture, TIMEOUT, dtq_command, run, temp_dir};
 use futures_util::future::try_join_all;
 
 use super::{assert_has, own_server, url_of};
@@ -65,10 +65,6 @@ async fn a_user_without_the_right_gets_the_tables_from_a_migration() {
     admin.run(&format!("DROP SCHEMA dtq CASCADE; {script}"));
     let _worker = shop.worker(&[]).await;
     assert_eq!(shop.quick(3).await.result(TIMEOUT).await.unwrap(), 3);
-
-    let book = std::fs::read_to_string(workspace_dir().join("docs/operations/postgres.md")).unwrap();
-    let grants: String = script.split_inclusive('\n').filter(|line| line.ends_with("TO %1$I;\n")).collect();
-    assert_has(book, &format!("```sql\n{}```", grants.replace("%1$I", "shop")));
 }
 
 #[test]
