@@ -543,11 +543,15 @@ version!(WrongNumber, |flow| {
 });
 
 version!(RightNumber, |flow| {
-    flow.run(step_gated::enqueue(2)).await.unwrap();
+    if flow.run(step_gated::enqueue(2)).await.is_err() {
+        return too_late();
+    }
 });
 
 version!(NamedRightNumber, |flow| {
-    flow.run(step_gated::enqueue(2)).named("step_gated").await.unwrap();
+    if flow.run(step_gated::enqueue(2)).named("step_gated").await.is_err() {
+        return too_late();
+    }
 });
 
 async fn a_new_version_corrects_the_arguments_of_a_failed_step_by_naming_it(w: &World) {

@@ -40,7 +40,7 @@ fn admin_url(database: &str) -> String {
     format!("postgres://app@127.0.0.1:{}/{database}", SHARED.server.port())
 }
 
-/// A schema with dtq's tables. Its user has only the rights that docs/operations/postgres.md lists.
+/// A schema with dtq's tables. Its user has only the rights that `store migrate --grant` gives.
 pub struct PostgresSchema {
     name: String,
     database: Arc<Database>,
@@ -108,7 +108,7 @@ fn reuse(old: &str, new: &str) -> String {
         "ALTER SCHEMA was_{old} RENAME TO {new};
          DO $$ DECLARE routine oid; BEGIN
              FOR routine IN SELECT oid FROM pg_proc
-                            WHERE pronamespace = '{new}'::regnamespace AND (proname = 'run' OR proconfig::text ~ 'search_path') LOOP
+                            WHERE pronamespace = '{new}'::regnamespace AND concat(prosrc, proconfig) ~ '{old}\\M' LOOP
                  EXECUTE regexp_replace(pg_get_functiondef(routine), '{old}\\M', '{new}', 'g');
              END LOOP;
          END $$"

@@ -33,11 +33,13 @@ async fn numbers(list: &TaskList<build_docs>) -> Vec<u32> {
 async fn pages_follow_the_order_of_enqueueing_across_statuses(w: &World) {
     let client = w.client();
     let call = |number| build_docs::enqueue(7, number).group("7").on(&client);
-    call(1).unique("a/b").await.unwrap();
+    // The keys are from before the task had an alias.
+    let old_call = |number| task("build_docs").group("7").payload(format!(r#"{{"project":7,"number":{number}}}"#));
+    w.enqueue(old_call(1).unique("a/b")).await;
     w.settle(&w.claim_one().await, Transition::Succeeded { result: Some("1".into()) }).await;
-    call(2).unique("a/b").await.unwrap();
+    w.enqueue(old_call(2).unique("a/b")).await;
     w.claim_one().await;
-    call(3).priority(1).idempotency_key("a/b").await.unwrap();
+    w.enqueue(old_call(3).priority(1).key("a/b")).await;
     call(4).priority(9).delay(HOUR).await.unwrap();
     w.enqueue(task("compile_docs").group("7").payload(r#"{"project":7,"number":5}"#)).await;
     call(6).group("8").await.unwrap();

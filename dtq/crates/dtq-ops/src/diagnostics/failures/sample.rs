@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, Record, Status, TaskId, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, Limit, Record, Status, TaskId, TaskLimit, TaskSummary, Timestamp};
 use dtq_runtime::client::Client;
 use dtq_runtime::worker::MAX_UNDECODABLE_DELAY;
 
@@ -62,7 +62,7 @@ impl Sample {
         let mut seen = BTreeSet::new();
         for status in [Status::Retrying, Status::Queued, Status::Running, Status::Delayed] {
             let Listing { mut tasks, is_partial } = list(client, queue, status, size).await?;
-            tasks.retain(|task| is_failing(task, now) && seen.insert(task.id.clone()));
+            tasks.retain(|task| is_failing(task, queue, now) && seen.insert(task.id.clone()));
             sample.is_partial |= is_partial && !tasks.is_empty();
             sample.tasks.extend(tasks);
         }
@@ -198,18 +198,26 @@ pub(super) fn failed_at(task: &TaskSummary) -> Option<Timestamp> {
 
 /// Returns true if the last attempt of a task failed. `last_failure` alone does not tell, because a task keeps it after a requeue
 /// or a snooze, and a workflow keeps it after it has continued.
-fn is_failing(task: &TaskSummary, now: Timestamp) -> bool {
+fn is_failing(task: &TaskSummary, queue: &QueueState, now: Timestamp) -> bool {
     let Some(failure) = &task.last_failure else { return false };
     match task.status {
         Status::Retrying => true,
-        Status::Delayed => failure.kind.postpones() && !has_snoozed(task, now),
+        Status::Delayed => failure.kind.postpones() && !has_snoozed(task, queue, now),
         // The retry is due, or has begun.
         _ => !task.is_workflow && (task.attempt > 1 || failure.kind == ErrorKind::RateLimited),
     }
 }
 
 /// Returns true if a task that was postponed is due so late that it must have found its worker, and snoozed since.
-fn has_snoozed(task: &TaskSummary, now: Timestamp) -> bool {
+fn has_snoozed(task: &TaskSummary, queue: &QueueState, now: Timestamp) -> bool {
+    // Under a rate limit, a postponement can be of any length.
+    let has_rate = |limit: &TaskLimit| {
+        limit.rate() != Limit::Unlimited || limit.groups.is_some_and(|groups| groups.rate.is_some())
+    };
+    if queue.limits.rate.is_some() || queue.limits.tasks.iter().any(|limit| limit.task == task.task && has_rate(limit))
+    {
+        return false;
+    }
     task.due_at.is_some_and(|due| due.since(task.status_since.unwrap_or(now)) > LONGEST_POSTPONEMENT)
 }
 
