@@ -183,11 +183,14 @@ fn only_force_ships_a_refunded_order() {
             let functions = [root.clone(), workflow(1, order()), task(2, [])];
             let scenario =
                 |action| Scenario::new(functions.clone(), [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200), action]);
-            check(&scenario(Operate(requeue.clone())));
+            let refused = crate::platform::simulated::run(&scenario(Operate(requeue.clone())));
+            let violations = std::mem::take(&mut refused.ledger().violations);
+            assert!(violations.is_empty(), "{requeue:?}: {violations:?}");
 
             // The promise would notice if the same requeue passed without force.
             let forced = crate::platform::simulated::run(&scenario(Insist(requeue)));
-            assert!(forced.ledger().first_forced_requeue.take().is_some());
+            let was_forced = forced.ledger().first_forced_requeue.take().is_some();
+            assert!(was_forced, "{}", crate::search::trace(&forced));
             forced.ledger().forced_requeues.clear();
             crate::promises::check_at_end(&forced);
             assert!(forced.ledger().violation_of(crate::promises::Promise::RefundedOrdersAreNotShipped).is_some());

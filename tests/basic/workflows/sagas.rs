@@ -512,7 +512,8 @@ async fn no_requeue_abandons_a_failed_compensation(w: &World) {
         (requeue_of(&fixture, &child).restart().force(), "or add `--skip-failed` if you have done"),
         (requeue_of(&fixture, &child).arguments(r#"{"plot":"Waits"}"#), "need `--restart`"),
     ] {
-        assert!(outcome(requeue).await.to_string().contains(refusal));
+        let outcome = outcome(requeue).await.to_string();
+        assert!(outcome.contains(refusal), "{outcome}");
     }
     fixture.probe.note("opened");
     requeue(&fixture).await;

@@ -408,7 +408,10 @@ impl Driver<'_> {
         }
         match self.requeue(Some(id), &["--restart", "--arguments", &arguments.to_string()]).await {
             // The latest version has rejected the arguments.
-            Err(error) if error.detail.contains(&format!("task {:?}: ", record.task)) => Ok(Answer::of(false)),
+            Err(error) if error.detail.contains(&format!("task {:?}: ", record.task)) => {
+                self.run.ledger().note(error.detail);
+                Ok(Answer::of(false))
+            }
             answer => answer,
         }
     }
