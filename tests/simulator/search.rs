@@ -104,7 +104,7 @@ pub(crate) fn report(runner: Runner, promise: Promise, mut failed: Arc<Run>) -> 
 }
 
 /// Returns what happened in a run. A long trace is cut in the middle.
-fn trace(run: &Run) -> String {
+pub(crate) fn trace(run: &Run) -> String {
     const HALF: usize = 60;
     let ledger = run.ledger();
     let mut lines: Vec<_> = ledger.trace.iter().map(String::as_str).filter(|line| !line.is_empty()).collect();

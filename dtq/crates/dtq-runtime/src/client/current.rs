@@ -70,6 +70,7 @@ pub(super) fn scoped_metadata() -> Metadata {
 
 impl Client {
     /// Returns the name and the aliases of the task or subscriber that is running, if any.
+    #[cfg_attr(not(feature = "outbox"), expect(dead_code, reason = "only the inbox asks"))]
     pub(crate) fn handler_names() -> impl Iterator<Item = &'static str> {
         let handler = SCOPED.try_with(|client| client.handler).ok().flatten();
         handler.into_iter().flat_map(|(name, aliases)| aliases.iter().copied().chain([name]))

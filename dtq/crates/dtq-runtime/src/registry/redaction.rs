@@ -26,6 +26,7 @@ impl ErrorRedaction {
     }
 
     /// Redacts another message.
+    #[cfg(feature = "outbox")]
     pub(crate) fn apply_to(&self, message: String) -> String {
         self.0.iter().fold(message, |message, function| redact(&**function, &message))
     }

@@ -3,6 +3,7 @@
 use std::iter::zip;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::batches::{self, Item};
@@ -19,7 +20,7 @@ impl<T: Transport> AttemptStore for T {
     }
 
     async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>> {
-        let size = |report: &Report| report.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.len());
+        let size = |report: &Report| report.checkpoint.as_ref().map_or(0, Bytes::len);
         let leases = reports.iter().map(|report| (&report.lease, size(report))).collect();
         ask_for_each(self, "report", leases, &|request, index| attach_report(request, &reports[index])).await
     }
