@@ -1,7 +1,9 @@
 //! Scenarios that once broke a promise. Each runs on simulated time, and in the standard tier also on Redis.
 
+use crate::platform::simulated;
+use crate::promises::{Promise, check_at_end};
 use crate::scenario::vocabulary::*;
-use crate::search::check;
+use crate::search::{check, trace};
 
 #[test]
 fn a_listing_continues_after_a_held_group() {
@@ -178,22 +180,24 @@ fn a_bulk_requeue_leaves_a_failed_child_to_its_failed_parent() {
 fn only_force_ships_a_refunded_order() {
     let ship = Step(Call(2, vec![Does(FailPermanentlyOnce)]));
     let order = || [Step(call(2)), Try(vec![ship.clone()], vec![Step(call(2)), Fail])];
-    for root in [workflow(0, order()), workflow(0, [Step(call(1))])] {
+    for (root, is_parent) in [(workflow(0, order()), false), (workflow(0, [Step(call(1))]), true)] {
         for requeue in [One(Requeue, Fitting(0)), Bulk(Requeue, Everything), Restart(Fitting(0)), Correct(Fitting(0))] {
             let functions = [root.clone(), workflow(1, order()), task(2, [])];
             let scenario =
                 |action| Scenario::new(functions.clone(), [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200), action]);
-            let refused = crate::platform::simulated::run(&scenario(Operate(requeue.clone())));
+            let refused = simulated::run(&scenario(Operate(requeue.clone())));
             let violations = std::mem::take(&mut refused.ledger().violations);
             assert!(violations.is_empty(), "{requeue:?}: {violations:?}");
 
-            // The promise would notice if the same requeue passed without force.
-            let forced = crate::platform::simulated::run(&scenario(Insist(requeue)));
+            // The promise would notice if the same requeue passed without force. A restarted parent places a new order.
+            let is_new_order = is_parent && matches!(requeue, Restart(_) | Correct(_));
+            let forced = simulated::run(&scenario(Insist(requeue)));
             let was_forced = forced.ledger().first_forced_requeue.take().is_some();
-            assert!(was_forced, "{}", crate::search::trace(&forced));
+            assert!(was_forced, "{}", trace(&forced));
             forced.ledger().forced_requeues.clear();
-            crate::promises::check_at_end(&forced);
-            assert!(forced.ledger().violation_of(crate::promises::Promise::RefundedOrdersAreNotShipped).is_some());
+            check_at_end(&forced);
+            let is_noticed = forced.ledger().violation_of(Promise::RefundedOrdersAreNotShipped).is_some();
+            assert_eq!(is_noticed, !is_new_order, "{}", trace(&forced));
         }
     }
 }

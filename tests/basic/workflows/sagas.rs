@@ -507,7 +507,7 @@ async fn no_requeue_abandons_a_failed_compensation(w: &World) {
     let (parent, child) = parent_and_child(&fixture, Plot::CannotRefund).await;
     dead_letter(&fixture, &parent).await;
     for (requeue, refusal) in [
-        (requeue_of(&fixture, &parent).force(), "has not finished its compensations"),
+        (requeue_of(&fixture, &parent).force(), "it has undone its steps"),
         (requeue_of(&fixture, &parent).restart().force(), "has not finished its compensations"),
         (requeue_of(&fixture, &child).restart().force(), "or add `--skip-failed` if you have done"),
         (requeue_of(&fixture, &child).arguments(r#"{"plot":"Waits"}"#), "need `--restart`"),

@@ -406,6 +406,10 @@ impl Driver<'_> {
         if let Some(behaviour) = arguments.pointer_mut("/input/behaviour") {
             behaviour.take();
         }
+        // Every payload has the argument that only some versions take, and the others would reject its name.
+        if let Some(arguments) = arguments.as_object_mut() {
+            arguments.retain(|_, value| !value.is_null());
+        }
         match self.requeue(Some(id), &["--restart", "--arguments", &arguments.to_string()]).await {
             // The latest version has rejected the arguments.
             Err(error) if error.detail.contains(&format!("task {:?}: ", record.task)) => {
