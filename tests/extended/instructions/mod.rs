@@ -9,7 +9,7 @@ use dtq::store::{
     Claim, Declaration, DeclaredLimits, ManifestPart, QueueManifest, Settlement, TaskStore, Transition, WorkerStore,
 };
 use dtq::types::limits::{GroupLimits, Rate};
-use dtq::types::{Delivery, NewTask, OnDeadLetter};
+use dtq::types::{Delivery, OnDeadLetter};
 use dtq_tests::{DEFAULT, RedisServer, ServerConfig, TaskBuilder, claim_request, eventually, failure, queue, task};
 
 const TASKS: usize = 2048;
