@@ -52,7 +52,7 @@ async fn risk(requeue: Requeue) -> String {
 async fn started(requeue: Requeue) -> Vec<String> {
     let risk = risk(requeue).await;
     let (_, list) = risk.split_once("started ").expect(&risk);
-    list.split('`').skip(1).step_by(2).filter(|name| *name != "--restart").map(str::to_owned).collect()
+    list.split('`').skip(1).step_by(2).filter(|name| *name != "requeue --restart").map(str::to_owned).collect()
 }
 
 fn requeue_of<T>(fixture: &WorkerFixture<'_>, handle: &Handle<T>) -> Requeue {

@@ -354,7 +354,9 @@ async fn children_are_undone_first_and_do_not_resume_through_their_parent(w: &Wo
     let handle = saga_nested::enqueue(3).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
     assert_eq!(fixture.probe.notes(), ["undo 1", "undo 2"]);
-    assert!(outcome(requeue_of(&fixture, &handle)).await.to_string().contains("restart the child"));
+    assert!(
+        outcome(requeue_of(&fixture, &handle)).await.to_string().contains(" --restart`, and requeue this workflow")
+    );
     worker.stop().await;
 }
 
@@ -509,8 +511,8 @@ async fn no_requeue_abandons_a_failed_compensation(w: &World) {
     for (requeue, refusal) in [
         (requeue_of(&fixture, &parent).force(), "it has undone its steps"),
         (requeue_of(&fixture, &parent).restart().force(), "has not finished its compensations"),
-        (requeue_of(&fixture, &child).restart().force(), "or add `--skip-failed` if you have done"),
-        (requeue_of(&fixture, &child).arguments(r#"{"plot":"Waits"}"#), "need `--restart`"),
+        (requeue_of(&fixture, &child).restart().force(), " --skip-failed` if you have done"),
+        (requeue_of(&fixture, &child).arguments(r#"{"plot":"Waits"}"#), "need `requeue --restart`"),
     ] {
         let outcome = outcome(requeue).await.to_string();
         assert!(outcome.contains(refusal), "{outcome}");

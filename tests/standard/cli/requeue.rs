@@ -68,7 +68,7 @@ async fn a_refused_requeue_lists_what_has_started_and_offers_force(w: &World) {
     let id = refunded_order(w).await.to_string();
     refunded_order(w).await;
     let edited = fixture.dtq(&["requeue", &id, r#"--arguments={"new":1}"#]);
-    assert!(edited.code == Some(1) && edited.err.contains("need `--restart`"), "{edited:?}");
+    assert!(edited.code == Some(1) && edited.err.contains("need `requeue --restart`"), "{edited:?}");
 
     for command in [&["requeue", &id, "--yes"][..], &["dlq", "requeue", "--queue", "default", "--yes"]] {
         let refused = fixture.dtq(command);

@@ -40,7 +40,7 @@ async fn a_refused_call_inserts_nothing(w: &World) {
         (book::enqueue(7, 1).via_outbox(&mut tx).await, "ordered"),
         (book::enqueue_many([(7, 1)]).via_outbox(&mut tx).await, "ordered"),
         (render::enqueue(7, 1).via_outbox(&mut tx).await, "unique"),
-        (render::enqueue(7, 1).unique_mode(UniqueMode::debounce(HOUR)).via_outbox(&mut tx).await, "unique"),
+        (render::enqueue(7, 1).unique_mode(UniqueMode::debounce(HOUR)).via_outbox(&mut tx).await, "debounce"),
         (refresh::enqueue(7).unique("own").via_outbox(&mut tx).await, "unique"),
         (export::enqueue(7, "csv".into()).unique_mode(UniqueMode::Latest).via_outbox(&mut tx).await, "unique"),
         (export::enqueue(7, "csv".into()).ttl(HOUR).via_outbox(&mut tx).await, "ttl"),
@@ -63,8 +63,8 @@ async fn a_refused_row_fails_with_its_remedy(w: &World) {
     let rows = [
         ("approved", r#""ada""#, r#"{"workflow": "order", "workflow_key": "17"}"#, "a task that sends the signal"),
         ("book", r#"{"account": 7, "cents": 1}"#, "{}", "a `unique` task that applies them in order"),
-        ("render", r#"{"page": 7, "version": 1}"#, "{}", "build the key from all arguments"),
-        ("refresh", r#"{"page": 7}"#, r#"{"unique": "own"}"#, "build the key from all arguments"),
+        ("render", r#"{"page": 7, "version": 1}"#, "{}", "only the arguments that the key"),
+        ("refresh", r#"{"page": 7}"#, r#"{"unique": "own"}"#, "only the arguments that the key"),
         ("export", r#"{"user": 7, "format": "csv"}"#, r#"{"ttl": "1h"}"#, "leave out this option"),
     ];
     for (task, payload, options, _) in rows {

@@ -221,7 +221,7 @@ async fn new_arguments_need_a_restart(w: &World) {
     let handle = flow_address::enqueue(17, String::new()).on(&fixture.client).await.unwrap();
     fixture.reaches(&handle, Status::DeadLettered).await;
     let requeue = requeue_of(&fixture, &handle).arguments(r#"{"order":17,"street":"Elm St"}"#);
-    assert!(outcome(requeue.clone().force()).await.to_string().contains("need `--restart`"));
+    assert!(outcome(requeue.clone().force()).await.to_string().contains("need `requeue --restart`"));
     assert_eq!(started(requeue.clone().restart()).await, ["step_note", "step_ship"]);
     assert_eq!(handle.record().await.unwrap().unwrap().requeued, None);
 

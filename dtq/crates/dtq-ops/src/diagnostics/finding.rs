@@ -229,8 +229,8 @@ impl Finding {
                 None => format!("{program} queue limits {queue}{group} --concurrency declared"),
             },
             Kind::UnknownTask => format!(
-                "start a worker that has these task functions; if a task was renamed, add the old name to its \
-                 `aliases`, or keep a function with that name; to abandon a task, run `{program} cancel --force ID` (for a \
+                "start a worker that has these task functions; if a task was renamed, set its `name` to the old one, \
+                 or add that to its `aliases`; to abandon a task, run `{program} cancel --force ID` (for a \
                  workflow, cancel its steps first)"
             ),
             Kind::BlockedWorker => {
@@ -267,7 +267,9 @@ fn remedy_for_error(error: &CommonError, program: &str) -> String {
         actions.push(format!("requeue the dead letters with {}", command("requeue", &error.dead_letters)));
     }
     if error.failed_steps > 0 {
-        actions.push(format!("requeue the workflows of the failed steps (`{program} failures` shows the command)"));
+        actions.push(format!(
+            "requeue the workflows of the failed steps (`{program} dlq list` shows those that have failed too)"
+        ));
     }
     if error.state == ErrorState::Recovering {
         return list(&actions);

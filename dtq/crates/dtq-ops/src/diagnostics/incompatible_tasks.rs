@@ -293,9 +293,11 @@ impl Checker<'_> {
         let Some(function) = self.registry.get(name) else {
             return Some(match Signature::declared(name) {
                 Some(_) => "this program declares the task, but has no function with `#[dtq::implement]` for it".into(),
-                None => "this program has no task with this name; if it was renamed, add the old name to its `aliases`, or keep a \
-                         function with that name"
-                    .into(),
+                None => {
+                    "this program has no task with this name; if it was renamed, set its `name` to the old one, or add \
+                         that to its `aliases`"
+                        .into()
+                }
             });
         };
         if !function.def.arguments.is_empty()

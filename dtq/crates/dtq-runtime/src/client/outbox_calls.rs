@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use dtq_core::types::NewTask;
+use dtq_core::types::{NewTask, UniqueMode};
 
 use super::call::{OneOrMany, Options};
 use super::{Call, CallMany, Encoder, EnqueueError};
@@ -24,10 +24,11 @@ pub(crate) fn check(task: &NewTask, template: Option<&str>, arguments: &[impl As
         );
     }
     if task.merge_key().is_some() && !names_all(template.unwrap_or_default(), arguments) {
+        let debounces = task.unique.as_ref().is_some_and(|unique| matches!(unique.mode, UniqueMode::Debounce { .. }));
         return refuse(
-            "unique",
-            "a late outbox row would replace the arguments of a newer call: build the key from all arguments in the \
-             task's attribute, and let the task read the data that changes from your database",
+            if debounces { "debounce" } else { "unique" },
+            "a late outbox row would replace the arguments of a newer call: give the task only the arguments that the key \
+             in its attribute names, and let it read the data that changes from your database",
         );
     }
     if task.unique.is_some() && task.policy.ttl.is_some() {

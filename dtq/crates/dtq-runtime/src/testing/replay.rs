@@ -27,7 +27,7 @@ impl TestApp {
         let registry = self.app().registry().map_err(|error| failure(error.to_string()))?;
         let name = history.task();
         let task = registry.get(name).ok_or_else(|| {
-            failure(format!("this program has no task `{name}`; if it was renamed, add the old name to its `aliases`, or keep a function with that name"))
+            failure(format!("this program has no task `{name}`; if it was renamed, set its `name` to the old one, or add that to its `aliases`"))
         })?;
 
         let cache_size = 0;

@@ -20,10 +20,10 @@ use super::journal::{CommandTasks, Journal, Recorded};
 use super::requeue::{Rewind, started_from};
 use super::saga::Ending;
 
-const NEEDS_RESTART: &str = "its history belongs to its old arguments, so new ones need `--restart`";
+const NEEDS_RESTART: &str = "its history belongs to its old arguments, so new ones need `requeue --restart`";
 
 const HAS_COMPENSATED: &str =
-    "it has undone its steps, so it cannot resume; discard it, or use `--restart` to run it from the beginning";
+    "it has undone its steps, so it cannot resume; discard it, or run it from the beginning with `requeue --restart`";
 
 const NOTHING_TO_COMPENSATE: &str = "a requeue after a success discards the history, so a cancellation would compensate for nothing; \
                                      undo its steps with separate tasks";
@@ -199,8 +199,8 @@ impl Check<'_> {
             cannot_continue(describe_debt(child, journal))
         } else if journal.saga.has_compensated() {
             cannot_continue(format!(
-                "its child workflow {child} has undone its steps and cannot resume; restart the child and requeue this workflow \
-                 when it has succeeded, or restart this workflow"
+                "its child workflow {child} has undone its steps and cannot resume; run `requeue {child} --restart`, and requeue \
+                 this workflow when the child has succeeded"
             ))
         } else {
             None
@@ -261,8 +261,8 @@ impl Risks {
                 )
             } else {
                 format!(
-                    "since its failure, it has started {tasks}, which a requeue does not undo and may run again (`--restart` \
-                     would run it from the beginning)"
+                    "since its failure, it has started {tasks}, which a requeue does not undo and may run again \
+                     (`requeue --restart` would run it from the beginning)"
                 )
             });
         }
@@ -313,9 +313,9 @@ fn describe_debt(workflow: &TaskId, journal: &Journal) -> String {
     // Without `--cancel`, a workflow that was stopped by force would go forward.
     let option = if journal.has_cleanups_left() { "" } else { " --cancel" };
     let by_hand = if journal.failed_cleanups().next().is_some() {
-        ", or add `--skip-failed` if you have done the work of the failed ones by hand"
+        format!(", or with `requeue {workflow} --skip-failed` if you have done the work of the failed ones by hand")
     } else {
-        ""
+        String::new()
     };
     format!(
         "workflow {workflow} has not finished its compensations or final steps; first continue them with \

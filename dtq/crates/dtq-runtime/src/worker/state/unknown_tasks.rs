@@ -99,7 +99,7 @@ impl UnknownTasks {
     fn failure(&self, name: &str) -> Failure {
         let message = format!(
             "no task named {name:?} is registered with any live worker for this queue (the timeout for unknown tasks \
-             is {}): if it was renamed, add the old name to its `aliases`, or keep a function with that name; if it is \
+             is {}): if it was renamed, set its `name` to the old one, or add that to its `aliases`; if it is \
              in a library, check that its crate is linked in; if it has no body, implement it (or mock it in a test); then \
              requeue it",
             format_millis(self.timeout)
