@@ -45,6 +45,19 @@ fn the_trigger_function_does_not_run_for_another_table() {
     }
 }
 
+#[test]
+fn default_privileges_let_nobody_add_a_trigger_or_an_overload() {
+    let (server, _admin) = granted_store(
+        "ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO jobs, PUBLIC; ALTER DEFAULT PRIVILEGES GRANT ALL ON SCHEMAS TO jobs",
+    );
+    let caller = SqlSession::open(&url_of(&server, "jobs"));
+    caller.run("CREATE FUNCTION pg_temp.trap() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NEW; END $$");
+    let trigger = caller.try_run("CREATE TRIGGER own BEFORE INSERT ON dtq.requests EXECUTE FUNCTION pg_temp.trap()");
+    assert_has(format!("{trigger:?}"), "permission denied for table requests");
+    let overload = caller.try_run("CREATE FUNCTION dtq.lower(jsonb) RETURNS text RETURN ''");
+    assert_has(format!("{overload:?}"), "permission denied for schema dtq");
+}
+
 /// Lists the PL/pgSQL functions that those with the owner's rights can reach. Users may wrap the view in such a function, too.
 const REACHED_AS_THE_OWNER: &str = r"
     WITH RECURSIVE own AS (

@@ -91,6 +91,19 @@ END LOOP;
 
 @migrations@
 @functions@
+-- Default privileges may have let other roles add triggers or overloads, which would run with the owner's rights.
+FOR _statement IN
+    SELECT format('REVOKE %s FROM %s CASCADE', privilege, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) FROM (
+        SELECT format('TRIGGER ON %s', oid::regclass) AS privilege, grantee FROM pg_class, aclexplode(relacl)
+        WHERE relnamespace = '@schema@'::regnamespace AND privilege_type = 'TRIGGER' AND grantee <> relowner
+        UNION
+        SELECT 'CREATE ON SCHEMA @schema@', grantee FROM pg_namespace, aclexplode(nspacl)
+        WHERE _namespace IS NULL AND oid = '@schema@'::regnamespace AND privilege_type = 'CREATE' AND grantee <> nspowner
+    ) AS granted
+LOOP
+    EXECUTE _statement;
+END LOOP;
+
 -- Earlier users need the new objects, too. Unlike a read-only role, they have UPDATE on the view, from the GRANT below.
 _users := _users || ARRAY(SELECT DISTINCT rolname::text FROM pg_class, aclexplode(relacl) JOIN pg_roles ON pg_roles.oid = grantee
                           WHERE pg_class.oid = 'schema_version'::regclass AND privilege_type = 'UPDATE' AND grantee <> relowner);
