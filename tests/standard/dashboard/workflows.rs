@@ -172,7 +172,7 @@ async fn failed_steps_show_their_error_and_lead_to_their_workflows(w: &World) {
     fail_renewals(w).await;
     let page = open(w, "/queue?name=billing").await;
     page.shows("card # was declined in 6 sample_charge tasks").shows("Time share");
-    page.shows("requeue the workflows of the failed steps");
+    page.shows("requeue any workflow that has failed as a result");
     let doctor = open(w, "/api/v1/doctor").await.html;
     assert!(doctor.contains("card # was declined") && !doctor.contains("roll "), "{doctor}");
 

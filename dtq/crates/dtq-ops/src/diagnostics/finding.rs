@@ -267,9 +267,7 @@ fn remedy_for_error(error: &CommonError, program: &str) -> String {
         actions.push(format!("requeue the dead letters with {}", command("requeue", &error.dead_letters)));
     }
     if error.failed_steps > 0 {
-        actions.push(format!(
-            "requeue the workflows of the failed steps (`{program} dlq list` shows those that have failed too)"
-        ));
+        actions.push(format!("requeue any workflow that has failed as a result (see `{program} dlq list`)"));
     }
     if error.state == ErrorState::Recovering {
         return list(&actions);
