@@ -115,6 +115,18 @@ async fn on_failure_tasks_are_in_the_history_and_need_force(w: &World) {
     assert_eq!(started(requeue_of(&fixture, &handle)).await, ["order_failed", "parcel_lost"]);
 }
 
+async fn giving_up_does_not_hide_the_on_failure_task_of_a_workflow_that_never_started(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = flow_with_handlers::enqueue().ttl(HOUR).on(&fixture.client).await.unwrap();
+    w.advance(2 * HOUR);
+    let worker = fixture.worker().await;
+    eventually("the workflow expires", || async { w.status(handle.id()).await.has_failed().then_some(()) }).await;
+    assert_eq!(outcome(requeue_of(&fixture, &handle).cancel()).await, ActionOutcome::Done);
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(started(requeue_of(&fixture, &handle)).await, ["order_failed"]);
+    worker.stop().await;
+}
+
 #[dtq::task]
 async fn flow_rejecting(flow: &Flow) -> Result<(), TaskError> {
     flow.run(flow_pay::enqueue(1)).await?;
@@ -321,6 +333,27 @@ async fn a_refund_that_has_failed_needs_force(w: &World) {
     worker.stop().await;
 }
 
+/// Refunds before it has awaited the shipment. Its last failure is that of a later step.
+#[dtq::task]
+async fn flow_refunded_meanwhile(flow: &Flow) -> Result<u32, TaskError> {
+    let shipment = flow.run(step_gated::enqueue(1));
+    flow.signal(GO).await;
+    flow.run(step_refund::enqueue()).await?;
+    flow.run(step_gated::enqueue(3)).await?;
+    Ok(shipment.await?)
+}
+
+async fn a_step_that_was_never_awaited_is_not_repeated_after_a_refund(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_refunded_meanwhile::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("gated 1", 1).await;
+    handle.signal(GO, ()).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    assert_eq!(started(requeue_of(&fixture, &handle)).await, ["step_gated", "step_refund"]);
+    worker.stop().await;
+}
+
 #[dtq::task]
 async fn flow_with_failing_refund(flow: &Flow) -> Result<u32, TaskError> {
     flow.compensate(step_gated::enqueue(1));
@@ -404,6 +437,8 @@ on_all_stores! {
     the_failed_final_step_of_a_child_does_not_hide_its_refund,
     a_failed_child_of_another_caller_needs_force,
     a_refund_that_has_failed_needs_force,
+    a_step_that_was_never_awaited_is_not_repeated_after_a_refund,
+    giving_up_does_not_hide_the_on_failure_task_of_a_workflow_that_never_started,
     a_failed_compensation_is_requeued_by_itself_and_not_through_its_parent,
     a_later_failure_does_not_hide_a_refund,
     a_task_whose_failure_a_workflow_has_shared_is_not_taken_for_harmless,

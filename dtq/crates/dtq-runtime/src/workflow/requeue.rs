@@ -35,9 +35,19 @@ impl<'a> Rewind<'a> {
     }
 
     /// Returns the commands whose tasks have started since the first of the failures that are taken back.
-    pub(super) fn started_since(&self) -> Vec<&'a Recorded> {
+    fn started_since(&self) -> Vec<&'a Recorded> {
         let Some(&activation) = self.activations.first() else { return Vec::new() };
         started_from(self.journal, activation).collect()
+    }
+
+    /// Returns the commands whose tasks have started since the failures, or later than a step that may run again. Such a step can be
+    /// much older than the failures, if the function has not awaited it.
+    pub(super) fn started_meanwhile(&self) -> Vec<&'a Recorded> {
+        let steps: BTreeSet<_> = self.steps().map(|(step, _)| step.number).collect();
+        let issues_step = |activation: &Activation| activation.commands.iter().any(|step| steps.contains(&step.number));
+        let after_step = self.journal.activations.iter().position(issues_step).map(|index| index + 1);
+        let first = after_step.into_iter().chain(self.activations.first().copied()).min();
+        first.into_iter().flat_map(|activation| started_from(self.journal, activation)).collect()
     }
 
     /// Returns the steps that may run again: those that have not succeeded, and were still open at the first of the failures.

@@ -1,10 +1,10 @@
 //! Decides whether a workflow, or a task that a workflow has waited for, may be requeued. This reads only histories, and needs none
 //! of their functions.
 //!
-//! A requeue returns a workflow to its failure, and a restart to its beginning. **It needs force if the workflow has started a task
-//! since that point**, because a history does not show whether that task was an alert or a refund. The same goes for the failed
-//! children that continue with it. It also needs force if the histories do not tell the whole story, and a step needs force to run
-//! again without its workflow.
+//! A requeue returns a workflow to the deadline or the first step that runs again, and a restart to its beginning. **It needs force if
+//! the workflow has started a task since that point**, because a history does not show whether that task was an alert or a refund.
+//! The same goes for the failed children that continue with it. It also needs force if the histories do not tell the whole story, and
+//! a step needs force to run again without its workflow.
 //!
 //! No force helps if the requeue would leave a saga half undone, or would resume one that has compensated.
 //!
@@ -226,11 +226,11 @@ impl Risks {
         ));
     }
 
-    /// Notes the tasks that a workflow has started since its failure, or at any time before a restart.
+    /// Notes the tasks that a workflow has started since the point to which it returns.
     fn add_started(&mut self, workflow: &Record, journal: &Journal, mode: RequeueMode) {
         let rewind = Rewind::new(journal);
         let restarts = mode == RequeueMode::Restart;
-        let mut commands = if restarts { started_from(journal, 0).collect() } else { rewind.started_since() };
+        let mut commands = if restarts { started_from(journal, 0).collect() } else { rewind.started_meanwhile() };
         if restarts && journal.round > 0 {
             self.others.insert("it has continued as new, so what its earlier rounds have done is unknown".to_owned());
         }
@@ -246,7 +246,9 @@ impl Risks {
         let failed_steps = rewind.steps().filter(|(_, tasks)| tasks.failed_at.is_some());
         self.started.extend(failed_steps.filter_map(|(step, _)| step.on_failure.clone()));
         self.started.extend(journal.failure_tasks.iter().map(|task| task.name.clone()));
-        self.started.extend(workflow.started_on_failure().map(str::to_owned));
+        // An earlier requeue may have cancelled it since, which hides that it has failed.
+        let may_have_failed = workflow.status.has_failed() || (workflow.requeued.is_some() && journal.writes == 0);
+        self.started.extend(workflow.on_failure.iter().filter(|_| may_have_failed).map(|handler| handler.task.clone()));
     }
 
     /// Returns the text of [`ActionOutcome::NeedsForce`], or `None` if there is no risk.
@@ -261,7 +263,7 @@ impl Risks {
                 )
             } else {
                 format!(
-                    "since its failure, it has started {tasks}, which a requeue does not undo and may run again \
+                    "after the part that would run again, it has started {tasks}, which a requeue does not undo \
                      (`requeue --restart` would run it from the beginning)"
                 )
             });
