@@ -277,7 +277,8 @@ impl Prepared<'_> {
         };
         // No key of a simulated function contains the `input` argument.
         let function = &self.definition.function;
-        if result.is_ok() && (function.ordered().is_some() || function.merges_calls()) {
+        let has_accepted_calls = result.is_ok() && !self.labels.is_empty();
+        if has_accepted_calls && (function.ordered().is_some() || function.merges_calls()) {
             self.run.ledger().report(Promise::OutboxRefusesCallsThatNeedOrder, format!("{:?}", self.labels));
         }
         for label in &self.labels {
