@@ -101,7 +101,8 @@ async fn a_requeue_repeats_the_failure_of_one_branch_whatever_the_other_has_call
     let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
     fixture.reaches(&handle, Status::DeadLettered).await;
     fixture.probe.note("opened");
-    requeue(&fixture).await;
+    // The first branch may have started its second step before the failure arrived.
+    assert_eq!(outcome(requeue_of(&fixture, &handle).force()).await, ActionOutcome::Done);
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 3);
     assert_eq!((["one", "gated 1", "gated 2"].map(|note| fixture.probe.count(note))), [1, 2, 1]);
     worker.stop().await;
