@@ -460,17 +460,20 @@ async fn the_check_fails_if_a_renamed_task_would_escape_a_limit(w: &World) {
     }
 }
 
-async fn only_a_call_with_the_former_name_can_have_a_key(w: &World) {
+async fn a_call_by_name_keeps_its_key_under_either_name(w: &World) {
     let fixture = ProgramFixture::new(w);
     let call = |name| run_command(&fixture, NEW, &["enqueue", name, r#"{"n": 1}"#, "--idempotency-key", "k"]);
-    let refused = call("new_name");
-    assert!(refused.code != Some(0) && refused.err.contains("`aliases`"), "{refused:?}");
-    assert_eq!(call("old_name").code, Some(0));
+    for name in ["old_name", "new_name"] {
+        let first = call(name);
+        assert_eq!(first.code, Some(0), "{first:?}");
+        let again = call(name);
+        assert!(again.code == Some(1) && again.err.contains(first.out.trim()), "{again:?}");
+    }
 }
 
 on_all_stores! {
     the_check_fails_if_a_renamed_task_would_escape_a_limit,
-    only_a_call_with_the_former_name_can_have_a_key,
+    a_call_by_name_keeps_its_key_under_either_name,
     the_check_fails_if_a_key_would_change,
     after_a_rollback_a_renamed_task_is_reported_and_waits_for_a_new_worker,
     a_new_variant_waits_for_a_worker_that_can_decode_it,
