@@ -27,7 +27,7 @@ impl Model {
         self.promote(request.queue);
         let mut lost = self.fail_exhausted(request.queue);
         lost.retain(|&number| !self.set_aside(number));
-        let suspect = self.choose_suspect(request, &actual).filter(|_| lost.is_empty());
+        let suspect = self.choose_suspect(request, &actual);
         let mut delivered = Vec::from_iter(suspect.map(|task| self.grant(task, request, true)));
         let actual = actual.get(delivered.len()..).unwrap_or_default();
 
@@ -141,19 +141,10 @@ impl Model {
         true
     }
 
-    /// True if a current lease was about to expire when a suspect was reclaimed.
-    fn awaits_overdue_lease(&mut self, request: &ClaimRequest, suspect: usize) -> bool {
-        let lost_at = self.task(suspect).lost_at;
-        let mut running =
-            self.of_status(request.queue, Status::Running).into_iter().filter_map(|number| self.tasks[number].as_ref());
-        running.any(|task| 2 * task.lease_end <= 2 * lost_at + task.lease_length.min(request.lease))
-    }
-
     /// Returns the suspect that a claim delivers. The order of suspects is not defined.
     fn choose_suspect(&mut self, request: &ClaimRequest, actual: &[usize]) -> Option<usize> {
         let mut suspects = self.of_status(request.queue, Status::Queued);
         suspects.retain(|&number| request.accepts_suspect() && self.task(number).suspect);
-        suspects.retain(|&number| !self.awaits_overdue_lease(request, number));
         actual.first().filter(|first| suspects.contains(first)).or(suspects.first()).copied()
     }
 
@@ -200,7 +191,6 @@ impl Model {
         self.note(number, LOST);
         self.event(number, EventKind::Reclaimed);
         self.task(number).attempt += 1;
-        self.task(number).lost_at = self.now;
     }
 
     fn take_over(&mut self, number: usize, request: &ClaimRequest) -> Delivered {
@@ -217,7 +207,6 @@ impl Model {
         let task = self.task(number);
         task.grant = Some(grant);
         task.lease_end = end;
-        task.lease_length = request.lease;
         task.reclaimed = reclaimed;
         task.settled_by = None;
         let attempt = task.attempt;

@@ -149,12 +149,11 @@ impl Model {
     }
 
     fn make_suspect(&mut self, number: usize) {
-        let now = self.now;
         self.change(number, Status::Queued);
         self.becomes_ready(number);
         self.event(number, EventKind::Queued);
         let task = self.task(number);
-        (task.suspect, task.reclaimed, task.lost_at) = (true, true, now);
+        (task.suspect, task.reclaimed) = (true, true);
     }
 
     fn own_due(&mut self, number: usize) -> Ticks {

@@ -27,15 +27,12 @@ pub(super) struct Task {
     /// The latest lease, and its end.
     pub(super) grant: Option<usize>,
     pub(super) lease_end: Ticks,
-    pub(super) lease_length: Ticks,
     /// The lost attempts, including those of the tasks that it has superseded.
     pub(super) crashes: u32,
     /// When its retry is due, even if it expires first.
     pub(super) retry_at: Ticks,
     /// When its backoff began.
     pub(super) failed_at: Ticks,
-    /// When it was last reclaimed.
-    pub(super) lost_at: Ticks,
     /// True while it runs after it was reclaimed, or waits for that as a suspect or a resumption.
     pub(super) reclaimed: bool,
     /// True while it waits as a suspect.
@@ -177,8 +174,6 @@ impl Model {
             forgotten: Ticks::MAX,
             grant: None,
             lease_end: 0,
-            lease_length: 0,
-            lost_at: 0,
             crashes: 0,
             retry_at: 0,
             failed_at: 0,
@@ -215,7 +210,6 @@ impl Model {
         let end = self.now + lease;
         let task = self.task(self.grants[grant].task);
         task.lease_end = end;
-        task.lease_length = lease;
         if task.cancel_requested { Renewed::AskedToStop } else { Renewed::Owned }
     }
 

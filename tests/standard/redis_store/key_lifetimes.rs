@@ -92,7 +92,7 @@ async fn raw_keys_nothing_unfinished_has_a_time_to_live() {
     let keys = w.server().keys();
     assert!(keys.iter().any(|key| key.contains(":reports:")) && keys.iter().any(|key| key.contains(":log:")));
     // These do not belong to a task.
-    let others = ["}:cancelled", "}:watch", "}:sent:", "}:reclaimed", "}:suspects_from"];
+    let others = ["}:cancelled", "}:watch", "}:sent:", "}:suspects_from"];
     for key in keys.iter().filter(|key| !others.iter().any(|other| key.contains(other))) {
         assert!(lives_for_ever(w.server(), key), "{key} has a time to live");
     }

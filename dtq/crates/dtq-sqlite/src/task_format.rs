@@ -670,7 +670,7 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, payload: Bytes, gran
         claimed_at: grant.at,
         reclaimed,
         suspect: head.flags.is_suspect(),
-        last_chance: head.flags.is_suspect() && head.policy.is_last_chance(head.attempt, head.crashes),
+        crashes: head.crashes,
         resumes: head.flags.has_checkpoint(),
         protects_steps: head.flags.intersects(TaskFlags::CLEANUP | TaskFlags::PIVOT | TaskFlags::INHERITS_PROTECTION),
         metadata: body.metadata,

@@ -48,7 +48,7 @@ async fn tasks_that_lost_two_attempts_start_one_by_one(w: &World) {
     for left in (0..3).rev() {
         let claimed = w.claim_with(claim_request(100)).await;
         assert_eq!((claimed.deliveries.len(), claimed.has_suspects), (1, left > 0));
-        assert_eq!(claimed.deliveries[0].lease.attempt, 3);
+        assert_eq!((claimed.deliveries[0].lease.attempt, claimed.deliveries[0].crashes), (3, 2));
         assert_eq!(w.status(&claimed.deliveries[0].lease.task_id).await, Status::Running);
     }
     assert_eq!(w.stats().await.running, 3);
@@ -57,73 +57,8 @@ async fn tasks_that_lost_two_attempts_start_one_by_one(w: &World) {
 async fn a_task_with_one_attempt_left_is_a_suspect_after_one_crash(w: &World) {
     let last = w.running(task("a").max_attempts(2)).await.lease.task_id;
     let other = w.running(task("a")).await.lease.task_id;
-    w.advance(LEASE + MINUTE);
-    // The other task may have caused the crash, so the claim that reclaims it delivers no suspect.
-    let claimed = w.claim_with(Claim { sweep: true, ..claim_request(100) }).await;
+    let claimed = crash(w).await;
     assert_eq!((claimed.deliveries.len(), &claimed.deliveries[0].lease.task_id), (1, &other));
-    assert_eq!(the_next_suspect(w).await.lease.task_id, last);
-}
-
-async fn suspects_wait_for_the_other_leases_of_their_dead_worker(w: &World) {
-    let last = w.running(task("a").max_attempts(2)).await.lease.task_id;
-    w.advance(LEASE / 3);
-    let poison = w.running(task("a")).await.lease.task_id;
-    w.advance(LEASE * 3 / 4);
-    let claimed = w.claim_with(Claim { sweep: true, ..claim_request(100) }).await;
-    assert!(claimed.deliveries.is_empty() && claimed.has_suspects, "{claimed:?}");
-    assert!(claimed.next_upkeep.unwrap() <= LEASE / 3, "{claimed:?}");
-
-    w.advance(LEASE / 3);
-    assert_eq!(w.claim_one().await.lease.task_id, poison);
-    assert_eq!(the_next_suspect(w).await.lease.task_id, last);
-}
-
-async fn suspects_do_not_wait_for_a_paused_worker_with_a_long_lease(w: &World) {
-    w.enqueue(task("b")).await;
-    assert_eq!(w.claim_with(Claim { lease: LEASE * 10, ..claim_request(1) }).await.deliveries.len(), 1);
-    w.advance(LEASE * 5);
-    suspects(w, [task("a")]).await;
-    the_next_suspect(w).await;
-}
-
-async fn suspects_do_not_wait_for_a_worker_that_died_later(w: &World) {
-    suspects(w, [task("a")]).await;
-    w.enqueue(task("b")).await;
-    assert_eq!(w.claim_with(Claim { accepts_suspect: false, ..claim_request(1) }).await.deliveries.len(), 1);
-    w.advance(LEASE * 3 / 4);
-    the_next_suspect(w).await;
-}
-
-async fn suspects_wait_for_the_other_reclaimed_tasks(w: &World, like: TaskBuilder) {
-    let last = w.running(like.clone().max_attempts(2)).await.lease.task_id;
-    for _ in 0..2 {
-        w.running(like.clone()).await;
-    }
-    w.advance(LEASE + MINUTE);
-    // The first worker has only one free slot, so it leaves a reclaimed task to the next.
-    for max in [1, 100] {
-        let claimed = w.claim_with(Claim { sweep: true, ..claim_request(max) }).await;
-        assert!(claimed.deliveries.len() == 1 && !claimed.deliveries[0].suspect, "{claimed:?}");
-    }
-    assert_eq!(the_next_suspect(w).await.lease.task_id, last);
-}
-
-async fn no_claim_delivers_a_suspect_together_with_another_reclaimed_task(w: &World) {
-    suspects_wait_for_the_other_reclaimed_tasks(w, task("a")).await;
-}
-
-async fn the_same_holds_for_tasks_that_wait_in_a_group(w: &World) {
-    declare_groups(w, None, None).await;
-    suspects_wait_for_the_other_reclaimed_tasks(w, task("a").group("A")).await;
-}
-
-async fn a_reclaimed_task_that_may_not_start_delays_the_suspects_only_for_a_minute(w: &World) {
-    let last = w.running(task("a").max_attempts(2)).await.lease.task_id;
-    w.running(task("stopped")).await;
-    w.set_limits(LimitChanges::new().task_concurrency("stopped", 0)).await;
-    crash(w).await;
-    assert!(w.claim(100).await.is_empty());
-    w.advance(2 * MINUTE);
     assert_eq!(the_next_suspect(w).await.lease.task_id, last);
 }
 
@@ -240,36 +175,6 @@ async fn suspects_wait_for_the_cooldown_of_their_name(w: &World) {
     assert_eq!(w.drain(claim_request(100)).await.len(), 2);
 }
 
-async fn a_released_suspect_does_not_wait_for_leases_that_began_after_its_reclaim(w: &World) {
-    suspects(w, [task("a")]).await;
-    w.enqueue(task("b")).await;
-    assert_eq!(w.claim_with(Claim { accepts_suspect: false, ..claim_request(1) }).await.deliveries.len(), 1);
-    w.advance(LEASE * 3 / 5);
-    w.settle(&the_next_suspect(w).await, Transition::Release).await;
-    the_next_suspect(w).await;
-}
-
-async fn a_claim_can_skip_the_last_chances(w: &World) {
-    let mut few_crashes = task("a").max_attempts(30).build();
-    few_crashes.policy.max_crashes = 3;
-    let ids =
-        w.enqueue_new(vec![task("a").max_attempts(3).build(), few_crashes, task("a").max_attempts(4).build()]).await;
-    w.claim(100).await;
-    crash(w).await;
-    crash(w).await;
-
-    let others = w.drain(Claim { skips_last_chances: true, ..claim_request(100) }).await;
-    assert!(others.iter().map(|delivery| (&delivery.lease.task_id, delivery.last_chance)).eq([(&ids[2], false)]));
-    assert!(the_next_suspect(w).await.last_chance && the_next_suspect(w).await.last_chance);
-}
-
-async fn a_worker_can_release_a_reclaimed_task_as_a_suspect(w: &World) {
-    w.running(task("a")).await;
-    let reclaimed = crash(w).await.deliveries.remove(0);
-    w.settle_to(&Delivery { suspect: true, ..reclaimed }, Transition::Release, Status::Queued).await;
-    assert_eq!(the_next_suspect(w).await.lease.attempt, 2);
-}
-
 async fn a_claim_examines_one_batch_of_suspects_and_the_next_one_continues(w: &World) {
     for (name, count) in [("unknown", BATCH), ("a", 1)] {
         w.enqueue_many(count, || task(name).max_attempts(2)).await;
@@ -293,17 +198,9 @@ async fn the_crashes_of_a_workflow_are_counted_beyond_the_limit_of_tasks(w: &Wor
 
 on_all_stores! {
     the_crashes_of_a_workflow_are_counted_beyond_the_limit_of_tasks,
-    a_claim_can_skip_the_last_chances,
-    a_worker_can_release_a_reclaimed_task_as_a_suspect,
     a_claim_examines_one_batch_of_suspects_and_the_next_one_continues,
     tasks_that_lost_two_attempts_start_one_by_one,
-    suspects_wait_for_the_other_leases_of_their_dead_worker,
-    suspects_do_not_wait_for_a_paused_worker_with_a_long_lease,
-    suspects_do_not_wait_for_a_worker_that_died_later,
     a_task_with_one_attempt_left_is_a_suspect_after_one_crash,
-    no_claim_delivers_a_suspect_together_with_another_reclaimed_task,
-    the_same_holds_for_tasks_that_wait_in_a_group,
-    a_reclaimed_task_that_may_not_start_delays_the_suspects_only_for_a_minute,
     a_released_suspect_is_still_a_suspect,
     a_suspect_starts_behind_many_large_ones_that_may_not,
     a_suspect_starts_first_and_blocks_no_other_task,
@@ -315,5 +212,4 @@ on_all_stores! {
     suspects_use_the_rate_of_their_group,
     a_claim_says_when_the_rate_permits_the_next_suspect,
     suspects_wait_for_the_cooldown_of_their_name,
-    a_released_suspect_does_not_wait_for_leases_that_began_after_its_reclaim,
 }

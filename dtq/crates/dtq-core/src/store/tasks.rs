@@ -79,13 +79,8 @@ pub trait TaskStore: Send + Sync {
     ///    A task without attempts or crashes left fails, as with [`Transition::Failed`] and `WorkerLost`. A task with a requested
     ///    cancellation is cancelled. The phase applies only until [`Claim::reclaim_until`].
     ///
-    ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one, the
-    ///    other reclaimed tasks have started or waited for a minute, and the limits permit its start. It stays a suspect
-    ///    if it is released.
-    ///
-    ///    A suspect also waits for the leases that were *overdue* (half over) when it was reclaimed: the
-    ///    leases of a dead worker expire one by one, and the task that crashed it may be the last. Leases that had more
-    ///    than half of [`Claim::lease`] left do not count, so a paused worker with a long lease causes no long wait.
+    ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one and
+    ///    the limits permit its start. It stays a suspect if it is released.
     ///
     ///    A store may skip this phase in some claims. It runs at least every second, and always if
     ///    `Claim::sweep` is set. [`ClaimReply::lost`] lists the lost attempts, so that the worker can log them.
@@ -254,11 +249,8 @@ pub struct Claim {
     /// Names of tasks that the worker cannot run. The claim skips them: they stay `queued` at their place and do not
     /// block other tasks.
     pub unknown: Vec<String>,
-    /// True if the claim may deliver one [suspect](Delivery::suspect), before all other tasks. It delivers none if
-    /// it reclaims other tasks, because one of those may be the poison task.
+    /// True if the claim may deliver one [suspect](Delivery::suspect), before all other tasks.
     pub accepts_suspect: bool,
-    /// True to skip the suspects that are on their [last chance](Delivery::last_chance).
-    pub skips_last_chances: bool,
     /// Names that the claim skips once it has delivered a number of their tasks.
     pub quota: Option<Quota>,
     /// The hash of the worker's manifest; `None` unless it [has limits](super::QueueManifest::has_limits) in this
@@ -281,7 +273,6 @@ impl Claim {
             owned_leases: None,
             unknown: Vec::new(),
             accepts_suspect: false,
-            skips_last_chances: false,
             quota: None,
             manifest: None,
         }
@@ -415,8 +406,6 @@ pub enum Transition {
         reason: String,
     },
     /// `running` back to `queued`, with the same attempt number and a new fencing token. Event: `Released`.
-    ///
-    /// The task waits as a suspect if [`Delivery::suspect`] is set, whether by the claim or by the worker.
     Release,
 }
 

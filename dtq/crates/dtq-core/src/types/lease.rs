@@ -68,8 +68,8 @@ pub struct Delivery {
     /// True when the reclaimed task may have crashed its worker: it has lost two attempts in a row, or this is its last
     /// one. A worker runs one suspect at a time, so that a poison task cannot use up the attempts of the others.
     pub suspect: bool,
-    /// True for a suspect that fails permanently if this attempt is lost, too.
-    pub last_chance: bool,
+    /// How many attempts have ended with the loss of their worker.
+    pub crashes: u32,
     /// True when the task's record has a checkpoint.
     pub resumes: bool,
     /// True for a cleanup, a pivot, and a task that [inherits their protection](super::WorkflowStep::inherits_protection).

@@ -81,15 +81,6 @@ impl Policy {
     pub fn for_workflow(self) -> Self {
         Self { max_attempts: None, timeout: None, workflow: true, ..self }
     }
-
-    /// Returns true if the loss of this attempt may end a task that has lost `crashes` attempts before.
-    ///
-    /// No number of crashes ends a workflow, but it counts too, so that one that keeps crashing workers is isolated like a task.
-    /// suspects.sql and suspects.lua have the same rule.
-    #[doc(hidden)]
-    pub fn is_last_chance(&self, attempt: u32, crashes: u32) -> bool {
-        self.is_last_attempt(attempt) || crashes.saturating_add(1) >= self.max_crashes
-    }
 }
 
 impl Default for Policy {

@@ -13,7 +13,7 @@
 -- A `Claim` and its progress. `slots`, `quota`, `bytes_left` and `skips_left` count down.
 CREATE TYPE claim AS (
     worker text, lease_ms bigint, slots int, unknown text[], quota_names text[], quota int, manifest text, reclaim_until_ms bigint,
-    accepts_suspect boolean, skips_last_chances boolean, owned_leases jsonb,
+    accepts_suspect boolean, owned_leases jsonb,
     -- Set by the store:
     queue int, is_for_resumptions boolean, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
     skips_left int,     -- bounds the work that starts nothing: expiring a task, or moving a group to the back

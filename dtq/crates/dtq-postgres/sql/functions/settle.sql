@@ -5,21 +5,18 @@
 
 -- `outcome` names a `Transition`.
 CREATE TYPE settlement AS (
-    id text, lease bigint, attempt bigint, outcome text, delay_ms bigint, kind text, message text, is_suspect boolean,
+    id text, lease bigint, attempt bigint, outcome text, delay_ms bigint, kind text, message text,
     workflow boolean, suspension jsonb
 );
 
 -- Returns a task to the backlog as if it had never started.
-CREATE FUNCTION release_task(_task tasks, _as_suspect boolean) RETURNS status LANGUAGE plpgsql AS $$
+CREATE FUNCTION release_task(_task tasks) RETURNS status LANGUAGE plpgsql AS $$
 BEGIN
-    IF _as_suspect THEN
-        -- It counts as ready since its reclaim, so that `awaits_overdue_lease` ignores the leases that began later.
-        _task.waiting_since := least(from_millis((last_failure(_task.failures) -> 'ended_at')::bigint), _task.started_at);
-    ELSIF _task.is_reclaimed THEN
+    IF _task.is_reclaimed THEN
         _task.waiting_since := _task.started_at;
     END IF;
-    _task.is_reclaimed := _as_suspect;
-    RETURN set_status(_task, 'queued', 'released', CASE WHEN _as_suspect THEN suspect_level() END);
+    _task.is_reclaimed := _task.is_suspect;
+    RETURN set_status(_task, 'queued', 'released', CASE WHEN _task.is_suspect THEN suspect_level() END);
 END $$;
 
 -- Decides what follows an attempt that has neither succeeded nor been cancelled.
@@ -43,7 +40,7 @@ BEGIN
     ELSIF _outcome = 'retry' AND later_run(_task) IS NOT NULL THEN
         RETURN supersede_run(add_failure(_task, _failure), later_run(_task));
     ELSIF _outcome = 'release' THEN
-        RETURN release_task(_task, _settlement.is_suspect IS TRUE);
+        RETURN release_task(_task);
     END IF;
 
     IF _failure IS NULL THEN

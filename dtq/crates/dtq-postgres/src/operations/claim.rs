@@ -169,7 +169,6 @@ fn claim_json(claim: &Claim) -> Value {
         "manifest": claim.manifest,
         "reclaim_until_ms": claim.reclaim_until.map(Timestamp::as_millis),
         "accepts_suspect": claim.accepts_suspect,
-        "skips_last_chances": claim.skips_last_chances,
         "owned_leases": claim.owned_leases.as_ref().map(|leases| Value::from_iter(leases.iter().map(lease_json))),
     }
 }
@@ -190,7 +189,7 @@ impl StartedTask {
             claimed_at: now,
             reclaimed: self.is_reclaimed,
             suspect: self.is_suspect,
-            last_chance: self.is_suspect && self.policy.is_last_chance(self.attempt, self.crashes),
+            crashes: self.crashes,
             resumes: self.has_checkpoint,
             protects_steps: self.protects_steps,
             metadata: self.metadata.unwrap_or_default(),

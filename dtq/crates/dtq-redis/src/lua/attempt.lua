@@ -19,7 +19,6 @@ local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
 local schedules = require('schedules')
-local suspects = require('suspects')
 local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
@@ -136,7 +135,7 @@ local function recover(q, task)
   queue.event(q, 'reclaimed', task.id, task.attempt)
   task.attempt = task.attempt + 1
   task.is_reclaimed = true
-  -- A task is a suspect if it has lost two workers in a row, or if its next run is its last chance.
+  -- A task is a suspect if it has lost two workers in a row, or if it has only one run left.
   local is_suspect = options.reclaimed or runs_left == 1
   local priority = ready.FRONT
   if is_suspect then
@@ -145,7 +144,6 @@ local function recover(q, task)
     priority = tasks.ready_stream(task)
   end
   backlog.make_ready(q, task, priority)
-  if priority == ready.FRONT then suspects.record_reclaim(q) end
   return 'queued'
 end
 
@@ -207,7 +205,6 @@ end
 -- text       the message of the failure, except for these outcomes:
 --              succeeded   the result, or nil
 --              cancelled   the reason
---              release     `suspect` to make the task a suspect
 --              suspend     `<wakes> <writes> <waits_for>`
 function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
@@ -232,7 +229,6 @@ function attempt.close(q, task, outcome, delay, kind, text)
   end
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   if outcome == 'rate_limited' then limits.start_cooldown(q, task, delay) end
-  if outcome == 'release' and text == 'suspect' then task.options.suspect = true end
 
   local successor = merging.successor(q, task)
   local has_expired = successor and tasks.is_expired(q, successor)

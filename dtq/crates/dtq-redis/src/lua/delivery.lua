@@ -15,7 +15,6 @@ local config = require('limits/config')
 local consumer_groups = require('consumer_groups')
 local due = require('due')
 local flags = require('flags')
-local leases = require('leases')
 local limits = require('limits')
 local parked = require('limits/parked')
 local parse = require('parse')
@@ -290,12 +289,9 @@ end
 
 -- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims again
 -- then.
-local function start_first_suspect(q, claim, has_overdue_leases)
-  local expiring_since = has_overdue_leases and leases.expiring_since(q, claim) or math.huge
+local function start_first_suspect(q, claim)
   local earliest = math.huge
   local task, fields = suspects.take(q, claim, function(suspect)
-    -- The overdue lease may belong to the task that really crashed the suspect's worker.
-    if expiring_since <= tasks.ready_since(suspect) then return false end
     if claim.unknown[suspect.name] then return false end
     local time = limits.start_time(q, suspect) or math.huge
     earliest = math.min(earliest, time)
@@ -310,11 +306,11 @@ local function start_first_suspect(q, claim, has_overdue_leases)
 end
 
 -- Starts a suspect if the worker accepts one. Returns whether suspects are still queued, and whether one has started.
-function delivery.start_suspect(q, claim, has_overdue_leases)
+function delivery.start_suspect(q, claim)
   if not suspects.any_queued(q) then return false, false end
   local slots = claim.slots
-  if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q) then
-    start_first_suspect(q, claim, has_overdue_leases)
+  if claim.accepts_suspect and slots > 0 then
+    start_first_suspect(q, claim)
   end
   return suspects.any_queued(q), claim.slots < slots
 end

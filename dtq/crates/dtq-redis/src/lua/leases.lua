@@ -83,11 +83,9 @@ local function consumers_to_check(stream, claim)
 end
 
 -- Returns the owners of overdue leases in the streams of a claim. Each has its `priority`, `stream`, `consumer` and `worker`, the
--- `length` of its leases, and up to BATCH + 1 `overdue` entries. A claim reads them only once.
+-- `length` of its leases, and up to BATCH + 1 `overdue` entries.
 function leases.overdue_owners(q, claim)
-  if claim.overdue_owners then return claim.overdue_owners end
   local owners = {}
-  claim.overdue_owners = owners
   for priority in string.gmatch(claim.streams, '%d+') do
     local stream = q.root .. 'p' .. priority
     for _, consumer in ipairs(consumers_to_check(stream, claim)) do
@@ -110,18 +108,6 @@ function leases.next_expiry(q, owners)
     end
   end
   return first
-end
-
--- Returns the earliest time since which any lease has been about to expire, or infinity if none is overdue. A lease is about
--- to expire when it has less than half of its length left, and also less than half of the claiming worker's lease length.
-function leases.expiring_since(q, claim)
-  local _, own_length = leases.parse(claim.consumer)
-  local since = math.huge
-  for _, owner in ipairs(leases.overdue_owners(q, claim)) do
-    local expiry = leases.next_expiry(q, { owner }) or math.huge
-    since = math.min(since, expiry - math.min(owner.length, own_length) / 2)
-  end
-  return since
 end
 
 -- Returns whether an idle worker claims again when an overdue lease expires. In a large fleet only some of them do.

@@ -65,7 +65,6 @@ pub(super) async fn next_work(store: &RedisStore, query: &WorkQuery) -> Result<V
 #[derive(Default, PartialEq, Serialize)]
 struct RareArguments<'a> {
     sweep: bool,
-    skips_last_chances: bool,
     unknown: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
     quota: Option<QuotaArgument<'a>>,
@@ -84,7 +83,6 @@ impl<'a> RareArguments<'a> {
         let entries = |leases: &'a Vec<Lease>| leases.iter().filter_map(Token::of).map(|token| token.entry).collect();
         Self {
             sweep: claim.sweep,
-            skips_last_chances: claim.skips_last_chances,
             unknown: &claim.unknown,
             quota: claim.quota.as_ref().map(|quota| QuotaArgument { names: &quota.names, max: quota.max }),
             running: claim.owned_leases.as_ref().map(entries),
@@ -180,7 +178,7 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Va
         claimed_at: now,
         reclaimed: options.reclaimed,
         suspect: options.suspect,
-        last_chance: options.suspect && options.policy().is_last_chance(attempt, options.crashes),
+        crashes: options.crashes,
         resumes: options.checkpoint,
         protects_steps: options.protects_steps(),
         metadata: options.meta,

@@ -108,7 +108,7 @@ async fn send(
     command.arg(store.router.options().event_log_size).arg(general.len());
     for Attempt { token, settlement, .. } in general {
         command.arg(token.entry).arg(token.task).arg(token.attempt).arg(token.started.as_millis()).arg(token.worker);
-        write_transition(&mut command, settlement);
+        write_transition(&mut command, &settlement.transition);
         command.arg(if settlement.is_workflow_failure() { "workflow" } else { "" });
     }
     for run in successes.chunk_by(|one, other| one.run == other.run) {
@@ -165,7 +165,7 @@ fn write_run(command: &mut Cmd, attempts: &[&Attempt<'_>]) {
 }
 
 /// Writes four arguments: the outcome, the delay, the kind of failure and a text. Those that do not apply are empty.
-fn write_transition(command: &mut Cmd, Settlement { delivery, transition }: &Settlement) {
+fn write_transition(command: &mut Cmd, transition: &Transition) {
     match transition {
         Transition::Succeeded { result: None } => command.arg("succeeded").arg("").arg("").arg(""),
         Transition::Succeeded { result: Some(result) } => {
@@ -190,9 +190,7 @@ fn write_transition(command: &mut Cmd, Settlement { delivery, transition }: &Set
             command.arg("failed").arg("").arg(failure.kind.as_str()).arg(&failure.message)
         }
         Transition::Cancelled { reason } => command.arg("cancelled").arg("").arg("").arg(reason),
-        Transition::Release => {
-            command.arg("release").arg("").arg("").arg(if delivery.suspect { "suspect" } else { "" })
-        }
+        Transition::Release => command.arg("release").arg("").arg("").arg(""),
     };
 }
 

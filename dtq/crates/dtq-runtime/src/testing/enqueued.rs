@@ -278,7 +278,7 @@ mod tests {
             claimed_at: Timestamp::default(),
             reclaimed: false,
             suspect: false,
-            last_chance: false,
+            crashes: 0,
             resumes: false,
             protects_steps: false,
             metadata: Metadata::new(),

@@ -20,7 +20,6 @@ use super::claim::schedule_runs::{self, FailedRuns};
 use super::leases::reports;
 use super::state::WorkerState;
 use super::state::capacity::{Capacity, Permits};
-use super::state::isolation::Admission;
 use super::state::manifest::Part;
 use crate::client::Client;
 use crate::context::shared_state::States;
@@ -146,7 +145,7 @@ impl ManualWorker {
 
     /// Starts a claimed task.
     pub(crate) fn start(&self, delivery: Delivery, permits: Permits) {
-        self.executor.start(delivery, permits, Admission::Start(None));
+        self.executor.start(delivery, permits);
     }
 
     /// Waits up to `longest` for a finished attempt, and settles all that have finished.

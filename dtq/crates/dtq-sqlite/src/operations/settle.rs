@@ -105,8 +105,8 @@ fn return_to_backlog(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlemen
         Transition::Suspend(suspension) => txn.suspend(head, suspension, settled),
         // `Release`: the other transitions end the task.
         _ => {
-            if delivery.suspect {
-                suspects::release(txn, head, settled)?;
+            if head.flags.is_suspect() {
+                suspects::add(txn, head, head.attempt, settled, delivery.ready_at)?;
             } else {
                 txn.make_ready(head, head.attempt, settled, delivery.ready_at)?;
             }

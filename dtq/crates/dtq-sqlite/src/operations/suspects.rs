@@ -2,10 +2,8 @@
 //!
 //! A queued suspect has the key of a parked task. It is in no lane, so only this file starts it.
 
-use std::time::Duration;
-
 use dtq_core::store::BATCH;
-use dtq_core::types::{Priority, Status, Timestamp};
+use dtq_core::types::{Status, Timestamp};
 
 use super::deliveries::Deliveries;
 use super::transitions::TaskEnd;
@@ -13,12 +11,9 @@ use crate::database::connection::Connection;
 use crate::errors::JobResult;
 use crate::limits::eligible::TaskLimits;
 use crate::limits::parked::Candidate;
-use crate::task_format::{Head, PARKED, SEQUENCE_MASK, TaskFlags, head_and_body, millis, place, sql_int, status_code};
+use crate::task_format::{Head, PARKED, SEQUENCE_MASK, TaskFlags, head_and_body, sql_int, status_code};
 use crate::transaction::QueueTxn;
-use crate::transaction::queue_row::{FIRST_SEQUENCE, Queue};
-
-/// How long a reclaimed task that is no suspect keeps the suspects waiting for its start.
-const PRECEDENCE: Duration = Duration::from_secs(60);
+use crate::transaction::queue_row::Queue;
 
 /// The queued suspects. [`parameters`] returns the parameters.
 macro_rules! queued {
@@ -38,21 +33,12 @@ pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head, attempt: u32, settled: i6
     txn.set_flags(head.seq, TaskFlags::SUSPECT | TaskFlags::RECLAIMED)
 }
 
-/// Lets a running task wait as a suspect. It counts as ready since its reclaim, so that [`awaits_overdue_lease`] ignores
-/// the leases that began later.
-pub(super) fn release(txn: &mut QueueTxn<'_>, head: &Head, settled: i64) -> JobResult<()> {
-    let sql = "SELECT max(ended_at) FROM attempts WHERE task = ?1";
-    let reclaimed_at: Option<i64> = txn.conn.query_one(sql, [head.seq], |row| row.get(0))?;
-    let since = reclaimed_at.map_or(head.started_at, Timestamp::from_millis).min(head.started_at);
-    add(txn, head, head.attempt, settled, since)
-}
-
 /// Delivers a suspect if the claim accepts one. Returns true if suspects are waiting afterwards.
 pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<bool> {
     if !any_queued(txn.conn, txn.queue)? {
         return Ok(false);
     }
-    if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 || others_start_first(txn)? {
+    if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 {
         return Ok(true);
     }
 
@@ -76,39 +62,6 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
 /// Returns true if a queue has a queued suspect.
 pub(super) fn any_queued(conn: &Connection, queue: &Queue) -> JobResult<bool> {
     Ok(queue.state.counts.queued > 0 && conn.exists(concat!("SELECT 1", queued!()), parameters(queue.id))?)
-}
-
-/// Returns true if other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
-/// They count only for a while, because a limit may keep them waiting for long.
-fn others_start_first(txn: &QueueTxn<'_>) -> JobResult<bool> {
-    let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4
-               AND flags & ?5 = ?6 AND started_at BETWEEN ?7 AND ?8";
-    let queued = status_code(Status::Queued);
-    let bits = TaskFlags::OF_ATTEMPT.bits();
-    let reclaimed = TaskFlags::RECLAIMED.bits();
-    let from = txn.now.minus(PRECEDENCE).as_millis();
-    let now = txn.now.as_millis();
-    let mut ranges = vec![(0, SEQUENCE_MASK), (PARKED, PARKED | SEQUENCE_MASK)];
-    // A reclaimed task has rank 0, unless `place_in_group` in `parked.rs` has moved it to the front of its priority.
-    for priority in (0..=Priority::HIGHEST.level()).flat_map(Priority::new) {
-        ranges.push((PARKED | place(priority, 0), PARKED | place(priority, FIRST_SEQUENCE - 1)));
-    }
-    for (first, last) in ranges {
-        if txn.conn.exists(sql, [txn.queue.id, queued, first, last, bits, reclaimed, from, now])? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// Returns true if a running task had at most half of its lease left when a suspect was reclaimed, and has not been renewed since.
-/// That task may have crashed the same worker, so the suspect waits until it is reclaimed, too.
-fn awaits_overdue_lease(txn: &QueueTxn<'_>, suspect: &Head, own_lease: Duration) -> JobResult<bool> {
-    let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2
-               AND key - min(coalesce(wait_ms, key - started_at), ?4) / 2 <= ?3";
-    // The clock may have been set back since.
-    let reclaimed_at = suspect.started_at.min(txn.now);
-    txn.conn.exists(sql, [txn.queue.id, status_code(Status::Running), reclaimed_at.as_millis(), millis(own_lease)])
 }
 
 struct Suspect {
@@ -138,15 +91,8 @@ fn first_permitted(
         }
         let sql = concat!("SELECT ", head_and_body!(), " FROM tasks WHERE seq = ?1");
         let Candidate { head, body } = txn.conn.query_one(sql, [seq], Candidate::read)?;
-        if claimed.claim.skips_last_chances && head.policy.is_last_chance(head.attempt, head.crashes) {
-            continue;
-        }
         match limits.start_time(txn.conn, &body)? {
-            Some(time) if time <= txn.now => {
-                if !awaits_overdue_lease(txn, &head, claimed.claim.lease)? {
-                    return Ok(Some(Candidate { head, body }));
-                }
-            }
+            Some(time) if time <= txn.now => return Ok(Some(Candidate { head, body })),
             later => claimed.record_next_start(later),
         }
     }

@@ -187,11 +187,11 @@ async fn single_batch(#[state] probe: &Probe, #[each] names: Vec<String>) {
     probe.gate().await;
 }
 
-async fn a_last_chance_gets_the_batch_permit_of_a_killed_worker(w: &World) {
+async fn a_suspect_gets_the_batch_permit_of_a_killed_worker(w: &World) {
     let fixture = WorkerFixture::new(w);
     let enqueue = |name: &str| single_batch::enqueue(name.into()).on(&fixture.client);
     let config = || WorkerFixture::defaults().queues([queue("batches")]);
-    enqueue("last chance").await.unwrap();
+    enqueue("suspect").await.unwrap();
     w.claim_with(dtq_tests::with!(dtq_tests::claim_request(1), lease = 10 * SECOND, queue = queue("batches"))).await;
     enqueue("owner").await.unwrap();
     let owner = fixture.process_with(config().lease(2 * MINUTE)).await;
@@ -200,9 +200,9 @@ async fn a_last_chance_gets_the_batch_permit_of_a_killed_worker(w: &World) {
 
     fixture.process_with(config()).await;
     lasting(MINUTE).await;
-    assert_eq!((w.stats_of("batches").await.running, fixture.probe.count("last chance")), (2, 0));
+    assert_eq!((w.stats_of("batches").await.running, fixture.probe.count("suspect")), (2, 0));
     lasting(2 * MINUTE).await;
-    assert_eq!(fixture.probe.notes(), ["owner", "last chance"]);
+    assert_eq!(fixture.probe.notes(), ["owner", "suspect"]);
 }
 
 /// Freezes a worker past its lease, and resumes it while a second one runs its task. Returns the second worker and the task.
@@ -338,7 +338,7 @@ on_simulated_time! {
     a_killed_workers_task_keeps_its_place_under_a_limit_and_its_end_frees_it,
     once_repeats_its_work_after_the_death_of_its_worker_but_never_after_it_completed,
     a_worker_whose_only_slot_waits_for_the_key_of_a_killed_worker_reclaims_it,
-    a_last_chance_gets_the_batch_permit_of_a_killed_worker,
+    a_suspect_gets_the_batch_permit_of_a_killed_worker,
     a_paused_worker_is_cancelled_and_its_success_rejected,
     a_paused_worker_is_cancelled_and_its_failure_rejected,
     when_the_second_worker_dies_too_there_is_a_third_delivery,

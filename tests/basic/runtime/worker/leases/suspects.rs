@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::simulation::Process;
-use dtq::store::{ActionOutcome, Claim};
+use dtq::store::ActionOutcome;
 use dtq::types::event::EventKind::{DeadLettered, Queued, Started};
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, claim_request, lasting, on_simulated_time, queue};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, lasting, on_simulated_time, queue};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -42,8 +42,8 @@ async fn only_the_poison_task_becomes_a_dead_letter(w: &World) {
     let fixture = WorkerFixture::new(w);
     let poison = kills_its_worker::enqueue().on(&fixture.client).await.unwrap();
     let mut neighbours = Vec::new();
-    for max_attempts in [2, 3, 3, 3, 3, 3] {
-        neighbours.push(bystander::enqueue().max_attempts(max_attempts).on(&fixture.client).await.unwrap());
+    for _ in 0..6 {
+        neighbours.push(bystander::enqueue().max_attempts(3).on(&fixture.client).await.unwrap());
     }
 
     // A supervisor restarts the worker.
@@ -132,7 +132,7 @@ async fn supervise(w: &World, fixture: &WorkerFixture<'_>, tasks: &[Handle<()>])
 async fn a_last_attempt_is_safe_from_a_poison_task_in_another_queue(w: &World) {
     let fixture = WorkerFixture::new(w);
     for (own, other) in [("default", "other"), ("other", "default")] {
-        let neighbour = long_bystander::enqueue(1).max_attempts(2).queue(own).on(&fixture.client).await.unwrap();
+        let neighbour = long_bystander::enqueue(1).max_attempts(3).queue(own).on(&fixture.client).await.unwrap();
         let poison = kills_its_worker_soon::enqueue().queue(other).on(&fixture.client).await.unwrap();
         assert_eq!(supervise(w, &fixture, &[neighbour, poison]).await, [Status::Succeeded, Status::DeadLettered]);
     }
@@ -147,32 +147,26 @@ async fn a_long_task_survives_five_poison_tasks(w: &World) {
     assert_eq!((statuses[0], &statuses[1..]), (Status::Succeeded, &[Status::DeadLettered; 5][..]));
 }
 
-async fn a_worker_with_a_last_chance_leaves_reclaimed_tasks_to_the_others(w: &World) {
+async fn a_long_suspect_delays_the_next_one_for_ten_minutes(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let lost = bystander::enqueue().on(&fixture.client).await.unwrap();
-    w.claim_with(Claim { lease: MINUTE, ..claim_request(1) }).await;
-    let last = long_bystander::enqueue(5).max_attempts(2).on(&fixture.client).await.unwrap();
-    w.claim_with(Claim { lease: SECOND, ..claim_request(1) }).await;
+    long_bystander::enqueue_many([60; 2]).on(&fixture.client).await.unwrap();
+    for note in ["long 1", "long 2"] {
+        let doomed = fixture.process().await;
+        fixture.probe.wait_for(note, 2).await;
+        doomed.kill();
+    }
+
     fixture.process().await;
+    lasting(9 * MINUTE).await;
+    assert_eq!(fixture.probe.count("long 3"), 1);
     lasting(2 * MINUTE).await;
-    assert_eq!(w.record(lost.id()).await.attempt, 1, "it was not reclaimed");
-
-    // Another worker reclaims the task, and has no slot for it.
-    assert_eq!(w.claim_with(Claim { sweep: true, ..claim_request(0) }).await.lost.len(), 1);
-    let new = bystander::enqueue().on(&fixture.client).await.unwrap();
-    assert_eq!(new.result(TIMEOUT).await.unwrap(), 1);
-    lasting(MINUTE).await;
-    assert_eq!(fixture.probe.notes(), ["long 2", "started 1"]);
-
-    fixture.process().await;
-    assert_eq!(lost.result(TIMEOUT).await.unwrap(), 2);
-    assert_eq!(w.status(last.id()).await, Status::Running);
+    assert_eq!(fixture.probe.count("long 3"), 2);
 }
 
 on_simulated_time! {
     a_last_attempt_is_safe_from_a_poison_task_in_another_queue,
     a_long_task_survives_five_poison_tasks,
-    a_worker_with_a_last_chance_leaves_reclaimed_tasks_to_the_others,
+    a_long_suspect_delays_the_next_one_for_ten_minutes,
     only_the_poison_task_becomes_a_dead_letter,
     innocent_tasks_of_a_worker_that_was_killed_finish,
     the_only_attempt_of_a_killed_worker_is_dead_lettered_and_never_runs_again,

@@ -10,7 +10,6 @@
 --        7 the hash of its manifest if that has limits (see declared_limits.lua), or empty
 --        8 only if it has a field: a JSON object with
 --            sweep       true to look for lost tasks now
---            skips_last_chances   see suspects.lua
 --            unknown     names of the tasks that the worker does not know
 --            quota       `names` of tasks, and the `max` number of them to deliver
 --            running     if a reply to this worker may have been lost: the entries of all tasks that it runs
@@ -95,7 +94,6 @@ local function new_claim(ARGV)
   }
   if ARGV[8] then
     claim.forces_sweep = extra.sweep
-    claim.skips_last_chances = extra.skips_last_chances
     claim.running = extra.running and queue.set_of(extra.running) -- the set of entries that the worker has received
     if extra.quota then delivery.set_quota(claim, extra.quota.max) end
   end
@@ -185,7 +183,7 @@ local function start_tasks(q, claim, state)
   local priorities, has_suspect_stream = suspects.split(state.priorities)
   if has_suspect_stream then
     local has_started_suspect
-    claim.has_suspects, has_started_suspect = delivery.start_suspect(q, claim, state.expiry)
+    claim.has_suspects, has_started_suspect = delivery.start_suspect(q, claim)
     claim.has_suspect_for_others = claim.has_suspects and (has_started_suspect or #(claim.lost or NONE) > 0)
   end
 

@@ -46,7 +46,6 @@ use crate::task::outcome::AttemptOutcome;
 use crate::worker::health::outage::format_millis;
 use crate::worker::state::WorkerState;
 use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, UnsettledPermit};
-use crate::worker::state::isolation::Admission;
 use crate::worker::state::slots::Slot;
 use crate::workflow::attempt::cancel_all_steps;
 
@@ -80,7 +79,7 @@ impl Executor {
     }
 
     /// Starts an attempt in a new tokio task. `permits` are the worker's capacity for this task.
-    pub(crate) fn start(&self, mut delivery: Delivery, permits: Permits, admission: Admission) {
+    pub(crate) fn start(&self, mut delivery: Delivery, permits: Permits) {
         let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
         if def.is_some_and(|def| def.workflow) {
             // A caller that lacks the workflow's definition stores the default policy of a task, under which a blocked
@@ -88,39 +87,14 @@ impl Executor {
             delivery.policy = delivery.policy.for_workflow();
         }
         let started = def.map(|def| (def.name, delivery.claimed_at));
-        let add_lease = |guard| self.worker.leases.add(delivery.lease.clone(), started, guard);
-        let token = match admission {
-            Admission::Start(guard) => add_lease(guard),
-            Admission::Reclaimed(guard) if self.worker.isolation.may_start_reclaimed() => add_lease(Some(guard)),
-            Admission::Reclaimed(guard) => {
-                let token = add_lease(Some(guard));
-                self.worker.tracker.spawn(in_process(boxed(self.clone().launch_later(delivery, token, permits))));
-                return;
-            }
-            Admission::Refuse => {
-                add_lease(None);
-                return self.release(delivery);
-            }
-        };
+        let isolation = if delivery.suspect { self.worker.isolation.try_start_task(&delivery) } else { None };
+        // A suspect message may have started during the claim, and a redelivery can return any task.
+        let is_second_suspect = delivery.suspect && isolation.is_none();
+        let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
+        if is_second_suspect {
+            return self.release(delivery);
+        }
         self.launch(def, delivery, token, permits);
-    }
-
-    /// Starts a reclaimed task once no suspect is on its last chance in this worker, because a crash would fail that
-    /// suspect permanently. Releases the task if that takes too long.
-    async fn launch_later(self, delivery: Delivery, token: CancellationToken, permits: Permits) {
-        let worker = &*self.worker;
-        let Some(is_safe) = worker.stopping.run_until_cancelled(worker.isolation.wait_to_start_reclaimed()).await
-        else {
-            return self.release(delivery);
-        };
-        if !is_safe {
-            // It is released as a suspect, because this worker would claim an ordinary task again at once.
-            return self.release(Delivery { suspect: true, ..delivery });
-        }
-        if !self.may_start_one(&delivery).await || token.is_cancelled() {
-            return self.release(delivery);
-        }
-        self.launch(worker.registry.get(&delivery.task).map(|task| &task.def), delivery, token, permits);
     }
 
     /// Spawns the attempt, or adds the task to its batch. `def` is `None` if this worker does not know the task.
@@ -130,7 +104,7 @@ impl Executor {
         let may_be_workflow = def.is_none_or(|def| def.workflow);
         if delivery.suspect {
             tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, attempt = delivery.lease.attempt,
-                last_chance = delivery.last_chance, meta = delivery.metadata.log_field(),
+                crashes = delivery.crashes, meta = delivery.metadata.log_field(),
                 "suspected poison task started; this worker keeps it apart from other suspects");
         }
         if let Some(batch) = def.and_then(|def| def.batch) {
@@ -214,10 +188,6 @@ impl Executor {
             }
             None => vec![false; deliveries.len()],
         }
-    }
-
-    async fn may_start_one(&self, delivery: &Delivery) -> bool {
-        self.may_start(vec![delivery.clone()]).await == [true]
     }
 
     /// Returns the tasks of a batch that may still start, and releases the others.
@@ -562,7 +532,7 @@ impl Executor {
             return CheckpointRead::MustNotStart;
         };
         // The read may have waited through an outage, during which the task may have expired or lost its lease.
-        if !self.may_start_one(delivery).await {
+        if self.may_start(vec![delivery.clone()]).await != [true] {
             return CheckpointRead::MustNotStart;
         }
         match read {

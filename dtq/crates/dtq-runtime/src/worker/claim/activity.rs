@@ -34,7 +34,7 @@ enum Work {
     Unknown,
     /// The last claim failed. Every round repeats it, after a pause if there is no other work.
     Failed,
-    /// Suspects can start when the worker owns no reclaimed task. The loop waits for that, and every round claims from the queue.
+    /// Suspects can start when the worker runs no other suspect. The loop waits for that, and every round claims from the queue.
     Suspects,
     /// The loop claims from the queue as soon as it has capacity.
     Ready,
@@ -54,7 +54,7 @@ pub(super) struct QueueActivity {
 
 impl QueueActivity {
     /// Returns the state after a claim. `has_more` is true if the loop has its own reason to claim again at once.
-    /// `awaits_isolation` is true if the worker could start a suspect if it owned no reclaimed task.
+    /// `awaits_isolation` is true if the worker could start a suspect if it ran no other one.
     pub(super) fn after_claim(claimed: &ClaimReply, has_more: bool, awaits_isolation: bool) -> Self {
         let work = if claimed.more || has_more {
             Work::Ready

@@ -1,6 +1,6 @@
 //! A claim round: claims from the queues that may have work, in the configured order, until the permits are used up.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -15,7 +15,6 @@ use super::functions::needs_thread;
 use super::queue::Queue;
 use crate::environment::worker_config::QueueOrder;
 use crate::worker::state::capacity::Permits;
-use crate::worker::state::isolation::{Admission, IsolationGuard};
 use crate::worker::state::manifest::Part;
 
 /// The result of a claim round.
@@ -124,13 +123,15 @@ impl ClaimLoop {
             }
         };
 
-        // If the claim accepted a suspect and got no reclaimed task, the suspects wait for a limit or for a
-        // long-running suspect. Claiming again as soon as this worker accepts a suspect would be a busy loop.
-        let are_suspects_blocked = accepts_suspect && !claimed.deliveries.iter().any(|delivery| delivery.reclaimed);
+        // If the claim accepted a suspect and got none, the suspects wait for a limit or for another worker. Claiming
+        // again as soon as this worker accepts a suspect would be a busy loop.
+        let are_suspects_blocked = accepts_suspect && !claimed.deliveries.iter().any(|delivery| delivery.suspect);
         round.needs_threads |= claimed.over_quota;
         let is_large = claimed.deliveries.len() >= *self.capacity.overlapping_claims().start();
         round.has_backlog |= claimed.more && is_large;
-        self.start(std::mem::take(&mut claimed.deliveries), permits, isolation);
+        self.start(std::mem::take(&mut claimed.deliveries), permits);
+        // A suspect has its own guard by now.
+        drop(isolation);
         self.start_runs(&claimed.due_schedules).await;
 
         // A worker without capacity must not wait: it would take notifications that it cannot use. A run of a schedule creates
@@ -141,20 +142,13 @@ impl ClaimLoop {
         QueueActivity::after_claim(&claimed, has_more, awaits_isolation)
     }
 
-    fn start(&self, deliveries: Vec<Delivery>, permits: &mut Permits, claim: Option<IsolationGuard>) {
-        // The claim's guard must last until the reclaimed tasks have their own, or another claim could accept a suspect
-        // in between. It is dropped before they start, because they would otherwise wait for it.
-        let admit = |delivery| self.worker().isolation.admit(delivery, claim.is_some());
-        let mut admissions: VecDeque<_> = deliveries.iter().filter(|delivery| delivery.reclaimed).map(admit).collect();
-        drop(claim);
-
+    fn start(&self, deliveries: Vec<Delivery>, permits: &mut Permits) {
         for delivery in deliveries {
-            let admission = if delivery.reclaimed { admissions.pop_front() } else { None };
             let is_function = self.worker().registry.get(&delivery.task).is_some_and(|task| needs_thread(&task.def));
             // The store must not deliver more than requested. If it does, the lease of the rest expires, and
             // it is reclaimed.
             let Some(one) = permits.split(is_function) else { break };
-            self.executor.start(delivery, one, admission.unwrap_or(Admission::Start(None)));
+            self.executor.start(delivery, one);
         }
     }
 
@@ -178,8 +172,7 @@ impl ClaimLoop {
 
         // A worker reclaims tasks only if it could start them now, because their owner may still come back. But a lost
         // attempt keeps its keys until it is reclaimed, so a worker that is busy waiting for one would wait forever.
-        let could_start = max > 0 && !worker.isolation.owns_last_chance();
-        let may_reclaim = self.claims_tasks() && (could_start || !worker.key_waiters.is_empty());
+        let may_reclaim = self.claims_tasks() && (max > 0 || !worker.key_waiters.is_empty());
         let reclaim_until = if may_reclaim { worker.contact.reclaims_until(&queue.name) } else { None };
         let claim = Claim {
             kind: self.kind,
@@ -187,7 +180,6 @@ impl ClaimLoop {
             owned_leases: if redeliver { Some(worker.leases.of_queue(&queue.name)) } else { None },
             unknown: worker.unknown_tasks.names(),
             accepts_suspect,
-            skips_last_chances: accepts_suspect && worker.isolation.owns_suspect(),
             quota,
             manifest: part.and_then(Part::hash_if_limited),
             ..Claim::new(queue.name.clone(), worker.id.clone(), max, worker.config.lease)

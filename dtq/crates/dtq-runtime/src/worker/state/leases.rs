@@ -31,7 +31,7 @@ struct OwnedLease {
     token: CancellationToken,
     /// The reason, if cancellation of the task was requested.
     cancelled: Option<String>,
-    /// Set for a reclaimed task.
+    /// Set while a suspect keeps the others waiting.
     isolation: Option<IsolationGuard>,
 }
 
@@ -146,10 +146,8 @@ impl OwnedLeases {
                 continue;
             }
             owned.renewed = Some(now);
-            // A probation has no timer of its own, so it ends with a renewal.
-            if let Some(guard) = &mut owned.isolation {
-                guard.check_probation(now);
-            }
+            // A guard has no timer of its own, so it ends with a renewal.
+            owned.isolation.take_if(|guard| guard.has_expired(now));
             due.push(owned.lease.clone());
         }
         due

@@ -29,7 +29,7 @@ impl Subscription {
         mut permits: OwnedSemaphorePermit,
     ) -> bool {
         let has_suspects = messages.iter().any(|message| message.suspect);
-        let guard = if has_suspects { self.worker.isolation.try_start_message() } else { None };
+        let guard = if has_suspects { self.worker.isolation.try_start() } else { None };
         let mut may_start_suspect = guard.is_some();
         let mut started = Vec::new();
         let mut released = Vec::new();
