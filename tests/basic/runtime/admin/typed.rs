@@ -39,8 +39,12 @@ async fn pages_follow_the_order_of_enqueueing_across_statuses(w: &World) {
     w.settle(&w.claim_one().await, Transition::Succeeded { result: Some("1".into()) }).await;
     w.enqueue(old_call(2).unique("a/b")).await;
     w.claim_one().await;
+    // Tasks of different priorities are ordered only by the milliseconds in their ids.
+    w.advance(Duration::from_secs(1));
     w.enqueue(old_call(3).priority(1).key("a/b")).await;
+    w.advance(Duration::from_secs(1));
     call(4).priority(9).delay(HOUR).await.unwrap();
+    w.advance(Duration::from_secs(1));
     w.enqueue(task("compile_docs").group("7").payload(r#"{"project":7,"number":5}"#)).await;
     call(6).group("8").await.unwrap();
     call(7).queue("other").await.unwrap();

@@ -17,7 +17,8 @@ use crate::task::definition::Task;
 use crate::workflow::signals::Recipient;
 use crate::workflow::{Signal, SignalCall};
 
-/// The stored tasks of one function, in the order in which they were enqueued. The task's `tasks` function returns it.
+/// The stored tasks of one function, in the order of their [ids](TaskId), which is by enqueue time. The task's
+/// `tasks` function returns it.
 ///
 /// ```
 /// #[dtq::task(group = "{project}")]
