@@ -52,16 +52,22 @@ async fn a_large_outbox_is_read_and_changed_through_its_indexes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_few_locked_rows_block_no_other() {
+async fn locked_rows_block_no_other() {
     let w = World::sqlite().await;
     let db = AppDatabase::on(PostgresServer::start().unwrap()).await;
-    commit(&db, "stored", 100).await;
+    commit(&db, "locked", 300).await;
     let mut operator = db.begin().await;
     sqlx::raw_sql("UPDATE dtq_outbox SET error = NULL").execute(&mut *operator).await.unwrap();
     commit(&db, "stored", 1).await;
 
     let client = w.client();
-    Relay::new(db.pool.clone(), client.clone()).run_until(queued(&client, "stored", 101)).await;
+    Relay::new(db.pool.clone(), client.clone())
+        .run_until(async {
+            queued(&client, "stored", 1).await;
+            operator.commit().await.unwrap();
+            queued(&client, "locked", 300).await;
+        })
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

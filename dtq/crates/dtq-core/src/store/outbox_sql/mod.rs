@@ -89,13 +89,17 @@ const POSTGRES: Statements = Statements {
     // `due` selects the candidates, and `sized` marks those within `row_size`. The running total `bytes_before` then
     // ends the batch. An oversized row adds nothing to that total (`size * fits`), because its content is not returned.
     //
+    // Rows that a transaction is changing cannot be postponed, so they would fill every batch unless they were skipped. The lock
+    // is shared, so that one relay does not overtake another, and it is not worth a wait for the disk.
+    //
     // The application writes these columns, so `left` bounds those that `size` does not count. A valid queue name is never cut.
     // A `SQL_ASCII` database may contain invalid UTF-8, which a conversion to `UTF8` would reject, so its bytes stay unchanged.
     read_due: "WITH due AS (
             SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age,
                 octet_length(task)::bigint + octet_length(payload) + octet_length(options) AS size
             FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'queues'), left(queue, 100))
-            ORDER BY due_at, seq LIMIT 128
+                AND (SELECT pg_catalog.set_config('synchronous_commit', 'off', true)) IS NOT NULL
+            ORDER BY due_at, seq LIMIT 128 FOR SHARE SKIP LOCKED
         ), sized AS (
             SELECT *, size::numeric <= (SELECT ($1::text::jsonb ->> text 'row_size')::numeric) AS fits FROM due
         )
