@@ -23,6 +23,11 @@ async fn render(page: u32, version: u32) {
     let _ = (page, version);
 }
 
+#[dtq::task(unique = "{page}")]
+async fn publish(page: serde_json::Value) {
+    let _ = page;
+}
+
 #[dtq::task(unique)]
 async fn render_version(page: u32, version: u32) {
     let _ = (page, version);
@@ -41,6 +46,8 @@ async fn a_refused_call_inserts_nothing(w: &World) {
         (book::enqueue_many([(7, 1)]).via_outbox(&mut tx).await, "ordered"),
         (render::enqueue(7, 1).via_outbox(&mut tx).await, "unique"),
         (render::enqueue(7, 1).unique_mode(UniqueMode::debounce(HOUR)).via_outbox(&mut tx).await, "debounce"),
+        (refresh::enqueue(7).group("own").via_outbox(&mut tx).await, "group"),
+        (publish::enqueue(serde_json::json!({ "id": 7 })).via_outbox(&mut tx).await, "unique"),
         (refresh::enqueue(7).unique("own").via_outbox(&mut tx).await, "unique"),
         (export::enqueue(7, "csv".into()).unique_mode(UniqueMode::Latest).via_outbox(&mut tx).await, "unique"),
         (export::enqueue(7, "csv".into()).ttl(HOUR).via_outbox(&mut tx).await, "ttl"),
@@ -65,6 +72,7 @@ async fn a_refused_row_fails_with_its_remedy(w: &World) {
         ("book", r#"{"account": 7, "cents": 1}"#, "{}", "a `unique` task that applies them in order"),
         ("render", r#"{"page": 7, "version": 1}"#, "{}", "only the arguments that the key"),
         ("refresh", r#"{"page": 7}"#, r#"{"unique": "own"}"#, "only the arguments that the key"),
+        ("refresh", r#"{"page": 7}"#, r#"{"group": "own"}"#, "set it in the task's attribute"),
         ("export", r#"{"user": 7, "format": "csv"}"#, r#"{"ttl": "1h"}"#, "leave out this option"),
     ];
     for (task, payload, options, _) in rows {

@@ -6,15 +6,21 @@
 use std::sync::atomic::Ordering;
 
 use dtq_core::types::{NewTask, UniqueMode};
+use serde_json::{Map, Value};
 
 use super::call::{OneOrMany, Options};
 use super::{Call, CallMany, Encoder, EnqueueError};
 use crate::task::definition::Task;
-use crate::task::keys::{ALL_ARGUMENTS, names_in};
+use crate::task::keys::{ALL_ARGUMENTS, Keys, names_in};
 
-/// Returns an error if a task must not go through an outbox. `template` is the one from which its unique key was
-/// built, and `arguments` are the names of its function's arguments.
-pub(crate) fn check(task: &NewTask, template: Option<&str>, arguments: &[impl AsRef<str>]) -> Result<(), EnqueueError> {
+/// Returns an error if a task must not go through an outbox. `own` are the keys that its call has set, `template` is the
+/// unique key in its attribute, and `arguments` are the names of its function's arguments.
+pub(crate) fn check(
+    task: &NewTask,
+    own: &Keys,
+    template: Option<&str>,
+    arguments: &[impl AsRef<str>],
+) -> Result<(), EnqueueError> {
     let refuse = |option, rule| Err(EnqueueError::Invalid { task: task.task.clone(), option, rule });
     if task.ordered.is_some() {
         return refuse(
@@ -23,12 +29,20 @@ pub(crate) fn check(task: &NewTask, template: Option<&str>, arguments: &[impl As
              a `unique` task that applies them in order",
         );
     }
-    if task.merge_key().is_some() && !names_all(template.unwrap_or_default(), arguments) {
+    let merges = task.merge_key().is_some();
+    if merges && own.group.is_some() {
+        return refuse(
+            "group",
+            "a late outbox row would replace the group of a newer call: set it in the task's attribute",
+        );
+    }
+    let template = template.filter(|_| own.unique.is_none()).unwrap_or_default();
+    if merges && !covers_all(template, arguments, &task.payload) {
         let debounces = task.unique.as_ref().is_some_and(|unique| matches!(unique.mode, UniqueMode::Debounce { .. }));
         return refuse(
             if debounces { "debounce" } else { "unique" },
             "a late outbox row would replace the arguments of a newer call: give the task only the arguments that the key \
-             in its attribute names, and let it read the data that changes from your database",
+             in its attribute names, as numbers or strings, and let it read the data that changes from your database",
         );
     }
     if task.unique.is_some() && task.policy.ttl.is_some() {
@@ -41,9 +55,14 @@ pub(crate) fn check(task: &NewTask, template: Option<&str>, arguments: &[impl As
     Ok(())
 }
 
-fn names_all(template: &str, arguments: &[impl AsRef<str>]) -> bool {
-    template == ALL_ARGUMENTS
-        || arguments.iter().all(|argument| names_in(template).any(|name| name == argument.as_ref()))
+/// Returns true if calls with the same key have the same arguments. A struct's `Display` may leave out some of its fields.
+fn covers_all(template: &str, arguments: &[impl AsRef<str>], payload: &[u8]) -> bool {
+    if template == ALL_ARGUMENTS {
+        return true;
+    }
+    let values: Map<String, Value> = serde_json::from_slice(payload).unwrap_or_default();
+    let are_scalars = values.values().all(|value| !value.is_object() && !value.is_array());
+    are_scalars && arguments.iter().all(|argument| names_in(template).any(|name| name == argument.as_ref()))
 }
 
 impl Options {
@@ -51,9 +70,8 @@ impl Options {
         let encoder = Encoder::of(self.client.as_ref());
         let encoder = encoder.map_err(|detail| EnqueueError::Unencodable { task: self.def.name.to_owned(), detail })?;
         let tasks = self.encode(&encoder, calls)?;
-        let template = if self.overrides.keys.unique.is_some() { None } else { self.def.unique };
         for task in &tasks {
-            check(task, template, self.def.arguments)?;
+            check(task, &self.overrides.keys, self.def.unique, self.def.arguments)?;
         }
         if let Some(flag) = &encoder.needs_relay {
             flag.store(true, Ordering::Relaxed);

@@ -87,13 +87,12 @@ impl<'a> Resolver<'a> {
         check_queue(queue.as_str(), &call, definition)?;
         let complete = || {
             let name = call.task.clone();
-            let has_own_key = call.overrides.keys.unique.is_some();
+            let own_keys = call.overrides.keys.clone();
             let mut task =
                 definition.resolve(client, call).map_err(|error| invalid(without_value(error).describe(&name)))?;
             client.complete_metadata(std::slice::from_mut(&mut task));
             client.limits().check(&task)?;
-            let template = if has_own_key { None } else { definition.unique.as_deref() };
-            outbox_calls::check(&task, template, &definition.arguments)?;
+            outbox_calls::check(&task, &own_keys, definition.unique.as_deref(), &definition.arguments)?;
             Ok(task)
         };
         // This runs code of the application, and its panic must not stop other rows.
