@@ -80,7 +80,7 @@ impl Store for PostgresStore {
 
 #[async_trait]
 impl Transport for PostgresStore {
-    async fn send(&self, Request { operation, label, queue, fields, attachments }: Request) -> Result<Reply> {
+    async fn send(&self, Request { operation, label, queue, fields, attachments, .. }: Request) -> Result<Reply> {
         let mut call = self.call(operation, fields).labelled(label).attach(attachments.iter().map(Some));
         if let Some(queue) = &queue {
             call = call.in_queue(queue);

@@ -15,11 +15,11 @@ use crate::{RedisStore, protocol, task_format};
 impl Transport for RedisStore {
     async fn send(&self, request: Request) -> Result<Reply> {
         let Some(queue) = &request.queue else { return self.call(&request).await };
-        // These create their queue. It is indexed first, so that it is listed if the call is applied.
-        if matches!(request.operation, "pause" | "set_limits") || request.fields.contains_key("schedule") {
+        // A new queue is indexed first, so that it is listed if the call is applied.
+        if request.creates_queue {
             enqueue::index_queue(self, queue).await?;
         }
-        let reply = if request.operation == "signal" {
+        let reply = if request.carries_work {
             enqueue::repeat_once(|| protocol::send(&self.replicated, &self.keys, &request)).await?
         } else {
             self.call(&request).await?

@@ -85,7 +85,8 @@ fn queue_change(request: &QueueRequest) -> Request {
         }
     };
     let common = json!({ "group": group, "audit": audit(action, &request.description(), actor) });
-    Request::in_queue(operation, queue).labelled("change_queue").with(fields).with(common)
+    let request = Request { creates_queue: true, ..Request::in_queue(operation, queue) };
+    request.labelled("change_queue").with(fields).with(common)
 }
 
 fn read_prune_report(reply: Fields<'_>) -> Option<PruneReport> {

@@ -11,7 +11,7 @@ use crate::types::{Actor, AuditAction, QueueName, Timestamp};
 const MAX_MILLIS: u64 = 100 * 366 * 24 * 3600 * 1000;
 
 /// A call of an operation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[must_use]
 pub struct Request {
     /// The name of the operation.
@@ -24,12 +24,16 @@ pub struct Request {
     pub fields: Map<String, Value>,
     /// Payloads and other binary data.
     pub attachments: Vec<Bytes>,
+    /// True if the operation creates its queue unless that exists.
+    pub creates_queue: bool,
+    /// True if the request carries work that must survive a failover, and the server recognizes a second copy of it.
+    pub carries_work: bool,
 }
 
 impl Request {
     /// Starts a request that concerns the whole store.
     pub fn new(operation: &'static str) -> Self {
-        Self { operation, label: operation, queue: None, fields: Map::new(), attachments: Vec::new() }
+        Self { operation, label: operation, ..Self::default() }
     }
 
     /// Starts a request that concerns one queue.

@@ -43,7 +43,7 @@ fn change_request(ScheduleRequest { id, action, actor }: &ScheduleRequest) -> Re
         ScheduleAction::Resume => ("resume", None),
         ScheduleAction::Remove => ("remove", None),
     };
-    let mut request = Request::in_queue("change_schedule", id.queue());
+    let mut request = Request { creates_queue: spec.is_some(), ..Request::in_queue("change_schedule", id.queue()) };
     let schedule = spec.map(|spec| attach(&mut request, spec));
     let audit = audit(action.audited(), &id.to_string(), actor);
     request.with(json!({ "action": name, "name": id.name(), "schedule": schedule, "audit": audit }))
