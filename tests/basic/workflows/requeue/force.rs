@@ -144,7 +144,7 @@ async fn a_restart_does_not_silently_skip_the_payment_of_a_child(w: &World) {
     assert!(matches!(both.send("").await, Err(dtq::admin::RequeueError::ConflictingOptions)));
     w.advance(2 * HOUR);
     let risk = risk(requeue_of(&fixture, &handle).restart()).await;
-    assert!(risk.contains("`flow_pay`") && risk.contains("may skip one that still owns its key"), "{risk}");
+    assert!(risk.contains("`flow_pay`") && risk.contains("one whose key is still taken"), "{risk}");
 }
 
 async fn a_lost_child_is_not_taken_for_harmless(w: &World) {

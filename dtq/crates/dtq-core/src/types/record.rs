@@ -406,12 +406,6 @@ impl Record {
         self.attempts.last()?.superseded_by.clone()
     }
 
-    /// Returns the name of the `on_failure` task that the end of this task has enqueued.
-    #[doc(hidden)]
-    pub fn started_on_failure(&self) -> Option<&str> {
-        self.on_failure.as_ref().filter(|_| self.status.has_failed()).map(|handler| handler.task.as_str())
-    }
-
     /// Returns the number of attempts, including those before a requeue.
     pub fn total_attempts(&self) -> u64 {
         u64::from(self.attempt) + self.requeued.map_or(0, |requeued| u64::from(requeued.attempts))

@@ -1,6 +1,7 @@
 //! A problem that a check has found, and its remedy.
 
 use dtq_core::types::{QueueName, TaskId};
+use dtq_runtime::registry::IF_RENAMED;
 
 use super::failures::{CommonError, ErrorState, Selection};
 use crate::text::phrases::list;
@@ -91,7 +92,6 @@ pub(crate) struct Finding {
     pub(crate) kind: Kind,
     pub(crate) queue: Option<QueueName>,
     /// The task name, if the problem concerns only one.
-    #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "it selects a link of the dashboard"))]
     pub(crate) task: Option<String>,
     /// The group, if the problem concerns only one.
     pub(crate) group: Option<String>,
@@ -229,9 +229,8 @@ impl Finding {
                 None => format!("{program} queue limits {queue}{group} --concurrency declared"),
             },
             Kind::UnknownTask => format!(
-                "start a worker that has these task functions; if a task was renamed, set its `name` to the old one, \
-                 or add that to its `aliases`; to abandon a task, run `{program} cancel --force ID` (for a \
-                 workflow, cancel its steps first)"
+                "start a worker that has these task functions; {IF_RENAMED}; to abandon a task, run \
+                 `{program} cancel --force ID` (for a workflow, cancel its steps first)"
             ),
             Kind::BlockedWorker => {
                 "restart the worker, and add timeouts to the blocking calls in the task functions that its \

@@ -11,7 +11,7 @@ use dtq_runtime::admin::Tasks;
 use dtq_runtime::client::Client;
 use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::registry::signature::Signature;
-use dtq_runtime::registry::{Registration, Registry};
+use dtq_runtime::registry::{IF_RENAMED, Registration, Registry};
 use dtq_runtime::workflow::runtime::Runtime;
 use dtq_runtime::{handler, secret};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -293,11 +293,7 @@ impl Checker<'_> {
         let Some(function) = self.registry.get(name) else {
             return Some(match Signature::declared(name) {
                 Some(_) => "this program declares the task, but has no function with `#[dtq::implement]` for it".into(),
-                None => {
-                    "this program has no task with this name; if it was renamed, set its `name` to the old one, or add \
-                         that to its `aliases`"
-                        .into()
-                }
+                None => format!("this program has no task with this name; {IF_RENAMED}"),
             });
         };
         if !function.def.arguments.is_empty()

@@ -26,7 +26,7 @@ impl ActionView {
 
 /// Returns what an operator should know before a task runs again, if its failure has enqueued an `on_failure` task.
 pub(crate) fn on_failure_note(task: &Record) -> Option<String> {
-    let name = task.started_on_failure()?;
+    let name = &task.on_failure.as_ref().filter(|_| task.status.has_failed())?.task;
     Some(format!("its failure has enqueued the `on_failure` task `{name}`, which a requeue does not undo"))
 }
 

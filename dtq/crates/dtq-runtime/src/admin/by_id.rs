@@ -129,7 +129,8 @@ impl Requeue {
     }
 
     /// Requeues the tasks even if the outcome would be [`ActionOutcome::NeedsForce`]: a [workflow](crate::Flow) that has started
-    /// tasks since its failure, or a step without its workflow. Such a task may be a refund, so read the refusal first.
+    /// tasks after a step that would run again, or a step without its workflow. Such a task may be a refund, so
+    /// read the refusal first.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
@@ -253,8 +254,8 @@ impl Client {
     /// It keeps its id, its priority and its history. The depth limit of the queue does not apply. A task whose unique
     /// key another task owns is not requeued: [`ActionOutcome::KeyConflict`] names the other task.
     ///
-    /// A [workflow](crate::Flow) continues from its last failure. If it has started any task since, the requeue needs
-    /// [`force`](Requeue::force), and so does that of a step.
+    /// A [workflow](crate::Flow) continues from its last failure. If it has started any task after the failed step,
+    /// the requeue needs [`force`](Requeue::force), and so does that of a step.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {

@@ -31,6 +31,9 @@ pub use crate::handler::{ExecutionCall, HandlerFuture};
 use crate::task::definition::TaskDef;
 pub use crate::task::keys::Keys;
 
+/// The remedy for a stored task whose name no function has.
+pub const IF_RENAMED: &str = "if the task was renamed, set its `name` to the old one, or add that to its `aliases`";
+
 /// A problem with the registered tasks that prevents a worker from starting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

@@ -1,6 +1,7 @@
 //! Replays the exported history of a workflow, in a test.
 
 use super::TestApp;
+use crate::registry::IF_RENAMED;
 use crate::workflow::runtime::{Host, Runtime};
 use crate::workflow::{HistoryExport, ReplayError};
 
@@ -26,9 +27,8 @@ impl TestApp {
             .map_err(|error| failure(format!("this is not the output of `get ID --history`: {error}")))?;
         let registry = self.app().registry().map_err(|error| failure(error.to_string()))?;
         let name = history.task();
-        let task = registry.get(name).ok_or_else(|| {
-            failure(format!("this program has no task `{name}`; if it was renamed, set its `name` to the old one, or add that to its `aliases`"))
-        })?;
+        let task =
+            registry.get(name).ok_or_else(|| failure(format!("this program has no task `{name}`; {IF_RENAMED}")))?;
 
         let cache_size = 0;
         let runtime = Runtime::new(cache_size, Host::Check)

@@ -34,12 +34,6 @@ impl<'a> Rewind<'a> {
         Self { journal, activations }
     }
 
-    /// Returns the commands whose tasks have started since the first of the failures that are taken back.
-    fn started_since(&self) -> Vec<&'a Recorded> {
-        let Some(&activation) = self.activations.first() else { return Vec::new() };
-        started_from(self.journal, activation).collect()
-    }
-
     /// Returns the commands whose tasks have started since the failures, or later than a step that may run again. Such a step can be
     /// much older than the failures, if the function has not awaited it.
     pub(super) fn started_meanwhile(&self) -> Vec<&'a Recorded> {
@@ -168,7 +162,8 @@ fn reopening(program: &Program, journal: &Journal) -> Result<Reopening, Stop> {
         Execution::verify(program, journal, Execution::replay)?;
     }
     // A new version of the function can continue, so there is no reason to repeat anything.
-    if !unchanged.has_failed() && !rewind.started_since().is_empty() {
+    let has_responded = rewind.activations.first().is_some_and(|&first| started_from(journal, first).next().is_some());
+    if !unchanged.has_failed() && has_responded {
         rewind.activations.clear();
     }
 

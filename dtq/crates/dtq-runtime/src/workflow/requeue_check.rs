@@ -258,8 +258,8 @@ impl Risks {
             let tasks = Vec::from_iter(self.started.iter().map(|task| format!("`{task}`"))).join(", ");
             reasons.push(if mode == RequeueMode::Restart {
                 format!(
-                    "it has already started {tasks}; a restart repeats its tasks, but may skip one that still owns its key, even \
-                     if its work was undone"
+                    "it has already started {tasks}; a restart repeats its tasks, but may skip or fail one whose key is still \
+                     taken, even if its work was undone"
                 )
             } else {
                 format!(

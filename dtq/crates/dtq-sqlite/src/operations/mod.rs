@@ -21,11 +21,11 @@ mod may_start;
 mod merging;
 mod once;
 mod order;
-mod outbox;
 mod positions;
 pub(crate) mod pruning;
 mod queue_limits;
 mod queues;
+mod receipts;
 mod reclaim;
 mod redelivery;
 mod renew;
@@ -218,7 +218,7 @@ impl WorkflowStore for SqliteStore {
     }
 
     async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome> {
-        self.write("signal", move |txn| outbox::signal_once(txn, &signal)).await
+        self.write("signal", move |txn| receipts::signal_once(txn, &signal)).await
     }
 }
 
@@ -266,16 +266,16 @@ impl ScheduleStore for SqliteStore {
 impl OutboxStore for SqliteStore {
     async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>> {
         let queue = queue.clone();
-        self.write("relay", move |txn| outbox::relay(txn, &queue, &rows)).await
+        self.write("relay", move |txn| receipts::relay(txn, &queue, &rows)).await
     }
 
     async fn release_receipts(&self, _: &QueueName, tokens: Vec<String>) -> Result<()> {
-        self.write("release_receipts", move |txn| outbox::release_receipts(txn, &tokens)).await
+        self.write("release_receipts", move |txn| receipts::release_receipts(txn, &tokens)).await
     }
 
     async fn identity(&self, proposed: Option<&str>) -> Result<Option<String>> {
         let proposed = proposed.map(str::to_owned);
-        self.write("identity", move |txn| outbox::identity(txn.conn, proposed.as_deref())).await
+        self.write("identity", move |txn| receipts::identity(txn.conn, proposed.as_deref())).await
     }
 }
 

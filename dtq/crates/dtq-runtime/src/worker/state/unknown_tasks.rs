@@ -10,6 +10,7 @@ use dtq_core::store::{Result, Store, Transition};
 use dtq_core::types::{Delivery, ErrorKind, Failure, WorkerInfo};
 use tokio::time::Instant;
 
+use crate::registry::IF_RENAMED;
 use crate::worker::health::outage::format_millis;
 
 /// How often the worker checks the tasks of an unknown name within the timeout.
@@ -99,9 +100,8 @@ impl UnknownTasks {
     fn failure(&self, name: &str) -> Failure {
         let message = format!(
             "no task named {name:?} is registered with any live worker for this queue (the timeout for unknown tasks \
-             is {}): if it was renamed, set its `name` to the old one, or add that to its `aliases`; if it is \
-             in a library, check that its crate is linked in; if it has no body, implement it (or mock it in a test); then \
-             requeue it",
+             is {}): {IF_RENAMED}; if it is in a library, check that its crate is linked in; if it has no body, \
+             implement it (or mock it in a test); then requeue it",
             format_millis(self.timeout)
         );
         Failure::new(ErrorKind::UnknownTask, message)

@@ -17,7 +17,8 @@ use crate::views::on_failure_note;
 /// The tasks to requeue.
 #[derive(Debug, Clone, Args)]
 pub(in crate::cli) struct RequeueSelection {
-    /// Requeue workflows that have started tasks since their failure, and steps without their workflow; a refusal lists the risks
+    /// Requeue workflows that have started tasks after a step that would run again, and steps without their workflow;
+    /// a refusal lists the risks
     #[arg(long)]
     force: bool,
 

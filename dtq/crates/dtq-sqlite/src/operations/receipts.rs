@@ -1,4 +1,4 @@
-//! Applies the rows of outboxes. A *receipt* records that the row with a token was applied, so that it is applied once.
+//! Applies outbox rows and signals only once. A *receipt* records that the one with a token was applied.
 
 use std::time::Duration;
 
