@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::internal::clock::Clock;
-use dtq_core::internal::failpoint;
+use dtq_core::internal::{boxed, failpoint};
 use dtq_core::store::call_counts::counted;
 use dtq_core::store::remote::batches::{self, Item};
 use dtq_core::store::{Result, StoreError};
@@ -110,11 +110,11 @@ impl Call {
         let counts = &self.store.target.options.counts;
         counts.total.fetch_add(1, Ordering::Relaxed);
         counts.in_flight.fetch_add(1, Ordering::Relaxed);
-        self.store.io.handle.clone().spawn(async move {
+        self.store.io.handle.clone().spawn(boxed(async move {
             tokio::select! {
                 biased;
                 () = sender.closed() => {}
-                connection = self.store.pool.borrow(self.urgency()) => {
+                connection = boxed(self.store.pool.borrow(self.urgency())) => {
                     let _ = sender.send(match connection {
                         Ok(connection) => self.exchange(connection).await,
                         Err(error) => Err(error.convert(self.label, &self.store.location.address)),
@@ -122,7 +122,7 @@ impl Call {
                 }
             }
             self.store.target.options.counts.in_flight.fetch_sub(1, Ordering::Relaxed);
-        });
+        }));
         receiver
     }
 
@@ -141,7 +141,7 @@ impl Call {
         let store = &location.address;
         let mut reply = self.run(&connection.session).await;
         if matches!(&reply, Some(Err(error)) if errors::needs_migration(error)) {
-            Box::pin(self.store.install_on_first_use(&connection.session)).await?;
+            boxed(self.store.install_on_first_use(&connection.session)).await?;
             reply = self.run(&connection.session).await;
         }
         match reply {
@@ -189,7 +189,7 @@ impl Call {
             (&Vec::from_iter(self.attachments.iter().map(Option::as_deref)), Type::BYTEA_ARRAY),
             (&options.to_string(), Type::TEXT),
         ];
-        session.unless_silent(self.longest_silence(), session.client.query_typed_one(&sql, &parameters)).await
+        session.unless_silent(self.longest_silence(), boxed(session.client.query_typed_one(&sql, &parameters))).await
     }
 
     /// Returns how long the connection may be silent before the call times out.

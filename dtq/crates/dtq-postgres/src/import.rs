@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use dtq_core::internal::boxed;
 use dtq_core::store::{ImportOutcome, ImportProgress, ImportSource, Result};
 use tokio_postgres::Error;
 use tokio_postgres::types::Type;
@@ -17,8 +18,8 @@ impl PostgresStore {
         source: &dyn ImportSource,
         on_progress: &mut dyn FnMut(ImportProgress),
     ) -> Result<ImportOutcome> {
-        let session = self.io.handle.block_on(self.open_session("import"))?;
-        self.io.handle.block_on(self.install(&session, &[]))?;
+        let session = self.io.handle.block_on(boxed(self.open_session("import")))?;
+        self.io.handle.block_on(boxed(self.install(&session, &[])))?;
         let client = &session.client;
         let summary = source.summary()?;
         let run = |script: &str| self.block_on(client.batch_execute(script));
@@ -69,7 +70,7 @@ impl PostgresStore {
         Ok(ImportOutcome::Copied(counts))
     }
 
-    fn block_on<T>(&self, reply: impl Future<Output = Result<T, Error>>) -> Result<T> {
-        self.io.handle.block_on(self.wait_long("import", reply))
+    fn block_on<T>(&self, reply: impl Future<Output = Result<T, Error>> + Send) -> Result<T> {
+        self.io.handle.block_on(self.wait_long("import", boxed(reply)))
     }
 }

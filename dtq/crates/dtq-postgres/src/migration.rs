@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use dtq_core::internal::boxed;
 use dtq_core::store::{
     ImportOutcome, ImportProgress, ImportSource, MigrationOutcome, Result, SchemaState, ServerSchema, StoreError,
 };
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Error, SimpleQueryMessage};
@@ -21,7 +23,7 @@ const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(15);
 
 impl ServerSchema for PostgresStore {
     fn state(&self) -> Result<SchemaState> {
-        self.io.handle.block_on(async {
+        self.io.handle.block_on(boxed(async {
             let session = self.open_session("connect").await?;
             let sql =
                 format!("SELECT FROM {} WHERE newest < {}", self.target.qualify("schema_version"), schema::VERSION);
@@ -33,8 +35,8 @@ impl ServerSchema for PostgresStore {
                     Err(error) => Err(error),
                 }
             };
-            self.wait_for("connect", self.target.options.response_timeout, query).await
-        })
+            self.wait_for("connect", self.target.options.response_timeout, boxed(query)).await
+        }))
     }
 
     fn script(&self, users: &[String]) -> String {
@@ -42,14 +44,14 @@ impl ServerSchema for PostgresStore {
     }
 
     fn migrate(&self, users: &[String]) -> Result<MigrationOutcome> {
-        self.io.handle.block_on(async {
+        self.io.handle.block_on(boxed(async {
             let session = self.open_session("migrate").await?;
             let outcome = self.install(&session, users).await?;
             let repair = format!("{PRELUDE}; SELECT {}()", self.target.qualify("repair"));
-            let reply = self.wait_long("migrate", session.client.simple_query(&repair)).await?;
+            let reply = self.wait_long("migrate", boxed(session.client.simple_query(&repair))).await?;
             let has_repaired = first_value(&reply) == Some("t");
             Ok(if has_repaired { MigrationOutcome::Repaired } else { outcome })
-        })
+        }))
     }
 
     fn clear(&self) -> Result<()> {
@@ -58,10 +60,10 @@ impl ServerSchema for PostgresStore {
         for table in schema::tables() {
             sql += &format!("; DELETE FROM {}", self.target.qualify(table));
         }
-        self.io.handle.block_on(async {
+        self.io.handle.block_on(boxed(async {
             let session = self.open_session("clear").await?;
-            self.wait_long("clear", session.client.batch_execute(&sql)).await
-        })
+            self.wait_long("clear", boxed(session.client.batch_execute(&sql))).await
+        }))
     }
 
     fn import(&self, source: &dyn ImportSource, on_progress: &mut dyn FnMut(ImportProgress)) -> Result<ImportOutcome> {
@@ -74,7 +76,7 @@ const PRELUDE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL
 
 impl PostgresStore {
     pub(crate) async fn open_session(&self, operation: &'static str) -> Result<Session> {
-        let opened = Box::pin(Session::open(&self.target, self.target.application_name())).await;
+        let opened = boxed(Session::open(&self.target, self.target.application_name())).await;
         opened.map_err(|error| error.convert(operation, &self.location.address))
     }
 
@@ -98,7 +100,10 @@ impl PostgresStore {
         // install.sql leaves its outcome in this setting, unless it had nothing to do.
         let script =
             format!("{PRELUDE}; {} SELECT pg_catalog.current_setting('dtq.migration', true)", self.script(users));
-        let reply = match self.wait_long("migrate", async { Ok(session.client.simple_query(&script).await) }).await? {
+        let reply = match self
+            .wait_long("migrate", boxed(async { Ok(session.client.simple_query(&script).await) }))
+            .await?
+        {
             Ok(reply) => reply,
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
                 return Err(self.unusable(format!(
@@ -120,7 +125,7 @@ impl PostgresStore {
     pub(crate) async fn wait_long<T>(
         &self,
         operation: &'static str,
-        reply: impl Future<Output = Result<T, Error>>,
+        reply: BoxFuture<'_, Result<T, Error>>,
     ) -> Result<T> {
         self.wait_for(operation, TIMEOUT, reply).await
     }
@@ -129,7 +134,7 @@ impl PostgresStore {
         &self,
         operation: &'static str,
         limit: Duration,
-        reply: impl Future<Output = Result<T, Error>>,
+        reply: BoxFuture<'_, Result<T, Error>>,
     ) -> Result<T> {
         let store = &self.location.address;
         let reply = tokio::time::timeout(limit, reply).await;

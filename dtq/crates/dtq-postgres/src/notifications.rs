@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::ClaimKind;
 use dtq_core::types::QueueName;
 use serde::Deserialize;
@@ -96,7 +96,7 @@ impl Notifications {
 
     /// Starts to listen on the first call.
     pub(crate) fn subscribe(&self) -> Subscription {
-        self.start.call_once(|| drop(self.runtime.spawn(Arc::clone(&self.listener).run())));
+        self.start.call_once(|| drop(self.runtime.spawn(boxed(Arc::clone(&self.listener).run()))));
         Subscription(self.listener.messages.subscribe())
     }
 
@@ -144,7 +144,7 @@ impl Listener {
         // The prefix is cut, because the server keeps only 63 bytes of the name, and `IS_DIRECT` compares all of it.
         let name = format!("{:.40} listener {:08x}", target.application_name(), fastrand::u32(..));
         let mut connection =
-            Box::pin(Session::open(target, &name)).await.map_err(|error| error.convert("listen", &target.address()))?;
+            boxed(Session::open(target, &name)).await.map_err(|error| error.convert("listen", &target.address()))?;
         let limit = target.options.response_timeout;
         if timeout(limit, connection.client.query_typed(IS_DIRECT, &[(&name, Type::TEXT)])).await??.is_empty() {
             // LISTEN is unreliable through a pooler, so this process polls from now on.

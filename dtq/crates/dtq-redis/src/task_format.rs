@@ -7,7 +7,7 @@
 //! - A [`Description`] is the server's reply when a task is read.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -421,7 +421,7 @@ impl<'a> SuccessOptions<'a> {
 }
 
 fn count_fields(object: &str) -> Option<usize> {
-    let fields: BTreeMap<&str, IgnoredAny> = serde_json::from_str(object).ok()?;
+    let fields: HashMap<&str, IgnoredAny> = serde_json::from_str(object).ok()?;
     Some(fields.len())
 }
 

@@ -66,7 +66,7 @@ impl Metadata {
 
     /// Returns the pairs, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().flat_map(|pairs| pairs.iter()).map(|(key, value)| (key.as_str(), value.as_str()))
+        self.0.as_deref().map(BTreeMap::iter).unwrap_or_default().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
     /// Returns true if there are no pairs.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use deadpool::managed::{
     self, BuildError, Manager, Metrics, Object, PoolError, QueueMode, RecycleError, RecycleResult,
 };
+use dtq_core::internal::boxed;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
@@ -105,7 +106,7 @@ impl Manager for Connector {
     type Error = ConnectError;
 
     async fn create(&self) -> Result<Session, ConnectError> {
-        Box::pin(Session::open(&self.0, self.0.application_name())).await
+        boxed(Session::open(&self.0, self.0.application_name())).await
     }
 
     async fn recycle(&self, session: &mut Session, metrics: &Metrics) -> RecycleResult<ConnectError> {

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{StoreError, credentials};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -65,7 +65,7 @@ impl Session {
     }
 
     async fn open_to(target: &Target, host: &Config) -> Result<Self, tokio_postgres::Error> {
-        let (client, mut socket) = host.connect(target.tls.clone()).await?;
+        let (client, mut socket) = boxed(host.connect(target.tls.clone())).await?;
         let (sender, notifications) = mpsc::channel(4096);
         let active_at = Arc::new(Mutex::new(Instant::now()));
         let polled_at = Arc::clone(&active_at);
@@ -73,7 +73,7 @@ impl Session {
             *lock(&polled_at) = Instant::now();
             socket.poll_message(cx)
         });
-        let io = tokio::spawn(async move {
+        let io = tokio::spawn(boxed(async move {
             while let Some(Ok(message)) = (&mut next_message).await {
                 let must_close = match message {
                     // A listener that has fallen behind connects again, and then checks all queues.
@@ -86,7 +86,7 @@ impl Session {
                     return;
                 }
             }
-        });
+        }));
         Ok(Self { client, notifications, active_at, _io: AbortOnDropHandle::new(io) })
     }
 
@@ -111,10 +111,10 @@ impl Session {
     pub(crate) fn abandon(self, target: &Target) {
         let tls = target.tls.clone();
         let limit = target.options.connect_timeout;
-        tokio::spawn(async move {
-            let _ = timeout(limit, self.client.cancel_token().cancel_query(tls)).await;
+        tokio::spawn(boxed(async move {
+            let _ = timeout(limit, boxed(self.client.cancel_token().cancel_query(tls))).await;
             drop(self);
-        });
+        }));
     }
 }
 

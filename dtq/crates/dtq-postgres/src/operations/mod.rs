@@ -40,6 +40,14 @@ struct Server {
     size_bytes: u64,
 }
 
+impl From<PostgresStore> for Arc<dyn Store> {
+    // Each place that makes this conversion compiles the shared client again.
+    #[inline(never)]
+    fn from(store: PostgresStore) -> Self {
+        Arc::new(store)
+    }
+}
+
 #[async_trait]
 impl Store for PostgresStore {
     fn location(&self) -> &StoreLocation {
@@ -74,7 +82,7 @@ impl Store for PostgresStore {
 
     async fn dedicated(&self) -> Result<Arc<dyn Store>> {
         // All I/O already runs on the store's own thread.
-        Ok(Arc::new(self.clone()))
+        Ok(self.clone().into())
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dtq_core::internal::lock;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::remote::{action_fields, audit, cancel_reason, encode_entry, without_nulls};
 use dtq_core::store::{
     ChangeRefusal, HistoryEntry, QueueFull, Result, Selection, SignalOutcome, TaskAction, TransactionOutcome,
@@ -60,12 +60,12 @@ impl PostgresStore {
             && let Ok(guard) = cache.later_lookup.clone().try_lock_owned()
         {
             let store = self.clone();
-            self.io.handle.spawn(async move {
+            self.io.handle.spawn(boxed(async move {
                 store.look_up_identity().await;
                 drop(store);
                 tokio::time::sleep(LOOKUP_PAUSE).await;
                 drop(guard);
-            });
+            }));
         }
         cache.identity.get()
     }

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Result, StoreError};
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use redis::Value;
 use tokio::runtime;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -55,12 +57,12 @@ impl Cluster {
 
     /// Runs `call` on the node that has `key`. If that node did not apply the call, and the key is on another node now,
     /// repeats it there.
-    pub(crate) async fn send<T, F: Future<Output = Result<T>>>(
+    pub(crate) async fn send<'a>(
         &self,
         operation: &'static str,
         key: &[u8],
-        call: impl Fn(Arc<Connections>) -> F,
-    ) -> Result<T> {
+        call: &(dyn Fn(Arc<Connections>) -> BoxFuture<'a, Result<Value>> + Sync),
+    ) -> Result<Value> {
         let slot = slots::of(key);
         if self.primary(slot).is_none() {
             self.read_slots(operation, None).await?;
@@ -68,7 +70,7 @@ impl Cluster {
 
         let mut node = self.primary(slot).ok_or_else(|| self.not_served(operation, &format!("slot {slot}")))?;
         for _ in 1..MAX_TRIES {
-            let error = match node.send(operation, &call).await {
+            let error = match node.send(operation, call).await {
                 // Even a permanent error may mean that the slot has moved: a former primary may have restarted with
                 // other users, and reject the login.
                 Err(error) if !error.is_call_specific() => error,
@@ -79,7 +81,7 @@ impl Cluster {
                 _ => return Err(error),
             }
         }
-        node.send(operation, &call).await
+        node.send(operation, call).await
     }
 
     /// Reads the slots, and returns the nodes that serve any.

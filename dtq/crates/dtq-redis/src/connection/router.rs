@@ -141,21 +141,21 @@ impl Router {
             Route::One(server) => return Ok(vec![(None, call(server.clone()).await)]),
             Route::Cluster(cluster) => cluster.primaries(operation).await?,
         };
-        let calls: Vec<_> = nodes.iter().map(|node| node.send(operation, &call)).collect();
+        let calls: Vec<_> = nodes.iter().map(|node| node.send(operation, |server| boxed(call(server)))).collect();
         let replies = join_boxed(calls).await;
         Ok(nodes.iter().map(|node| Some(node.host.clone())).zip(replies).collect())
     }
 
-    async fn send<T, F: Future<Output = Result<T>>>(
+    async fn send<F: Future<Output = Result<Value>> + Send>(
         &self,
         operation: &'static str,
         key: &[u8],
-        call: impl Fn(Arc<Connections>) -> F,
-    ) -> Result<T> {
+        call: impl Fn(Arc<Connections>) -> F + Sync,
+    ) -> Result<Value> {
         match &self.route {
             Route::One(server) => call(server.clone()).await,
             // Boxed, so that the futures of calls to one server stay small.
-            Route::Cluster(cluster) => Box::pin(cluster.send(operation, key, call)).await,
+            Route::Cluster(cluster) => boxed(cluster.send(operation, key, &|server| boxed(call(server)))).await,
         }
     }
 

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use dtq_core::internal::{join_boxed, lock};
+use dtq_core::internal::{boxed, join_boxed, lock};
 use futures_util::StreamExt;
 use futures_util::future::select_ok;
 use futures_util::stream::FuturesUnordered;
@@ -224,7 +224,7 @@ impl Sentinels {
 async fn send(to: &Address, link: &mut Option<Connection>, words: &[&str], limit: Duration) -> RedisResult<Value> {
     let mut connection = match link.take().filter(Connection::is_open) {
         Some(connection) => connection,
-        None => Connection::open(to, limit, &Purpose::Commands(limit)).await?,
+        None => boxed(Connection::open(to, limit, &Purpose::Commands(limit))).await?,
     };
     let reply = redis::Cmd::new().arg(words).query_async(&mut connection).await?;
     *link = Some(connection);
@@ -241,7 +241,7 @@ async fn open_primary(
     let failed = |why: &dyn std::fmt::Display| {
         io::Error::other(format!("the sentinels report {host} as the primary: {why}")).into()
     };
-    let opened = Connection::open(&store.at(&host), limit, purpose).await;
+    let opened = boxed(Connection::open(&store.at(&host), limit, purpose)).await;
     let mut connection = opened.map_err(|error| if error.is_io_error() { failed(&error) } else { error })?;
     if is_primary(redis::cmd("ROLE").query_async(&mut connection).await?) {
         Ok((connection, host))

@@ -103,7 +103,7 @@ impl Connection {
             stage = Stage::Connection;
             connect(&address, config, &mut stage).await.map_err(|error| errors::without_password(&address, error))
         };
-        if let Ok(opened) = tokio::time::timeout(limit, opening).await {
+        if let Ok(opened) = tokio::time::timeout(limit, boxed(opening)).await {
             return opened;
         }
 

@@ -32,6 +32,14 @@ use tokio::runtime::Handle;
 
 use super::RedisStore;
 
+impl From<RedisStore> for Arc<dyn Store> {
+    // Each place that makes this conversion compiles the shared client again.
+    #[inline(never)]
+    fn from(store: RedisStore) -> Self {
+        Arc::new(store)
+    }
+}
+
 #[async_trait]
 impl Store for RedisStore {
     fn location(&self) -> &StoreLocation {
@@ -56,7 +64,7 @@ impl Store for RedisStore {
     }
 
     async fn dedicated(&self) -> Result<Arc<dyn Store>> {
-        Ok(Arc::new(Self::on(self.router.url().clone(), self.router.options().clone(), Some(Handle::current()))))
+        Ok(Self::on(self.router.url().clone(), self.router.options().clone(), Some(Handle::current())).into())
     }
 }
 

@@ -3,7 +3,7 @@
 //! The store checks each task as if it were the only one. But of two requeued tasks with the same key, only the first would get that
 //! key, so this module tracks the keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use dtq_core::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
 use dtq_core::types::{Actor, QueueName, TaskId, TaskSummary};
@@ -15,10 +15,10 @@ use crate::client::Client;
 pub(super) struct DryRun {
     is_requeue: bool,
     /// The requeued tasks that would own a key by now, by queue, task name and key.
-    owners: BTreeMap<(QueueName, String, Key), TaskId>,
+    owners: HashMap<(QueueName, String, Key), TaskId>,
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, Hash)]
 enum Key {
     Idempotency(String),
     Unique(String),
@@ -31,7 +31,7 @@ fn keys(idempotency: Option<String>, unique: Option<String>) -> impl Iterator<It
 
 impl DryRun {
     pub(super) fn new(is_requeue: bool) -> Self {
-        Self { is_requeue, owners: BTreeMap::new() }
+        Self { is_requeue, owners: HashMap::new() }
     }
 
     /// Returns those tasks to which the action would apply, and adds the others to `skipped`. All are in one queue.

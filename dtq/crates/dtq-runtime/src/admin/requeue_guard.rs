@@ -3,8 +3,9 @@
 //! The store checks statuses and keys, but does not interpret histories. So each workflow, and each task that a workflow has
 //! waited for, is [checked](Check) here first. Other tasks pass at once.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
+use dtq_core::internal::boxed;
 use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, Store, StoreError, Target, TaskAction};
 use dtq_core::types::{ErrorKind, Record, TaskId, TaskSummary};
 use futures_util::future::try_join_all;
@@ -30,10 +31,11 @@ pub(super) async fn act(
     if !matches!(request.action, TaskAction::Requeue { .. }) {
         return store.act(request).await;
     }
-    let ordinary: BTreeSet<&TaskId> = summaries.iter().filter(|task| is_ordinary(task)).map(|task| &task.id).collect();
+    let ordinary: HashSet<&TaskId> = summaries.iter().filter(|task| is_ordinary(task)).map(|task| &task.id).collect();
     let mut decisions = Vec::with_capacity(request.targets.len());
     for targets in request.targets.chunks(CONCURRENT_READS) {
-        let checks: Vec<_> = targets.iter().map(|target| decide(store, &request, target.clone(), &ordinary)).collect();
+        let checks: Vec<_> =
+            targets.iter().map(|target| boxed(decide(store, &request, target.clone(), &ordinary))).collect();
         decisions.extend(try_join_all(checks).await?);
     }
 
@@ -68,7 +70,7 @@ async fn decide(
     store: &dyn Store,
     request: &ActionRequest,
     target: Target,
-    ordinary: &BTreeSet<&TaskId>,
+    ordinary: &HashSet<&TaskId>,
 ) -> Result<Decision, StoreError> {
     let TaskAction::Requeue { ref payload, mode, force, .. } = request.action else {
         return Ok(Decision::Send(target));

@@ -1,6 +1,6 @@
 //! The time series of a queue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use dtq_core::build;
@@ -58,7 +58,7 @@ impl Queue {
     ) -> Result<Vec<SeriesPoint>, StoreError> {
         let query = SeriesQuery { queue: self.name()?.clone(), of, span, intervals };
         let StoredPoints { points, now } = self.client.store().series(query).await?;
-        let mut stored: BTreeMap<_, _> = points.into_iter().map(|(_, point)| (point.at, point)).collect();
+        let mut stored: HashMap<_, _> = points.into_iter().map(|(_, point)| (point.at, point)).collect();
         let starts = (0..intervals).rev().map(|back| span.interval_start(now, back));
         Ok(starts
             .map(|at| stored.remove(&at).unwrap_or_else(|| build!(SeriesPoint { at, ..SeriesPoint::default() })))

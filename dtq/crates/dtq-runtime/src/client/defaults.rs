@@ -6,7 +6,7 @@
 
 use std::sync::Mutex;
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::StoreError;
 use tokio::runtime::{Handle, Id};
 
@@ -232,10 +232,10 @@ pub(super) fn use_on_runtime(client: &Client, user: RuntimeUser) {
 
     // Tokio has no shutdown hook, but a runtime drops its unfinished tasks when it shuts down.
     let forget = ForgetRuntime(handle.id());
-    handle.spawn(async move {
+    handle.spawn(boxed(async move {
         let _forget = forget;
         std::future::pending::<()>().await;
-    });
+    }));
 }
 
 /// Removes a runtime when it drops its tasks.

@@ -161,7 +161,7 @@ pub(crate) fn in_memory(clock: dtq_core::internal::clock::Clock) -> Result<Arc<d
 /// Creates a store in the Postgres database at a URL.
 #[cfg(feature = "postgres")]
 pub(crate) fn postgres(url: &str, options: PostgresOptions) -> Result<Arc<dyn Store>, StoreError> {
-    Ok(Arc::new(dtq_postgres::PostgresStore::new(url, options)?))
+    Ok(dtq_postgres::PostgresStore::new(url, options)?.into())
 }
 
 /// Opens and locks a SQLite file, to import it.
@@ -185,7 +185,7 @@ pub(crate) fn redis(url: &str, options: RedisOptions) -> Result<Arc<dyn Store>, 
     if url == DEFAULT_URL {
         return Err(unusable(url, &format!("this program needs a Redis server: set {URL_VARIABLE} to its URL")));
     }
-    Ok(Arc::new(RedisStore::connect(url, options)?))
+    Ok(RedisStore::connect(url, options)?.into())
 }
 
 /// Opens the server at a URL for messages that dtq did not write.

@@ -4,7 +4,7 @@
 //! Some fields, such as `idempotency_keep_ms`, have no reader in this crate. The CLI and the HTTP API show the JSON,
 //! and Postgres reads it in `interface.sql` and `arguments.sql`.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use dtq_core::internal::boxed;
@@ -226,7 +226,7 @@ impl Definition {
         if self.secret_arguments.is_empty() {
             return Ok(());
         }
-        let arguments: BTreeMap<String, Option<IgnoredAny>> =
+        let arguments: HashMap<String, Option<IgnoredAny>> =
             serde_json::from_slice(payload).map_err(|error| error.to_string())?;
         match self.secret_arguments.iter().find(|name| arguments.get(*name).is_some_and(Option::is_some)) {
             Some(name) => Err(format!(

@@ -8,7 +8,7 @@ pub(crate) mod redaction;
 mod registration;
 pub mod signature;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::panic::Location;
 use std::sync::Arc;
 
@@ -328,7 +328,7 @@ fn check(def: &TaskDef) -> Result<(), RegistryError> {
 
 /// Checks that the tasks of each queue agree on its limits.
 fn check_queues(tasks: &BTreeMap<&'static str, Registration>) -> Result<(), RegistryError> {
-    let mut declared = BTreeMap::new();
+    let mut declared = HashMap::new();
     for def in tasks.values().map(|task| &task.def).filter(|def| def.queue_limits.is_some()) {
         if let Some(first) = declared.insert(def.queue, def)
             && first.queue_limits != def.queue_limits

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dtq_core::internal::boxed;
 use dtq_core::store::BATCH;
 use dtq_core::types::QueueName;
 use futures_util::StreamExt;
@@ -9,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 /// Passes each item to the loop of its queue, which `run` starts. Returns when the items and all loops have ended.
-pub(crate) async fn by_queue<T, F: Future<Output = ()>>(
+pub(crate) async fn by_queue<T, F: Future<Output = ()> + Send>(
     items: &mut UnboundedReceiver<T>,
     queue_of: fn(&T) -> &QueueName,
     run: impl Fn(UnboundedReceiver<T>) -> F,
@@ -27,7 +28,7 @@ pub(crate) async fn by_queue<T, F: Future<Output = ()>>(
         for item in received.drain(..) {
             let sender = senders.entry(queue_of(&item).clone()).or_insert_with(|| {
                 let (sender, receiver) = unbounded_channel();
-                loops.push(run(receiver));
+                loops.push(boxed(run(receiver)));
                 sender
             });
             // A loop ends only after its sender.

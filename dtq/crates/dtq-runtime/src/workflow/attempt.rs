@@ -4,7 +4,7 @@
 //! file makes the store calls before and after that. A worker can crash between any two of them, so their order
 //! matters: see `Attempt::store_progress`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
@@ -327,7 +327,7 @@ impl Attempt<'_> {
     /// their commands' numbers to task names. `after` moves to the end of the history.
     async fn report_refusals(
         &self,
-        names: &BTreeMap<Number, String>,
+        names: &HashMap<Number, String>,
         after: &mut HistoryCursor,
     ) -> Result<(), StoreError> {
         let history = self.store.history(&self.program.id, after).await?;
@@ -496,8 +496,8 @@ impl Attempt<'_> {
 }
 
 /// Returns the names of the detached tasks that have an idempotency key, by the numbers of their commands.
-fn keyed_detached_names(tasks: &[NewTask]) -> BTreeMap<Number, String> {
-    let mut names = BTreeMap::new();
+fn keyed_detached_names(tasks: &[NewTask]) -> HashMap<Number, String> {
+    let mut names = HashMap::new();
     for task in tasks {
         let is_detached = task.awaited_step().is_none();
         if is_detached

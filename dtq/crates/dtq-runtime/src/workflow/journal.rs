@@ -240,7 +240,7 @@ pub(super) struct CommandTasks {
     pub(super) last_end_position: Position,
     pub(super) last_end_at: Timestamp,
     /// The failed tasks from before a requeue.
-    pub(super) previous: BTreeMap<u32, TaskId>,
+    pub(super) previous: HashMap<u32, TaskId>,
     /// The parts that may have started before a requeue.
     started_before: BTreeSet<u32>,
     /// The ends from before a requeue that may have left an effect.
@@ -624,7 +624,7 @@ impl Journal {
             ends: BTreeMap::new(),
             last_end_position: 0,
             last_end_at: Timestamp::default(),
-            previous: BTreeMap::new(),
+            previous: HashMap::new(),
             started_before: BTreeSet::new(),
             doubted_before: BTreeMap::new(),
             failed_at: None,

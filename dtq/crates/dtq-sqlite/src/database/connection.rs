@@ -38,6 +38,22 @@ impl Connection {
         Ok(self.raw.prepare_cached(sql)?.execute(params)?)
     }
 
+    /// Runs a query. `visit` is not generic, so that the loop is not compiled again for each query.
+    #[inline(never)]
+    fn for_each_row(
+        &self,
+        sql: &str,
+        params: impl Params,
+        visit: &mut dyn FnMut(&Row<'_>) -> JobResult<()>,
+    ) -> JobResult<()> {
+        let mut statement = self.raw.prepare_cached(sql)?;
+        let mut rows = statement.query(params)?;
+        while let Some(row) = rows.next()? {
+            visit(&Row(row))?;
+        }
+        Ok(())
+    }
+
     /// Returns all rows of a query.
     pub(crate) fn query_all<T>(
         &self,
@@ -45,12 +61,8 @@ impl Connection {
         params: impl Params,
         read: impl Fn(&Row<'_>) -> JobResult<T>,
     ) -> JobResult<Vec<T>> {
-        let mut statement = self.raw.prepare_cached(sql)?;
-        let mut rows = statement.query(params)?;
         let mut all = Vec::new();
-        while let Some(row) = rows.next()? {
-            all.push(read(&Row(row))?);
-        }
+        self.for_each_row(sql, params, &mut |row| read(row).map(|value| all.push(value)))?;
         Ok(all)
     }
 
@@ -61,13 +73,9 @@ impl Connection {
         params: impl Params,
         read: impl Fn(&Row<'_>) -> JobResult<T>,
     ) -> JobResult<Option<T>> {
-        let mut statement = self.raw.prepare_cached(sql)?;
-        let mut rows = statement.query(params)?;
         let mut found = None;
         // A statement with `RETURNING` can still fail after its row, so this runs it to the end.
-        while let Some(row) = rows.next()? {
-            found = Some(read(&Row(row))?);
-        }
+        self.for_each_row(sql, params, &mut |row| read(row).map(|value| found = Some(value)))?;
         Ok(found)
     }
 

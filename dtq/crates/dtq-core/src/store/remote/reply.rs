@@ -64,7 +64,7 @@ impl<'a> Fields<'a> {
 
     /// Returns the items of the value itself. Anything but an array has none.
     pub fn items(self) -> impl Iterator<Item = Self> + use<'a> {
-        self.value.as_array().into_iter().flatten().map(move |value| Self { value, ..self })
+        self.value.as_array().map(Vec::as_slice).unwrap_or_default().iter().map(move |value| Self { value, ..self })
     }
 
     /// Returns a field, which is `null` if it is missing.

@@ -1,7 +1,7 @@
 //! Reads the tasks of a queue whose last attempt failed, and the tasks that wait behind them, at a bounded cost.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
@@ -27,13 +27,13 @@ const LONGEST_POSTPONEMENT: Duration = MAX_UNDECODABLE_DELAY.saturating_mul(2);
 pub(super) struct Sample {
     pub(super) tasks: Vec<TaskSummary>,
     /// The tasks that cannot start before a failing one has finished.
-    behind: BTreeMap<Line, Vec<TaskId>>,
+    behind: HashMap<Line, Vec<TaskId>>,
     /// True if there are probably more failing tasks, or more tasks behind them.
     pub(super) is_partial: bool,
 }
 
 /// The tasks of one name that run one after the other.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, Hash)]
 struct Line {
     /// Whether they share an ordered group or a unique key, as in `TaskSummary::waits_for`.
     waits_for: &'static str,
@@ -59,7 +59,7 @@ impl Sample {
     ) -> Result<Self, StoreError> {
         let mut sample = Self::default();
         // A task whose status changes between two reads may be listed twice.
-        let mut seen = BTreeSet::new();
+        let mut seen = HashSet::new();
         for status in [Status::Retrying, Status::Queued, Status::Running, Status::Delayed] {
             let Listing { mut tasks, is_partial } = list(client, queue, status, size).await?;
             tasks.retain(|task| is_failing(task, queue, now) && seen.insert(task.id.clone()));
@@ -67,7 +67,7 @@ impl Sample {
             sample.tasks.extend(tasks);
         }
 
-        let lines: BTreeSet<_> = sample.tasks.iter().flat_map(lines_of).collect();
+        let lines: HashSet<_> = sample.tasks.iter().flat_map(lines_of).collect();
         if !lines.is_empty() {
             let Listing { tasks, is_partial } = list(client, queue, Status::Waiting, size).await?;
             for task in &tasks {
@@ -126,8 +126,8 @@ impl Sample {
 
     /// Returns the number of tasks that wait behind these.
     pub(super) fn count_behind(&self, tasks: &[&TaskSummary]) -> u64 {
-        let lines: BTreeSet<_> = tasks.iter().copied().flat_map(lines_of).collect();
-        let behind: BTreeSet<_> = lines.iter().filter_map(|line| self.behind.get(line)).flatten().collect();
+        let lines: HashSet<_> = tasks.iter().copied().flat_map(lines_of).collect();
+        let behind: HashSet<_> = lines.iter().filter_map(|line| self.behind.get(line)).flatten().collect();
         behind.len() as u64
     }
 }

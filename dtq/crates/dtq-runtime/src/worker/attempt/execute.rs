@@ -9,7 +9,7 @@
 //! workflow may compensate, and to an *exclusive* task: one that must run alone, for example because it has a unique key
 //! or a concurrency limit of 1.
 //!
-//! Rare paths are awaited through `Box::pin`, to keep the future of an ordinary attempt small.
+//! Rare paths are awaited through `boxed`, to keep the future of an ordinary attempt small.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -120,7 +120,7 @@ impl Executor {
             // backoff, because the task's own backoff function may be what has panicked.
             let mut transition = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
             if may_be_workflow && transition.status(delivery.policy.dead_letter).is_terminal() {
-                transition = Box::pin(this.end_workflow(&delivery, transition)).await;
+                transition = boxed(this.end_workflow(&delivery, transition)).await;
             }
             this.finish(delivery, transition, Some(unsettled));
         })));
@@ -259,7 +259,7 @@ impl Executor {
         function: Option<FunctionPermit>,
     ) -> Transition {
         let Some(registration) = self.worker.registry.get(&delivery.task) else {
-            return Box::pin(self.worker.unknown_tasks.transition(self.worker.store(), delivery)).await;
+            return boxed(self.worker.unknown_tasks.transition(self.worker.store(), delivery)).await;
         };
         let slot = if registration.def.workflow {
             Some(self.worker.slots.for_workflow(permit))
@@ -295,7 +295,7 @@ impl Executor {
 
         let mut checkpoint = None;
         if delivery.resumes {
-            checkpoint = match Box::pin(self.read_checkpoint(delivery, &token)).await {
+            checkpoint = match boxed(self.read_checkpoint(delivery, &token)).await {
                 CheckpointRead::Done(checkpoint) => checkpoint,
                 CheckpointRead::Failed(failure) => return Some(AttemptOutcome::Retry { after: None, failure }),
                 CheckpointRead::MustNotStart => return None,
@@ -332,12 +332,12 @@ impl Executor {
             if registration.def.batch.is_none() {
                 token.cancelled().await;
             }
-            Box::pin(self.has_lost_exclusive_lease(lease, rest_of_batch, &registration.def)).await
+            boxed(self.has_lost_exclusive_lease(lease, rest_of_batch, &registration.def)).await
         };
         // A cancelled step that has a compensation keeps running for as long as its workflow does.
         let may_be_dropped = async {
             if worker.leases.cancellation(lease).is_some() {
-                Box::pin(self.wait_for_workflow(lease, |step| step.step_kind == Some(StepKind::Undoable))).await;
+                boxed(self.wait_for_workflow(lease, |step| step.step_kind == Some(StepKind::Undoable))).await;
             }
         };
         let mut ended = tokio::select! {
@@ -349,7 +349,7 @@ impl Executor {
             ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, may_be_dropped, handler) => ended,
         };
         if let Some(result) = ctx.completion().and_then(Completion::latest_result) {
-            ended = Box::pin(self.outcome_after_completion(lease, result, ended)).await;
+            ended = boxed(self.outcome_after_completion(lease, result, ended)).await;
         }
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         worker.counts.ran(delivery, registration.def.name, began.elapsed());
@@ -367,8 +367,8 @@ impl Executor {
             );
             let mut ids = vec![&lease.task_id];
             ids.extend(rest_of_batch.iter().map(|member| &member.delivery.lease.task_id));
-            Box::pin(self.wait_if_exclusive(&ids, &registration.def, &returned)).await;
-            Box::pin(self.wait_if_cleanup_may_follow(lease, &returned)).await;
+            boxed(self.wait_if_exclusive(&ids, &registration.def, &returned)).await;
+            boxed(self.wait_if_cleanup_may_follow(lease, &returned)).await;
         } else {
             drop(slot);
         }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::Result;
 use dtq_core::types::{Attempt, Delivery, ErrorKind, QueueName, Rate, Record, Timestamp};
 use tokio::time::Instant;
@@ -41,7 +41,7 @@ impl WorkerState {
         match outcome {
             // Boxed to keep the future of other attempts small.
             AttemptOutcome::Retry { failure, .. } if failure.kind.postpones() => {
-                match Box::pin(self.next_offer(delivery, failure.kind)).await {
+                match boxed(self.next_offer(delivery, failure.kind)).await {
                     Ok(Some(delay)) => AttemptOutcome::Retry { after: Some(delay), failure },
                     Ok(None) => AttemptOutcome::Failed(failure),
                     // `attempt/policy.rs` then uses a default delay.

@@ -14,7 +14,7 @@ mod ending;
 mod output;
 mod replay;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::take;
 
 use bytes::Bytes;
@@ -84,7 +84,7 @@ pub(super) struct Execution {
     /// The store's numbers of the steps that this execution has cancelled.
     cancelled: BTreeSet<Number>,
     /// The calls of each cleanup, by the number of the command that has declared it.
-    cleanup_calls: BTreeMap<Number, CleanupCalls>,
+    cleanup_calls: HashMap<Number, CleanupCalls>,
 }
 
 impl Execution {
@@ -100,7 +100,7 @@ impl Execution {
             progress: Progress::default(),
             milestone: None,
             cancelled: BTreeSet::new(),
-            cleanup_calls: BTreeMap::new(),
+            cleanup_calls: HashMap::new(),
         }
     }
 
