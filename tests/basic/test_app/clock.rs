@@ -79,6 +79,16 @@ async fn a_lost_worker_s_task_is_reclaimed_when_its_lease_has_ended(t: &TestApp)
 }
 
 #[dtq::test]
+async fn a_drain_runs_each_suspect_once(t: &TestApp) {
+    for queue in ["one", "two"] {
+        shout::enqueue("a".into()).queue(queue).max_attempts(2).await.unwrap();
+    }
+    assert_eq!(t.crash_worker().await.len(), 2);
+    t.advance("31s").await;
+    t.drain().await.assert_ran::<shout>(2).assert_all_succeeded();
+}
+
+#[dtq::test]
 async fn a_record_is_kept_for_its_retention(t: &TestApp) {
     let handle = shout::enqueue("a".into()).await.unwrap();
     t.drain().await.assert_all_succeeded();

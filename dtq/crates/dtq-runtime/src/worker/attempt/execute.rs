@@ -46,6 +46,7 @@ use crate::task::outcome::AttemptOutcome;
 use crate::worker::health::outage::format_millis;
 use crate::worker::state::WorkerState;
 use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, UnsettledPermit};
+use crate::worker::state::isolation::IsolationGuard;
 use crate::worker::state::slots::Slot;
 use crate::workflow::attempt::cancel_all_steps;
 
@@ -79,7 +80,7 @@ impl Executor {
     }
 
     /// Starts an attempt in a new tokio task. `permits` are the worker's capacity for this task.
-    pub(crate) fn start(&self, mut delivery: Delivery, permits: Permits) {
+    pub(crate) fn start(&self, mut delivery: Delivery, permits: Permits, isolation: Option<IsolationGuard>) {
         let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
         if def.is_some_and(|def| def.workflow) {
             // A caller that lacks the workflow's definition stores the default policy of a task, under which a blocked
@@ -87,14 +88,14 @@ impl Executor {
             delivery.policy = delivery.policy.for_workflow();
         }
         let started = def.map(|def| (def.name, delivery.claimed_at));
-        let isolation = if delivery.suspect { self.worker.isolation.try_start_task(&delivery) } else { None };
-        // A suspect message may have started during the claim, and a redelivery can return any task.
-        let is_second_suspect = delivery.suspect && isolation.is_none();
         let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
-        if is_second_suspect {
-            return self.release(delivery);
-        }
         self.launch(def, delivery, token, permits);
+    }
+
+    /// Returns a claimed task to its queue instead of starting it.
+    pub(crate) fn refuse(&self, delivery: Delivery) {
+        self.worker.leases.add(delivery.lease.clone(), None, None);
+        self.release(delivery);
     }
 
     /// Spawns the attempt, or adds the task to its batch. `def` is `None` if this worker does not know the task.

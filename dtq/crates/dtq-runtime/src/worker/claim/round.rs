@@ -148,7 +148,14 @@ impl ClaimLoop {
             // The store must not deliver more than requested. If it does, the lease of the rest expires, and
             // it is reclaimed.
             let Some(one) = permits.split(is_function) else { break };
-            self.executor.start(delivery, one);
+            if !delivery.suspect {
+                self.executor.start(delivery, one, None);
+            } else if let Some(guard) = self.worker().isolation.try_start_task(&delivery) {
+                self.executor.start(delivery, one, Some(guard));
+            } else {
+                // A suspect message has started during the claim, or a redelivery has returned a second suspect.
+                self.executor.refuse(delivery);
+            }
         }
     }
 
