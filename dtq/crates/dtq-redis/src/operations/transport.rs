@@ -19,7 +19,7 @@ impl Transport for RedisStore {
         if request.creates_queue {
             enqueue::index_queue(self, queue).await?;
         }
-        let reply = if request.carries_work {
+        let reply = if request.is_replicated {
             enqueue::repeat_once(|| protocol::send(&self.replicated, &self.keys, &request)).await?
         } else {
             self.call(&request).await?

@@ -255,7 +255,7 @@ impl Client {
     /// key another task owns is not requeued: [`ActionOutcome::KeyConflict`] names the other task.
     ///
     /// A [workflow](crate::Flow) continues from its last failure. If it has started any task after the failed step,
-    /// the requeue needs [`force`](Requeue::force), and so does that of a step.
+    /// the requeue needs [`force`](Requeue::force). Requeuing a step needs it too.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {

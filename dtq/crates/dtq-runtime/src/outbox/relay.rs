@@ -187,8 +187,7 @@ impl<'a> Rounds<'a> {
         let has_progressed = self.record(&answered).await?;
 
         Ok(if !answered.is_empty() && !has_progressed {
-            // Another relay has already handled these rows, or a transaction has locked them. This relay backs off, so
-            // that it does not keep sending the same batch.
+            // Another relay has already handled these rows. This one backs off, so that they do not both send each batch.
             RETRY_PAUSE.max(*poll_interval)
         } else if is_full {
             Duration::ZERO

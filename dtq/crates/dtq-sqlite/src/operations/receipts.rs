@@ -1,4 +1,4 @@
-//! Applies outbox rows and signals only once. A *receipt* records that the one with a token was applied.
+//! Applies outbox rows and signals only once. A *receipt* stores the token of an applied row or signal.
 
 use std::time::Duration;
 

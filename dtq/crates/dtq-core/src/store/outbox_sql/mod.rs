@@ -47,8 +47,8 @@ impl Dialect {
 pub struct Statements {
     /// Takes a list of `[queue, task, payload, options]`, and inserts these rows in order.
     pub insert: &'static str,
-    /// Takes `{queues: [name], row_size, batch_size}`. Returns the first due rows, except for these queues, until there
-    /// are [`BATCH`](super::BATCH) or they have `batch_size` bytes.
+    /// Takes `{queues: [name], row_size, batch_size}`. Returns the first due rows that are not locked, except for these
+    /// queues, until there are [`BATCH`](super::BATCH) or they have `batch_size` bytes.
     ///
     /// Each is `[token, seq, age, error, queue, task, payload, options]`. A row above `row_size` bytes lacks the last
     /// three. The age is capped at 1e10 seconds, in case `created_at` is absurd.
@@ -90,7 +90,7 @@ const POSTGRES: Statements = Statements {
     // ends the batch. An oversized row adds nothing to that total (`size * fits`), because its content is not returned.
     //
     // Rows that a transaction is changing cannot be postponed, so they would fill every batch unless they were skipped. The lock
-    // is shared, so that one relay does not overtake another, and it is not worth a wait for the disk.
+    // is shared, so that one relay does not overtake another. Locking writes WAL, so the statement turns off `synchronous_commit`.
     //
     // The application writes these columns, so `left` bounds those that `size` does not count. A valid queue name is never cut.
     // A `SQL_ASCII` database may contain invalid UTF-8, which a conversion to `UTF8` would reject, so its bytes stay unchanged.

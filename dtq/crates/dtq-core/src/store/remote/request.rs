@@ -24,10 +24,10 @@ pub struct Request {
     pub fields: Map<String, Value>,
     /// Payloads and other binary data.
     pub attachments: Vec<Bytes>,
-    /// True if the operation creates its queue unless that exists.
+    /// True if the operation creates its queue if it does not exist.
     pub creates_queue: bool,
-    /// True if the request carries work that must survive a failover, and the server recognizes a second copy of it.
-    pub carries_work: bool,
+    /// True if the request must survive a failover. It may be sent twice, so the server has to recognize a copy.
+    pub is_replicated: bool,
 }
 
 impl Request {

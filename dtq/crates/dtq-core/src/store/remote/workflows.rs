@@ -32,7 +32,7 @@ impl<T: Transport> WorkflowStore for T {
     }
 
     async fn signal(&self, SignalRequest { workflow, id, name, value }: SignalRequest) -> Result<SignalOutcome> {
-        let mut request = Request { carries_work: true, ..Request::in_queue("signal", workflow.queue()) };
+        let mut request = Request { is_replicated: true, ..Request::in_queue("signal", workflow.queue()) };
         let entry = request.attach(encode_entry(&HistoryEntry::Signal { name, value }));
         let request = request.with(json!({ "workflow": workflow, "id": id, "entry": entry }));
         self.send(request).await?.read("the outcome", Fields::parse)

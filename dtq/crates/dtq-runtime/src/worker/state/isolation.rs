@@ -10,7 +10,8 @@ use dtq_core::types::Delivery;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long a suspect keeps the others waiting. It may run for hours, or wait for one of them.
+/// How long a suspect keeps the others waiting. The wait is limited, because a suspect may run for hours, or wait for
+/// another one.
 const PROBATION: Duration = Duration::from_secs(600);
 
 /// Tracks whether a worker may claim and start a suspect.
