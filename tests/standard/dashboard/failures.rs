@@ -347,7 +347,17 @@ async fn a_task_that_leaves_no_record_is_found_by_its_counts(w: &World) {
     assert_eq!(problems(w).await, [""; 0]);
 }
 
+async fn requeued_dead_letters_are_not_mistaken_for_tasks_without_records(w: &World) {
+    dtq_tests::WorkerFixture::new(w).worker().await.stop().await;
+    deploy(w, "1.0").await;
+    fail_many(w, 6, || task("step").no_dead_letter(), "refused").await;
+    count_named(w, "dashboard_bill", 6).await;
+    let found = problems(w).await;
+    assert!(!found.concat().contains("dashboard_bill"), "{found:?}");
+}
+
 on_all_stores!(
+    requeued_dead_letters_are_not_mistaken_for_tasks_without_records,
     larger_errors_that_have_stopped_do_not_hide_a_new_one,
     suspensions_do_not_hide_failed_workflows,
     many_names_that_each_fail_once_are_a_problem,

@@ -71,7 +71,7 @@ async fn a_refused_row_fails_with_its_remedy(w: &World) {
         ("approved", r#""ada""#, r#"{"workflow": "order", "workflow_key": "17"}"#, "a task that sends the signal"),
         ("book", r#"{"account": 7, "cents": 1}"#, "{}", "a `unique` task that applies them in order"),
         ("render", r#"{"page": 7, "version": 1}"#, "{}", "only the arguments that the key"),
-        ("refresh", r#"{"page": 7}"#, r#"{"unique": "own"}"#, "only the arguments that the key"),
+        ("refresh", r#"{"page": 7}"#, r#"{"unique": "own"}"#, "remove this option from the call"),
         ("refresh", r#"{"page": 7}"#, r#"{"group": "own"}"#, "set it in the task's attribute"),
         ("export", r#"{"user": 7, "format": "csv"}"#, r#"{"ttl": "1h"}"#, "leave out this option"),
     ];

@@ -3,6 +3,7 @@
 use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, Timestamp};
 use dtq_runtime::client::Client;
+use dtq_runtime::registry::definition::Definition;
 
 use super::failures::{CommonError, ErrorState, Failures, MIN_FAILURES, is_broken};
 use super::finding::{Cause, Finding, Kind};
@@ -44,11 +45,18 @@ pub(super) async fn unrecorded(
         failures.in_queue(&queue.name).any(|error| error.state != ErrorState::Old && error.names.contains(name))
     };
     tasks.retain(|name, counts| counts.failed >= MIN_FAILURES && is_broken(counts) && !is_recorded(name));
-    Ok(tasks.first_key_value().map(|(name, counts)| {
+    for (name, counts) in tasks {
+        // If its records are normally kept, an operator has requeued or purged them.
+        let definition = Definition::find(client, None, &name).await?;
+        if !definition.is_unknown && definition.policy.retention >= time {
+            continue;
+        }
         let failed = count(counts.failed, "task");
         let detail = format!("{failed} failed permanently in the last {}, and left no record.", duration(time));
-        Finding::new(Kind::FailingTask, format!("The task {name} is failing in {}.", queue.name), detail)
-    }))
+        let headline = format!("The task {name} is failing in {}.", queue.name);
+        return Ok(Some(Finding::new(Kind::FailingTask, headline, detail)));
+    }
+    Ok(None)
 }
 
 fn finding_of(error: &CommonError, now: Timestamp) -> Option<Finding> {

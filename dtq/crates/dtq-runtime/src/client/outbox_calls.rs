@@ -30,14 +30,13 @@ pub(crate) fn check(
         );
     }
     let merges = task.merge_key().is_some();
-    if merges && own.group.is_some() {
+    if merges && (own.unique.is_some() || own.group.is_some()) {
         return refuse(
-            "group",
-            "a late outbox row would replace the group of a newer call: set it in the task's attribute",
+            if own.unique.is_some() { "unique" } else { "group" },
+            "a late outbox row would replace a newer call: remove this option from the call, and set it in the task's attribute",
         );
     }
-    let template = template.filter(|_| own.unique.is_none()).unwrap_or_default();
-    if merges && !covers_all(template, arguments, &task.payload) {
+    if merges && !covers_all(template.unwrap_or_default(), arguments, &task.payload) {
         let debounces = task.unique.as_ref().is_some_and(|unique| matches!(unique.mode, UniqueMode::Debounce { .. }));
         return refuse(
             if debounces { "debounce" } else { "unique" },

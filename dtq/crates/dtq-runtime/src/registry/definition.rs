@@ -28,9 +28,10 @@ pub struct Definition {
     pub(crate) aliases: Vec<String>,
     pub(crate) queue: String,
     pub(crate) priority: u8,
+    /// The options that are stored with each call.
     #[serde(flatten)]
     #[cfg_attr(feature = "web", schema(inline))]
-    pub(crate) policy: Policy,
+    pub policy: Policy,
     pub(crate) concurrency: Option<u32>,
     /// True if it or its `on_failure` task has a concurrency limit or a rate. Its calls then cannot go to another queue.
     #[serde(default)]

@@ -32,7 +32,8 @@ use crate::task::definition::TaskDef;
 pub use crate::task::keys::Keys;
 
 /// The remedy for a stored task whose name no function has.
-pub const IF_RENAMED: &str = "if the task was renamed, set its `name` to the old one, or add that to its `aliases`";
+pub const IF_RENAMED: &str =
+    "if the task was renamed, set its `name` to the old one, or add that to its `aliases` if it has no keys or limits";
 
 /// A problem with the registered tasks that prevents a worker from starting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

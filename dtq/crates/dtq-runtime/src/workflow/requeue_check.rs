@@ -23,7 +23,7 @@ use super::saga::Ending;
 const NEEDS_RESTART: &str = "its history belongs to its old arguments, so new ones need `requeue --restart`";
 
 const HAS_COMPENSATED: &str =
-    "it has undone its steps, so it cannot resume; discard it, or run it from the beginning with `requeue --restart`";
+    "it has undone its steps, so it cannot resume; leave it, or run it from the beginning with `requeue --restart`";
 
 const NOTHING_TO_COMPENSATE: &str = "a requeue after a success discards the history, so a cancellation would compensate for nothing; \
                                      undo its steps with separate tasks";
@@ -212,7 +212,7 @@ impl Risks {
     /// Notes the workflows that have received the outcome of a task.
     fn add_callers(&mut self, task: &Record) {
         if let Some(parent) = &task.parent {
-            self.others.insert(format!("it is a step of workflow {parent}, which may have acted on its outcome"));
+            self.others.insert(format!("it is a step of workflow {parent}, which may have acted on its outcome (if that has failed, requeue it instead)"));
         }
         if task.is_shared {
             self.add_shared(task);
