@@ -9,6 +9,7 @@ use maud::{Markup, html};
 
 use super::{activity, overview};
 use crate::common::overview::QueueState;
+use crate::diagnostics::failures::{ErrorState, PauseScope};
 use crate::text::phrases::{count, declared_limits, duration, number, percent, time_of_day};
 use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::{task_link, tasks_link};
@@ -52,9 +53,16 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
 }
 
 fn head(visit: &Visit, queue: &QueueState) -> Markup {
-    let buttons = html! { (pause_or_resume(visit, queue)) (limits_form(visit, queue)) (purge_form(visit, queue)) };
     let mut problems = visit.findings_of(&queue.name);
-    let Some(first) = problems.next() else {
+    let first = problems.next();
+    let error = first.and_then(|finding| finding.error.as_ref());
+    let offers_pause = error
+        .is_some_and(|error| error.state == ErrorState::Failing && matches!(error.pause_scope(), PauseScope::Queue));
+    let buttons = html! {
+        @if !offers_pause { (pause_or_resume(visit, queue)) }
+        (limits_form(visit, queue)) (purge_form(visit, queue))
+    };
+    let Some(first) = first else {
         let (state, detail) = backlog(queue);
         return sentence(Severity::Plain, &format!("{} {state}.", queue.name), &detail, next(buttons));
     };
