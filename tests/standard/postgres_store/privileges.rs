@@ -46,16 +46,30 @@ fn the_trigger_function_does_not_run_for_another_table() {
 }
 
 #[test]
-fn default_privileges_let_nobody_add_a_trigger_or_an_overload() {
-    let (server, _admin) = granted_store(
+fn default_privileges_let_nobody_add_a_trigger_a_foreign_key_or_an_overload() {
+    let (server, admin) = granted_store(
         "ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO jobs, PUBLIC; ALTER DEFAULT PRIVILEGES GRANT ALL ON SCHEMAS TO jobs",
     );
     let caller = SqlSession::open(&url_of(&server, "jobs"));
     caller.run("CREATE FUNCTION pg_temp.trap() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NEW; END $$");
     let trigger = caller.try_run("CREATE TRIGGER own BEFORE INSERT ON dtq.requests EXECUTE FUNCTION pg_temp.trap()");
     assert_has(format!("{trigger:?}"), "permission denied for table requests");
+    admin.run("CREATE SCHEMA shop AUTHORIZATION jobs");
+    let foreign_key = caller.try_run("CREATE TABLE shop.own (queue text REFERENCES dtq.queues (name))");
+    assert_has(format!("{foreign_key:?}"), "permission denied for table queues");
     let overload = caller.try_run("CREATE FUNCTION dtq.lower(jsonb) RETURNS text RETURN ''");
     assert_has(format!("{overload:?}"), "permission denied for schema dtq");
+}
+
+#[test]
+fn a_role_that_can_create_objects_in_an_existing_schema_gets_no_grants() {
+    let (server, admin) = own_server(&[]);
+    admin.run("CREATE SCHEMA dtq; GRANT CREATE ON SCHEMA dtq TO jobs");
+    let fixture = ProgramFixture::at(server.url());
+    let migrate = ["store", "migrate", "--grant", "jobs"];
+    assert_has(fixture.dtq(&migrate).err, "revoke CREATE on that schema");
+    admin.run("REVOKE CREATE ON SCHEMA dtq FROM jobs");
+    fixture.stdout(&migrate);
 }
 
 /// Lists the PL/pgSQL functions that those with the owner's rights can reach. Users may wrap the view in such a function, too.

@@ -64,6 +64,17 @@ SET LOCAL lock_timeout = '3s';
 SELECT newest, functions, types INTO _installed, _functions, _types FROM @schema@.schema_version;
 SET LOCAL search_path = @schema@, pg_temp;
 
+-- The rights on a schema that existed before are the administrator's to change.
+SELECT rolname INTO _user FROM pg_roles AS role, pg_namespace AS own, pg_class AS store
+WHERE rolname::text = ANY (_users) AND own.oid = _namespace AND store.oid = 'schema_version'::regclass
+  AND (has_schema_privilege(role.oid, own.oid, 'CREATE') OR pg_has_role(role.oid, nspowner, 'MEMBER'))
+  AND NOT pg_has_role(role.oid, relowner, 'MEMBER');
+IF FOUND THEN
+    RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
+        'the role %I can create functions in the schema @name@, and so could run code as the owner of dtq''s tables: '
+        'revoke CREATE on that schema from it and from PUBLIC, and let another role own the schema', _user);
+END IF;
+
 -- Find out whether anything was dropped by hand. A trigger function counts as missing if its trigger is.
 _lacks_tables := _installed = @version@ AND NOT '@relations@' <@ ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = _namespace);
 _lacks_functions := _installed = @version@ AND NOT _functions || '@stable_routines@' <@ ARRAY(
@@ -91,11 +102,11 @@ END LOOP;
 
 @migrations@
 @functions@
--- Default privileges may have let other roles add triggers or overloads, which would run with the owner's rights.
+-- Default privileges may have let other roles add triggers, foreign keys or overloads, which can run code with the owner's rights.
 FOR _statement IN
     SELECT format('REVOKE %s FROM %s CASCADE', privilege, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) FROM (
-        SELECT format('TRIGGER ON %s', oid::regclass) AS privilege, grantee FROM pg_class, aclexplode(relacl)
-        WHERE relnamespace = '@schema@'::regnamespace AND privilege_type = 'TRIGGER' AND grantee <> relowner
+        SELECT format('%s ON %s', privilege_type, oid::regclass) AS privilege, grantee FROM pg_class, aclexplode(relacl)
+        WHERE relnamespace = '@schema@'::regnamespace AND privilege_type IN ('TRIGGER', 'REFERENCES') AND grantee <> relowner
         UNION
         SELECT 'CREATE ON SCHEMA @schema@', grantee FROM pg_namespace, aclexplode(nspacl)
         WHERE _namespace IS NULL AND oid = '@schema@'::regnamespace AND privilege_type = 'CREATE' AND grantee <> nspowner
