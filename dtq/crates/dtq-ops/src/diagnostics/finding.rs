@@ -173,7 +173,8 @@ impl Finding {
                     .into()
             }
             Kind::OutboxBehind => {
-                "if the relays report an error, fix its cause; otherwise wait for them to catch up".into()
+                "if the relays report an error, fix its cause; otherwise end any transaction that has locked \
+                 the rows, or wait for the relays to catch up".into()
             }
             Kind::OutboxSlow => {
                 "give the relay its own small pool if it shares the application's; otherwise end any long-running transactions in \
