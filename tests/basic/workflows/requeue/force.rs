@@ -203,8 +203,11 @@ async fn a_step_that_another_workflow_has_shared_needs_force(w: &World) {
     let worker = fixture.worker().await;
     let creator = flow_pay::enqueue(13).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &creator).await;
-    dead_letter(&fixture, &flow_pay::enqueue(13).on(&fixture.client).await.unwrap()).await;
-    assert!(risk(requeue_of(&fixture, &creator)).await.contains("a workflow has shared `step_pay`"));
+    let sharer = flow_pay::enqueue(13).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &sharer).await;
+    for workflow in [&creator, &sharer] {
+        assert!(risk(requeue_of(&fixture, workflow)).await.contains("a workflow has shared `step_pay`"));
+    }
     worker.stop().await;
 }
 
@@ -355,6 +358,36 @@ async fn a_step_that_was_never_awaited_is_not_repeated_after_a_refund(w: &World)
 }
 
 #[dtq::task]
+async fn flow_fraud_check(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(step_refund::enqueue()).await?)
+}
+
+/// Issues a possible refund together with the shipment.
+#[dtq::task]
+async fn flow_refunded_beside(flow: &Flow, by_child: bool) -> Result<u32, TaskError> {
+    let shipment = flow.run(step_gated::enqueue(1));
+    if by_child {
+        flow.run(flow_fraud_check::enqueue()).await?;
+    } else {
+        flow.run(step_refund::enqueue().delay(Duration::from_millis(1))).await?;
+    }
+    Ok(shipment.await?)
+}
+
+async fn a_child_or_a_delayed_task_beside_the_failed_step_needs_force(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    for (by_child, name) in [(true, "flow_fraud_check"), (false, "step_refund")] {
+        let handle = flow_refunded_beside::enqueue(by_child).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("gated 1", if by_child { 1 } else { 2 }).await;
+        w.advance(Duration::from_millis(1));
+        dead_letter(&fixture, &handle).await;
+        assert_eq!(started(requeue_of(&fixture, &handle)).await, [name]);
+    }
+    worker.stop().await;
+}
+
+#[dtq::task]
 async fn flow_with_failing_refund(flow: &Flow) -> Result<u32, TaskError> {
     flow.compensate(step_gated::enqueue(1));
     flow.signal(GO).await;
@@ -431,6 +464,7 @@ async fn a_plain_task_needs_no_force_after_its_failure_handler(w: &World) {
 }
 
 on_all_stores! {
+    a_child_or_a_delayed_task_beside_the_failed_step_needs_force,
     giving_up_never_creates_a_new_dead_letter,
     a_step_that_another_workflow_has_shared_needs_force,
     a_restart_in_a_later_round_needs_force,

@@ -12,7 +12,7 @@ use std::mem::take;
 
 use dtq_core::internal::codec;
 use dtq_core::store::{FailureStage, History, HistoryCursor, HistoryEntry, StepEnd};
-use dtq_core::types::{NewTask, Status, TaskId, Timestamp, stored_secrets};
+use dtq_core::types::{Delay, NewTask, Status, TaskId, Timestamp, stored_secrets};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -156,6 +156,9 @@ pub(super) struct Recorded {
     /// True if they may be workflows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) calls_workflow: bool,
+    /// True if they do not become ready at once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_delayed: bool,
     /// True if other workflows can share them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_key: bool,
@@ -182,6 +185,7 @@ impl Recorded {
             secrets,
             cleanup: issued.cleanup.as_ref().map(|calls| calls.task_name().to_owned()),
             calls_workflow: issued.calls_workflow,
+            is_delayed: task.is_some_and(|task| task.effective_delay() != Delay::None),
             has_key: task.is_some_and(NewTask::has_keys),
             on_failure: task.and_then(|task| Some(task.on_failure.as_ref()?.task.clone())),
             command,
@@ -264,6 +268,11 @@ impl CommandTasks {
             Some(end) => end.stage != Some(FailureStage::NeverStarted),
             None => part < self.enqueued,
         }
+    }
+
+    /// Returns true if a part has waited for a task that other callers need too.
+    pub(super) fn has_shared(&self, part: u32) -> bool {
+        self.ends.get(&part).is_some_and(|end| end.shared) && self.may_have_started(part)
     }
 
     /// Returns the tasks that have ended without success, but may have left an effect. After a requeue, the doubt

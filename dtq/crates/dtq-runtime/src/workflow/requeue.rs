@@ -41,7 +41,21 @@ impl<'a> Rewind<'a> {
         let issues_step = |activation: &Activation| activation.commands.iter().any(|step| steps.contains(&step.number));
         let after_step = self.journal.activations.iter().position(issues_step).map(|index| index + 1);
         let first = after_step.into_iter().chain(self.activations.first().copied()).min();
-        first.into_iter().flat_map(|activation| started_from(self.journal, activation)).collect()
+        let mut started =
+            Vec::from_iter(first.into_iter().flat_map(|activation| started_from(self.journal, activation)));
+
+        // A child workflow or a delayed task that was open beside such a step may have begun its work at any later time.
+        let earlier = self.journal.activations.iter().take(after_step.unwrap_or(0));
+        let closed: BTreeSet<_> = earlier.clone().flat_map(Activation::closed).collect();
+        for other in earlier.flat_map(|activation| &activation.commands) {
+            let Some(tasks) = self.journal.tasks.get(&other.number) else { continue };
+            let works_later = other.is_delayed || (other.calls_workflow && other.command.is_step());
+            let is_beside_step = !closed.contains(&other.number) && steps.iter().any(|&step| step != other.number);
+            if works_later && is_beside_step && (0..tasks.count).any(|part| tasks.may_have_started(part)) {
+                started.push(other);
+            }
+        }
+        started
     }
 
     /// Returns the steps that may run again: those that have not succeeded, and were still open at the first of the failures.

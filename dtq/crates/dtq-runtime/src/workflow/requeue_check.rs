@@ -166,7 +166,7 @@ impl Check<'_> {
                 match self.store.get(id).await? {
                     Some(task) if task.status.is_unsuccessful() && task.parent.as_ref() == Some(workflow) => {
                         if task.is_shared && tasks.is_forward_step {
-                            risks.add_shared(&task);
+                            risks.add_shared(&task.task);
                         }
                         if step.calls_workflow {
                             children.push(task);
@@ -182,7 +182,9 @@ impl Check<'_> {
                              undoing its work"
                         ));
                     }
-                    // What is left has succeeded, has never started, is a cleanup, or is no workflow.
+                    Some(task) if !task.status.is_unsuccessful() => {}
+                    Some(_) | None if tasks.is_forward_step && tasks.has_shared(part) => risks.add_shared(&call.task),
+                    // What is left has never started, is a cleanup, or is a plain task of this workflow.
                     Some(_) | None => {}
                 }
             }
@@ -215,15 +217,13 @@ impl Risks {
             self.others.insert(format!("it is a step of workflow {parent}, which may have acted on its outcome (if that has failed, requeue it instead)"));
         }
         if task.is_shared {
-            self.add_shared(task);
+            self.add_shared(&task.task);
         }
     }
 
-    fn add_shared(&mut self, task: &Record) {
-        self.others.insert(format!(
-            "a workflow has shared `{}` because of its key, and may have acted on its outcome",
-            task.task
-        ));
+    fn add_shared(&mut self, name: &str) {
+        self.others
+            .insert(format!("a workflow has shared `{name}` because of its key, and may have acted on its outcome"));
     }
 
     /// Notes the tasks that a workflow has started since the point to which it returns.
