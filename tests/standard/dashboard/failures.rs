@@ -3,7 +3,7 @@
 use dtq::store::worker_id;
 use dtq::types::worker::WorkerId;
 use dtq::types::{OnDeadLetter, Status};
-use dtq_tests::{LEASE, ProgramFixture, info, on_all_stores, task};
+use dtq_tests::{LEASE, ProgramFixture, WorkerFixture, eventually, info, on_all_stores, task};
 
 use super::problems::problems;
 use super::*;
@@ -348,7 +348,9 @@ async fn a_task_that_leaves_no_record_is_found_by_its_counts(w: &World) {
 }
 
 async fn requeued_dead_letters_are_not_mistaken_for_tasks_without_records(w: &World) {
-    dtq_tests::WorkerFixture::new(w).worker().await.stop().await;
+    let worker = WorkerFixture::new(w).worker().await;
+    eventually("the definitions are stored", || async { w.store().definitions(None).await.unwrap().pop_first() }).await;
+    worker.stop().await;
     deploy(w, "1.0").await;
     fail_many(w, 6, || task("step").no_dead_letter(), "refused").await;
     count_named(w, "dashboard_bill", 6).await;
