@@ -64,11 +64,18 @@ fn default_privileges_let_nobody_add_a_trigger_a_foreign_key_or_an_overload() {
 #[test]
 fn a_role_that_can_create_objects_in_an_existing_schema_gets_no_grants() {
     let (server, admin) = own_server(&[]);
-    admin.run("CREATE SCHEMA dtq; GRANT CREATE ON SCHEMA dtq TO jobs");
+    admin.run(
+        "CREATE ROLE team ROLE jobs; ALTER ROLE jobs NOINHERIT; CREATE SCHEMA dtq; GRANT ALL ON SCHEMA dtq TO team",
+    );
     let fixture = ProgramFixture::at(server.url());
     let migrate = ["store", "migrate", "--grant", "jobs"];
     assert_has(fixture.dtq(&migrate).err, "revoke CREATE on that schema");
-    admin.run("REVOKE CREATE ON SCHEMA dtq FROM jobs");
+    admin.run(
+        "SET ROLE team; CREATE OPERATOR dtq.= (LEFTARG = oid, RIGHTARG = oid, FUNCTION = oidne); RESET ROLE;
+         REVOKE CREATE ON SCHEMA dtq FROM team",
+    );
+    assert_has(fixture.dtq(&migrate).err, "the role team has");
+    admin.run("ALTER OPERATOR dtq.= (oid, oid) SET SCHEMA public");
     fixture.stdout(&migrate);
 }
 

@@ -58,22 +58,27 @@ FOR _attempt IN 1..2 LOOP
     END;
 END LOOP;
 
+-- dtq revokes no rights on a schema that it did not create, so it refuses instead. The schema must not be in the search path yet.
+SELECT rolname INTO _user FROM pg_roles AS other, pg_namespace AS own, pg_class AS store
+WHERE (_users <> '{}' OR NOT _is_store) AND own.oid = _namespace AND relnamespace = own.oid AND relname = 'schema_version'
+  AND NOT pg_has_role(other.oid, relowner, 'MEMBER')
+  AND (other.oid IN (SELECT proowner FROM pg_proc WHERE pronamespace = own.oid
+                     UNION SELECT oprowner FROM pg_operator WHERE oprnamespace = own.oid
+                     UNION SELECT typowner FROM pg_type WHERE typnamespace = own.oid)
+       OR rolname::text = ANY (_users) AND EXISTS (
+           SELECT FROM pg_roles AS creator WHERE pg_has_role(other.oid, creator.oid, 'MEMBER')
+             AND (creator.oid = nspowner OR has_schema_privilege(creator.oid, own.oid, 'CREATE'))));
+IF FOUND THEN
+    RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
+        'the role %I has or can create objects in the schema @name@, which could run as the owner of dtq''s tables: give the schema to '
+        'that owner, revoke CREATE on that schema from all other roles, and move their objects out of it', _user);
+END IF;
+
 -- Migrations run one at a time. For any further lock they wait only briefly, because other statements queue up behind them.
 LOCK @schema@.schema_version IN SHARE UPDATE EXCLUSIVE MODE;
 SET LOCAL lock_timeout = '3s';
 SELECT newest, functions, types INTO _installed, _functions, _types FROM @schema@.schema_version;
 SET LOCAL search_path = @schema@, pg_temp;
-
--- The rights on a schema that existed before are the administrator's to change.
-SELECT rolname INTO _user FROM pg_roles AS role, pg_namespace AS own, pg_class AS store
-WHERE rolname::text = ANY (_users) AND own.oid = _namespace AND store.oid = 'schema_version'::regclass
-  AND (has_schema_privilege(role.oid, own.oid, 'CREATE') OR pg_has_role(role.oid, nspowner, 'MEMBER'))
-  AND NOT pg_has_role(role.oid, relowner, 'MEMBER');
-IF FOUND THEN
-    RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
-        'the role %I can create functions in the schema @name@, and so could run code as the owner of dtq''s tables: '
-        'revoke CREATE on that schema from it and from PUBLIC, and let another role own the schema', _user);
-END IF;
 
 -- Find out whether anything was dropped by hand. A trigger function counts as missing if its trigger is.
 _lacks_tables := _installed = @version@ AND NOT '@relations@' <@ ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = _namespace);
