@@ -241,7 +241,8 @@ impl Checker<'_> {
     fn check_keys(&self, task: &Record) -> Option<Issue> {
         let signature = self.registry.get(&task.task)?.signature();
         if !signature.def.aliases.is_empty() && (task.idempotency_key.is_some() || task.unique_key.is_some()) {
-            let reason = "its call has set a key, which fails from Rust once the task has `aliases`; keep its stored name with `name`";
+            let reason = "its call has set a key, which Rust callers cannot do once the task has `aliases`; use `name` to keep \
+                          the old name";
             return Some(Issue::Warning(reason.into()));
         }
         let change = self.client.with_secrets(|| signature.changed_key(task, self.deployed(task)))?;

@@ -33,7 +33,7 @@ pub use crate::task::keys::Keys;
 
 /// The remedy for a stored task whose name no function has.
 pub const IF_RENAMED: &str =
-    "if the task was renamed, set its `name` to the old one, or add that to its `aliases` if it has no keys or limits";
+    "if the task was renamed, set its `name` to the old one (a task without keys or limits can use `aliases` instead)";
 
 /// A problem with the registered tasks that prevents a worker from starting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -22,8 +22,7 @@ use super::saga::Ending;
 
 const NEEDS_RESTART: &str = "its history belongs to its old arguments, so new ones need `requeue --restart`";
 
-const HAS_COMPENSATED: &str =
-    "it has undone its steps, so it cannot resume; leave it, or run it from the beginning with `requeue --restart`";
+const HAS_COMPENSATED: &str = "it has undone its steps, so it cannot resume; leave it as it is, or run it from the beginning with `requeue --restart`";
 
 const NOTHING_TO_COMPENSATE: &str = "a requeue after a success discards the history, so a cancellation would compensate for nothing; \
                                      undo its steps with separate tasks";
@@ -214,7 +213,7 @@ impl Risks {
     /// Notes the workflows that have received the outcome of a task.
     fn add_callers(&mut self, task: &Record) {
         if let Some(parent) = &task.parent {
-            self.others.insert(format!("it is a step of workflow {parent}, which may have acted on its outcome (if that has failed, requeue it instead)"));
+            self.others.insert(format!("it is a step of workflow {parent}, which may have acted on its outcome (if the workflow has failed, requeue that instead)"));
         }
         if task.is_shared {
             self.add_shared(&task.task);
@@ -263,7 +262,7 @@ impl Risks {
                 )
             } else {
                 format!(
-                    "after the part that would run again, it has started {tasks}, which a requeue does not undo \
+                    "during or after the part that would run again, it has started {tasks}, which a requeue does not undo \
                      (`requeue --restart` would run it from the beginning)"
                 )
             });
