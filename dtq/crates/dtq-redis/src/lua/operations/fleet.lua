@@ -6,5 +6,6 @@ local queue = require('queue')
 local registry = require('registry')
 
 return protocol.operation(function(q)
-  return { members = queue.extend(registry.members(q, 'workers'), registry.members(q, 'relays')), versions = registry.versions(q) }
+  local members = queue.extend(registry.members(q, 'workers'), registry.members(q, 'relays'))
+  return { members = members, versions = registry.versions(q) }
 end)

@@ -1,5 +1,6 @@
 -- run_schedule.lua: enqueues the tasks of a schedule's due runs, and stores the time of its next run. See `ScheduleRun`.
--- Request  name, revision, from, next, latest, missed, count (of tasks), task, payload (attached), audit (if a person asked for the run)
+-- Request  name, revision, from, next, latest, missed, count (of tasks), task, payload (attached),
+--          audit (if a person asked for the run)
 -- Reply    outcome: `applied` with the ids of the tasks, `skipped` (the last task is unfinished), or `stale`
 
 local attempt = require('attempt')
