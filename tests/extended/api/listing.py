@@ -135,10 +135,15 @@ def render(crate, paths):
         ((kind, body),) = item["inner"].items()
         for key in {"struct": ["impls"], "enum": ["impls"], "trait": ["items", "implementations"]}.get(kind, []):
             body[key] = [member for member in body[key] if is_listed(crate, member, paths)]
-    # The trait determines the methods of an implementation.
+        if kind == "struct" and "plain" in body["kind"]:
+            shape = body["kind"]["plain"]
+            shape["fields"] = [field for field in shape["fields"] if is_listed(crate, field, paths)]
     for item in doc["index"].values():
         impl = item["inner"].get("impl")
-        if impl and impl["trait"] and not impl["blanket_impl"]:
+        if impl and not impl["trait"]:
+            impl["items"] = [member for member in impl["items"] if is_listed(crate, member, paths)]
+        elif impl and not impl["blanket_impl"]:
+            # The trait determines the methods of an implementation.
             impl["items"] = [member for member in impl["items"] if "assoc_type" in item_of(crate, member)["inner"]]
     with tempfile.NamedTemporaryFile("w", suffix=".json") as file:
         file.write(json.dumps(doc))
