@@ -120,7 +120,7 @@ impl Options {
     /// Returns dtq's plan for a scenario, without a URL.
     fn plan_for(&self, scenario: Scenario) -> Plan {
         let (workers, rate, seconds) = match scenario {
-            Scenario::Fleet | Scenario::MixedFleet | Scenario::Transactions => (8, 200, 10),
+            Scenario::Fleet | Scenario::MixedFleet | Scenario::Transactions | Scenario::Spread => (8, 200, 10),
             Scenario::Idle => (1, 0, 30),
             Scenario::Soak => (1, usize::MAX, 1800),
             _ => (1, 200, 10),

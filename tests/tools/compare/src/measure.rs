@@ -168,11 +168,12 @@ impl Contender {
         let registrations = if scenario == Scenario::Queues { end.set_additions - began.set_additions } else { 0.0 };
         figures.push((Figure::Cpu, per_task(began.cpu_us, end.cpu_us)));
         figures.push((Figure::Calls, per_task(began.calls, end.calls + registrations)));
-        if let (Some(before), Some(after)) = (began.network_bytes, end.network_bytes) {
-            figures.push((Figure::NetworkBytes, per_task(before, after)));
-        }
-        if let (Some(before), Some(after)) = (began.wal_bytes, end.wal_bytes) {
-            figures.push((Figure::WalBytes, per_task(before, after)));
+        for (figure, counts) in [
+            (Figure::NetworkBytes, began.network_bytes.zip(end.network_bytes)),
+            (Figure::Buffers, began.buffers.zip(end.buffers)),
+            (Figure::WalBytes, began.wal_bytes.zip(end.wal_bytes)),
+        ] {
+            figures.extend(counts.map(|(before, after)| (figure, per_task(before, after))));
         }
         if scenario.has_backlog() {
             figures.extend([

@@ -40,6 +40,8 @@ pub(crate) enum Scenario {
     MixedFleet,
     /// The same on Postgres, with each enqueue in a transaction of the application
     Transactions,
+    /// Like `fleet`, but the tasks are spread over all of `--queues`
+    Spread,
     /// One task in each of many queues, each after the previous one has run
     Queues,
     /// No tasks
@@ -63,9 +65,9 @@ impl Scenario {
             (StoreKind::Redis, Self::Drain) => &[Library::Apalis],
             (StoreKind::Redis, Self::Mixed) => &[Library::Bullmq],
             (StoreKind::Postgres, Self::Drain | Self::Single | Self::Fleet | Self::Idle) => {
-                &[Library::River, Library::Table, Library::Graphile, Library::Apalis]
+                &[Library::River, Library::Awa, Library::Table, Library::Graphile, Library::Apalis]
             }
-            (StoreKind::Postgres, Self::MixedFleet | Self::Transactions) => &[Library::River],
+            (StoreKind::Postgres, Self::MixedFleet | Self::Transactions) => &[Library::River, Library::Awa],
             _ => &[],
         }
     }
@@ -80,11 +82,11 @@ impl Scenario {
 
     /// Returns true if the worker has all tasks of this program.
     pub(crate) fn shares_queue(self) -> bool {
-        !matches!(self, Self::Drain | Self::Single | Self::Fleet | Self::Queues | Self::Idle)
+        !matches!(self, Self::Drain | Self::Single | Self::Fleet | Self::Spread | Self::Queues | Self::Idle)
     }
 
     pub(crate) fn has_timetable(self) -> bool {
-        matches!(self, Self::Single | Self::Fleet | Self::MixedFleet | Self::Transactions)
+        matches!(self, Self::Single | Self::Fleet | Self::MixedFleet | Self::Transactions | Self::Spread)
     }
 
     /// Returns true if all tasks are enqueued before the workers start.

@@ -6,6 +6,7 @@
 mod mixed;
 mod timetable;
 mod with_apalis;
+mod with_awa;
 mod with_dtq;
 mod with_graphile;
 mod with_river;
@@ -45,6 +46,7 @@ pub(crate) enum Library {
     #[value(skip)]
     Dtq,
     Apalis,
+    Awa,
     Bullmq,
     Graphile,
     River,
@@ -57,6 +59,7 @@ impl Library {
         match self {
             Self::Dtq => "dtq",
             Self::Apalis => "apalis",
+            Self::Awa => "awa",
             Self::Bullmq => "BullMQ",
             Self::Graphile => "graphile_worker",
             Self::River => "River",
@@ -114,6 +117,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         Library::Dtq => play::<with_dtq::Dtq>(plan).await,
         Library::Apalis if plan.url.starts_with("redis:") => play::<with_apalis::OnRedis>(plan).await,
         Library::Apalis => play::<with_apalis::OnPostgres>(plan).await,
+        Library::Awa => play::<with_awa::Awa>(plan).await,
         Library::Graphile => play::<with_graphile::Graphile>(plan).await,
         Library::River => play::<with_river::River>(plan).await,
         Library::Table => play::<with_table::Table>(plan).await,

@@ -91,6 +91,7 @@ pub(super) struct Dtq {
     /// The connections of the application.
     pool: Option<PgPool>,
     scenario: Scenario,
+    queues: usize,
     config: WorkerConfig,
 }
 
@@ -126,7 +127,7 @@ impl Endpoint for Dtq {
             config = config.concurrency(concurrency);
         }
         let pool = (plan.scenario == Scenario::Transactions).then(|| PgPool::connect_lazy(&plan.url)).transpose()?;
-        Ok(Self { client, pool, scenario: plan.scenario, config })
+        Ok(Self { client, pool, scenario: plan.scenario, queues: count, config })
     }
 
     async fn enqueue(&self, numbers: Range<usize>) -> Result<()> {
@@ -165,7 +166,9 @@ impl Endpoint for Dtq {
                 }
                 tx.commit().await?;
             }
-            Scenario::Queues => drop(charge::enqueue(first, note()).queue(queue_name(first)).on(client).await?),
+            Scenario::Queues | Scenario::Spread => {
+                charge::enqueue(first, note()).queue(queue_name(first % self.queues)).on(client).await?;
+            }
         }
         Ok(())
     }

@@ -47,6 +47,7 @@ pub(crate) struct Usage {
     /// The memory of Redis, or the size of the tables and indexes.
     pub(crate) stored_bytes: f64,
     pub(crate) network_bytes: Option<f64>,
+    pub(crate) buffers: Option<f64>,
     pub(crate) wal_bytes: Option<f64>,
 }
 

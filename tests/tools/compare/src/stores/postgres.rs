@@ -16,10 +16,12 @@ const NOBODY: u32 = 65_534;
 
 /// The contenders log in as `app`, so that these figures can leave out the measurements.
 const USAGE: &str = "SELECT
-    (SELECT coalesce(sum(calls), 0) FROM pg_stat_statements WHERE userid = 'app'::regrole)::float8 AS calls,
+    coalesce(sum(calls), 0)::float8 AS calls,
+    coalesce(sum(shared_blks_hit + shared_blks_read), 0)::float8 AS buffers,
     (SELECT count(*) FROM pg_stat_activity WHERE usename = 'app')::float8 AS connections,
     (SELECT coalesce(sum(pg_total_relation_size(relid)), 0) FROM pg_stat_user_tables)::float8 AS stored_bytes,
-    (pg_current_wal_insert_lsn() - '0/0')::float8 AS wal_bytes";
+    (pg_current_wal_insert_lsn() - '0/0')::float8 AS wal_bytes
+    FROM pg_stat_statements WHERE userid = 'app'::regrole";
 
 pub(crate) struct Postgres {
     pub(super) port: u16,
@@ -98,6 +100,7 @@ impl Postgres {
             calls: row.get("calls"),
             connections: row.get("connections"),
             stored_bytes: row.get("stored_bytes"),
+            buffers: row.get("buffers"),
             wal_bytes: row.get("wal_bytes"),
             ..Usage::default()
         })

@@ -45,6 +45,7 @@ impl Redis {
             calls: CLIENT_COMMANDS.iter().map(|name| number(&format!("cmdstat_{name}:calls="))).sum(),
             set_additions: number("cmdstat_sadd:calls="),
             network_bytes: Some(number("total_net_input_bytes:") + number("total_net_output_bytes:")),
+            buffers: None,
             wal_bytes: None,
             connections: number("connected_clients:") - 1.0,
             stored_bytes: number("used_memory:"),
