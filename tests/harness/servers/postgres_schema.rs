@@ -18,7 +18,8 @@ struct SharedServer {
 static SHARED: LazyLock<SharedServer> = LazyLock::new(|| {
     let server = PostgresServer::start_with(&["max_connections=500", "shared_buffers=128MB"]).unwrap();
     let admin = SqlSession::open(&server.url());
-    admin.run("CREATE USER dtq");
+    // No function may rely on this setting.
+    admin.run("CREATE USER dtq; ALTER USER dtq SET array_nulls = off");
     let pooler = std::env::var("DTQ_TEST_TOPOLOGY")
         .is_ok_and(|name| name == "pgbouncer")
         .then(|| PgBouncer::start(&server).unwrap());
@@ -102,10 +103,10 @@ impl PostgresSchema {
     }
 }
 
-/// Returns the script that gives an unused schema a new name, also in the few routines that contain it.
+/// Returns the script that gives an unused schema a new name, also in the routines that contain it.
 fn reuse(old: &str, new: &str) -> String {
     format!(
-        "ALTER SCHEMA was_{old} RENAME TO {new};
+        "SET LOCAL check_function_bodies = off; ALTER SCHEMA was_{old} RENAME TO {new};
          DO $$ DECLARE routine oid; BEGIN
              FOR routine IN SELECT oid FROM pg_proc
                             WHERE pronamespace = '{new}'::regnamespace AND concat(prosrc, proconfig) ~ '{old}\\M' LOOP
@@ -120,7 +121,7 @@ impl Drop for PostgresSchema {
         let name = &self.name;
         // A store that still runs does not find the renamed schema. The locks wait for its last transaction.
         let script = format!(
-            "SET LOCAL lock_timeout = 500; SET LOCAL search_path = {name}; LOCK TABLE schema_version, {}; {}
+            "SET LOCAL lock_timeout = 500; SET LOCAL search_path = {name}; LOCK TABLE {}; {}
              SELECT setval(oid, 1, false) FROM pg_class WHERE relnamespace = '{name}'::regnamespace AND relkind = 'S';
              ALTER SCHEMA {name} RENAME TO was_{name}",
             self.tables().join(", "),

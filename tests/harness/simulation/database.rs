@@ -92,10 +92,7 @@ impl Transaction<SimulatedDatabase> for &SimulatedDatabase {
         true
     }
 
-    fn query<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, Vec<String>>
-    where
-        Self: 'a,
-    {
+    fn query(&mut self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
         Box::pin(async move { Ok(self.run(sql, parameter)?) })
     }
 }

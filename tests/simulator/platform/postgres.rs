@@ -15,7 +15,7 @@ use super::transaction::{Database, Session};
 
 /// The further tables that keep their rows after all tasks are gone.
 const OWN_LASTING_TABLES: &[&str] =
-    &["changes", "claim_states", "cleanups", "duties", "event_batches", "locks", "members", "notifications", "totals"];
+    &["changes", "claim_states", "cleanups", "duties", "event_batches", "locks", "members", "totals"];
 
 pub(crate) struct Postgres {
     session: SqlSession,
@@ -63,9 +63,8 @@ impl Server for Postgres {
         Connection { client, is_busy: Box::new(move || calls.in_flight.load(Ordering::Relaxed) > 0) }
     }
 
-    /// The length of the next parameter follows the operation.
     fn request_of(operation: &str) -> String {
-        format!("{operation}\0")
+        format!(".run_{operation}(")
     }
 
     fn advance(&self, by: Duration) {

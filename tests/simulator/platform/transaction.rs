@@ -42,10 +42,7 @@ impl dtq::database::Transaction<Transaction> for &Transaction {
         true
     }
 
-    fn query<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, Vec<String>>
-    where
-        Self: 'a,
-    {
+    fn query(&mut self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
         Box::pin(async move { self.0(&sql.replace("$1", &format!("$text${parameter}$text$"))) })
     }
 }

@@ -165,6 +165,40 @@ async fn only_one_call_fails_after_all_connections_have_died_silently() {
 }
 
 #[tokio::test]
+async fn a_connection_that_is_ended_during_a_call_costs_no_other() {
+    let (server, admin) = own_server(&[]);
+    let client = Client::connect(&format!("{}?response_timeout=60s", url_of(&server, "jobs"))).unwrap();
+    let connections = || admin.run("SELECT pid FROM pg_stat_activity WHERE usename = 'jobs'");
+    while connections().len() < 4 {
+        join_all((0..4).map(|_| client.store().now())).await;
+    }
+    let before = connections();
+    let blocker = SqlSession::open(&server.url());
+    blocker.run("BEGIN; LOCK dtq.queues");
+    let terminate = "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE NOT granted";
+    let (ended, _) = tokio::join!(client.store().queues(), eventually("it waits", async || admin.run(terminate).pop()));
+    ended.unwrap_err();
+    blocker.run("COMMIT");
+    client.store().now().await.unwrap();
+    assert!(connections().iter().all(|pid| before.contains(pid)));
+}
+
+#[tokio::test]
+async fn the_server_ends_the_listener_of_a_frozen_worker() {
+    let (server, admin) = own_server(&[]);
+    let worker = ProgramFixture::at(url_of(&server, "jobs")).worker(&[]).await;
+    let listener = || {
+        admin.run("SELECT pid FROM pg_stat_activity WHERE usename = 'jobs' AND query LIKE 'SELECT %silences()'").pop()
+    };
+    eventually("it listens", async || listener()).await;
+    worker.signal("STOP");
+    admin.run("SELECT count(pg_notify('dtq.dtq', n || repeat(' ', 7000))) FROM generate_series(1, 3000) AS n");
+    eventually("its connection ends", async || listener().is_none().then_some(())).await;
+    worker.signal("CONT");
+    eventually("it listens again", async || listener()).await;
+}
+
+#[tokio::test]
 async fn a_rotated_password_is_read_from_its_file() {
     let (mut server, _) = own_server(&["password_encryption=md5"]);
     server.write_file("pg_hba.conf", b"host all app all trust\nhost all jobs all password\n").unwrap();

@@ -1,5 +1,6 @@
 //! What is particular to the Postgres store. The checks that all stores share run on it too.
 
+mod budgets;
 mod dead_rows;
 mod doctor;
 mod faults;

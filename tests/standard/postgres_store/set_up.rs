@@ -18,7 +18,7 @@ async fn each_application_creates_its_own_schema() {
     assert_has(shop.dtq(&["status"]).err, "there is no store at");
 
     try_join_all((0..4).map(async |_| Client::connect(&url("order"))?.check().await)).await.unwrap();
-    assert!(!server.log().contains("duplicate key"), "each such error would log the whole script");
+    assert!(!server.log().contains("ERROR"), "{}", server.log());
     let handle = shop.quick(1).await;
     assert_eq!(blog.client.get(handle.id()).await.unwrap(), None);
 
@@ -27,12 +27,9 @@ async fn each_application_creates_its_own_schema() {
     let script = ProgramFixture::at(url("taken")).stdout(&["store", "migrate", "--print"]);
     assert_has(format!("{:?}", admin.try_run(&script).unwrap_err()), "tables of another program");
     let set_versions = |oldest: u32, newest: u32| {
-        let names = admin.run(
-            "SELECT format('%L::text[] AS functions, %L::text[] AS types', functions, types) FROM blog.schema_version",
-        );
         admin.run(&format!(
-            "CREATE OR REPLACE VIEW blog.schema_version AS SELECT {oldest} AS oldest, {newest} AS newest, {}",
-            names[0]
+            "CREATE OR REPLACE FUNCTION blog.installed_version() RETURNS int RETURN {newest};
+             CREATE OR REPLACE FUNCTION blog.oldest_version() RETURNS int RETURN {oldest}"
         ));
     };
     set_versions(0, 0);

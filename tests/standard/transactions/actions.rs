@@ -5,7 +5,7 @@ use dtq::admin::{ChangeRefusal, TaskChanges};
 use dtq::database::ActionError;
 use dtq::store::BATCH;
 use dtq::types::Status;
-use dtq_tests::{TIMEOUT, claim_request};
+use dtq_tests::{TIMEOUT, claim_request, eventually};
 
 use crate::fixture::{Fixture, HOUR, PAID, assert_has, echo, hook, order, sync};
 
@@ -28,10 +28,11 @@ async fn a_cancellation_reaches_the_tasks_before_it_and_none_after_it() -> anyho
     let later = hook::enqueue(7, 1).in_transaction(&mut tx).await?;
     tx.commit().await?;
 
-    let statuses = [by_id.id(), by_key.id(), by_group.id(), own.id(), concurrent.id()].map(|id| f.view(id, "status"));
-    assert_eq!(statuses, ["cancelled"; 5]);
-    assert_eq!(f.view(kept.id(), "status"), "queued");
+    let cancelled = [by_id.id(), by_key.id(), by_group.id(), own.id(), concurrent.id()];
+    assert_eq!(cancelled.map(|id| f.view(id, "cancel_requested")), ["t"; 5]);
+    assert_eq!([kept.id(), later.id()].map(|id| f.view(id, "cancel_requested")), ["f"; 2]);
     f.assert_status(later.id(), Status::Queued).await;
+    assert_eq!(cancelled.map(|id| f.view(id, "status")), ["cancelled"; 5]);
     let report = f.drain().await;
     assert_eq!(
         (report.results::<echo>(), report.results::<hook>(), report.results::<sync>()),
@@ -45,6 +46,18 @@ async fn a_cancellation_reaches_the_tasks_before_it_and_none_after_it() -> anyho
 }
 
 #[tokio::test]
+async fn before_its_commit_the_view_shows_a_cancellation_only_as_a_request() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let task = echo::enqueue(1).await?;
+    f.sql.run(&format!("BEGIN; SELECT cancel('{}')", task.id()));
+    assert_eq!(f.view(task.id(), "status || ' ' || cancel_requested"), "queued true");
+    f.drain().await.assert_ran::<echo>(1);
+    f.sql.run("COMMIT");
+    f.assert_status(task.id(), Status::Succeeded).await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn no_task_of_a_large_group_starts_after_its_cancellation() -> anyhow::Result<()> {
     let f = Fixture::new().await;
     let mut tx = f.begin().await;
@@ -52,7 +65,9 @@ async fn no_task_of_a_large_group_starts_after_its_cancellation() -> anyhow::Res
     hook::enqueue_many([(7, 0), (8, 1)]).in_transaction(&mut tx).await?;
     f.client().queue("default").tasks().group("7").cancel("all names").in_transaction(&mut tx).await?;
     tx.commit().await?;
-    assert_eq!(f.client().store().claim(claim_request(BATCH)).await?.deliveries.len(), 1);
+    let claim = async || f.client().store().claim(claim_request(BATCH)).await.unwrap().deliveries;
+    let started = eventually("a task starts", async || Some(claim().await).filter(|tasks| !tasks.is_empty())).await;
+    assert_eq!(started.len(), 1);
     assert_eq!(f.client().queue("default").stats().await?.unfinished(), 1);
     Ok(())
 }

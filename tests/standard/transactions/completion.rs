@@ -71,8 +71,7 @@ impl Fixture {
 
     pub(crate) async fn complete(&self, tx: &mut Transaction, lease: &Lease) -> sqlx::Result<()> {
         let request = TransactionRequest::Complete(lease.clone(), Some("7".into()));
-        let (sql, parameter) =
-            self.client().store().transactions().unwrap().statement(lease.task_id.queue(), request).await;
+        let (sql, parameter) = self.client().store().transactions().unwrap().statement(lease.task_id.queue(), request);
         sqlx::query(sql).bind(parameter).execute(&mut **tx).await.map(drop)
     }
 

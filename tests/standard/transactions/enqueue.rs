@@ -123,6 +123,15 @@ async fn a_full_queue_refuses_new_tasks_and_the_transaction_continues() -> anyho
 }
 
 #[tokio::test]
+async fn the_calls_of_a_large_commit_count_towards_the_depth_at_once() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    f.client().queue("default").set_limits(LimitChanges::new().depth(600), "").await?;
+    echo::enqueue_many(0..600).in_transaction(&mut f.pool.acquire().await?).await?;
+    assert!(matches!(echo::enqueue(1).await, Err(EnqueueError::QueueFull { depth: 600, .. })));
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_full_queue_refuses_the_successor_of_a_running_task() -> anyhow::Result<()> {
     let f = Fixture::new().await;
     f.client().queue("default").set_limits(LimitChanges::new().depth(1), "").await?;
@@ -146,7 +155,7 @@ async fn a_commit_notifies_idle_workers_and_stays_durable() -> anyhow::Result<()
     let durability: String = sqlx::query_scalar("SHOW synchronous_commit").fetch_one(&mut *tx).await?;
     assert_eq!(durability, "remote_apply");
     tx.commit().await?;
-    assert_has(dtq_tests::promptly("the notification", listener.recv()).await?.payload(), r#""work""#);
+    assert_has(dtq_tests::promptly("the notification", listener.recv()).await?.payload(), r#""tasks""#);
     Ok(())
 }
 

@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod actions;
+mod chores;
+mod commits;
 mod completion;
 mod enqueue;
 mod fixture;

@@ -38,6 +38,7 @@ async fn a_page_and_a_join_read_about_as_many_rows_as_they_return() -> anyhow::R
         sized(20_000, 1_000_000)
     ));
 
+    client.store().claim(claim_request(1)).await?;
     let before = calls.total.load(Ordering::Relaxed);
     let page = echo::tasks().group("7").newest_first().on(&client).page(None, 20).await?;
     assert!(page.rows.iter().map(|row| row.args().unwrap().n).eq((80..100).rev()));
@@ -45,9 +46,7 @@ async fn a_page_and_a_join_read_about_as_many_rows_as_they_return() -> anyhow::R
 
     let search = |filter: &str| {
         let request = format!(r#"{{"names": ["echo"], "newest_first": true, "limit": 20 {filter}}}"#);
-        format!(
-            r#"SELECT dtq.dispatch('search', 'default', '{request}', NULL, '{{"lock_timeout_ms": 60000}}', NULL, NULL)"#
-        )
+        format!("SELECT dtq.begin_call(1, 0, NULL, NULL); SELECT search_tasks(id, '{request}') FROM queues")
     };
     for statement in [
         &search(""),
@@ -55,12 +54,40 @@ async fn a_page_and_a_join_read_about_as_many_rows_as_they_return() -> anyhow::R
         &search(r#", "key": "k""#),
         "SELECT record FROM exports JOIN dtq.task_records AS record ON id = exports.task",
         "SELECT record FROM dtq.task_records AS record WHERE idempotency_key = 'k'",
+        "SELECT record FROM dtq.task_records AS record WHERE status = 'running'",
+        "SELECT record FROM dtq.task_records AS record WHERE task = 'echo' ORDER BY number DESC LIMIT 20",
     ] {
         let rows = rows_read(&sql, statement);
         assert!((1..=60).contains(&rows), "{rows} rows for {statement}");
     }
     let group = "SELECT record FROM dtq.task_records AS record WHERE task = 'echo' AND group_name = '7'";
     assert!((100..=300).contains(&rows_read(&sql, group)));
+    let counts = "SELECT count(*) FROM dtq.task_records GROUP BY status";
+    assert!(rows_read(&sql, counts) < sized(21_000, 1_001_000));
+    Ok(())
+}
+
+/// Applies the requests as a call would.
+const APPLY: &str = "SELECT dtq.begin_call(1, 0, NULL, NULL); SELECT apply_requests(queues) FROM queues";
+
+#[tokio::test]
+async fn requests_read_neither_finished_tasks_nor_a_task_for_each_merged_call() -> anyhow::Result<()> {
+    let server = PostgresServer::start()?;
+    let t = TestApp::postgres(&format!("{}?response_timeout=60s", server.url())).await;
+    let sql = SqlSession::open(&server.url());
+    echo::enqueue_many([0; 2 * BATCH]).group("7").await?;
+    t.drain().await.assert_all_succeeded();
+    sql.run("VACUUM");
+    echo::enqueue(0).group("7").await?;
+    sql.run("SELECT dtq.cancel(task => 'echo', group_name => '7') FROM generate_series(1, 10)");
+    assert!((1..50).contains(&rows_read(&sql, APPLY)));
+
+    let ids = sql.run(
+        "SELECT dtq.enqueue('sync', json_build_object('user', n % 2, 'version', n)) FROM generate_series(1, 500) AS n",
+    );
+    assert!((1..50).contains(&rows_read(&sql, APPLY)));
+    assert_eq!(t.drain().await.results::<sync>(), [(1, 499), (0, 500)]);
+    assert_eq!(sql.run(&format!("SELECT merged_into FROM dtq.task_records WHERE id = '{}'", ids[101])), ids[1..2]);
     Ok(())
 }
 

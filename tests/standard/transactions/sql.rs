@@ -119,6 +119,25 @@ async fn bad_input_raises_an_error_with_a_remedy() {
 }
 
 #[tokio::test]
+async fn a_call_that_fits_another_version_of_its_task_is_accepted() {
+    let f = Fixture::new().await;
+    let start_version = |changes: &str| {
+        f.sql.run(&format!(
+            "SELECT declare_definitions(jsonb_build_object('definitions', jsonb_build_object(name, (definition::jsonb {changes})::text)))
+             FROM definitions WHERE name = 'index'"
+        ))
+    };
+    start_version("#- '{arguments,1}' #- '{argument_types,1}'");
+    let with_depth = r#"'index', '{"path": "/", "depth": 1}'"#;
+    f.enqueue_in_sql(with_depth);
+    let error = |call: &str| format!("{:?}", f.sql.try_run(&format!("SELECT enqueue({call})")));
+    assert_has(error(r#"'index', '{"path": "/", "deep": 1}'"#), "unknown argument");
+
+    start_version(r#"|| '{"secret_arguments": ["path"]}'"#);
+    assert_has(error(r#"'index', '{"path": "/"}'"#), "is a secret");
+}
+
+#[tokio::test]
 async fn sql_cancels_and_signals() -> anyhow::Result<()> {
     let f = Fixture::new().await;
     let by_id = f.enqueue_in_sql(r#"'echo', '{"n": 1}'"#);
@@ -129,7 +148,7 @@ async fn sql_cancels_and_signals() -> anyhow::Result<()> {
         "SELECT cancel('{by_id}', 'gone'), cancel(task => 'render', key => '7'), cancel(task => 'hook', group_name => '7'),
                 signal('paid', '5', task => 'order', key => 'order-1'), cancel('invented:5-1-1')"
     ));
-    f.assert_status(&by_id, Status::Cancelled).await;
+    assert_eq!(f.client().get(&by_id).await?.unwrap().status, Status::Cancelled);
     f.run_to_end().await.assert_ran::<render>(0).assert_ran::<hook>(0);
     assert_eq!(f.client().handle::<u32>(workflow).result(TIMEOUT).await?, 5);
     assert_eq!(f.client().queues().await?.len(), 1);

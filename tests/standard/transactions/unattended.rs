@@ -64,7 +64,7 @@ async fn a_claim_respects_the_cancellation_of_a_call_that_is_not_merged_yet() ->
     let f = Fixture::new().await;
     let task = sync::enqueue(7, 1).await?;
     let mut tx = f.begin().await;
-    echo::enqueue_many([0; 3 * BATCH]).in_transaction(&mut tx).await?;
+    echo::enqueue_many([0; 5 * BATCH]).in_transaction(&mut tx).await?;
     sync::enqueue(7, 2).in_transaction(&mut tx).await?.cancel("").in_transaction(&mut tx).await?;
     tx.commit().await?;
 

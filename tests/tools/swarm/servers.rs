@@ -191,7 +191,7 @@ impl Servers {
             return Ok(());
         }
         if let Some(admin) = self.postgres() {
-            while admin.try_run("ROLLBACK; BEGIN; LOCK TABLE dtq.schema_version").is_err() {}
+            while admin.try_run("ROLLBACK; BEGIN; LOCK TABLE dtq.queues, dtq.tasks, dtq.members").is_err() {}
             sleep(time);
             return Ok(());
         }

@@ -10,8 +10,6 @@ DECLARE
     _is_store boolean;
     _has_objects boolean;
     _installed int;  -- the schema version before this script; 0 for a new store
-    _functions text[];
-    _types text[];
     _lacks_tables boolean;
     _lacks_functions boolean;
     _shadowing text;
@@ -51,9 +49,12 @@ FOR _attempt IN 1..2 LOOP
         IF _namespace IS NULL THEN
             CREATE SCHEMA @schema@;
         END IF;
-        CREATE VIEW @schema@.schema_version AS SELECT 0 AS oldest, 0 AS newest, '{}'::text[] AS functions, '{}'::text[] AS types;
+        -- The version is in a function, because replacing a view would wait for a dump, and a dump of the schema has no rows.
+        CREATE FUNCTION @schema@.installed_version() RETURNS int RETURN 0;
+        CREATE VIEW @schema@.schema_version AS SELECT @schema@.installed_version() AS newest;
+        GRANT EXECUTE ON FUNCTION @schema@.installed_version TO PUBLIC;
         EXIT;
-    EXCEPTION WHEN unique_violation OR duplicate_schema OR duplicate_table OR duplicate_object THEN
+    EXCEPTION WHEN unique_violation OR duplicate_schema OR duplicate_table OR duplicate_object OR duplicate_function THEN
         CONTINUE;
     END;
 END LOOP;
@@ -77,33 +78,23 @@ END IF;
 -- Migrations run one at a time. For any further lock they wait only briefly, because other statements queue up behind them.
 LOCK @schema@.schema_version IN SHARE UPDATE EXCLUSIVE MODE;
 SET LOCAL lock_timeout = '3s';
-SELECT newest, functions, types INTO _installed, _functions, _types FROM @schema@.schema_version;
+SELECT newest INTO _installed FROM @schema@.schema_version;
 SET LOCAL search_path = @schema@, pg_temp;
 
 -- Find out whether anything was dropped by hand. A trigger function counts as missing if its trigger is.
 _lacks_tables := _installed = @version@ AND NOT '@relations@' <@ ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = _namespace);
-_lacks_functions := _installed = @version@ AND NOT _functions || '@stable_routines@' <@ ARRAY(
+_lacks_functions := _installed = @version@ AND NOT '@routines@' <@ ARRAY(
     SELECT proname::text FROM pg_proc
     WHERE pronamespace = _namespace AND (prorettype <> 'trigger'::regtype OR oid IN (SELECT tgfoid FROM pg_trigger)));
 
 IF _installed < @version@ OR _lacks_tables OR _lacks_functions THEN
 
--- A program can use the store if its own schema version is between `oldest` and `newest`. Each call reads this view first, so replacing
--- it waits for the running calls, and lets new ones wait.
-CREATE OR REPLACE VIEW schema_version AS
-SELECT @oldest_version@ AS oldest, @version@ AS newest, '@routines@'::text[] AS functions, '@types@'::text[] AS types;
-
--- Drop the internal functions and types that the installed version has listed. This fails if an object of the application depends
--- on one. The stable routines, which are written with CREATE OR REPLACE, are not listed, so they keep their grants and dependents.
-FOR _statement IN
-    SELECT 'DROP ROUTINE ' || string_agg(oid::regprocedure::text, ', ') FROM pg_proc
-    WHERE pronamespace = _namespace AND proname = ANY (_functions) HAVING count(*) > 0
-    UNION ALL
-    SELECT 'DROP TYPE ' || string_agg(oid::regtype::text, ', ') FROM pg_type
-    WHERE typnamespace = _namespace AND typname = ANY (_types) HAVING count(*) > 0
-LOOP
-    EXECUTE _statement;
-END LOOP;
+-- Functions are replaced in place, which locks no table and fails no running statement.
+CREATE OR REPLACE FUNCTION installed_version() RETURNS int RETURN @version@;
+IF _lacks_tables THEN
+    -- A dropped table takes the fields of its type with it.
+    DROP TYPE IF EXISTS claim, step_end CASCADE;
+END IF;
 
 @migrations@
 @functions@
@@ -134,7 +125,7 @@ IF _users <> '{}' AND NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid =
 END IF;
 -- A trigger function needs no grant to fire. With one, a role could attach it to a table of its own.
 SELECT string_agg(oid::regprocedure::text, ', ') INTO _routines FROM pg_proc
-WHERE pronamespace = '@schema@'::regnamespace AND proname = ANY ('@routines@'::name[] || '@stable_routines@') AND prorettype <> 'trigger'::regtype;
+WHERE pronamespace = '@schema@'::regnamespace AND proname = ANY ('@routines@') AND prorettype <> 'trigger'::regtype;
 FOREACH _user IN ARRAY _users LOOP
     IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = _user) THEN
         RAISE SQLSTATE 'DQ000' USING MESSAGE = format('the role %I does not exist: create it, or correct --grant', _user);

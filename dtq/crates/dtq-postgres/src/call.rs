@@ -1,5 +1,6 @@
-//! Sends calls to the procedure `run` in entry_point.sql.
+//! Sends calls to the procedures of entry_points.sql.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -21,8 +22,10 @@ use tokio_postgres::{Error, Row};
 use crate::connection::errors;
 use crate::connection::pool::{Borrowed, Urgency};
 use crate::connection::session::Session;
-use crate::json::{self, bigint, millis, object};
+use crate::json::{self, bigint, millis};
 use crate::{PostgresStore, schema};
+
+type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 /// A call that has not been sent.
 #[must_use]
@@ -92,20 +95,47 @@ impl Call {
     }
 
     pub(crate) async fn send_for_attachments<T: DeserializeOwned>(self) -> Result<(T, Attachments)> {
+        let (label, location) = (self.label, Arc::clone(&self.store.location));
+        let patience = self.time_limit();
+        self.send_within(patience).await?.ok_or_else(|| {
+            let detail = "the queue is still applying a large number of calls from transactions".into();
+            StoreError::refused(label, location.address.clone(), detail, "; try again in a moment")
+        })
+    }
+
+    /// Repeats the call while it must wait for requests, see requests.sql. Returns `None` if it still must after `patience`.
+    pub(crate) async fn send_within<T: DeserializeOwned>(self, patience: Duration) -> Result<Option<(T, Attachments)>> {
         let began = Instant::now();
-        let store = self.store.clone();
-        let label = self.label;
-        let unreadable = |detail: String| store.corrupt(label, detail).after_partial_success();
-        let reply = match self.start().await {
-            Ok(Ok(row)) => read(&row).map_err(|error| unreadable(error.to_string())),
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(unreadable("the call has panicked".into())),
+        let call = Arc::new(self);
+        let unreadable = |detail: String| call.store.corrupt(call.label, detail).after_partial_success();
+        let mut urgency = call.urgency();
+        let reply = loop {
+            break match Arc::clone(&call).start(urgency).await {
+                Ok(Ok(row)) if !row.try_get("must_wait").unwrap_or(false) => {
+                    read(&row).map(Some).map_err(|error| unreadable(error.to_string()))
+                }
+                Ok(Ok(_)) if began.elapsed() >= patience => Ok(None),
+                Ok(Ok(_)) => {
+                    // A claim must not queue up, because the worker's other queues wait for it.
+                    if patience >= call.time_limit() {
+                        urgency = Urgency::Repeat;
+                    }
+                    continue;
+                }
+                Ok(Err(error)) => Err(error),
+                Err(_) => Err(unreadable("the call has panicked".into())),
+            };
         };
-        counted(label, began, reply)
+        counted(call.label, began, reply)
+    }
+
+    /// The server gives up after 75% of the client's timeout, so that the caller knows that nothing was changed.
+    fn time_limit(&self) -> Duration {
+        self.store.target.options.response_timeout / 4 * 3
     }
 
     /// Runs the call on the store's thread. If the caller gives up, the call is either not sent, or runs to its end.
-    fn start(self) -> oneshot::Receiver<Result<Row>> {
+    fn start(self: Arc<Self>, urgency: Urgency) -> oneshot::Receiver<Result<Row>> {
         let (mut sender, receiver) = oneshot::channel();
         let counts = &self.store.target.options.counts;
         counts.total.fetch_add(1, Ordering::Relaxed);
@@ -114,7 +144,7 @@ impl Call {
             tokio::select! {
                 biased;
                 () = sender.closed() => {}
-                connection = boxed(self.store.pool.borrow(self.urgency())) => {
+                connection = boxed(self.store.pool.borrow(urgency)) => {
                     let _ = sender.send(match connection {
                         Ok(connection) => self.exchange(connection).await,
                         Err(error) => Err(error.convert(self.label, &self.store.location.address)),
@@ -134,16 +164,31 @@ impl Call {
         }
     }
 
-    /// Sends the call, and repeats it once if the schema had to be installed first. Discards the connection if it is no longer usable.
+    /// Sends the call, after installing the schema if necessary. Discards the connection if it is no longer usable.
     async fn exchange(&self, connection: Borrowed<'_>) -> Result<Row> {
-        let PostgresStore { pool, target, location, notifications, .. } = &self.store;
+        let PostgresStore { pool, target, location, notifications, has_tables, .. } = &self.store;
         let operation = self.label;
         let store = &location.address;
-        let mut reply = self.run(&connection.session).await;
-        if matches!(&reply, Some(Err(error)) if errors::needs_migration(error)) {
-            boxed(self.store.install_on_first_use(&connection.session)).await?;
-            reply = self.run(&connection.session).await;
-        }
+        let session = &connection.session;
+        let reply = 'reply: {
+            // The call would find that out too, but with an error in the server's log.
+            if !has_tables.load(Ordering::Relaxed) {
+                let sql = "SELECT pg_catalog.to_regproc($1) IS NOT NULL";
+                match self.query(session, sql, &[(&self.store.marker(), Type::TEXT)]).await {
+                    Some(Ok(row)) if row.try_get(0).unwrap_or(false) => {}
+                    Some(Ok(_)) => boxed(self.store.install_on_first_use(session)).await?,
+                    failure => break 'reply failure,
+                }
+                has_tables.store(true, Ordering::Relaxed);
+            }
+            match self.run(session).await {
+                Some(Err(error)) if errors::needs_migration(&error) => {
+                    boxed(self.store.install_on_first_use(session)).await?;
+                    self.run(session).await
+                }
+                reply => reply,
+            }
+        };
         match reply {
             Some(Ok(row)) => {
                 failpoint::reach(operation, "applied");
@@ -159,7 +204,7 @@ impl Call {
             Some(Err(error)) => {
                 if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
                     // After a failover, only a new connection finds the primary.
-                    pool.discard(connection);
+                    pool.discard_all(connection);
                 }
                 Err(errors::convert(&error, operation, store))
             }
@@ -170,26 +215,30 @@ impl Call {
         }
     }
 
-    /// Returns `None` after a timeout. The statement is unnamed and has its types, so it takes one round trip and leaves no state in
-    /// the session.
     async fn run(&self, session: &Session) -> Option<Result<Row, Error>> {
         let target = &self.store.target;
-        let options = object! {
-            "event_log_size": bigint(target.options.event_log_size),
-            // The server gives up after 75% of the client's timeout, so that the caller knows that nothing was changed.
-            "lock_timeout_ms": millis(target.options.response_timeout / 4 * 3).clamp(1, i32::MAX.into()),
-            "test_time": self.store.test_time(),
-        };
-        // The three NULLs are placeholders for the OUT parameters.
-        let sql = format!("CALL {}({}, $1, $2, $3, $4, $5, NULL, NULL, NULL)", target.qualify("run"), schema::VERSION);
-        let parameters: [(&(dyn ToSql + Sync), _); _] = [
-            (&self.operation, Type::TEXT),
+        // The four NULLs are placeholders for the OUT parameters.
+        let sql = format!(
+            "CALL {}_{}({}, $1, $2, $3, $4, $5::pg_catalog.jsonb, $6, NULL, NULL, NULL, NULL)",
+            target.qualify("run"),
+            self.operation,
+            schema::VERSION
+        );
+        let parameters: [Parameter<'_>; _] = [
+            (&i32::try_from(millis(self.time_limit())).unwrap_or(i32::MAX).max(1), Type::INT4),
+            (&bigint(target.options.event_log_size), Type::INT8),
+            (&self.store.test_time(), Type::INT8),
             (&self.queue.as_ref().map(QueueName::as_str), Type::TEXT),
             (&self.request, Type::TEXT),
             (&Vec::from_iter(self.attachments.iter().map(Option::as_deref)), Type::BYTEA_ARRAY),
-            (&options.to_string(), Type::TEXT),
         ];
-        session.unless_silent(self.longest_silence(), boxed(session.client.query_typed_one(&sql, &parameters))).await
+        self.query(session, &sql, &parameters).await
+    }
+
+    /// Returns `None` after a timeout. The statement is unnamed and has its types, so it takes one round trip and leaves no state in
+    /// the session.
+    async fn query(&self, session: &Session, sql: &str, parameters: &[Parameter<'_>]) -> Option<Result<Row, Error>> {
+        session.unless_silent(self.longest_silence(), boxed(session.client.query_typed_one(sql, parameters))).await
     }
 
     /// Returns how long the connection may be silent before the call times out.

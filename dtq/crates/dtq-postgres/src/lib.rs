@@ -12,6 +12,7 @@ mod operations;
 mod schema;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use connection::io_thread::IoThread;
 pub use connection::options::{CallCounts, PostgresOptions};
@@ -32,6 +33,8 @@ pub struct PostgresStore {
     io: Arc<IoThread>,
     /// The time and the error of the last refused migration on first use. Locked while such a migration runs.
     refused_migration: Arc<Mutex<Option<(Instant, StoreError)>>>,
+    /// True once a call has found the tables.
+    has_tables: Arc<AtomicBool>,
     for_transactions: Arc<operations::transactions::Cache>,
 }
 
@@ -62,6 +65,7 @@ impl PostgresStore {
             notifications,
             io,
             refused_migration: Arc::default(),
+            has_tables: Arc::default(),
             for_transactions: Arc::default(),
         })
     }

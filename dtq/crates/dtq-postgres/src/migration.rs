@@ -9,6 +9,7 @@ use dtq_core::store::{
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
 use tokio_postgres::{Error, SimpleQueryMessage};
 
 use crate::connection::errors;
@@ -25,15 +26,15 @@ impl ServerSchema for PostgresStore {
     fn state(&self) -> Result<SchemaState> {
         self.io.handle.block_on(boxed(async {
             let session = self.open_session("connect").await?;
-            let sql =
-                format!("SELECT FROM {} WHERE newest < {}", self.target.qualify("schema_version"), schema::VERSION);
+            let view = self.target.qualify("schema_version");
             let query = async {
-                match session.client.query_typed(&sql, &[]).await {
-                    Ok(rows) if rows.is_empty() => Ok(SchemaState::Present),
-                    Ok(_) => Ok(SchemaState::Outdated),
-                    Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(SchemaState::Missing),
-                    Err(error) => Err(error),
+                let is_missing = "SELECT WHERE pg_catalog.to_regclass($1) IS NULL";
+                if !session.client.query_typed(is_missing, &[(&view, Type::TEXT)]).await?.is_empty() {
+                    return Ok(SchemaState::Missing);
                 }
+                let is_outdated = format!("SELECT FROM {view} WHERE newest < {}", schema::VERSION);
+                let rows = session.client.query_typed(&is_outdated, &[]).await?;
+                Ok(if rows.is_empty() { SchemaState::Present } else { SchemaState::Outdated })
             };
             self.wait_for("connect", self.target.options.response_timeout, boxed(query)).await
         }))
@@ -78,6 +79,11 @@ impl PostgresStore {
     pub(crate) async fn open_session(&self, operation: &'static str) -> Result<Session> {
         let opened = boxed(Session::open(&self.target, self.target.application_name())).await;
         opened.map_err(|error| error.convert(operation, &self.location.address))
+    }
+
+    /// Returns the qualified name of this version's [marker](schema::marker).
+    pub(crate) fn marker(&self) -> String {
+        self.target.qualify(&schema::marker(schema::VERSION))
     }
 
     /// Installs the tables for a call that has missed them. Only one call at a time does so. After a refusal, calls

@@ -1,13 +1,17 @@
 //! Listens for the messages of notifications.sql. They are only hints: an idle worker also polls.
+//!
+//! While the store is silent, the workers with the same queues poll one after another, at even intervals. Random polls would
+//! need several times as many calls for the same worst case.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Once};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::ClaimKind;
 use dtq_core::types::QueueName;
 use serde::Deserialize;
+use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep, timeout};
@@ -16,17 +20,20 @@ use tokio_postgres::types::Type;
 use crate::connection::pool::{Pool, Urgency};
 use crate::connection::session::Session;
 
-/// How long a busy queue is silent (see `announce_work`), plus the time that its last commits may take.
-const SILENCE: Duration = Duration::from_millis(500 + 200);
+/// How long the last commits of a silence may take.
+const COMMIT_TIME: Duration = Duration::from_millis(250);
 
-/// The mean time between two claims of all workers of a busy queue together.
-const FLEET_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The milliseconds between the polls of two workers.
+const POLL_SPACING: u64 = 36;
 
-/// How often a new listener checks the store, because it does not know yet which queues are silent.
-const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The milliseconds within which each worker polls, however many there are. The others may have no free slot.
+const MAX_POLL_PERIOD: u64 = 500;
 
 /// How often a quiet listener checks its connection.
-const PING_INTERVAL: Duration = Duration::from_secs(15);
+const PING_INTERVAL: Duration = Duration::from_secs(4);
+
+/// Lets the server end the connection of a frozen process. Once its socket is full, it would hold a snapshot, and stop vacuum.
+const SERVER_TIMEOUTS: &str = "SET idle_session_timeout = '10s'; SET tcp_user_timeout = '10s'";
 
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -35,30 +42,60 @@ const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 const IS_DIRECT: &str =
     "SELECT FROM pg_catalog.pg_settings WHERE name = 'application_name' AND source = 'client' AND reset_val = $1";
 
-/// The claims that a message concerns.
-#[derive(Clone, PartialEq, Eq, Hash, Deserialize)]
-pub(crate) struct Topic {
-    pub(crate) queue: String,
-    pub(crate) claims: ClaimKind,
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Kind {
+    Tasks,
+    Resumptions,
+    Cancellations,
 }
 
-#[derive(Clone, Deserialize)]
-#[serde(tag = "kind", rename_all = "snake_case")]
-pub(crate) enum Message {
-    Work(Topic),
-    Busy {
-        #[serde(flatten)]
-        topic: Topic,
-        workers: u32,
-    },
-    Cancellation,
-    /// Anything may have changed.
-    #[serde(other)]
-    Unknown,
+impl From<ClaimKind> for Kind {
+    fn from(kind: ClaimKind) -> Self {
+        match kind {
+            ClaimKind::Tasks => Self::Tasks,
+            ClaimKind::Resumptions => Self::Resumptions,
+        }
+    }
+}
+
+/// Says that there may be new work. `None` stands for any kind, or any queue.
+#[derive(Clone, Default, Deserialize)]
+struct Message {
+    kind: Option<Kind>,
+    queue: Option<String>,
+}
+
+/// What this process has learned about a queue since its last claim began.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Hint {
+    /// That claim has delivered tasks, so the next poll will probably find some, too.
+    HadWork,
+    /// A message has named the queue.
+    Announced,
+}
+
+/// The live workers with the same queues as one of this process, as of its last heartbeat.
+#[derive(Clone, Copy, Default, Deserialize)]
+struct Peers {
+    count: u64,
+    /// How many of them poll before it.
+    before: u64,
+}
+
+impl Peers {
+    /// `now` is in milliseconds since the epoch. If the clocks of the workers differ, their polls are only less even.
+    fn time_to_poll(self, now: u64) -> Duration {
+        let count = self.count.max(1);
+        let period = (POLL_SPACING * count).min(MAX_POLL_PERIOD);
+        let since_last = (now + period - period * self.before / count) % period;
+        Duration::from_millis(period - since_last)
+    }
 }
 
 pub(crate) struct Notifications {
     listener: Arc<Listener>,
+    peers: Mutex<HashMap<String, Peers>>,
     runtime: Handle,
     start: Once,
 }
@@ -66,32 +103,33 @@ pub(crate) struct Notifications {
 struct Listener {
     pool: Arc<Pool>,
     messages: broadcast::Sender<Message>,
-    listens_since: Mutex<Option<Instant>>,
-    busy_queues: Mutex<HashMap<Topic, BusyQueue>>,
-}
-
-struct BusyQueue {
-    since: Instant,
-    workers: u32,
+    /// Until when each kind must be polled for. `None` while the process does not listen.
+    silences: Mutex<Option<HashMap<Kind, Instant>>>,
+    hints: Mutex<HashMap<(Kind, String), Hint>>,
 }
 
 pub(crate) struct Subscription(broadcast::Receiver<Message>);
 
 impl Subscription {
-    pub(crate) async fn next(&mut self) -> Message {
-        self.0.recv().await.unwrap_or(Message::Unknown)
+    /// Waits for a message that concerns one of these queues. Returns the queue if the message names it.
+    pub(crate) async fn next<'a>(&mut self, kind: Kind, queues: &'a [QueueName]) -> Option<&'a QueueName> {
+        loop {
+            let message = self.0.recv().await.unwrap_or_default();
+            if message.kind.is_none_or(|own| own == kind) {
+                let name = message.queue?;
+                if let Some(queue) = queues.iter().find(|queue| queue.as_str() == name) {
+                    return Some(queue);
+                }
+            }
+        }
     }
 }
 
 impl Notifications {
     pub(crate) fn new(pool: Arc<Pool>, runtime: Handle) -> Self {
-        let listener = Listener {
-            pool,
-            messages: broadcast::Sender::new(256),
-            listens_since: Mutex::default(),
-            busy_queues: Mutex::default(),
-        };
-        Self { listener: Arc::new(listener), runtime, start: Once::new() }
+        let messages = broadcast::Sender::new(256);
+        let listener = Listener { pool, messages, silences: Mutex::default(), hints: Mutex::default() };
+        Self { listener: Arc::new(listener), peers: Mutex::default(), runtime, start: Once::new() }
     }
 
     /// Starts to listen on the first call.
@@ -100,29 +138,42 @@ impl Notifications {
         Subscription(self.listener.messages.subscribe())
     }
 
-    /// Wakes the workers of this process, even if the queue is silent. `topics` is a JSON array.
-    pub(crate) fn announce_locally(&self, topics: &str) {
-        for topic in serde_json::from_str::<Vec<_>>(topics).unwrap_or_default() {
-            self.listener.publish(Message::Work(topic));
+    /// Wakes the workers of this process, even if the store is silent. `messages` is a JSON array.
+    pub(crate) fn announce_locally(&self, messages: &str) {
+        if self.start.is_completed() {
+            for message in serde_json::from_str::<Vec<_>>(messages).unwrap_or_default() {
+                self.listener.publish(message);
+            }
         }
     }
 
-    /// Returns how often a waiting call must check the store, or `None` if it can rely on messages.
-    pub(crate) fn poll_interval(&self) -> Option<Duration> {
-        let listens_since = lock(&self.listener.listens_since);
-        let Some(since) = *listens_since else { return Some(self.listener.pool.target.options.poll_interval) };
-        if since.elapsed() < SILENCE { Some(INITIAL_POLL_INTERVAL) } else { None }
+    pub(crate) fn note_delivery(&self, kind: Kind, queue: &QueueName) {
+        lock(&self.listener.hints).entry((kind, queue.to_string())).or_insert(Hint::HadWork);
     }
 
-    /// Returns a random time until the next claim if a queue is busy.
-    pub(crate) fn pause_if_busy(&self, queue: &QueueName, claims: ClaimKind) -> Option<Duration> {
-        let busy_queues = lock(&self.listener.busy_queues);
-        let busy = busy_queues.get(&Topic { queue: queue.to_string(), claims })?;
-        if busy.since.elapsed() >= SILENCE {
+    pub(crate) fn take_hint(&self, kind: Kind, queue: &QueueName) -> Option<Hint> {
+        lock(&self.listener.hints).remove(&(kind, queue.to_string()))
+    }
+
+    /// Records the `peers` of a heartbeat's reply.
+    pub(crate) fn set_peers(&self, reply: &Value) {
+        if let (Ok(peers), Ok(queues)) = (Peers::deserialize(reply), Vec::deserialize(&reply["queues"])) {
+            lock(&self.peers).extend(queues.into_iter().map(|queue| (queue, peers)));
+        }
+    }
+
+    /// Returns how often a waiting call must check the store if this process gets no messages.
+    pub(crate) fn poll_interval(&self) -> Option<Duration> {
+        lock(&self.listener.silences).is_none().then_some(self.listener.pool.target.options.poll_interval)
+    }
+
+    /// Returns the time until this process polls for these queues, if the store is silent.
+    pub(crate) fn time_to_poll(&self, kind: Kind, queues: &[QueueName]) -> Option<Duration> {
+        if !self.listener.is_silent(kind) {
             return None;
         }
-        let mean_pause = (FLEET_POLL_INTERVAL * busy.workers.max(1)).min(SILENCE);
-        Some(mean_pause.mul_f64(0.5 + fastrand::f64()))
+        let peers = lock(&self.peers).get(queues.first()?.as_str()).copied().unwrap_or_default();
+        Some(peers.time_to_poll(dtq_core::types::millis(UNIX_EPOCH.elapsed().unwrap_or_default())))
     }
 }
 
@@ -132,7 +183,9 @@ impl Listener {
             if let Err(error) = self.listen().await {
                 tracing::debug!(error, "not listening for notifications; polling instead");
             }
-            self.set_listening(false);
+            if lock(&self.silences).take().is_some() {
+                self.publish(Message::default());
+            }
             sleep(RECONNECT_PAUSE).await;
         }
     }
@@ -151,33 +204,61 @@ impl Listener {
             drop(connection);
             return std::future::pending().await;
         }
-        let statement = format!("LISTEN \"{}\"", target.channel());
+        let listen = format!("{SERVER_TIMEOUTS}; LISTEN \"{}\"", target.channel());
+        timeout(limit, connection.client.batch_execute(&listen)).await??;
+
+        let read_silences = format!("SELECT {}()", target.qualify("silences"));
         loop {
-            // Repeating LISTEN has no effect, so it also serves as the ping.
-            timeout(limit, connection.client.batch_execute(&statement)).await??;
-            self.set_listening(true);
-            while let Ok(notification) = timeout(PING_INTERVAL, connection.notifications.recv()).await {
-                let notification = notification.ok_or("the connection has ended")?;
-                self.publish(serde_json::from_str(notification.payload()).unwrap_or(Message::Unknown));
+            let row = timeout(limit, connection.client.query_typed_one(&read_silences, &[])).await??;
+            self.set_silences(serde_json::from_str(row.try_get(0)?)?);
+            let Ok(notification) = timeout(PING_INTERVAL, connection.notifications.recv()).await else { continue };
+            let notification = notification.ok_or("the connection has ended")?;
+            match serde_json::from_str(notification.payload()).unwrap_or_default() {
+                // It only prolongs the silence.
+                Message { kind: Some(kind), queue: None } if self.is_silent(kind) => {}
+                message => self.publish(message),
             }
         }
     }
 
-    fn set_listening(&self, is_listening: bool) {
-        let mut since = lock(&self.listens_since);
-        if since.is_some() != is_listening {
-            *since = if is_listening { Some(Instant::now()) } else { None };
-            self.publish(Message::Unknown);
+    fn is_silent(&self, kind: Kind) -> bool {
+        lock(&self.silences).as_ref().and_then(|silences| silences.get(&kind)) > Some(&Instant::now())
+    }
+
+    fn set_silences(&self, millis_left: HashMap<Kind, u64>) {
+        let now = Instant::now();
+        let mut silences = lock(&self.silences);
+        if silences.is_none() {
+            // Messages may have been missed.
+            self.publish(Message::default());
+        }
+        let silences = silences.get_or_insert_default();
+        for (kind, left) in millis_left {
+            if silences.insert(kind, now + Duration::from_millis(left) + COMMIT_TIME) <= Some(now) {
+                self.publish(Message { kind: Some(kind), queue: None });
+            }
         }
     }
 
     fn publish(&self, message: Message) {
-        if let Message::Busy { topic, workers } = &message {
-            let mut busy_queues = lock(&self.busy_queues);
-            busy_queues.retain(|_, busy| busy.since.elapsed() < SILENCE);
-            busy_queues.insert(topic.clone(), BusyQueue { since: Instant::now(), workers: *workers });
+        if let Message { kind: Some(kind), queue: Some(queue) } = message.clone() {
+            lock(&self.hints).insert((kind, queue), Hint::Announced);
         }
         // It is no error if no call waits.
         let _ = self.messages.send(message);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn workers_poll_at_even_intervals() {
+        for (count, spacing) in [(2, POLL_SPACING), (8, POLL_SPACING), (50, MAX_POLL_PERIOD / 50)] {
+            let mut times = Vec::from_iter((0..count).map(|before| Peers { count, before }.time_to_poll(123_456)));
+            times.sort();
+            assert!(times.windows(2).all(|pair| pair[1] - pair[0] == Duration::from_millis(spacing)), "{times:?}");
+        }
     }
 }

@@ -14,7 +14,7 @@ use crate::types::{Actor, GroupOverride, LimitChanges, QueueLimits, QueueName, T
 /// The default size of the records of finished tasks in one queue, in bytes.
 pub const DEFAULT_RETENTION_SIZE: u64 = 512 << 20;
 
-/// The approximate size of a record without its payload and its result, in bytes.
+/// The approximate size of a record without its payload and its result, in bytes. Postgres needs more.
 pub const RECORD_OVERHEAD: u64 = 150;
 
 /// Pruning leaves the payload of a task with a key if it has at most this many bytes.

@@ -29,6 +29,8 @@ pub struct TaskQuery {
     pub limit: usize,
     /// The maximum number of tasks to examine, at least one. [`MAX_SCAN`] by default.
     pub max_scan: usize,
+    /// True if the listing must wait until the store has applied all [requests](super::TransactionStore) of a very large commit.
+    pub is_exhaustive: bool,
 }
 
 impl TaskQuery {
@@ -43,6 +45,7 @@ impl TaskQuery {
             after: None,
             limit,
             max_scan: MAX_SCAN,
+            is_exhaustive: false,
         }
     }
 }

@@ -15,10 +15,16 @@ use crate::types::{Actor, Lease, NewTask, QueueName, TaskId};
 /// - If a key of a new task is taken, its id leads to the task that owns the key, for as long as that has a record.
 #[async_trait]
 pub trait TransactionStore: Send + Sync {
-    /// Returns the statement for a request, and its only parameter. The statement fails in the database of another store.
-    ///
-    /// Only the first call waits, to ask the store for its identity. It needs no runtime.
-    async fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String);
+    /// Returns a query and its parameter until the store knows that its tables exist. The caller runs it before each request, and
+    /// calls [`Self::create_tables`] if it yields no row.
+    fn table_check(&self) -> Option<(&'static str, String)>;
+
+    /// Creates or upgrades the tables on the store's own connection. Only the first call waits. It needs no runtime.
+    async fn create_tables(&self);
+
+    /// Returns the statement for a request, and its only parameter. Once the store has reached its own database, the statement
+    /// fails in that of another store.
+    fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String);
 
     /// Reads the only value that this statement returns.
     fn outcome(&self, queue: &QueueName, reply: &str) -> Result<TransactionOutcome>;

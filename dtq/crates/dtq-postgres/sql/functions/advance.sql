@@ -176,7 +176,7 @@ BEGIN
 END $$;
 
 -- Returns false if the write is refused, because the worker has lost its lease, has an outdated history, or has missed a
--- cancellation. Returns NULL if another queue is locked, and `run` then repeats the call.
+-- cancellation. Returns NULL if another queue is locked, and the entry point then repeats the call.
 CREATE FUNCTION advance(_queue queues, _request jsonb, _attachments bytea[]) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _request);

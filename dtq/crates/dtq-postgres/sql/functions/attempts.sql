@@ -73,7 +73,8 @@ BEGIN
     IF NOT EXISTS (SELECT FROM leased_task(_lease)) AND NOT was_completed(_lease.id, _lease.lease) THEN
         RETURN false;
     END IF;
-    UPDATE tasks SET has_checkpoint = true WHERE id = _task.id AND _checkpoint IS NOT NULL AND NOT has_checkpoint;
+    UPDATE tasks SET has_report = true, has_checkpoint = has_checkpoint OR _checkpoint IS NOT NULL
+    WHERE id = _task.id AND (NOT has_report OR _checkpoint IS NOT NULL AND NOT has_checkpoint);
     INSERT INTO reports AS old (task, log_lease, log_lines) VALUES (_task.id, _lease.lease, 0)
     ON CONFLICT (task) DO UPDATE SET log_lease = _lease.lease, log_lines = 0 WHERE old.log_lease <> _lease.lease;
 

@@ -36,6 +36,11 @@ RETURN (date_part('epoch', nullif(_at, 'infinity')) * 1000)::bigint;
 
 CREATE FUNCTION millis_until(_at timestamptz) RETURNS bigint RETURN int8larger(to_millis(_at) - to_millis(clock()), 0);
 
+-- How long a call may take, so that its client still waits for the reply. NULL outside of an entry point.
+CREATE FUNCTION time_limit() RETURNS interval RETURN nullif(current_setting('lock_timeout')::interval, '0');
+
+CREATE FUNCTION is_overdue() RETURNS boolean RETURN clock_timestamp() > statement_timestamp() + time_limit();
+
 -- The approximate limit on the payloads that one transaction handles.
 CREATE FUNCTION batch_bytes() RETURNS int IMMUTABLE RETURN 4 << 20;
 
@@ -93,11 +98,11 @@ END $$;
 CREATE FUNCTION unescaped(_value json) RETURNS text IMMUTABLE
 RETURN replace(replace(_value::text, E'\\u0001\\u0001', E'\\u0000'), E'\\u0001\\u0002', E'\\u0001');
 
--- These two read and extend a setting that contains a set of queue ids. contracts.sql lists the settings.
-CREATE FUNCTION queues_in(_setting text) RETURNS int[] RETURN coalesce(nullif(current_setting(_setting, true), ''), '{}')::int[];
+-- These two read and extend a setting that contains a set. contracts.sql lists the settings.
+CREATE FUNCTION items_of(_setting text) RETURNS text[] RETURN string_to_array(current_setting(_setting, true), ',');
 
-CREATE FUNCTION add_queue_to(_setting text, _queue int) RETURNS text
-RETURN set_config(_setting, (array_remove(queues_in(_setting), _queue) || _queue)::text, true);
+CREATE FUNCTION add_item(_setting text, _item text) RETURNS text
+RETURN set_config(_setting, array_to_string(array_remove(items_of(_setting), _item) || _item, ','), true);
 
 CREATE FUNCTION has_key_or_order(_idempotency_key text, _unique_key text, _ordering text) RETURNS boolean IMMUTABLE
 RETURN _idempotency_key IS NOT NULL OR _unique_key IS NOT NULL OR _ordering IS NOT NULL;

@@ -32,6 +32,10 @@ CREATE FUNCTION events_between_marks() RETURNS int IMMUTABLE RETURN 1000;
 CREATE FUNCTION min_position(_queue queues, _level int) RETURNS bigint IMMUTABLE
 RETURN coalesce(_queue.min_positions[_level - first_level() + 1], 1::bigint << 63);
 
+-- How many levels one scan covers. With bounds, each level needs its own.
+CREATE FUNCTION levels_per_scan(_queue queues) RETURNS int IMMUTABLE
+RETURN CASE WHEN _queue.min_positions IS NULL THEN last_level() - first_level() + 1 ELSE 1 END;
+
 CREATE FUNCTION min_position_of_name(_queue queues, _level int, _name text) RETURNS bigint IMMUTABLE
 RETURN greatest(min_position(_queue, _level), (_queue.min_by_name -> _name ->> _level::text)::bigint);
 
@@ -40,9 +44,17 @@ RETURN greatest(min_position(_queue, _level), (_queue.min_by_name -> _name ->> _
 CREATE FUNCTION horizon(_queue queues, _now timestamptz) RETURNS timestamptz STABLE
 RETURN CASE WHEN _now < (_queue.mark).at + interval '5 s' THEN (_queue.mark).at + interval '10 s' ELSE 'infinity' END;
 
--- Each mark leaves a dead version of the row. Reading the index backwards usually finds the latest one first.
+-- Each mark and each cleanup leaves a dead version of its row. Reading the index backwards usually finds the latest one first.
 CREATE FUNCTION queue_with_id(_id int) RETURNS SETOF queues LANGUAGE sql STABLE AS $$
     SELECT * FROM queues WHERE id BETWEEN _id AND _id ORDER BY id DESC LIMIT 1
+$$;
+
+CREATE FUNCTION queue_with_name(_name text) RETURNS SETOF queues LANGUAGE sql STABLE AS $$
+    SELECT * FROM queues WHERE name BETWEEN _name AND _name ORDER BY name DESC LIMIT 1
+$$;
+
+CREATE FUNCTION last_cleanup(_queue int) RETURNS SETOF cleanups LANGUAGE sql STABLE AS $$
+    SELECT * FROM cleanups WHERE queue BETWEEN _queue AND _queue ORDER BY queue DESC LIMIT 1
 $$;
 
 -- Returns a queue as a value, for use in an expression.
@@ -71,7 +83,7 @@ RETURN CASE WHEN has_future_bounds(_queue) THEN drop_bounds(_queue.id) ELSE _que
 CREATE FUNCTION timer_of(_due_at timestamptz, _expires_at timestamptz, _earliest timestamptz) RETURNS timestamptz IMMUTABLE
 RETURN least(_due_at, timestamptz_larger(_expires_at, _earliest));
 
--- Returns the other calls that may write without the lock of their queue. `dispatch` marks them with a table lock that blocks nothing.
+-- Returns the other calls that may write without the lock of their queue. They hold a table lock that blocks nothing.
 -- An application's transaction keeps that lock when it is prepared, but has no process then, so it is listed as 'prepared'.
 CREATE FUNCTION running_calls() RETURNS text[]
 RETURN ARRAY(SELECT DISTINCT CASE WHEN pid IS NULL THEN 'prepared' ELSE virtualtransaction END FROM pg_locks
@@ -155,11 +167,12 @@ BEGIN
     IF _mark.calls && _last.calls OR 'prepared' = ANY (_mark.calls) THEN
         RETURN;
     ELSIF _last.at IS NOT NULL THEN
+        -- The task of a request gets a position from the time of its commit.
+        _queue.mark.number := least(_last.number, (SELECT position FROM committed_requests(_queue) LIMIT 1));
         _queue.min_positions := first_positions(_queue);
         _queue.min_by_name := first_positions_by_name(_queue);
         _queue.min_time := first_time(_queue, least(_last.at, time_of(first_commit(_queue))) - clock_margin());
-        _queue.min_change := least(_last.number, (SELECT number FROM pending_changes(_queue) ORDER BY number LIMIT 1),
-                                   (SELECT position FROM committed_requests(_queue) LIMIT 1));
+        _queue.min_change := least((_queue.mark).number, (SELECT number FROM pending_changes(_queue) ORDER BY number LIMIT 1));
         _queue.generation := next_generation(_queue, _mark.events);
     END IF;
     UPDATE queues

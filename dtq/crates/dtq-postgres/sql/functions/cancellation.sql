@@ -89,7 +89,7 @@ BEGIN
     END IF;
     UPDATE tasks SET cancel_reason = _reason WHERE id = _task.id;
     INSERT INTO cancellations (queue, task) VALUES (_task.queue, _task.id);
-    PERFORM notify('{"kind": "cancellation"}');
+    PERFORM note_work(_task.queue, 'cancellations');
     RETURN 'requested';
 END $$;
 
@@ -125,7 +125,7 @@ CREATE FUNCTION unfinished_steps(_request jsonb) RETURNS json LANGUAGE plpgsql A
 BEGIN
     RETURN coalesce(json_agg(json_build_object('number', number, 'position', steps.position, 'task', public_id, 'is_running', status = 'running')
                              ORDER BY number, part NULLS FIRST), '[]')
-    FROM unnest(CASE WHEN _request ? 'numbers' THEN texts(_request -> 'numbers')::bigint[] ELSE '{NULL}' END) AS own, steps, task_with_id(task)
+    FROM unnest(CASE WHEN _request ? 'numbers' THEN texts(_request -> 'numbers')::bigint[] ELSE ARRAY[NULL::bigint] END) AS own, steps, task_with_id(task)
     WHERE steps.workflow = id_of(_request ->> 'workflow') AND number BETWEEN coalesce(own, 0) AND coalesce(own, max_counter());
 END $$;
 

@@ -9,10 +9,11 @@ CREATE FUNCTION first_timer(_queue queues, _until timestamptz) RETURNS timestamp
 BEGIN
     RETURN least(min(timer_at), nullif(_until, 'infinity'),
                  (SELECT check_at FROM schedules WHERE queue = _queue.id AND check_at IS NOT NULL ORDER BY check_at LIMIT 1),
-                 (SELECT held_until FROM order_members WHERE queue = _queue.id AND held_until IS NOT NULL ORDER BY held_until LIMIT 1))
+                 (SELECT held_until FROM order_members WHERE queue = _queue.id AND held_until IS NOT NULL
+                  AND NOT is_set_aside(_queue, task) ORDER BY held_until LIMIT 1))
     FROM unnest('{delayed,retrying,waiting,queued}'::status[]) AS own, LATERAL (
         SELECT timer_at FROM tasks WHERE queue = _queue.id AND status = own AND timer_at >= _queue.min_time AND timer_at < _until
-        ORDER BY timer_at LIMIT 1) AS first;
+        AND NOT is_set_aside(_queue, id) ORDER BY timer_at LIMIT 1) AS first;
 END $$;
 
 CREATE FUNCTION next_timer(_queue queues) RETURNS timestamptz RETURN first_timer(_queue, horizon(_queue, clock()));
@@ -22,22 +23,23 @@ CREATE FUNCTION time_to_timer(_queue queues, _known timestamptz) RETURNS bigint
 RETURN millis_until(CASE WHEN _known < horizon(_queue, clock()) THEN next_timer(_queue) ELSE _known END);
 
 -- Takes a batch of each status, so that a retry does not wait for a backlog of delayed tasks.
-CREATE FUNCTION fire_timers_of(_queue queues, _statuses status[]) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION due_tasks(_queue queues, _statuses status[], _now timestamptz) RETURNS SETOF bigint LANGUAGE sql STABLE AS $$
+    SELECT id FROM unnest(_statuses) AS own, LATERAL (
+        SELECT id, timer_at FROM tasks WHERE queue = _queue.id AND status = own AND timer_at BETWEEN _queue.min_time AND _now
+        AND NOT is_set_aside(_queue, id) ORDER BY timer_at, id LIMIT batch_size()) AS due
+    ORDER BY timer_at, own, id
+$$;
+
+CREATE FUNCTION promote_if_due(_id bigint) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    _now timestamptz := clock();
-    _id bigint;
-    _task tasks;
+    _task tasks := lock_task(_id);
 BEGIN
-    FOR _id IN SELECT id FROM unnest(_statuses) AS own, LATERAL (
-                   SELECT id, timer_at FROM tasks WHERE queue = _queue.id AND status = own AND timer_at BETWEEN _queue.min_time AND _now
-                   ORDER BY timer_at, id LIMIT batch_size()) AS due
-               ORDER BY timer_at, own, id
-    LOOP
-        _task := lock_task(_id);
-        IF _task.timer_at <= _now THEN
-            PERFORM promote(_task);
-        END IF;
-    END LOOP;
+    IF _task.timer_at <= clock() THEN
+        PERFORM promote(_task);
+    ELSE
+        -- If it is a workflow, its task may have been changed or deleted by hand.
+        UPDATE workflows SET resume_at = nullif(_task.due_at, 'infinity') WHERE task = _id;
+    END IF;
 END $$;
 
 -- Queued tasks expire first, because that can make their workflows due.
@@ -45,9 +47,11 @@ CREATE FUNCTION fire_timers(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
 BEGIN
-    PERFORM leave_order(ARRAY(SELECT task FROM order_members WHERE queue = _queue.id AND held_until <= _now ORDER BY held_until LIMIT batch_size()));
-    PERFORM fire_timers_of(_queue, '{queued}');
-    PERFORM fire_timers_of(_queue, '{delayed,retrying,waiting}');
+    PERFORM do_chores(_queue, chore_for_each('release', ARRAY(
+        SELECT task FROM order_members WHERE queue = _queue.id AND held_until <= _now AND NOT is_set_aside(_queue, task)
+        ORDER BY held_until LIMIT batch_size())));
+    PERFORM do_chores(_queue, chore_for_each('promote', ARRAY(SELECT * FROM due_tasks(_queue, '{queued}', _now))));
+    PERFORM do_chores(_queue, chore_for_each('promote', ARRAY(SELECT * FROM due_tasks(_queue, '{delayed,retrying,waiting}', _now))));
 END $$;
 
 -- Gives new leases to the tasks that the worker owns but does not know of, because a reply was lost.
@@ -59,7 +63,8 @@ BEGIN
     _more := false;
     _claim.lease := nextval('numbers');
     FOR _task IN SELECT id, length(payload) AS bytes FROM tasks
-                 WHERE queue = _queue.id AND lease_until >= _queue.min_time AND worker = _claim.worker AND is_resumption = _claim.is_for_resumptions
+                 WHERE queue = _queue.id AND status_name(status) = 'running' AND lease_until >= _queue.min_time
+                   AND worker = _claim.worker AND is_resumption = _claim.is_for_resumptions
                    AND NOT _claim.owned_leases @> jsonb_build_array(jsonb_build_object('id', public_id, 'lease', lease))
                  ORDER BY lease_until, id FOR NO KEY UPDATE
     LOOP
@@ -106,19 +111,22 @@ BEGIN
     RETURN EXISTS (SELECT FROM parents WHERE task = _step AND (kind IN ('pivot', 'cleanup') OR inherits_protection));
 END $$;
 
--- How often a worker with free slots looks for lost tasks while any are running.
+-- When the first lease of a queue ends.
+CREATE FUNCTION first_lease_end(_queue queues) RETURNS timestamptz LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN lease_until FROM running_tasks(_queue) WHERE NOT is_set_aside(_queue, id) ORDER BY lease_until LIMIT 1;
+END $$;
+
+-- How often a worker with free slots looks at lost tasks and suspects that it could not take.
 CREATE FUNCTION reclaim_interval_ms() RETURNS int IMMUTABLE RETURN 1000;
 
+-- Returns NULL if the claim must be rolled back, because a cancellation or a change of one of its tasks is not applied yet.
 CREATE FUNCTION claim_reply(_queue queues, _claim claim, _report claim_report) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _tasks json;
     _payloads bytea[];
 BEGIN
     IF _claim.started <> '{}' THEN
-        IF has_overtaken_action(_queue, _claim.started) THEN
-            -- `dispatch` then has the claim rolled back and repeated.
-            PERFORM set_config('dtq.has_overtaken', 'on', true);
-        END IF;
         SELECT json_agg(delivery), array_agg(task.payload) INTO _tasks, _payloads
         FROM unnest(_claim.started) AS own, task_with_id(own) AS task, LATERAL (
             SELECT public_id AS id, name, attempt, priority, crashes, metadata, is_reclaimed, is_suspect, has_checkpoint,
@@ -126,13 +134,14 @@ BEGIN
                    is_step AND protects_steps(id) AS protects_steps,
                    to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
                    max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery;
-    END IF;
-    IF _report.next_upkeep_ms IS NULL AND _report.paused IS NOT TRUE AND NOT _claim.is_for_resumptions THEN
-        IF _claim.started <> '{}' THEN
-            _report.next_upkeep_ms := reclaim_interval_ms();
-        ELSE
-            _report.next_upkeep_ms := reclaim_interval_ms() FROM running_tasks(_queue) ORDER BY lease_until DESC LIMIT 1;
+        IF is_overdue() THEN
+            RAISE object_not_in_prerequisite_state USING MESSAGE = 'the claim took so long that its worker may no longer wait for it';
+        ELSIF has_actions(_queue) AND are_mentioned(_queue, jsonb_path_query_array(_tasks::jsonb, '$.id')) THEN
+            RETURN NULL;
         END IF;
+    END IF;
+    IF _claim.has_requests_left THEN
+        _report.next_due_ms := 0;
     END IF;
     IF _claim.due_schedules IS NOT NULL THEN
         _payloads := _payloads || ARRAY(SELECT describe_schedule(own) FROM unnest(_claim.due_schedules) AS own);
@@ -209,6 +218,9 @@ BEGIN
         PERFORM continue_recheck(_queue);
         _report.more := _report.more OR (SELECT recheck_after IS NOT NULL FROM queues WHERE id = _queue.id);
     END IF;
+    IF is_overdue() THEN
+        RETURN claim_reply(_queue, _claim, _report);
+    END IF;
 
     _claim := note_restrictions(_claim, _queue);
     -- More timers are due. Selection by name ends the expired tasks that it meets, which every claim would otherwise read past.
@@ -222,63 +234,69 @@ BEGIN
     RETURN claim_reply(_queue, _claim, _report);
 END $$;
 
-CREATE FUNCTION claim(_queue queues, _request jsonb, _is_cleanup_done boolean) RETURNS reply LANGUAGE plpgsql AS $$
+CREATE FUNCTION claim(_queue queues, _request jsonb, _cleaned_at timestamptz, _events_to_keep bigint, _has_requests_left boolean,
+                      OUT _reply reply) LANGUAGE plpgsql AS $$
 DECLARE
-    _claim claim := new_claim(_queue.id, _request, _is_for_resumptions => false);
+    _claim claim := new_claim(_queue.id, _request, _has_requests_left, _is_for_resumptions => false);
     _report claim_report;
-    _timer timestamptz := next_timer(_queue);
-    _now timestamptz := clock();
-    _has_lost_tasks boolean := false;
-    _has_chores boolean;
-    _is_paused_or_limited boolean;
+    _timer timestamptz;
+    _lease_end timestamptz;
+    _needs_lock boolean;
 BEGIN
-    IF _queue.id IS NULL THEN
-        -- The queue does not exist yet. A report whose fields are all false or NULL says that there is nothing to do.
-        RETURN claim_reply(_queue, _claim, ROW(false, false, false, false, false, NULL, NULL, NULL));
-    END IF;
-
-    IF NOT _is_cleanup_done THEN
+    _queue := begin_without_lock(_queue);
+    IF NOT clean_up_after('1 s', _queue.id, _cleaned_at, _events_to_keep) THEN
         -- The next claim continues the cleanup, so ask for one at once.
         _report.next_upkeep_ms := 1;
     END IF;
-    IF _claim.reclaim_until_ms IS NOT NULL THEN
-        _has_lost_tasks := EXISTS (SELECT FROM running_tasks(_queue) WHERE lease_until <= _now);
+    IF _queue.id IS NULL OR is_overdue() THEN
+        _reply := claim_reply(_queue, _claim, _report);
+        RETURN;
     END IF;
+
+    _timer := next_timer(_queue);
+    _lease_end := first_lease_end(_queue);
+    _report.next_upkeep_ms := least(_report.next_upkeep_ms, int8larger(millis_until(_lease_end), reclaim_interval_ms()));
     IF _claim.manifest IS NOT NULL THEN
         _report.needs_manifest := NOT EXISTS (SELECT FROM manifests WHERE queue = _queue.name AND hash = _claim.manifest);
     END IF;
-
-    _has_chores := _timer <= clock() OR _has_lost_tasks OR _report.needs_manifest
-                   OR _claim.owned_leases IS NOT NULL OR _queue.recheck_after IS NOT NULL;
-    _is_paused_or_limited := _queue.pause IS NOT NULL OR _queue.concurrency IS NOT NULL OR _queue.rate IS NOT NULL;
-    IF _has_chores OR _is_paused_or_limited OR has_turns(_queue) OR has_suspects(_queue) THEN
-        RETURN claim_with_lock(_claim, _report, _timer, _has_lost_tasks);
+    _needs_lock := least(_timer, _lease_end) <= clock() OR _report.needs_manifest
+        OR num_nonnulls(_claim.owned_leases, _queue.recheck_after, _queue.pause, _queue.concurrency, _queue.rate) > 0
+        OR has_turns(_queue) OR has_suspects(_queue);
+    IF _needs_lock IS NOT TRUE THEN
+        _claim := note_restrictions(_claim, _queue);
     END IF;
-    _claim := note_restrictions(_claim, _queue);
-    IF _claim.by_name THEN
-        RETURN claim_with_lock(_claim, _report, _timer, _has_lost_tasks);
+    IF _needs_lock OR _claim.by_name THEN
+        _reply := claim_with_lock(_claim, _report, _timer, _has_lost_tasks => _lease_end <= clock());
+        -- The cleanup above skips a locked queue, and a busy one may always be locked.
+        PERFORM clean_up_after('2 s', _queue.id, _cleaned_at, _events_to_keep);
+        RETURN;
     END IF;
 
     _claim := start_unrestricted(_claim, _queue, last_level(), _claim.slots);
     _report.more := _claim.slots = 0 AND has_ungrouped(_queue);
     _report.next_due_ms := time_to_timer(_queue, _timer);
-    RETURN claim_reply(_queue, _claim, _report);
+    _reply := claim_reply(_queue, _claim, _report);
 END $$;
 
--- Returns when a claim that skips some names has work. `_with_checks` adds the checks for lost tasks and suspects.
+-- Returns when a claim that skips some names has work. `_with_checks` adds the checks for lost tasks, suspects and items set aside.
 CREATE FUNCTION next_work_in(_queue queues, _unknown text[], _with_checks boolean) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    _next timestamptz := (SELECT min(_start_at) FROM start_times(_queue) WHERE _name <> ALL (_unknown));
+    _next_check timestamptz := clock() + millis(reclaim_interval_ms());
+    _next timestamptz;
     _gate gate;
-    _lease_end timestamptz;
 BEGIN
+    -- At revision 0, the queue has never had a limit or a cooldown.
+    IF _queue.revision = 0 AND _unknown = '{}' AND _queue.set_aside IS NULL AND has_ungrouped(_queue) THEN
+        RETURN clock();
+    END IF;
+    _next := min(_start_at) FROM start_times(_queue) WHERE _name <> ALL (_unknown);
     IF _next IS NOT NULL THEN
         _gate := queue_gate(_queue);
         _next := CASE WHEN _gate.has_permit THEN greatest(_next, _gate.start_at) END;
     END IF;
-    _lease_end := lease_until FROM running_tasks(_queue) WHERE _with_checks ORDER BY lease_until LIMIT 1;
-    IF _with_checks AND (_lease_end IS NOT NULL OR has_suspects(_queue)) THEN
-        _next := least(_next, _lease_end, clock() + millis(reclaim_interval_ms()));
+    IF _with_checks THEN
+        _next := least(_next, timestamptz_smaller(first_lease_end(_queue), _next_check),
+                       CASE WHEN has_suspects(_queue) OR _queue.set_aside <> '{}' THEN _next_check END);
     END IF;
     RETURN least(_next, next_timer(_queue),
                  CASE WHEN _queue.recheck_after IS NOT NULL OR clock_was_set_back(_queue.id) THEN clock() END);
@@ -287,8 +305,18 @@ END $$;
 CREATE FUNCTION next_work(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN to_json(ARRAY(
-        SELECT (SELECT millis_until(CASE WHEN claims = 'resumptions' THEN next_resumption(queues)
-                                         WHEN pause IS NULL THEN next_work_in(queues, unknown, with_checks) END)
-                FROM queues WHERE name = own)
-        FROM jsonb_to_record(_request) AS request (claims text, names text[], unknown text[], with_checks boolean), unnest(names) AS own));
+        SELECT millis_until(CASE
+            WHEN (SELECT true FROM (SELECT kind FROM committed_requests(own, own_name) LIMIT requests_per_call()) AS first
+                  WHERE claims = 'tasks' OR kind IN ('signal', 'cancel') LIMIT 1) THEN clock()
+            WHEN claims = 'resumptions' THEN next_resumption(own)
+            WHEN pause IS NOT NULL THEN NULL
+            -- Of many queues, most are empty, which a few lookups show. With bounds, those would read many dead rows.
+            WHEN min_positions IS NOT NULL OR set_aside IS NOT NULL
+                 OR (SELECT true FROM tasks WHERE queue = own.id AND position IS NOT NULL LIMIT 1)
+                 OR (SELECT true FROM tasks WHERE queue = own.id AND timer_at IS NOT NULL LIMIT 1)
+                 OR (SELECT true FROM schedules WHERE queue = own.id LIMIT 1)
+                 OR with_checks AND (SELECT true FROM running_tasks(own) LIMIT 1)
+            THEN next_work_in(own, unknown, with_checks) END)
+        FROM jsonb_to_record(_request) AS request (claims text, names text[], unknown text[], with_checks boolean),
+             unnest(names) AS own_name LEFT JOIN queue_with_name(own_name) AS own ON true));
 END $$;

@@ -28,38 +28,32 @@ BEGIN
     FROM deleted;
 END $$;
 
+-- Returns false if records are left.
+CREATE FUNCTION delete_in_batches(_queue queues, _ids bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN do_chores(_queue, ARRAY(SELECT ('delete', _ids[first:first + batch_size() - 1])::chore
+                                   FROM generate_series(1, cardinality(_ids), batch_size()) AS first));
+END $$;
+
 -- Returns up to `_count` of each status.
 CREATE FUNCTION expired_records(_queue queues, _now timestamptz, _count int) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT old.* FROM unnest(enum_range('succeeded'::status, NULL)) AS own, LATERAL (
         SELECT * FROM tasks WHERE queue = _queue.id AND status = own AND delete_at BETWEEN _queue.min_time AND _now
-        ORDER BY delete_at LIMIT _count) AS old
+        AND NOT is_set_aside(_queue, id) ORDER BY delete_at LIMIT _count) AS old
 $$;
 
 -- Returns true if `_at` is less than `_pause` from now. It may be in the future if the clock was set back.
 CREATE FUNCTION is_within(_pause interval, _at timestamptz) RETURNS boolean RETURN (clock() - _at < _pause AND _at - clock() < _pause) IS TRUE;
 
--- Cleans up a queue, unless it is locked. Returns false if work is left.
-CREATE FUNCTION clean_up(_queue int, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+-- The part of a cleanup that concerns no task's record. Returns false if work is left.
+CREATE FUNCTION clean_up_tables(_locked queues, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _max_rows constant int := 1024;
+    _queue int := _locked.id;
     _now timestamptz := clock();
-    _ids bigint[];
-    _locked queues;
-    _applied_until timestamptz;
+    _applied_until timestamptz := time_of(first_commit(_locked));
     _is_done boolean;
 BEGIN
-    SELECT * INTO _locked FROM queues WHERE id = _queue FOR NO KEY UPDATE SKIP LOCKED;
-    IF NOT FOUND THEN
-        RETURN true;
-    END IF;
-
-    _locked := drop_future_bounds(_locked);
-    PERFORM update_bounds(_locked);
-
-    -- A request needs the keys and the records that existed at its commit.
-    _applied_until := time_of(first_commit(_locked));
-    _ids := ARRAY(SELECT id FROM expired_records(_locked, _applied_until, _max_rows) LIMIT _max_rows);
-    PERFORM delete_records(_queue, _ids), unlock_early();
     DELETE FROM cancellations WHERE queue = _queue AND (SELECT lease FROM tasks WHERE id = task) IS NULL;
     -- `expires_at > '-infinity'` selects the partial indexes `once_by_expiry` and `receipts_by_expiry`.
     WITH old_keys AS (
@@ -79,7 +73,7 @@ BEGIN
                                                      AND expires_at <= _now ORDER BY expires_at LIMIT _max_rows))
         RETURNING 1
     )
-    SELECT count(*) + cardinality(_ids) < _max_rows INTO _is_done
+    SELECT count(*) < _max_rows INTO _is_done
     FROM (TABLE old_keys UNION ALL TABLE old_states UNION ALL TABLE old_results UNION ALL TABLE old_receipts) AS deleted;
 
     IF clock_was_set_back(_queue) THEN
@@ -89,27 +83,57 @@ BEGIN
     IF EXISTS (SELECT FROM totals WHERE queue = _queue FOR UPDATE SKIP LOCKED) OR NOT EXISTS (SELECT FROM totals WHERE queue = _queue) THEN
         _is_done := sum_up_changes(_queue, _events_to_keep) AND _is_done;
     END IF;
-    UPDATE cleanups SET cleaned_at = _now, cleaned_number = pg_sequence_last_value('numbers') WHERE queue = _queue AND _is_done;
+    RETURN _is_done;
+END $$;
+
+-- Cleans up a queue, unless it is locked. Returns false if work is left.
+CREATE FUNCTION clean_up(_id int, _events_to_keep bigint, _deletes_records boolean DEFAULT true) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _max_records constant int := 1024;
+    _queue queues;
+    _applied_until timestamptz;
+    _ids bigint[];
+    _is_done boolean;
+BEGIN
+    SELECT * INTO _queue FROM queues WHERE id BETWEEN _id AND _id ORDER BY id DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        RETURN true;
+    END IF;
+    _queue := drop_future_bounds(_queue);
+    IF _queue.set_aside IS NOT NULL THEN
+        _queue := update_set_aside(_id);
+    END IF;
+    PERFORM update_bounds(_queue), unlock_early();
+
+    -- A request needs the keys and the records that existed at its commit.
+    _applied_until := time_of(first_commit(_queue));
+    _ids := ARRAY(SELECT id FROM expired_records(_queue, _applied_until, _max_records) WHERE _deletes_records LIMIT _max_records);
+    _is_done := delete_in_batches(_queue, _ids) AND cardinality(_ids) < _max_records;
+    IF NOT is_set_aside(_queue, 0) THEN
+        _is_done := do_chores(_queue, chore_for_each('clean up', '{0}'), _events_to_keep) AND _is_done;
+    END IF;
+    UPDATE cleanups SET cleaned_at = clock(), cleaned_number = pg_sequence_last_value('numbers') WHERE queue = _id AND _is_done;
     RETURN _is_done;
 END $$;
 
 CREATE FUNCTION cleanup_time(_queue int) RETURNS timestamptz LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN cleaned_at FROM cleanups WHERE queue = _queue;
+    RETURN cleaned_at FROM last_cleanup(_queue);
 END $$;
 
 -- Cleans up if a pause has passed since the last time. `_cleaned_at` is from the start of the call, and usually saves reading that again.
 CREATE FUNCTION clean_up_after(_pause interval, _queue int, _cleaned_at timestamptz, _events_to_keep bigint) RETURNS boolean
 RETURN is_within(_pause, _cleaned_at) OR is_within(_pause, cleanup_time(_queue)) OR clean_up(_queue, _events_to_keep);
 
--- Each claim begins with a cleanup if one is due. But a queue may have no worker, or claims may always find it locked, so some calls
--- also end with one. Returns the pause between such cleanups, or NULL for other calls. It is short under a depth limit, because each
--- enqueue then reads all changes since the last cleanup.
-CREATE FUNCTION late_cleanup_pause(_operation text, _queue queues) RETURNS interval
-RETURN CASE WHEN NOT (_operation IN ('enqueue', 'relay') OR _operation = 'claim' AND own_queue() IS NOT NULL) THEN NULL
-            WHEN _queue.max_depth IS NOT NULL THEN interval '200 ms'
-            WHEN _operation = 'claim' THEN interval '2 s'
-            ELSE interval '5 s' END;
+-- A queue may have no worker, so the calls that add tasks also clean up. The pause is short under a depth limit, because each enqueue
+-- then reads all changes since the last cleanup. A plain enqueue leaves the records to others, because they can take long.
+CREATE FUNCTION clean_up_after_enqueue(_queue queues, _cleaned_at timestamptz, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF is_within(CASE WHEN _queue.max_depth IS NULL THEN interval '5 s' ELSE '200 ms' END, _cleaned_at) THEN
+        RETURN true;
+    END IF;
+    RETURN is_within('200 ms', cleanup_time(_queue.id)) OR clean_up(_queue.id, _events_to_keep, _deletes_records => own_queue() IS NOT NULL);
+END $$;
 
 CREATE FUNCTION prunable_bytes_of(_queue queues) RETURNS bigint RETURN coalesce((counts_of(_queue) -> 'prunable_bytes')::bigint, 0);
 
@@ -158,7 +182,8 @@ BEGIN
     -- A `finished_at` in the future means that the clock was set back. Such a record does not wait for the minimum age.
     FOR _task IN SELECT id, prunable_bytes, delete_at, coalesce(idempotency_key, unique_key) IS NOT NULL AS has_key
                  FROM prunable_records(_queue.id, _first)
-                 WHERE finished_at <= _now - millis((_request -> 'min_age_ms')::bigint) OR finished_at > _now LIMIT 1024
+                 WHERE (finished_at <= _now - millis((_request -> 'min_age_ms')::bigint) OR finished_at > _now)
+                   AND NOT is_set_aside(_queue, id) LIMIT 1024
     LOOP
         EXIT WHEN _freed >= _wanted;
         _freed := _freed + _task.prunable_bytes;
@@ -176,6 +201,10 @@ BEGIN
         END IF;
     END LOOP;
     UPDATE cleanups SET pruned_at = _now, pruned_from = _first WHERE queue = _queue.id;
-    PERFORM delete_records(_queue.id, _ids), write_audit(_queue.id, _request -> 'audit', nullif(_tasks, 0));
+    IF NOT delete_in_batches(_queue, _ids) THEN
+        SELECT _tasks - count(*) FILTER (WHERE delete_at > _now), _freed - sum(prunable_bytes) INTO _tasks, _freed
+        FROM tasks WHERE id = ANY (_ids);
+    END IF;
+    PERFORM write_audit(_queue.id, _request -> 'audit', nullif(_tasks, 0));
     RETURN json_build_object('tasks', _tasks, 'freed_bytes', _freed, 'kept_bytes', greatest(_before - _freed, 0));
 END $$;

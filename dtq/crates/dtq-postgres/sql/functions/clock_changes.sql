@@ -7,7 +7,8 @@ DECLARE
     _now timestamptz := clock();
     _delays int;
 BEGIN
-    UPDATE tasks SET lease_until = _now + millis(lease_ms) WHERE queue = _queue AND lease_until > _now + millis(lease_ms);
+    UPDATE tasks SET lease_until = _now + millis(lease_ms)
+    WHERE queue = _queue AND status_name(status) = 'running' AND lease_until > _now + millis(lease_ms);
     UPDATE limits SET cooldown_until = _now + cooldown_length WHERE queue = _queue AND cooldown_until > _now + cooldown_length;
     UPDATE group_states SET cooldown_until = _now + cooldown_length WHERE queue = _queue AND cooldown_until > _now + cooldown_length;
     -- Claims then recheck all groups, see `continue_recheck`.

@@ -2,18 +2,17 @@
 --
 -- PL/pgSQL has no global variables, so functions share state through these settings. All end with their transaction.
 --
---   setting                   value                                     written by       read by
---   dtq.own_queue             the id of the queue that the call locked  lock_queue       own_queue
---   dtq.other_queues          the ids of further queues that it needs   also_lock        locks_for_repeat
---   dtq.lacks_lock            'on' if one of those was already locked   also_lock        locks_for_repeat
---   dtq.work_for_tasks        the ids of queues with new tasks          note_work        announce_noted_work
---   dtq.work_for_resumptions  the ids of queues with new resumptions    note_work        announce_noted_work
---   dtq.has_overtaken         'on' if a claim must be repeated          claim_reply      dispatch
---   dtq.needs_flush           'on' if a read must wait for the disk     read_records     dispatch
---   synchronous_commit        'off' if `run` must wait for the disk     unlock_early     dispatch
---   dtq.position              the position of the committing requests   commit_request   commit_request
---   dtq.test_time             the time of a test's clock                set_test_time    clock, time_of
---   dtq.migration             'created', 'upgraded' or 'repaired'       install.sql      src/migration.rs
+--   setting             value                                     written by      read by
+--   dtq.own_queue       the id of the queue that the call locked  lock_queue      own_queue
+--   dtq.missing_locks   the ids of queues that were locked        also_lock       the entry points
+--   dtq.work            the kinds of new work, with their queues  note_work       announce_work
+--   synchronous_commit  'off' if the reply must wait for the disk unlock_early    the entry points
+--   dtq.needs_flush     'on' if a read must wait for it, too      read_records    the entry points
+--   lock_timeout        how long the call may take                begin_call      time_limit
+--   dtq.last_request    the number of the latest request          note_request    commit_request
+--   dtq.position        the position of the committing requests   commit_request  commit_request
+--   dtq.test_time       the time of a test's clock                set_test_time   clock, time_of
+--   dtq.migration       'created', 'upgraded' or 'repaired'       install.sql     src/migration.rs
 --
 -- The SQLSTATE of an error decides what the store's client does, see src/connection/errors.rs:
 --
@@ -27,11 +26,10 @@
 --
 -- queues.sql has the order of locks. These locks have a counterpart in another file:
 --
---   a running task  `commit_request` takes FOR KEY SHARE while a completion commits. Before a lease ends, `try_lock_lease`,
---                   `reclaim` and `settle_successes` take FOR UPDATE, which conflicts with it. `lock_task` and `renew` take
+--   a running task  `commit_request` takes FOR KEY SHARE while a completion commits. Before a lease ends, `try_lock_lease`
+--                   and `settle_successes` take FOR UPDATE, which conflicts with it. `lock_task` and `renew` take
 --                   FOR NO KEY UPDATE, which does not.
---   cleanups        `dispatch` and `commit_request` take ROW SHARE on the table, only so that `running_calls` finds them.
---   schema_version  `run` reads the view, and install.sql replaces it, so calls and upgrades wait for each other.
+--   cleanups        `begin_without_lock` and `commit_request` take ROW SHARE on the table, only so that `running_calls` finds them.
 
 -- The constants of dtq-core. Days are written as hours, because the length of a day depends on the time zone.
 CREATE FUNCTION batch_size() RETURNS int IMMUTABLE RETURN 128;                    -- `BATCH`
@@ -50,7 +48,6 @@ CREATE FUNCTION max_schedules() RETURNS int IMMUTABLE RETURN 1000;
 CREATE FUNCTION max_sessions() RETURNS int IMMUTABLE RETURN 100;
 CREATE FUNCTION max_steps_per_task() RETURNS int IMMUTABLE RETURN 10000;
 CREATE FUNCTION max_unread_signals() RETURNS int IMMUTABLE RETURN 1000;
-CREATE FUNCTION record_overhead() RETURNS int IMMUTABLE RETURN 150;
 CREATE FUNCTION small_payload() RETURNS int IMMUTABLE RETURN 256;
 CREATE FUNCTION dead_letter_retention() RETURNS interval IMMUTABLE RETURN 30 * interval '24 hours';
 CREATE FUNCTION declaration_interval() RETURNS interval IMMUTABLE RETURN interval '10 s';

@@ -14,7 +14,8 @@ CREATE TYPE call AS (
     max_attempts bigint, max_crashes bigint, timeout_ms bigint, retention_ms bigint, ttl_ms bigint, dead_letter boolean,
     workflow boolean, idempotency_key text, key_retention_ms bigint, unique_key text, unique_period_ms bigint, ordering text,
     payload_hash bigint, has_secrets boolean, schedule text, is_step boolean,
-    public_id text, committed_at timestamptz, waited_ms bigint,  -- only in a transaction; `waited_ms` is how long it has been ready
+    -- Only in a transaction. `waited_ms` is how long it has been ready.
+    public_id text, position bigint, committed_at timestamptz, waited_ms bigint,
     is_repeated boolean  -- an earlier call of the request has one of its keys, or its ordered group
 );
 
@@ -51,7 +52,7 @@ BEGIN
                CASE WHEN _must_wait THEN 'waiting' WHEN due_at IS NULL THEN 'queued' ELSE 'delayed'::status END,
                CASE WHEN public_id IS NULL THEN _now ELSE _now - millis(age_ms) END, _now - millis(coalesce(waited_ms, 0)),
                due_at, expires_at, timer_of(due_at, expires_at, _now),
-               CASE WHEN due_at IS NULL THEN level_of(priority) END, CASE WHEN due_at IS NULL THEN number END,
+               CASE WHEN due_at IS NULL THEN level_of(priority) END, CASE WHEN due_at IS NULL THEN coalesce(position, number) END,
                coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE, is_step IS TRUE,
                name, priority, metadata, on_failure, payload, payload_hash,
                max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
@@ -134,8 +135,9 @@ BEGIN
 END $$;
 
 -- Returns the outcome of each call. `_one_by_one` has the ascending indexes of the calls that need their own checks. `_depth` is
--- the depth of the queue, or NULL if no depth limit applies.
-CREATE FUNCTION insert_calls(_queue queues, _calls call[], _payloads bytea[], _one_by_one int[], _depth bigint) RETURNS json LANGUAGE plpgsql AS $$
+-- the depth of the queue, or NULL if no depth limit applies. After `_deadline`, the remaining calls are left out.
+CREATE FUNCTION insert_calls(_queue queues, _calls call[], _payloads bytea[], _one_by_one int[], _depth bigint,
+                             _deadline timestamptz DEFAULT NULL) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _next int;
     _done int := 0;
@@ -166,33 +168,33 @@ BEGIN
         END IF;
         _outcomes := _outcomes || _outcome;
         _done := _next;
+        EXIT WHEN clock_timestamp() > _deadline;
     END LOOP;
     RETURN to_json(_outcomes);
 END $$;
 
+-- `locks` is true if a call has a key, an order or a group.
+CREATE TYPE enqueue_request AS (locks boolean, calls call[]);
+
+CREATE FUNCTION enqueue_needs_lock(_queue queues, _request jsonb) RETURNS boolean IMMUTABLE
+RETURN _request -> 'locks' = 'true' OR _queue.max_depth IS NOT NULL OR _queue.id IS NULL;
+
 CREATE FUNCTION enqueue_calls(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    _calls call[];
-    _has_keys boolean;
-    _has_groups boolean;
+    _calls call[] := (jsonb_populate_record(NULL::enqueue_request, _request)).calls;
     _depth bigint;
-    _one_by_one int[] := '{}';
 BEGIN
-    SELECT array_agg(call), bool_or(has_key_or_order(idempotency_key, unique_key, ordering)), bool_or(group_name IS NOT NULL)
-    INTO _calls, _has_keys, _has_groups FROM jsonb_populate_recordset(NULL::call, _request) AS call;
-
-    IF _has_keys OR _has_groups OR _queue.max_depth IS NOT NULL THEN
-        _queue := lock_queue(_queue.id);
+    IF NOT enqueue_needs_lock(_queue, _request) THEN
+        RETURN to_json(insert_tasks(begin_without_lock(_queue), _calls, _payloads));
     END IF;
+    _queue := create_and_lock(_queue);
     IF _queue.max_depth IS NOT NULL THEN
-        _depth := depth_of(_queue);
+        _depth := depth_of(_queue) + pending_calls(_queue);
     END IF;
     IF _depth + cardinality(_calls) > _queue.max_depth THEN
-        _one_by_one := ARRAY(SELECT generate_subscripts(_calls, 1));
-    ELSIF _has_keys THEN
-        _one_by_one := contested_calls(_queue.id, _calls);
+        RETURN insert_calls(_queue, _calls, _payloads, ARRAY(SELECT generate_subscripts(_calls, 1)), _depth);
     END IF;
-    RETURN insert_calls(_queue, _calls, _payloads, _one_by_one, _depth);
+    RETURN insert_calls(_queue, _calls, _payloads, contested_calls(_queue.id, _calls), _depth);
 END $$;
 
 -- Like `FailureHandler::task_for`.

@@ -72,7 +72,7 @@ BEGIN
 END $$;
 
 CREATE FUNCTION running_tasks(_queue queues) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
-    SELECT * FROM tasks WHERE queue = _queue.id AND lease_until >= _queue.min_time
+    SELECT * FROM tasks WHERE queue = _queue.id AND status_name(status) = 'running' AND lease_until >= _queue.min_time
 $$;
 
 CREATE FUNCTION queue_gate(_queue queues) RETURNS gate LANGUAGE plpgsql AS $$

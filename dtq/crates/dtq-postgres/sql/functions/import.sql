@@ -49,6 +49,7 @@ BEGIN
     PERFORM setval('numbers', greatest(_last_number, nextval('numbers')));
     UPDATE tasks SET prunable_bytes = prunable_size(coalesce(idempotency_key, unique_key) IS NOT NULL, payload, result)
     WHERE status > 'running' AND status <> 'dead_lettered' AND requeues = 0 AND NOT is_kept_step(tasks, status);
+    UPDATE tasks SET has_report = true WHERE id IN (SELECT task FROM reports);
     -- SQLite has the epoch for a cancelled workflow that is due.
     UPDATE workflows SET resume_at = '-infinity' WHERE resume_at = 'epoch';
     PERFORM rebuild(id) FROM queues;

@@ -28,7 +28,7 @@ BEGIN
            bool_or(finished_at IS NOT NULL)
     INTO _reply.body, _reply.attachments, _has_finished_task
     FROM unnest(_ids) AS wanted, task_with_id(wanted) AS own LEFT JOIN reports ON task = id;
-    -- Other calls see a transition before it is durable, but a caller may act on a result. So `run` must wait for the disk first.
+    -- Other calls see a transition before it is durable, but a caller may act on a result. So the reply must wait for the disk first.
     IF _has_finished_task AND has_sequence_privilege('flushes', 'UPDATE') THEN
         PERFORM set_config('dtq.needs_flush', 'on', true);
     END IF;
@@ -102,7 +102,7 @@ DECLARE
     _parts text[] := CASE
         WHEN _status < 'queued' THEN ARRAY['status = $2 AND timer_at >= $6']
         WHEN _status = 'queued' THEN ARRAY['NOT has_group AND position IS NOT NULL', 'has_group AND position IS NOT NULL']
-        WHEN _status = 'running' THEN ARRAY['lease_until >= $6']
+        WHEN _status = 'running' THEN ARRAY[$c$status_name(status) = 'running' AND lease_until >= $6$c$]
         ELSE ARRAY['status = $2 AND delete_at > $3 AND discarded_at IS NULL'] END;
     _order text := format('ORDER BY major %1$s, minor %1$s LIMIT $5', CASE WHEN _is_reversed THEN 'DESC' END);
     _range text := CASE WHEN _request ? 'after' THEN
@@ -149,7 +149,7 @@ BEGIN
         'next_due_ms', millis_until(CASE
             WHEN _queue.pause IS NULL THEN first_timer(_queue, 'infinity')
             -- A read-only caller cannot apply requests, and one of them may cancel a workflow.
-            WHEN EXISTS (SELECT FROM committed_actions(_queue) WHERE kind = 'cancel') THEN clock()
+            WHEN has_actions(_queue) THEN clock()
             ELSE next_resumption(_queue) END),
         'failing_since', (SELECT to_millis(failing_since) FROM tasks WHERE queue = _queue.id AND failing_since IS NOT NULL
                           ORDER BY failing_since LIMIT 1),

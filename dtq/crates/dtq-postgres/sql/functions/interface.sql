@@ -1,7 +1,6 @@
 -- The stable functions `enqueue`, `cancel` and `signal`, see docs/reference/sql.md.
 --
--- They run with the rights of their owner, so that each needs only its own grant. Their callers are not trusted: an invalid request
--- could not be applied, and would stop its queue. They use CREATE OR REPLACE, so an upgrade keeps their grants (src/schema.rs).
+-- They run with the rights of their owner, so that each needs only its own grant. Their callers are not trusted.
 --
 -- Every function that they or `commit_request` reach names the schema of its variables' types. A session resolves these only once, so
 -- a caller could otherwise compile the function first, with a type of its own whose check would then run as the owner.
@@ -83,36 +82,70 @@ RETURN CASE
     WHEN due_time(_call, clock()) >= expiry_of(_call, clock()) THEN 'it would expire before it is due; choose an earlier time, or raise its ttl'
 END;
 
-CREATE OR REPLACE FUNCTION enqueue(
-    task text, arguments jsonb DEFAULT '{}', priority int DEFAULT NULL, delay interval DEFAULT NULL, due_at timestamptz DEFAULT NULL,
-    group_name text DEFAULT NULL, idempotency_key text DEFAULT NULL, unique_key text DEFAULT NULL, metadata jsonb DEFAULT NULL
+-- Completes the options of a caller from a definition, or raises an error.
+CREATE FUNCTION checked_call(_options call, _definition jsonb, _given jsonb, OUT _call call) LANGUAGE plpgsql AS $$
+DECLARE
+    _arguments @schema@.argument[] := checked_arguments(_definition, _given);
+BEGIN
+    -- A definition has the priority and the policy under the same names. Both also have a `schedule`, but in a call that is the
+    -- schedule that created it.
+    _call := jsonb_populate_record(_options, _definition - '{name,schedule}'::text[]);
+    _call.priority := coalesce(_options.priority, _call.priority);
+    -- A definition has the name of the failure handler in `task`, and a call has it in `name`.
+    _call.on_failure := (_call.on_failure - 'task') || jsonb_build_object('name', _call.on_failure -> 'task');
+    _call.group_name := key_of_call('group_name', _options.group_name, _definition ->> 'group', _arguments);
+    _call.idempotency_key := key_of_call('idempotency_key', _options.idempotency_key, _definition ->> 'idempotency_key', _arguments);
+    _call.unique_key := key_of_call('unique_key', _options.unique_key, _definition ->> 'unique', _arguments);
+    _call := add_key_options(_call, _definition, _given);
+    PERFORM reject(format('task "%s": ', _call.name) || call_error(_call, _definition));
+END $$;
+
+-- A trigger does not change together with the workers, so a call is accepted if it fits any version of its task. But what has
+-- become a secret is never stored as plain text.
+CREATE FUNCTION call_for_any_version(_options call, _definition jsonb, _given jsonb) RETURNS call LANGUAGE plpgsql AS $$
+DECLARE
+    _other pg_catalog.jsonb;
+BEGIN
+    RETURN checked_call(_options, _definition, _given);
+EXCEPTION WHEN invalid_parameter_value THEN
+    FOR _other IN SELECT unnest(others) FROM definitions WHERE name = _options.name LOOP
+        CONTINUE WHEN jsonb_strip_nulls(_given) ?| texts(_definition -> 'secret_arguments');
+        BEGIN
+            RETURN checked_call(_options, _other, _given);
+        EXCEPTION WHEN invalid_parameter_value THEN
+            CONTINUE;
+        END;
+    END LOOP;
+    RAISE;
+END $$;
+
+-- `arguments` may be `jsonb`, `json` or text. `concat` converts it, because a cast could run the caller's code.
+CREATE FUNCTION enqueue(
+    task text, arguments anycompatible DEFAULT '{}'::jsonb, priority int DEFAULT NULL, delay interval DEFAULT NULL,
+    due_at timestamptz DEFAULT NULL, group_name text DEFAULT NULL, idempotency_key text DEFAULT NULL, unique_key text DEFAULT NULL,
+    metadata jsonb DEFAULT NULL
 ) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
 AS $$
 DECLARE
+    _arguments pg_catalog.jsonb := nullif(concat(arguments), '');
     _definition pg_catalog.jsonb := definition_of(task);
     _queue @schema@.queues := begin_request(_definition ->> 'queue');
-    _arguments @schema@.argument[] := checked_arguments(_definition, arguments);
-    -- A definition has the priority and the policy under the same names. Both also have a `schedule`, but in a call that is the
-    -- schedule that created it.
-    _call @schema@.call := jsonb_populate_record(NULL::call, _definition - 'schedule');
+    _call @schema@.call;
     _outcome pg_catalog.jsonb;
 BEGIN
     _call.name := task;
-    _call.priority := coalesce(priority, _call.priority);
+    _call.priority := priority;
     _call.metadata := nullif(metadata, '{}');
-    -- A definition has the name of the failure handler in `task`, and a call has it in `name`.
-    _call.on_failure := (_call.on_failure - 'task') || jsonb_build_object('name', _call.on_failure -> 'task');
     _call.delay_ms := ceil(extract(epoch FROM delay) * 1000);
     -- Unlike `greatest` and `least`, these functions return NULL if there is no `due_at`.
     _call.due_at_ms := to_millis(timestamptz_larger('epoch', timestamptz_smaller(due_at, '9999-01-01')));
-    _call.group_name := key_of_call('group_name', group_name, _definition ->> 'group', _arguments);
-    _call.idempotency_key := key_of_call('idempotency_key', idempotency_key, _definition ->> 'idempotency_key', _arguments);
-    _call.unique_key := key_of_call('unique_key', unique_key, _definition ->> 'unique', _arguments);
-    _call := add_key_options(_call, _definition, arguments);
-    PERFORM reject(format('task "%s": ', task) || call_error(_call, _definition));
+    _call.group_name := group_name;
+    _call.idempotency_key := idempotency_key;
+    _call.unique_key := unique_key;
+    _call := call_for_any_version(_call, _definition, _arguments);
 
-    _outcome := submit_calls(_queue, jsonb_build_array(jsonb_strip_nulls(to_jsonb(_call)) || jsonb_build_object('payload', arguments::text)));
+    _outcome := submit_calls(_queue, jsonb_build_array(jsonb_strip_nulls(to_jsonb(_call)) || jsonb_build_object('payload', _arguments::text)));
     IF _outcome ? 'full' THEN
         RAISE configuration_limit_exceeded USING MESSAGE = format(
             'queue "%s" is full: its depth limit is %s; try again later, or raise the limit', _queue.name, _queue.max_depth);
@@ -147,7 +180,7 @@ BEGIN
     _request.idempotency_key := _request.unique_key;
 END $$;
 
-CREATE OR REPLACE FUNCTION cancel(
+CREATE FUNCTION cancel(
     id text DEFAULT NULL, reason text DEFAULT '', task text DEFAULT NULL, key text DEFAULT NULL, group_name text DEFAULT NULL
 ) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
@@ -165,19 +198,21 @@ BEGIN
 END $$;
 
 -- The limits are those of signals.rs.
-CREATE OR REPLACE FUNCTION signal(
-    name text, value jsonb DEFAULT 'null', id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL, group_name text DEFAULT NULL
+CREATE FUNCTION signal(
+    name text, value anycompatible DEFAULT 'null'::jsonb, id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL,
+    group_name text DEFAULT NULL
 ) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
 AS $$
 DECLARE
     _prefix constant pg_catalog.text := 'the signal was not sent: ';
     _request @schema@.requests := request_for('signal', id, task, key, group_name);
+    _value pg_catalog.jsonb := coalesce(nullif(concat(value), ''), 'null');
     _refusal pg_catalog.jsonb;
 BEGIN
-    PERFORM reject(_prefix || CASE WHEN octet_length(name) BETWEEN 1 AND 256 THEN json_error(value, 64 << 10)
+    PERFORM reject(_prefix || CASE WHEN octet_length(name) BETWEEN 1 AND 256 THEN json_error(_value, 64 << 10)
                                    ELSE 'its name must be 1 to 256 bytes long' END);
-    _request.payload := convert_to(format('{"signal":{"name":%s,"value":%s}}', to_json(name), coalesce(value, 'null')), 'UTF8');
+    _request.payload := convert_to(format('{"signal":{"name":%s,"value":%s}}', to_json(name), _value), 'UTF8');
     _refusal := submit_action(begin_request(_request.queue), _request) -> 'signal';
     IF _refusal IS NOT NULL THEN
         RAISE object_not_in_prerequisite_state USING MESSAGE = format('%sthe workflow %L ', _prefix, coalesce(id, key, group_name)) || CASE _refusal

@@ -105,7 +105,8 @@ BEGIN
     UPDATE definitions SET stamp = '-infinity' WHERE declared_at <= _now - declaration_ttl() AND stamp > '-infinity';
     INSERT INTO definitions AS old (name, definition, stamp, declared_at)
     SELECT key, value, coalesce(_stamp, _now), _now FROM jsonb_each_text(_request -> 'definitions')
-    ON CONFLICT (name) DO UPDATE SET definition = excluded.definition, stamp = greatest(old.stamp, excluded.stamp), declared_at = _now
+    ON CONFLICT (name) DO UPDATE SET definition = excluded.definition, stamp = greatest(old.stamp, excluded.stamp), declared_at = _now,
+        others = CASE excluded.definition WHEN old.definition THEN old.others ELSE old.definition || array_remove(old.others, excluded.definition) END
     WHERE old.definition = excluded.definition OR _stamp IS NULL OR old.stamp < _stamp;
     RETURN to_millis(_now);
 END $$;

@@ -1,61 +1,67 @@
--- Tells idle workers of new work.
+-- Tells idle workers of new work. Its *kind* is `tasks`, `resumptions` or `cancellations`. src/notifications.rs is the other side.
 --
--- A NOTIFY wakes every listening backend, and the whole server commits such transactions one at a time. So only a quiet queue announces each
--- change. A busy one asks its workers to poll for half a second, and is silent meanwhile. It sends the number of workers, so that
--- together they poll at the same rate however many they are. src/notifications.rs is the other side.
+-- A transaction with a NOTIFY holds a lock of the whole server until its commit is on disk, and wakes every listener. So at most one
+-- transaction of a store notifies at a time, and a busy store falls *silent* for half a second, during which its workers poll.
+-- A sequence for each kind has the end of the silence, or else the time of the last message. Unlike a row, it takes no lock, can be
+-- written at any isolation level, and is visible before the commit.
 
--- Notes that a claim may find more work after this transaction, now or at a new time. `_claims` is a `ClaimKind`.
-CREATE FUNCTION note_work(_queue int, _claims text DEFAULT 'tasks') RETURNS text RETURN add_queue_to('dtq.work_for_' || _claims, _queue);
+-- Notes that a worker may find more to do after this transaction, now or at a new time. 0 stands for a queue that is new.
+CREATE FUNCTION note_work(_queue int, _kind text DEFAULT 'tasks') RETURNS text
+RETURN add_item('dtq.work', concat(_kind, ' ', coalesce(_queue, 0)));
 
--- Undoes all calls of `note_work` for one kind of claim.
-CREATE FUNCTION forget_work(_claims text) RETURNS text RETURN set_config('dtq.work_for_' || _claims, '', true);
+-- Undoes `note_work`.
+CREATE FUNCTION forget_work(_queue int, _kind text) RETURNS text
+RETURN set_config('dtq.work', array_to_string(array_remove(items_of('dtq.work'), concat(_kind, ' ', _queue)), ','), true);
 
-CREATE FUNCTION notify(_message json) RETURNS void LANGUAGE plpgsql AS $$
+-- Nothing waits for this lock. Any role could take it, but idle workers would then only fall back to their polls.
+CREATE FUNCTION may_notify() RETURNS boolean RETURN pg_try_advisory_xact_lock(to_regclass('silence_of_tasks')::int, 0);
+
+-- Returns true if it has sent a message. The store is busy if this comes within 50 ms of the last message or silence.
+CREATE FUNCTION announce(_kind text, _queue int) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _silence_ms constant int := 500;
+    _sequence pg_catalog.regclass := 'silence_of_' || _kind;
+    _last bigint := pg_sequence_last_value(_sequence);
+    _now bigint := to_millis(clock_timestamp());
 BEGIN
-    PERFORM pg_notify('dtq.' || current_schema, _message::text), unlock_early();
+    -- A time that is further ahead means that the clock was set back.
+    IF _last - _now BETWEEN 1 AND _silence_ms THEN
+        RETURN false;
+    ELSIF (_now - _last BETWEEN 0 AND 50) IS NOT TRUE THEN
+        PERFORM setval(_sequence, _now);
+        IF may_notify() THEN
+            PERFORM pg_notify('dtq.' || current_schema, json_build_object('kind', _kind, 'queue', (read_queue(_queue)).name)::text);
+            RETURN true;
+        END IF;
+    END IF;
+    -- Listeners read the silences after each message, so the message of another transaction serves as well. If the sender
+    -- rolls back, the work of this silence waits for the next message or an idle worker's poll.
+    PERFORM setval(_sequence, _now + _silence_ms);
+    PERFORM pg_notify('dtq.' || current_schema, json_build_object('kind', _kind)::text) WHERE may_notify();
+    RETURN FOUND;
 END $$;
 
--- Notifies the workers, unless they are polling. The queue is busy if this comes within 50 ms of its last message or silence.
-CREATE FUNCTION announce_work(_queue queues, _claims text) RETURNS void LANGUAGE plpgsql AS $$
+-- Announces what this transaction has noted. Returns it too, because a process wakes its own workers even during a silence.
+CREATE FUNCTION announce_work(_own queues, OUT _messages json[]) LANGUAGE plpgsql AS $$
 DECLARE
-    _silence constant interval := '500 ms';  -- see `SILENCE` in src/notifications.rs
-    _quiet_until pg_catalog.timestamptz := (SELECT quiet_until FROM notifications WHERE queue = _queue.id AND claims = _claims);
-    _now pg_catalog.timestamptz := clock_timestamp();
-    _is_busy boolean := _now BETWEEN _quiet_until AND _quiet_until + interval '50 ms';
+    _note pg_catalog.text;
+    _queue int;
 BEGIN
-    -- A time much further ahead is ignored, because the clock was set back.
-    IF _quiet_until BETWEEN _now AND _now + 2 * _silence THEN
-        RETURN;
-    END IF;
-    -- With an older snapshot, the update could abort the application's transaction.
-    IF current_setting('transaction_isolation') = 'read committed' THEN
-        UPDATE notifications SET quiet_until = CASE WHEN _is_busy THEN _now + _silence ELSE _now END
-        WHERE ctid = (SELECT ctid FROM notifications WHERE queue = _queue.id AND claims = _claims FOR UPDATE SKIP LOCKED);
-    END IF;
-
-    IF _is_busy THEN
-        PERFORM notify(json_build_object('kind', 'busy', 'queue', _queue.name, 'claims', _claims, 'workers', count(*)))
-        FROM members WHERE _queue.name = ANY (queues) AND expires_at > _now;
-    ELSE
-        PERFORM notify(json_build_object('kind', 'work', 'queue', _queue.name, 'claims', _claims));
-    END IF;
-END $$;
-
--- Announces what this transaction has noted. Returns it too, because the caller's process wakes its own workers even if a queue is silent.
-CREATE FUNCTION announce_noted_work(_own queues, OUT _topics json[]) LANGUAGE plpgsql AS $$
-DECLARE
-    _claims text;
-    _id int;
-    _queue queues := _own;
-BEGIN
-    FOREACH _claims IN ARRAY '{tasks,resumptions}'::text[] LOOP
-        FOREACH _id IN ARRAY queues_in('dtq.work_for_' || _claims) LOOP
-            IF _id IS DISTINCT FROM _queue.id THEN
-                SELECT * INTO _queue FROM queues WHERE id = _id;
-                CONTINUE WHEN NOT FOUND;
-            END IF;
-            PERFORM announce_work(_queue, _claims);
-            _topics := _topics || json_build_object('queue', _queue.name, 'claims', _claims);
-        END LOOP;
+    FOREACH _note IN ARRAY items_of('dtq.work') LOOP
+        _queue := split_part(_note, ' ', 2);
+        IF announce(split_part(_note, ' ', 1), _queue) THEN
+            PERFORM unlock_early();
+        END IF;
+        _messages := _messages || json_build_object(
+            'kind', split_part(_note, ' ', 1), 'queue', CASE WHEN _queue <> _own.id THEN (read_queue(_queue)).name ELSE _own.name END);
     END LOOP;
+END $$;
+
+-- Returns how many milliseconds are left of each current silence.
+CREATE FUNCTION silences() RETURNS text LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+BEGIN
+    RETURN coalesce(json_object_agg(kind, time_left), '{}')
+    FROM unnest('{tasks,resumptions,cancellations}'::text[]) AS kind,
+         int8mi(pg_sequence_last_value('silence_of_' || kind), to_millis(clock_timestamp())) AS time_left
+    WHERE time_left BETWEEN 1 AND 500;
 END $$;

@@ -103,6 +103,20 @@ BEGIN
     FROM queues JOIN pg_locks ON transactionid = queues.xmax WHERE granted AND transactionid = ANY (_holders) GROUP BY pid;
 END $$;
 
+CREATE FUNCTION items_set_aside() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
+    SELECT format('queue %s has set work aside, because it could not %s %s: %s', queues.name, chore.kind,
+                  coalesce('task ' || coalesce(request.task, task.public_id), request.body #>> '{audit,target}',
+                           'the tasks with ' || coalesce(request.group_name, request.unique_key), 'its tables'), error),
+           concat(format('remove the cause; workers try again in %s s, or at once after UPDATE %I.failed_chores SET retry_at = now()',
+                         millis_until(retry_at) / 1000, current_schema),
+                  format('; to discard the call for good, run DELETE FROM %I.requests WHERE number = ', current_schema) || request.number)
+    FROM queues JOIN failed_chores AS chore ON chore.queue = queues.id AND cardinality(items) = 1 AND items[1] = ANY (set_aside)
+    LEFT JOIN requests AS request ON request.number = items[1] LEFT JOIN task_with_id(items[1]) AS task ON true
+    WHERE coalesce(request.number, task.id, 0) = items[1]
+      AND NOT EXISTS (SELECT FROM failed_chores WHERE (queue, items) = (chore.queue, chore.items) AND number > chore.number)
+    ORDER BY chore.number LIMIT 10
+$$;
+
 -- Returns the warnings, or raises an error if the store cannot work.
 CREATE FUNCTION probe(_request jsonb) RETURNS json LANGUAGE plpgsql SET enable_seqscan = on SET enable_hashjoin = on AS $$
 DECLARE
@@ -129,6 +143,7 @@ BEGIN
         UNION ALL SELECT * FROM bloat()
         UNION ALL SELECT * FROM table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock}', 'write to')
         UNION ALL SELECT * FROM queue_locks()
+        UNION ALL SELECT * FROM items_set_aside()
     ) AS warnings);
 END $$;
 

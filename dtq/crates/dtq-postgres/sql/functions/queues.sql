@@ -14,38 +14,40 @@
 --
 -- A call records its locks in `dtq.*` settings, which contracts.sql lists.
 
--- Lets this transaction free its locks before its commit is on disk. `run` waits for the disk afterwards.
+-- Lets this transaction free its locks before its commit is on disk. The entry point waits for the disk afterwards.
 CREATE FUNCTION unlock_early() RETURNS text RETURN set_config('synchronous_commit', 'off', true);
 
 CREATE FUNCTION lock_queue(_id int, OUT _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM unlock_early(), set_config('dtq.own_queue', _id::text, true);
-    SELECT * INTO _queue FROM queues WHERE id = _id FOR NO KEY UPDATE;
+    SELECT * INTO _queue FROM queues WHERE id BETWEEN _id AND _id ORDER BY id DESC LIMIT 1 FOR NO KEY UPDATE;
     _queue := drop_future_bounds(_queue);
+END $$;
+
+-- Call this before writing without the lock of the queue. The lock on the table only makes the call visible to `running_calls`.
+CREATE FUNCTION begin_without_lock(_queue queues) RETURNS queues LANGUAGE plpgsql AS $$
+BEGIN
+    LOCK cleanups IN ROW SHARE MODE;
+    RETURN CASE WHEN has_future_bounds(_queue) THEN lock_queue(_queue.id) ELSE _queue END;
 END $$;
 
 -- Returns the queue that `lock_queue` has locked in this transaction, or NULL.
 CREATE FUNCTION own_queue() RETURNS int RETURN nullif(current_setting('dtq.own_queue', true), '')::int;
 
 -- Locks a further queue, because a workflow and its steps may be in different ones. Waiting could deadlock, so this returns false
--- if another transaction holds the lock. The caller then skips that queue, and `run` rolls back and repeats the whole call.
+-- if another transaction holds the lock. The caller then skips that queue, and the entry point repeats the whole call.
 CREATE FUNCTION also_lock(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF _queue = own_queue() THEN
         RETURN true;
     END IF;
-    PERFORM add_queue_to('dtq.other_queues', _queue);
     IF EXISTS (SELECT FROM queues WHERE id = _queue FOR NO KEY UPDATE SKIP LOCKED) OR NOT EXISTS (SELECT FROM queues WHERE id = _queue) THEN
         PERFORM drop_future_bounds(queues) FROM queues WHERE id = _queue;
         RETURN true;
     END IF;
-    PERFORM set_config('dtq.lacks_lock', 'on', true);
+    PERFORM add_item('dtq.missing_locks', _queue::text);
     RETURN false;
 END $$;
-
--- If `also_lock` has failed, returns the queues that the repeated call must lock first. Otherwise returns NULL.
-CREATE FUNCTION locks_for_repeat(_earlier int[], _own int) RETURNS int[]
-RETURN CASE WHEN current_setting('dtq.lacks_lock', true) = 'on' THEN _earlier || _own || queues_in('dtq.other_queues') END;
 
 -- Calls `also_lock` for each name, and creates missing queues. Two calls that create the same queues wait for each other, so the
 -- names must be sorted to prevent a deadlock.
@@ -88,7 +90,6 @@ BEGIN
     INSERT INTO claim_states VALUES (_queue) ON CONFLICT DO NOTHING;
     INSERT INTO cleanups (queue, cleaned_at) VALUES (_queue, clock()) ON CONFLICT DO NOTHING;
     INSERT INTO totals VALUES (_queue) ON CONFLICT DO NOTHING;
-    INSERT INTO notifications VALUES (_queue, 'tasks'), (_queue, 'resumptions') ON CONFLICT DO NOTHING;
 END $$;
 
 -- Returns a queue, which it creates if necessary. It loops because the next ids may be taken after an import or logical replication.
@@ -103,6 +104,9 @@ BEGIN
         END IF;
     END LOOP;
 END $$;
+
+CREATE FUNCTION create_and_lock(_queue queues, _creates boolean DEFAULT true) RETURNS queues
+RETURN lock_queue(CASE WHEN _queue.id IS NULL AND _creates THEN (create_queue(_queue.name)).id ELSE _queue.id END);
 
 -- Call this after a pause, a limit or a cooldown has changed. A claim without the lock then starts nothing under the old rules.
 CREATE FUNCTION rules_changed(_queue int) RETURNS void LANGUAGE plpgsql AS $$

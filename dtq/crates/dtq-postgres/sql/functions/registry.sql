@@ -46,8 +46,11 @@ BEGIN
             PERFORM record_worker_event(_own.id, 'worker_started', _events_to_keep);
         END IF;
     END IF;
-    RETURN json_build_object('now', to_millis(_now),
-                             'needs_manifest', take_duty('declare ' || (_request ->> 'manifest'), _now, declaration_interval()) IS TRUE);
+    -- The workers with the same queues poll a silent store one after another, see src/notifications.rs.
+    RETURN json_build_object(
+        'now', to_millis(_now), 'needs_manifest', take_duty('declare ' || (_request ->> 'manifest'), _now, declaration_interval()) IS TRUE,
+        'peers', json_build_object('queues', _own.queues, 'count', count(*), 'before', count(*) FILTER (WHERE id < _own.id)))
+    FROM members WHERE queues = _own.queues AND expires_at > _now;
 END $$;
 
 CREATE FUNCTION deregister(_id text, _events_to_keep bigint) RETURNS void LANGUAGE plpgsql AS $$

@@ -13,15 +13,21 @@ BEGIN
     END IF;
 END $$;
 
--- Returns the number of the last request if the sequence has not reached it.
-CREATE FUNCTION last_unknown_request() RETURNS bigint LANGUAGE plpgsql AS $$
+-- Reads the queue of a call. Only its name is set if it does not exist yet. A recent cleanup shows that the sequence is not behind,
+-- so a busy queue skips `catch_up_numbers`.
+CREATE FUNCTION open_queue(_name text, _reads_requests boolean, OUT _queue queues, OUT _cleaned_at timestamptz) LANGUAGE plpgsql AS $$
+DECLARE
+    _found pg_catalog.record;
 BEGIN
-    RETURN number FROM requests WHERE number >= (SELECT last_value FROM numbers) ORDER BY number DESC LIMIT 1;
+    SELECT own, cleaned_at, cleaned_number INTO _found FROM queue_with_name(_name) AS own LEFT JOIN last_cleanup(own.id) ON true;
+    _queue := _found.own;
+    _queue.name := _name;
+    _cleaned_at := _found.cleaned_at;
+    IF (is_within('5 s', _cleaned_at) AND _found.cleaned_number <= pg_sequence_last_value('numbers')) IS NOT TRUE THEN
+        PERFORM catch_up_numbers(greatest(_found.cleaned_number, (_queue.mark).number, (
+            SELECT number FROM requests WHERE _reads_requests AND number >= (SELECT last_value FROM numbers) ORDER BY number DESC LIMIT 1)));
+    END IF;
 END $$;
-
--- A recent cleanup shows that the sequence is not behind, so a busy queue can skip `catch_up_numbers`.
-CREATE FUNCTION numbers_may_lag(_cleaned_at timestamptz, _cleaned_number bigint) RETURNS boolean
-RETURN (is_within('5 s', _cleaned_at) AND _cleaned_number <= pg_sequence_last_value(to_regclass('numbers'))) IS NOT TRUE;
 
 -- Returns the actual counts of a queue minus the stored ones. Every transition changes both alike, so this needs no lock.
 CREATE FUNCTION count_errors(_queue int) RETURNS TABLE (name text, error numeric) LANGUAGE sql STABLE AS $$
@@ -54,8 +60,7 @@ END $$;
 
 CREATE FUNCTION needs_rebuild(_queue int) RETURNS boolean STABLE
 RETURN EXISTS (SELECT FROM count_errors(_queue) WHERE error <> 0)
-    OR NOT EXISTS (SELECT FROM claim_states JOIN cleanups USING (queue) JOIN totals USING (queue) JOIN notifications USING (queue)
-                   WHERE queue = _queue)
+    OR NOT EXISTS (SELECT FROM claim_states JOIN cleanups USING (queue) JOIN totals USING (queue) WHERE queue = _queue)
     OR EXISTS (SELECT FROM (
            SELECT name, group_name, level, -queued FROM turns_of(read_queue(_queue))
            UNION ALL SELECT name, group_name, level, 1 FROM tasks WHERE queue = _queue AND has_group AND level >= front_level() AND position IS NOT NULL
@@ -106,11 +111,12 @@ BEGIN
     RETURN true;
 END $$;
 
--- An upgrade keeps the trigger, because dropping it would wait for every reader of the table.
-CREATE OR REPLACE FUNCTION repair_after_truncation() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+CREATE FUNCTION repair_after_truncation() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 BEGIN
     PERFORM repair();
     RETURN NULL;
 END $$;
 
-CREATE OR REPLACE TRIGGER repair_after_truncation AFTER TRUNCATE ON tasks EXECUTE FUNCTION repair_after_truncation();
+IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass('tasks') AND tgname = 'repair_after_truncation') THEN
+    CREATE TRIGGER repair_after_truncation AFTER TRUNCATE ON tasks EXECUTE FUNCTION repair_after_truncation();
+END IF;

@@ -1,10 +1,12 @@
 -- Applies the requests that transactions.sql has recorded, in the order of their commits.
 --
--- Each call that looks at a queue first *catches up*: it applies a batch of requests in a transaction of its own. That is usually all
--- of them. After a very large commit, it continues only while it depends on those that are left.
+-- A call that looks at the tasks of a queue first *catches up*: it applies requests as chores, in a transaction of its own. That is
+-- usually all of them. Claims work off the rest of a large commit, and another call waits only if it depends on those that are left.
 
-CREATE FUNCTION committed_requests(_queue queues) RETURNS SETOF requests LANGUAGE sql STABLE AS $$
-    SELECT * FROM requests WHERE queue = _queue.name AND position >= coalesce(_queue.min_change, 0) ORDER BY position, number
+-- `_name` is for a queue that has no row yet.
+CREATE FUNCTION committed_requests(_queue queues, _name text DEFAULT NULL) RETURNS SETOF requests LANGUAGE sql STABLE AS $$
+    SELECT * FROM requests WHERE queue = coalesce(_name, _queue.name) AND position >= coalesce(_queue.min_change, 0)
+    AND NOT is_set_aside(_queue, number) ORDER BY position, number
 $$;
 
 CREATE FUNCTION first_commit(_queue queues) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
@@ -12,15 +14,17 @@ BEGIN
     RETURN committed_at FROM committed_requests(_queue) LIMIT 1;
 END $$;
 
--- The requests that can keep a task from starting. The expressions select the index `requests_to_act`.
-CREATE FUNCTION committed_actions(_queue queues) RETURNS SETOF requests LANGUAGE sql STABLE AS $$
-    SELECT * FROM requests
-    WHERE queue = _queue.name AND ARRAY[kind] <@ '{cancel,change}' AND coalesce(position, 0) >= coalesce(_queue.min_change, 0)
-$$;
+-- Returns true if a request may keep a task from starting. The expressions select the index `requests_to_act`.
+CREATE FUNCTION has_actions(_queue queues) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM requests WHERE queue = _queue.name AND ARRAY[kind] <@ '{cancel,change}'
+                   AND coalesce(position, 0) >= coalesce(_queue.min_change, 0) AND NOT is_set_aside(_queue, number));
+END $$;
 
-CREATE FUNCTION requests_mentioning(_queue text, _text text) RETURNS SETOF requests LANGUAGE sql STABLE AS $$
+CREATE FUNCTION requests_mentioning(_queue text, _text text, _kinds_in_group text[] DEFAULT '{signal}') RETURNS SETOF requests
+LANGUAGE sql STABLE AS $$
     SELECT * FROM (
-        SELECT * FROM requests WHERE task = _text UNION ALL SELECT * FROM requests WHERE group_name = _text
+        SELECT * FROM requests WHERE task = _text UNION ALL SELECT * FROM requests WHERE group_name = _text AND kind = ANY (_kinds_in_group)
         UNION ALL SELECT * FROM requests WHERE idempotency_key = _text UNION ALL SELECT * FROM requests WHERE unique_key = _text
     ) AS mentions WHERE queue = _queue
 $$;
@@ -55,15 +59,14 @@ BEGIN
 END $$;
 
 -- Returns the next batch of unfinished tasks for a request that names a group. They come newest first, so that an ordered group does
--- not advance.
+-- not advance. The expression selects the index `tasks_unfinished_in_groups`.
 CREATE FUNCTION group_targets(_queue int, _request requests) RETURNS bigint[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
         SELECT id FROM tasks
-        WHERE nullif(group_name, '') = _request.group_name AND queue = _queue AND status <= 'running'
-          AND (_request.names IS NULL OR name = ANY (_request.names))
-          AND (nullif(name, ''), id) < (coalesce(_request.cursor_name, after_all_names()), coalesce(_request.cursor_id, 0))
-        ORDER BY nullif(name, '') DESC, id DESC LIMIT batch_size());
+        WHERE queue = _queue AND has_group AND finished_at IS NULL AND group_name = _request.group_name
+          AND -id > -coalesce(_request.cursor, _request.position) AND (_request.names IS NULL OR name = ANY (_request.names))
+        ORDER BY -id LIMIT batch_size());
 END $$;
 
 CREATE FUNCTION age_of(_at timestamptz) RETURNS bigint RETURN greatest(to_millis(clock()) - to_millis(time_of(_at)), 0);
@@ -73,6 +76,7 @@ CREATE FUNCTION call_of(_request requests, _is_repeated boolean, OUT _call call)
 BEGIN
     _call := jsonb_populate_record(NULL::call, _request.body);
     _call.public_id := _request.task;
+    _call.position := _request.task_position;
     _call.committed_at := _request.committed_at;
     _call.age_ms := age_of(_request.called_at);
     _call.delay_ms := _call.delay_ms - _call.age_ms;
@@ -82,40 +86,71 @@ BEGIN
 END $$;
 
 -- Enqueues consecutive requests together. They may come from different clients, so only the store can find repeated keys.
-CREATE FUNCTION apply_calls(_queue queues, _requests requests[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
+--
+-- Of the calls with the same keys and options, only the first and the last can have an effect. The others just get their task's id.
+CREATE FUNCTION apply_calls(_queue queues, _numbers bigint[], _deadline timestamptz) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    _request requests;
+    _own record;
     _calls call[];
     _payloads bytea[];
-    _keys text[];
     _seen text[] := '{}';
     _contested int[] := '{}';
-    _outcomes json;
+    _applied bigint[];  -- the numbers of `_calls`
+    _outcome_of int[];  -- for each request, an index of `_calls`
+    _outcomes jsonb;
+    _count int;
 BEGIN
-    FOREACH _request IN ARRAY _requests LOOP
-        _keys := array_remove(ARRAY[_request.idempotency_key, _request.unique_key,
-                                    CASE WHEN _request.body ->> 'ordering' <> 'merge' THEN _request.group_name END], NULL);
-        _calls := array_append(_calls, call_of(_request, _keys && _seen));
-        _payloads := array_append(_payloads, _request.payload);
-        _seen := _seen || _keys;
+    FOR _own IN
+        SELECT request, keys, number, first_value(number) OVER alike AS first, lead(number) OVER alike IS NULL AS is_last
+        FROM unnest(_numbers) WITH ORDINALITY AS own (wanted), LATERAL (
+            SELECT *, requests AS request,
+                   array_remove(ARRAY[idempotency_key, unique_key, CASE WHEN body ->> 'ordering' <> 'merge' THEN group_name END], NULL) AS keys
+            FROM requests WHERE number = wanted LIMIT 1) AS found
+        WINDOW alike AS (PARTITION BY CASE WHEN coalesce(idempotency_key, unique_key) IS NULL THEN number END, idempotency_key, unique_key,
+                                      body - '{payload_hash,metadata}'::text[],
+                                      -- These keys can expire between two commits.
+                                      CASE WHEN body ?| '{unique_period_ms,idempotency_key}' THEN position END ORDER BY ordinality)
+        ORDER BY ordinality
+    LOOP
+        IF _own.number <> _own.first AND NOT _own.is_last THEN
+            _outcome_of := array_append(_outcome_of, array_position(_applied, _own.first));
+            CONTINUE;
+        END IF;
+        _calls := array_append(_calls, call_of(_own.request, _own.keys && _seen));
+        _payloads := array_append(_payloads, (_own.request).payload);
+        _applied := array_append(_applied, _own.number);
+        _outcome_of := array_append(_outcome_of, cardinality(_applied));
+        _seen := _seen || _own.keys;
     END LOOP;
-    IF _seen <> '{}' THEN
+    IF cardinality(_outcome_of) IS DISTINCT FROM cardinality(_numbers) THEN
+        -- An operator has just discarded one.
+        RETURN false;
+    ELSIF _seen <> '{}' THEN
         _contested := contested_calls(_queue.id, _calls);
     END IF;
 
-    _outcomes := insert_calls(_queue, _calls, _payloads, _contested, _depth => NULL);
+    _outcomes := insert_calls(_queue, _calls, _payloads, _contested, _depth => NULL, _deadline => _deadline);
+    _count := coalesce(array_position(_outcome_of, jsonb_array_length(_outcomes) + 1) - 1, cardinality(_numbers));
     IF _contested <> '{}' THEN
         INSERT INTO merged_calls (public_id, owner)
-        SELECT _calls[ordinality].public_id, owner.id
-        FROM json_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(value ->> 'owner')) AS owner;
+        SELECT (SELECT task FROM requests WHERE number = _numbers[place]), owner.id
+        FROM jsonb_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(coalesce(value ->> 'owner', value #>> '{}'))) AS owner,
+             unnest(array_positions(_outcome_of[:_count], ordinality::int)) AS place
+        WHERE owner.id <> _numbers[place];
     END IF;
+    DELETE FROM requests WHERE number = ANY (_numbers[:_count]);
+    RETURN _count = cardinality(_numbers);
 END $$;
 
--- Applies a cancellation, a change or a signal. Its caller has gone, so the audit log gets what a task has refused.
-CREATE FUNCTION apply_to_tasks(_queue int, _request requests, _ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+-- Applies any other request. Returns false if it has not reached all tasks of its group yet. Its caller has gone, so the audit log
+-- gets what a task has refused.
+CREATE FUNCTION apply_request(_queue int, _number bigint, _deadline timestamptz) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
+    _request requests := requests FROM requests WHERE number = _number;
     _action action := jsonb_populate_record(NULL::action, _request.body);
     _audit jsonb := _request.body -> 'audit';
+    _is_for_group boolean := _request.task IS NULL AND _request.group_name IS NOT NULL;
+    _ids bigint[] := CASE WHEN _is_for_group THEN group_targets(_queue, _request) ELSE named_targets(_queue, _request) END;
     _id bigint;
     _task tasks;
     _outcome jsonb;
@@ -124,22 +159,22 @@ DECLARE
 BEGIN
     _action.delay_ms := _action.delay_ms - age_of(_request.called_at);
     FOREACH _id IN ARRAY _ids LOOP
+        -- A request that was set aside must not reach a later task with its key.
+        CONTINUE WHEN _id > _request.position AND _request.task IS NULL;
         _task := lock_task(_id);
-        IF _request.kind = 'signal' THEN
-            IF accepts_signals(_task) THEN
-                PERFORM append_signal(_task, _request.payload, age_of(_request.committed_at));
-            END IF;
-            CONTINUE;
-        END IF;
-        _outcome := refusal(_task, _action, _seen_finished_at => NULL);
-        IF _outcome IS NULL THEN
-            _outcome := apply_action(_task, _action, _payload => NULL);
+        IF _request.kind = 'complete' THEN
+            PERFORM finish_if_completed(_task);
+        ELSIF _request.kind = 'signal' THEN
+            PERFORM append_signal(_task, _request.payload, age_of(_request.committed_at)) WHERE accepts_signals(_task);
+        ELSE
+            _outcome := coalesce(refusal(_task, _action, _seen_finished_at => NULL), apply_action(_task, _action, _payload => NULL));
         END IF;
         IF _outcome ->> 'outcome' IN ('done', 'requested') THEN
             _applied := _applied + 1;
         ELSIF _outcome ->> 'outcome' IN ('unchangeable', 'protected', 'too_late') THEN
             _refused := _refused || format('%s (%s)', _task.public_id, coalesce(_outcome ->> 'other', _outcome ->> 'outcome'));
         END IF;
+        EXIT WHEN _is_for_group AND clock_timestamp() > _deadline;
     END LOOP;
 
     IF _refused IS NOT NULL THEN
@@ -148,159 +183,120 @@ BEGIN
     IF _applied > 0 OR _refused IS NOT NULL THEN
         PERFORM write_audit(_queue, _audit, _applied);
     END IF;
+    IF cardinality(_ids) = batch_size() OR _id <> _ids[cardinality(_ids)] THEN
+        UPDATE requests SET cursor = _id WHERE number = _number;
+        RETURN false;
+    END IF;
+    DELETE FROM requests WHERE number = _number;
+    RETURN true;
 END $$;
 
--- Applies a request other than an enqueue. Returns how many tasks it has reached. After a full batch, the request remains.
-CREATE FUNCTION apply_request(_queue int, _request requests) RETURNS int LANGUAGE plpgsql AS $$
-DECLARE
-    _ids bigint[];
+CREATE FUNCTION requests_per_call() RETURNS int IMMUTABLE RETURN 512;
+
+-- Sets aside the next requests that share a task, a key or a group with one that is set aside, so that they keep their order. New
+-- tasks do not wait for each other in a group without an order. Returns true if there were any.
+CREATE FUNCTION set_followers_aside(_queue queues, _now timestamptz) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    IF _request.kind = 'complete' THEN
-        PERFORM finish_if_completed(lock_task(id_of(_request.task)));
-        RETURN 1;
-    END IF;
-    _ids := CASE WHEN _request.group_name IS NULL THEN named_targets(_queue, _request) ELSE group_targets(_queue, _request) END;
-    PERFORM apply_to_tasks(_queue, _request, _ids);
-    IF cardinality(_ids) = batch_size() THEN
-        UPDATE requests SET (cursor_name, cursor_id) = (SELECT name, id FROM task_with_id(_ids[batch_size()])) WHERE number = _request.number;
-    END IF;
-    RETURN cardinality(_ids);
+    INSERT INTO failed_chores (queue, kind, items, error, retry_at)
+    SELECT _queue.id, own.kind, ARRAY[own.number], 'an earlier call for the same task, key or group is set aside', earlier.retry_at
+    FROM (SELECT * FROM committed_requests(_queue) LIMIT requests_per_call()) AS own, LATERAL (
+        SELECT retry_at FROM failed_chores, LATERAL (SELECT * FROM requests WHERE number = items[1] LIMIT 1) AS other
+        WHERE failed_chores.queue = _queue.id AND cardinality(items) = 1 AND retry_at > _now
+          AND (other.position, other.number) < (own.position, own.number)
+          AND (ARRAY[other.task, other.idempotency_key, other.unique_key] && ARRAY[own.task, own.idempotency_key, own.unique_key]
+               OR other.group_name = own.group_name AND (own.task IS NULL OR own.body ->> 'ordering' <> 'merge'))
+        ORDER BY failed_chores.number LIMIT 1) AS earlier;
+    RETURN FOUND;
 END $$;
 
 -- Applies a batch. Returns false if requests may be left. The caller holds the lock of the queue.
-CREATE FUNCTION apply_requests(_queue queues) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION apply_requests(_queue queues, OUT _is_done boolean) LANGUAGE plpgsql AS $$
 DECLARE
-    _tasks_left int := 2 * batch_size();
-    _bytes_left bigint := batch_bytes();
-    _request requests;
-    _calls requests[];
-    _reached int;
-    _applied bigint[];
-    _is_done boolean := true;
+    _now timestamptz := clock();
+    _chores chore[];
 BEGIN
-    FOR _request IN SELECT * FROM committed_requests(_queue) LOOP
-        _is_done := _tasks_left > 0 AND _bytes_left > 0;
-        EXIT WHEN NOT _is_done;
-        IF _request.kind = 'enqueue' THEN
-            _calls := array_append(_calls, _request);
-            _reached := 1;
-        ELSE
-            PERFORM apply_calls(_queue, _calls);
-            _calls := NULL;
-            _reached := apply_request(_queue.id, _request);
-            _is_done := _reached < batch_size();
-            EXIT WHEN NOT _is_done;
-        END IF;
-        _applied := array_append(_applied, _request.number);
-        _tasks_left := _tasks_left - greatest(_reached, 1);
-        _bytes_left := _bytes_left - coalesce(length(_request.payload), 0);
-    END LOOP;
-    PERFORM apply_calls(_queue, _calls);
-    DELETE FROM requests WHERE number = ANY (_applied);
-
-    IF NOT _is_done THEN
-        PERFORM note_work(_queue.id);
-    ELSIF cardinality(_applied) = 1 AND _calls IS NOT NULL THEN
-        -- Its commit has announced this task, and a second message would make the queue seem busy.
-        PERFORM forget_work('tasks');
+    IF _queue.set_aside IS NOT NULL THEN
+        _queue := update_set_aside(_queue.id);
     END IF;
-    RETURN _is_done;
-END $$;
-
--- Returns the queues in which a call must catch up. A user who may only read sees the tasks as they are.
-CREATE FUNCTION queues_behind(_operation text, _queue queues, _input jsonb, OUT _names text[]) LANGUAGE plpgsql AS $$
-BEGIN
-    -- `locks` is false for plain successes, see `settle`.
-    IF _operation IN ('report', 'heartbeat', 'declare', 'add_to_series', 'series', 'due_kept_steps') OR _input -> 'locks' = 'false' THEN
-        _names := '{}';
-    ELSIF _queue.name IS NOT NULL AND NOT _input ? 'other_queues' THEN
-        _names := ARRAY(SELECT queue FROM committed_requests(_queue) LIMIT 1);
-    ELSE
-        _names := CASE
-            WHEN _queue.name IS NOT NULL THEN _queue.name || texts(_input -> 'other_queues')
-            WHEN _operation = 'get' THEN ARRAY[queue_of(_input #>> '{}')]
-            WHEN _operation = 'next_work' THEN texts(_input -> 'names')
-            WHEN _operation IN ('cancellations', 'events') THEN texts(_input -> 'queues') END;
-        _names := ARRAY(SELECT own FROM unnest(_names) AS own, queue_named(own) AS named WHERE (SELECT true FROM committed_requests(named) LIMIT 1));
+    -- Consecutive enqueues form one chore.
+    SELECT coalesce(array_agg(chore), '{}'), (sum(size) < requests_per_call() AND sum(bytes) < batch_bytes()) IS NOT FALSE
+    INTO _chores, _is_done FROM (
+        SELECT (kind, array_agg(number ORDER BY position, number))::chore, count(*), sum(bytes) FROM (
+            SELECT position, number, kind, bytes, sum(bytes) OVER earlier - bytes AS bytes_before,
+                   count(*) FILTER (WHERE kind <> 'enqueue') OVER earlier AS actions
+            FROM (SELECT *, coalesce(length(payload), 0) AS bytes FROM committed_requests(_queue) LIMIT requests_per_call()) AS first
+            WINDOW earlier AS (ROWS UNBOUNDED PRECEDING)) AS counted
+        WHERE bytes_before < batch_bytes() GROUP BY actions, kind ORDER BY actions, kind = 'enqueue') AS runs (chore, size, bytes);
+    -- This comes second, so that it sees every request of the batch.
+    IF _queue.set_aside IS NOT NULL AND set_followers_aside(_queue, _now) THEN
+        PERFORM update_set_aside(_queue.id);
+        _is_done := false;
+        RETURN;
     END IF;
-    IF _names <> '{}' AND (current_setting('transaction_read_only')::boolean OR NOT has_table_privilege('requests', 'DELETE')) THEN
-        _names := '{}';
+    _is_done := do_chores(_queue, _chores) AND _is_done;
+    IF cardinality(_chores) = 1 AND _chores[1].kind = 'enqueue' THEN
+        -- Their commits have announced these tasks, and a second message would make the store seem busy.
+        PERFORM forget_work(_queue.id, 'tasks');
     END IF;
 END $$;
 
--- Returns true if the remaining requests can change the outcome of a call, other than by the order of unrelated tasks.
-CREATE FUNCTION depends_on_requests(_operation text, _queue queues, _input jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
+-- Returns those of the queues that have requests to apply. A user who may only read sees the tasks as they are.
+CREATE FUNCTION queues_behind(_names text[]) RETURNS text[] LANGUAGE plpgsql STRICT AS $$
 BEGIN
-    IF _operation IN ('claim', 'claim_resumptions') THEN
-        -- A claim may proceed with up to a batch of actions left, because `has_overtaken_action` checks them afterwards.
-        RETURN EXISTS (SELECT FROM committed_actions(_queue) OFFSET batch_size());
-    ELSIF _operation = 'may_start' AND NOT EXISTS (SELECT FROM committed_actions(_queue)) THEN
-        RETURN false;
-    ELSIF _operation IN ('list', 'search', 'count') AND NOT _input ?| '{group,key}' THEN
-        RETURN true;
-    END IF;
+    RETURN array_agg(own_name) FROM unnest(_names) AS own_name LEFT JOIN queue_with_name(own_name) AS own ON true
+    WHERE (SELECT true FROM committed_requests(own, own_name)
+           WHERE NOT current_setting('transaction_read_only')::boolean AND has_table_privilege('requests', 'DELETE') LIMIT 1);
+END $$;
 
-    -- Any text in the call may be an id, a key or a group. A request may name the same task in another way.
+-- Returns true if a request may concern a task that a call names. Any text in the call may be an id, a key or a group, and a request
+-- may name the same task in another way. A new task in a group concerns only the calls that list that group, or that follow it.
+CREATE FUNCTION are_mentioned(_queue queues, _input jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _kinds text[] := '{cancel,change,signal}'::text[]
+        || CASE WHEN _input ? 'group' OR _input @? '$.**.ordering ? (@ != "merge")' THEN '{enqueue,complete}'::text[] END;
+BEGIN
     RETURN EXISTS (
         WITH texts AS (
             SELECT DISTINCT resolve_id(value #>> '{}') AS text FROM jsonb_path_query(_input, 'strict $.** ? (@.type() == "string")') AS value
         ), related AS (
-            SELECT unnest(ARRAY[public_id, group_name, idempotency_key, unique_key]) FROM texts, LATERAL (
+            SELECT unnest(ARRAY[public_id, group_name, idempotency_key, unique_key] || ARRAY(SELECT public_id FROM merged_calls WHERE owner = id))
+            FROM texts, LATERAL (
                 SELECT * FROM tasks WHERE public_id = text
                 UNION ALL SELECT task.* FROM keys, task_with_id(id_of(keys.owner)) AS task WHERE keys.queue = _queue.id AND key = text) AS named
         )
-        SELECT FROM (SELECT text FROM texts UNION ALL TABLE related) AS own
-        WHERE (SELECT true FROM requests_mentioning(_queue.name, own.text) LIMIT 1));
+        SELECT FROM (SELECT text FROM texts UNION TABLE related) AS own
+        WHERE (SELECT true FROM requests_mentioning(_queue.name, own.text, _kinds) WHERE NOT is_set_aside(_queue, number) LIMIT 1));
 END $$;
 
--- Applies a batch in the first of the queues `_behind`. Removes that queue from the list once the call may proceed.
--- `_locks` is the result of `locks_for_repeat`.
-CREATE FUNCTION catch_up(_operation text, _input jsonb, _deadline timestamptz, _events_to_keep bigint, INOUT _locks int[], INOUT _behind text[])
+-- Returns true if the remaining requests can change the outcome of a call, other than by the order of unrelated tasks.
+-- `claim_reply` checks a claim afterwards.
+CREATE FUNCTION depends_on_requests(_queue queues, _operation text, _input jsonb) RETURNS boolean
+RETURN CASE WHEN _operation IN ('claim', 'claim_resumptions') OR _operation = 'may_start' AND NOT has_actions(_queue) THEN false
+            WHEN _input @> '{"is_exhaustive": true}' AND NOT _input ?| '{group,key}' THEN true
+            ELSE are_mentioned(_queue, _input) END;
+
+-- Applies a batch of requests. `_must_wait` is true if the call depends on some that are left.
+CREATE FUNCTION catch_up(_name text, _operation text, _input jsonb, _events_to_keep bigint, OUT _has_more boolean, OUT _must_wait boolean)
 LANGUAGE plpgsql AS $$
 DECLARE
-    _queue queues := queue_named(_behind[1]);
-    _is_done boolean;
+    _queue queues := queue_named(_name);
 BEGIN
-    IF clock_timestamp() > _deadline THEN
-        RAISE object_not_in_prerequisite_state USING MESSAGE = format(
-            'queue %s is still applying a large number of calls from transactions; try again in a moment', _queue.name);
-    END IF;
-
-    _queue := lock_queue(coalesce(_queue.id, (create_queue(_queue.name)).id));
-    _is_done := apply_requests(_queue);
-    _locks := locks_for_repeat(_locks, _queue.id);
-    IF _locks IS NULL THEN
-        PERFORM clean_up_after(late_cleanup_pause('enqueue', _queue), _queue.id, _cleaned_at => NULL, _events_to_keep => _events_to_keep),
-                announce_noted_work(_queue);
-        IF _is_done OR NOT depends_on_requests(_operation, _queue, _input) THEN
-            _behind := _behind[2:];
+    IF _operation NOT IN ('claim', 'claim_resumptions') THEN
+        _has_more := EXISTS (SELECT FROM committed_requests(_queue) OFFSET requests_per_call());
+        IF _has_more AND NOT depends_on_requests(_queue, _operation, _input) THEN
+            RETURN;
         END IF;
     END IF;
+    _queue := create_and_lock(_queue);
+    _has_more := NOT apply_requests(_queue);
+    _must_wait := _has_more AND depends_on_requests(_queue, _operation, _input);
+    PERFORM clean_up_after_enqueue(_queue, cleanup_time(_queue.id), _events_to_keep);
 END $$;
 
--- Returns true if a cancellation or a change that is not applied yet may concern a task that a claim has started.
-CREATE FUNCTION has_overtaken_action(_queue queues, _started bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
-DECLARE
-    _action requests;
-BEGIN
-    FOR _action IN SELECT * FROM committed_actions(_queue) LOOP
-        IF _started && named_targets(_queue.id, _action)
-           OR _action.group_name IN (SELECT group_name FROM unnest(_started) AS own, task_with_id(own)) THEN
-            RETURN true;
-        END IF;
-    END LOOP;
-    -- After a loop, FOUND says whether it has run at all.
-    IF NOT FOUND THEN
-        RETURN false;
-    END IF;
-    -- An action may also name a call that will be merged into such a task.
-    RETURN EXISTS (SELECT FROM unnest(_started) AS own, task_with_id(own), unnest(ARRAY[idempotency_key, unique_key]) AS key
-                   WHERE (SELECT true FROM requests_mentioning(_queue.name, key) LIMIT 1));
-END $$;
-
+-- The limit keeps a huge commit from stopping the calls that would report it.
 CREATE FUNCTION pending_calls(_queue queues) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN count(*) FROM committed_requests(_queue) WHERE kind = 'enqueue';
+    RETURN count(*) FROM (SELECT kind FROM committed_requests(_queue) LIMIT 500000) AS first WHERE kind = 'enqueue';
 END $$;
 
 -- Like `counts_of`, but calls that have not been applied yet count as queued.

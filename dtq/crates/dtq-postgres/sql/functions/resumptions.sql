@@ -23,12 +23,13 @@ CREATE FUNCTION ready_resumptions(_queue queues, _count int) RETURNS SETOF bigin
 $$;
 
 CREATE FUNCTION cancelled_workflows_due(_queue queues) RETURNS SETOF workflows LANGUAGE sql STABLE AS $$
-    SELECT * FROM workflows WHERE queue = _queue.id AND resume_at = '-infinity' ORDER BY task
+    SELECT * FROM workflows WHERE queue = _queue.id AND resume_at = '-infinity' AND NOT is_set_aside(_queue, task) ORDER BY task
 $$;
 
 -- The workflows that are due by `_until`, apart from those of `cancelled_workflows_due`.
 CREATE FUNCTION workflows_due(_queue queues, _until timestamptz) RETURNS SETOF workflows LANGUAGE sql STABLE AS $$
-    SELECT * FROM workflows WHERE queue = _queue.id AND resume_at BETWEEN greatest(_queue.min_time, 'epoch') AND _until ORDER BY resume_at, task
+    SELECT * FROM workflows WHERE queue = _queue.id AND resume_at BETWEEN greatest(_queue.min_time, 'epoch') AND _until
+    AND NOT is_set_aside(_queue, task) ORDER BY resume_at, task
 $$;
 
 CREATE FUNCTION next_resumption(_queue queues) RETURNS timestamptz LANGUAGE plpgsql AS $$
@@ -51,18 +52,10 @@ DECLARE
     _task tasks;
     _ids bigint[];
 BEGIN
-    FOR _id IN SELECT task FROM cancelled_workflows_due(_queue) UNION ALL SELECT task FROM workflows_due(_queue, _due_by) LIMIT batch_size() LOOP
-        _task := lock_task(_id);
-        IF _task.status < 'queued' THEN
-            PERFORM promote(_task);
-        ELSE
-            -- Its task was changed or deleted by hand.
-            UPDATE workflows SET resume_at = NULL WHERE task = _id;
-        END IF;
-    END LOOP;
-
+    PERFORM do_chores(_queue, chore_for_each('promote', ARRAY(
+        SELECT task FROM cancelled_workflows_due(_queue) UNION ALL SELECT task FROM workflows_due(_queue, _due_by) LIMIT batch_size())));
     FOR _id IN SELECT * FROM ready_resumptions(_queue, _claim.slots) LOOP
-        EXIT WHEN _claim.bytes_left <= 0;
+        EXIT WHEN _claim.bytes_left <= 0 OR is_overdue();
         _task := lock_task(_id);
         IF _task.name = ANY (_claim.unknown) THEN
             _task.is_reclaimed := false;
@@ -75,9 +68,10 @@ BEGIN
     _claim := start_tasks(_claim, _ids);
 END $$;
 
-CREATE FUNCTION claim_resumptions(_queue queues, _request jsonb, _events_to_keep bigint) RETURNS reply LANGUAGE plpgsql AS $$
+CREATE FUNCTION claim_resumptions(_queue queues, _request jsonb, _events_to_keep bigint, _has_requests_left boolean) RETURNS reply
+LANGUAGE plpgsql AS $$
 DECLARE
-    _claim claim := new_claim(_queue.id, _request, _is_for_resumptions => true);
+    _claim claim := new_claim(_queue.id, _request, _has_requests_left, _is_for_resumptions => true);
     _report claim_report;
     _next timestamptz;
     _result record;
@@ -97,7 +91,7 @@ BEGIN
         _next := next_resumption(_queue);
         -- Other workers need no notification of workflows that this claim has promoted and then taken.
         IF (_next <= clock()) IS NOT TRUE THEN
-            PERFORM forget_work('resumptions');
+            PERFORM forget_work(_queue.id, 'resumptions');
         END IF;
     END IF;
     _report.next_due_ms := millis_until(_next);

@@ -16,6 +16,7 @@ CREATE TYPE claim AS (
     accepts_suspect boolean, owned_leases jsonb,
     -- Set by the store:
     queue int, is_for_resumptions boolean, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
+    has_requests_left boolean,
     skips_left int,     -- bounds the work that starts nothing: expiring a task, or moving a group to the back
     restricted text[],  -- the names that have a limit or a cooldown, or that it may have to skip
     capacities jsonb,   -- see `measure_capacities`
@@ -23,11 +24,13 @@ CREATE TYPE claim AS (
     by_name boolean     -- true if a restricted name has queued tasks without a group
 );
 
-CREATE FUNCTION new_claim(_queue int, _request jsonb, _is_for_resumptions boolean, OUT _claim claim) LANGUAGE plpgsql AS $$
+CREATE FUNCTION new_claim(_queue int, _request jsonb, _has_requests_left boolean, _is_for_resumptions boolean, OUT _claim claim)
+LANGUAGE plpgsql AS $$
 BEGIN
     _claim := jsonb_populate_record(NULL::claim, _request);
     _claim.queue := _queue;
     _claim.is_for_resumptions := _is_for_resumptions;
+    _claim.has_requests_left := _has_requests_left;
     _claim.started := '{}';
     _claim.skips_left := batch_size();
     _claim.bytes_left := batch_bytes();
@@ -57,17 +60,12 @@ $$;
 
 CREATE FUNCTION ungrouped(_queue queues, _level int, _name text) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM queued_in_lane(_queue.id, '', _name, _level, min_position_of_name(_queue, _level, _name))
+    WHERE NOT is_set_aside(_queue, id)
 $$;
 
 -- The queued tasks with a name and no group, apart from suspects and resumptions. They are unordered, and no bound applies.
 CREATE FUNCTION queued_with_name(_queue int, _name text) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM tasks WHERE queue = _queue AND status = 'queued' AND group_name = '' AND name = _name AND level >= front_level()
-$$;
-
--- Returns the levels that have queued tasks without a group, apart from suspects and resumptions.
-CREATE FUNCTION ungrouped_levels(_queue queues, _last_level int DEFAULT last_level()) RETURNS SETOF int LANGUAGE sql STABLE AS $$
-    SELECT own FROM generate_series(front_level(), _last_level) AS own, LATERAL (
-        SELECT FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1) AS first
 $$;
 
 -- Returns the level and the name of each lane without a group. The frequent names are known from `min_by_name` (bounds.sql), and a
@@ -82,8 +80,9 @@ CREATE FUNCTION ungrouped_lanes(_queue queues) RETURNS TABLE (level int, name te
             WHERE queue = _queue.id AND status = 'queued' AND group_name = '' AND name > found.name AND name < next_frequent
             ORDER BY name LIMIT 1) AS next
     )
-    SELECT own, lane.name FROM ungrouped_levels(_queue) AS own, LATERAL (
+    SELECT own, lane.name FROM generate_series(front_level(), last_level()) AS own, LATERAL (
         SELECT name FROM found WHERE name <> '' AND (SELECT true FROM ungrouped(_queue, own, found.name) LIMIT 1) OFFSET 0) AS lane
+    WHERE (SELECT true FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1)
 $$;
 
 -- Reads how many tasks each restricted name may start. A limit can open during a claim, because time passes and a success needs no
@@ -144,11 +143,11 @@ BEGIN
     -- The inner query locks up to `_count` tasks, and the outer ones cut them off at the payload budget.
     SELECT array_agg(id), coalesce(sum(bytes), 0) INTO _ids, _bytes FROM (
         SELECT *, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before FROM (
-            SELECT id, bytes FROM generate_series(front_level(), _last_level) AS own, LATERAL (
+            SELECT id, bytes FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS own, LATERAL (
                 SELECT id, length(payload) AS bytes FROM tasks
-                WHERE queue = _queue.id AND NOT has_group AND level = own AND position >= min_position(_queue, own)
-                  AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
-                ORDER BY position FOR NO KEY UPDATE SKIP LOCKED) AS of_level
+                WHERE queue = _queue.id AND NOT has_group AND level BETWEEN own AND least(own + levels_per_scan(_queue) - 1, _last_level)
+                  AND position >= min_position(_queue, own) AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
+                ORDER BY level, position FOR NO KEY UPDATE SKIP LOCKED) AS of_levels
             -- Start nothing if a pause, a limit or a cooldown has changed since this claim read the queue.
             WHERE _queue.revision = (SELECT revision FROM queue_with_id(_queue.id))
             LIMIT _count) AS locked) AS sized
@@ -215,6 +214,8 @@ DECLARE
     _task record;
     _chosen candidate[];
     _ids bigint[];
+    _expired bigint[];
+    _last_expired candidate;
     _names text[] := '{}';
     _groups text[] := '{}';
 BEGIN
@@ -229,12 +230,8 @@ BEGIN
             -- A claim without the queue's lock has taken it.
             _claim.skips_left := _claim.skips_left - 1;
         ELSIF _task.timer_at <= clock() THEN
-            PERFORM finish(lock_task(_next.id), 'expired');
-            _claim.skips_left := _claim.skips_left - 1;
-            -- This does not use the turn of its group, unless so many have ended that others would wait.
-            IF _claim.skips_left = 0 THEN
-                PERFORM move_to_back(_queue, _next.name, _next.group_name, _next.level);
-            END IF;
+            _expired := _expired || _next.id;
+            _last_expired := _next;
         ELSE
             _chosen := _chosen || _next;
             _ids := _ids || _next.id;
@@ -246,6 +243,15 @@ BEGIN
             END IF;
         END IF;
     END LOOP;
+    IF _expired IS NOT NULL THEN
+        -- Each pass has a subtransaction, so it counts as several skips.
+        _claim.skips_left := _claim.skips_left - greatest(cardinality(_expired), 8);
+        -- This does not use the turn of a group, unless so many have ended that others would wait.
+        IF NOT do_chores(_queue, chore_for_each('promote', _expired)) OR _claim.skips_left <= 0 OR clock_timestamp() > chore_deadline() THEN
+            PERFORM move_to_back(_queue, _last_expired.name, _last_expired.group_name, _last_expired.level);
+            _claim.skips_left := 0;
+        END IF;
+    END IF;
     _claim := start_tasks(_claim, _ids);
     _claim.counted := _claim.counted || _names;
     PERFORM count_starts(_claim, _queue, _chosen);
@@ -325,18 +331,23 @@ BEGIN
         FROM unnest(_turns) WITH ORDINALITY AS turn, LATERAL (
             SELECT *, row_number() OVER () AS round FROM (
                 SELECT id, position FROM queued_in_lane(_queue.id, turn.group_name, turn.name, _level, turn.position)
+                WHERE NOT is_set_aside(_queue, id)
                 LIMIT least(coalesce(batch_capacity, _share), group_capacity, name_capacity, _count)) AS first) AS task
         ORDER BY CASE WHEN NOT _has_batches THEN round END, ordinality, round), _count);
 
-    -- A group whose tasks were deleted by hand would keep its turn forever.
+    -- A group would keep its turn forever if its tasks were set aside, or deleted by hand.
     IF _claim.slots = _slots THEN
         FOREACH _turn IN ARRAY _turns LOOP
-            DELETE FROM turns
-            WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level)
-              AND NOT EXISTS (SELECT FROM queued_in_lane(_queue.id, _turn.group_name, _turn.name, _level, _turn.position));
-            IF FOUND THEN
-                _claim.skips_left := _claim.skips_left - 1;
+            CONTINUE WHEN EXISTS (SELECT FROM queued_in_lane(_queue.id, _turn.group_name, _turn.name, _level, _turn.position)
+                                  WHERE NOT is_set_aside(_queue, id));
+            IF _queue.set_aside IS NULL THEN
+                DELETE FROM turns
+                WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level);
+            ELSE
+                UPDATE turns SET start_at = clock() + interval '1 s'
+                WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level);
             END IF;
+            _claim.skips_left := _claim.skips_left - FOUND::int;
         END LOOP;
     END IF;
 END $$;
@@ -393,7 +404,10 @@ END $$;
 
 CREATE FUNCTION has_ungrouped(_queue queues, _last_level int DEFAULT last_level()) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM ungrouped_levels(_queue, _last_level));
+    RETURN EXISTS (SELECT FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS own, LATERAL (
+        SELECT FROM tasks
+        WHERE queue = _queue.id AND NOT has_group AND level BETWEEN own AND least(own + levels_per_scan(_queue) - 1, _last_level)
+          AND position >= min_position(_queue, own) ORDER BY level, position LIMIT 1) AS first);
 END $$;
 
 CREATE FUNCTION start_in_order(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$

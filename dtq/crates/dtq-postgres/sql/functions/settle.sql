@@ -190,9 +190,7 @@ DECLARE
     _done bigint[];
     _statuses status[];
 BEGIN
-    IF _takes_lock THEN
-        _queue := lock_queue(_queue.id);
-    END IF;
+    _queue := CASE WHEN _takes_lock THEN lock_queue(_queue.id) ELSE begin_without_lock(_queue) END;
     -- A success must not overtake an earlier settlement of its task.
     IF NOT (_request -> 'has_repeats')::boolean THEN
         _done := settle_successes(_queue.id, _settlements, _results, _takes_lock);
@@ -214,9 +212,11 @@ BEGIN
     RETURN to_json(_statuses);
 END $$;
 
-CREATE FUNCTION end_lost_attempt(_task tasks, _reason text) RETURNS status LANGUAGE plpgsql AS $$
+CREATE FUNCTION reason_of_loss(_worker text) RETURNS text STABLE RETURN format('worker %s died or was paused longer than its lease', _worker);
+
+CREATE FUNCTION end_lost_attempt(_task tasks) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
-    _failure jsonb := failure_of(_task, 'worker_lost', _reason);
+    _failure jsonb := failure_of(_task, 'worker_lost', reason_of_loss(_task.worker));
     _crashes_left bigint := CASE WHEN _task.workflow THEN max_counter() ELSE _task.max_crashes - _task.crashes - 1 END;
     _attempts_left bigint := least(_crashes_left, _task.max_attempts - _task.attempt);
     _level int;
@@ -248,19 +248,29 @@ BEGIN
     RETURN set_status(_task, 'queued', _event => NULL, _level => _level);
 END $$;
 
--- Returns each `LostAttempt`. A locked task is being renewed, completed or settled.
-CREATE FUNCTION reclaim(_queue queues, OUT _lost json[]) LANGUAGE plpgsql AS $$
+-- A locked task is being renewed, completed or settled.
+CREATE FUNCTION reclaim_if_lost(_id bigint) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _task tasks;
+BEGIN
+    SELECT * INTO _task FROM tasks WHERE id = _id FOR UPDATE SKIP LOCKED;
+    IF (_task.lease_until <= clock()) IS TRUE AND NOT finish_if_completed(_task) THEN
+        PERFORM end_lost_attempt(_task);
+    END IF;
+END $$;
+
+-- Returns each `LostAttempt`.
+CREATE FUNCTION reclaim(_queue queues) RETURNS json[] LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _task tasks;
-    _reason text;
+    _ids bigint[];
+    _attempts bigint[];
 BEGIN
-    FOR _task IN SELECT * FROM tasks WHERE queue = _queue.id AND lease_until BETWEEN _queue.min_time AND _now
-                 ORDER BY lease_until, id LIMIT batch_size() FOR UPDATE SKIP LOCKED
-    LOOP
-        CONTINUE WHEN finish_if_completed(_task);
-        _reason := format('worker %s died or was paused longer than its lease', _task.worker);
-        _lost := _lost || json_build_object('id', _task.public_id, 'name', _task.name, 'attempt', _task.attempt, 'reason', _reason,
-                                            'metadata', _task.metadata, 'status', end_lost_attempt(_task, _reason));
-    END LOOP;
+    SELECT array_agg(id), array_agg(attempt) INTO _ids, _attempts FROM (
+        SELECT * FROM running_tasks(_queue) WHERE lease_until <= _now AND NOT is_set_aside(_queue, id)
+        ORDER BY lease_until, id LIMIT batch_size()) AS lost;
+    PERFORM do_chores(_queue, chore_for_each('reclaim', _ids));
+    RETURN ARRAY(SELECT json_build_object('id', public_id, 'name', name, 'attempt', own.attempt, 'reason', reason_of_loss(worker),
+                                          'metadata', metadata, 'status', status)
+                 FROM unnest(_ids, _attempts) AS own (id, attempt), task_with_id(own.id) WHERE status NOT IN ('running', 'succeeded'));
 END $$;

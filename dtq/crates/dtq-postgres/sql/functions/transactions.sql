@@ -3,8 +3,8 @@
 -- Such a transaction can stay open for long, so it locks nothing. It only inserts *requests*, which requests.sql applies after the
 -- commit. It reads other requests only as a last resort, because serializable transactions would then abort each other.
 --
--- Each entry point has a SET clause for `synchronous_commit`, which undoes any `unlock_early` when the function returns.
--- They use CREATE OR REPLACE, so an upgrade keeps them (src/schema.rs). contracts.sql lists the settings and the locks.
+-- Each function that the application calls has a SET clause for `synchronous_commit`, which undoes any `unlock_early`.
+-- contracts.sql lists the settings and the locks.
 
 -- Raises an error, unless the message is NULL. So `reject('prefix' || problem)` does nothing if there is no problem.
 CREATE FUNCTION reject(_message text) RETURNS void LANGUAGE plpgsql STRICT AS $$
@@ -15,7 +15,7 @@ END $$;
 -- Only the name is set if the queue does not exist yet. Creating it would make other transactions wait for this one.
 CREATE FUNCTION queue_named(_name text, OUT _queue queues) LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    SELECT * INTO _queue FROM queues WHERE name = _name;
+    SELECT * INTO _queue FROM queue_with_name(_name);
     _queue.name := _name;
 END $$;
 
@@ -34,12 +34,17 @@ BEGIN
     RETURN CASE WHEN _new > 0 AND _depth + _new > _queue.max_depth THEN jsonb_build_object('depth', _depth, 'limit', _queue.max_depth) END;
 END $$;
 
+-- Call this after inserting requests. The commit announces their work.
+CREATE FUNCTION note_request(_queue queues, _kind text) RETURNS text
+RETURN note_work(_queue.id, _kind) || set_config('dtq.last_request', currval(to_regclass('numbers'))::text, true);
+
 -- Each call has its `payload` as text. Returns their ids as `enqueued`, or else `full`.
 CREATE FUNCTION submit_calls(_queue queues, _calls jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _now pg_catalog.timestamptz := clock();
     _full pg_catalog.jsonb := CASE WHEN _queue.max_depth IS NOT NULL THEN refusal_of_depth(_queue, _calls) END;
     _ids pg_catalog.jsonb;
+    _unused pg_catalog.text;
 BEGIN
     IF _full IS NOT NULL THEN
         RETURN jsonb_build_object('full', _full);
@@ -51,7 +56,7 @@ BEGIN
         FROM (SELECT value AS call, nextval('numbers') AS number FROM jsonb_array_elements(_calls)) AS numbered
         RETURNING task
     )
-    SELECT jsonb_agg(task) INTO _ids FROM inserted;
+    SELECT jsonb_agg(task), note_request(_queue, 'tasks') INTO _ids, _unused FROM inserted HAVING count(*) > 0;
     RETURN jsonb_build_object('enqueued', _ids);
 END $$;
 
@@ -68,8 +73,8 @@ BEGIN
     END IF;
     IF _signal.group_name IS NOT NULL THEN
         RETURN jsonb_build_object('signal', 'too_many', 'id', public_id) FROM tasks
-        WHERE nullif(group_name, '') = _signal.group_name AND nullif(name, '') = ANY (_signal.names) AND queue_of(public_id) = _signal.queue
-          AND status <= 'running' AND has_too_many_signals(id, _pending) LIMIT 1;
+        WHERE queue = (queue_named(_signal.queue)).id AND has_group AND finished_at IS NULL AND group_name = _signal.group_name
+          AND name = ANY (_signal.names) AND has_too_many_signals(id, _pending) LIMIT 1;
     END IF;
 
     FOR _pass IN 1..2 LOOP
@@ -113,6 +118,8 @@ BEGIN
         _action.number := nextval('numbers');
         _action.called_at := clock();
         INSERT INTO requests SELECT _action.*;
+        PERFORM note_request(_queue, CASE _action.kind WHEN 'signal' THEN 'resumptions' ELSE 'tasks' END),
+                CASE _action.kind WHEN 'cancel' THEN note_request(_queue, 'cancellations') END;
     END IF;
     RETURN _refusal;
 END $$;
@@ -126,9 +133,10 @@ END $$;
 
 CREATE FUNCTION submit_completion(_queue queues, _lease lease, _result bytea) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO requests (number, queue, kind, called_at, task, lease, payload)
-    SELECT nextval('numbers'), _queue.name, 'complete', clock(), public_id, lease, _result FROM leased_task(_lease)
-    ON CONFLICT DO NOTHING;
+    INSERT INTO requests (number, queue, kind, called_at, task, lease, payload, group_name, idempotency_key, unique_key, body)
+    SELECT nextval('numbers'), _queue.name, 'complete', clock(), public_id, lease, _result, nullif(group_name, ''), idempotency_key,
+           unique_key, jsonb_build_object('name', name)
+    FROM leased_task(_lease) ON CONFLICT DO NOTHING;
     IF NOT FOUND THEN
         PERFORM reject_completion(_lease.id);
     END IF;
@@ -143,14 +151,11 @@ BEGIN
     -- The application may have made all constraints immediate.
     SET CONSTRAINTS commit_request DEFERRED;
     PERFORM set_test_time(_test_time), set_config('dtq.position', '', true);
-    _queue := queue_named(_name);
-    IF NOT EXISTS (SELECT FROM cleanups WHERE queue = _queue.id AND NOT numbers_may_lag(cleaned_at, cleaned_number)) THEN
-        PERFORM catch_up_numbers((_queue.mark).number);
-    END IF;
+    _queue := (open_queue(_name, _reads_requests => false))._queue;
 END $$;
 
--- The entry point of Rust programs. It does not read `schema_version`, because an upgrade would then wait for the transaction.
-CREATE OR REPLACE FUNCTION submit(_text text) RETURNS text LANGUAGE plpgsql SET synchronous_commit = on
+-- The entry point of Rust programs.
+CREATE FUNCTION submit(_text text) RETURNS text LANGUAGE plpgsql SET synchronous_commit = on
 @settings@
 AS $$
 DECLARE
@@ -182,12 +187,11 @@ END $$;
 
 -- Runs for each request while its transaction commits, so its locks never wait for a client. It gives them all one position,
 -- and wakes the workers. The committing user may have no other right than to call a function of interface.sql.
-CREATE OR REPLACE FUNCTION commit_request() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
+CREATE FUNCTION commit_request() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
 AS $$
 DECLARE
     _position bigint := nullif(current_setting('dtq.position', true), '');
-    _queue @schema@.queues;
 BEGIN
     IF TG_RELID <> to_regclass('requests') THEN
         -- Default privileges may let others attach this function. The casts of their columns would then run with its rights.
@@ -202,7 +206,8 @@ BEGIN
         LOCK cleanups IN ROW SHARE MODE;
         _position := set_config('dtq.position', nextval('numbers')::text, true);
     END IF;
-    UPDATE requests SET position = _position, committed_at = date_bin('1 ms', clock_timestamp(), 'epoch') WHERE ctid = NEW.ctid;
+    UPDATE requests SET position = _position, task_position = nextval('numbers'), committed_at = date_bin('1 ms', clock_timestamp(), 'epoch')
+    WHERE ctid = NEW.ctid;
 
     IF NEW.kind = 'complete' THEN
         -- `lease` is part of the unique index `tasks_by_public_id`, so Postgres treats it as a key. This lock therefore conflicts with
@@ -211,13 +216,9 @@ BEGIN
         IF NOT FOUND THEN
             PERFORM reject_completion(NEW.task);
         END IF;
-        RETURN NULL;
-    END IF;
-
-    _queue := queue_named(NEW.queue);
-    PERFORM announce_work(_queue, CASE NEW.kind WHEN 'signal' THEN 'resumptions' ELSE 'tasks' END);
-    IF NEW.kind = 'cancel' THEN
-        PERFORM notify('{"kind": "cancellation"}');
+    ELSIF NEW.number::text = current_setting('dtq.last_request', true) THEN
+        -- Not before the last one, because no other transaction can notify from here on.
+        PERFORM announce_work(NULL);
     END IF;
     RETURN NULL;
 END $$;

@@ -122,9 +122,10 @@ BEGIN
 END $$;
 
 -- Returns how many bytes `prune` can free, or NULL for none.
--- A task with a key loses only its payload, because a duplicate call needs its record.
+-- A task with a key loses only its payload, because a duplicate call needs its record. The rest of a row, its index entries and the
+-- free space around them take about 700 bytes.
 CREATE FUNCTION prunable_size(_has_key boolean, _payload bytea, _result bytea) RETURNS bigint IMMUTABLE
-RETURN CASE WHEN NOT _has_key THEN length(_payload) + coalesce(length(_result), 0) + record_overhead()
+RETURN CASE WHEN NOT _has_key THEN length(_payload) + coalesce(length(_result), 0) + 700
             WHEN length(_payload) > small_payload() THEN length(_payload) END;
 
 -- Returns true if the record must outlast its retention, because a requeue of its workflow may need it. See `KeptStep`.

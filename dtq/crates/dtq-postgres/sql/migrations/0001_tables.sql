@@ -12,6 +12,12 @@ IF to_regtype('status') IS NULL THEN
     );
 END IF;
 
+-- Unlike the cast to text, this can be used in an index.
+CREATE OR REPLACE FUNCTION status_name(_status status) RETURNS text IMMUTABLE PARALLEL SAFE
+RETURN ('{delayed,retrying,waiting,queued,running,succeeded,failed,cancelled,expired,dead_lettered}'::text[])[
+    array_position('{delayed,retrying,waiting,queued,running,succeeded,failed,cancelled,expired,dead_lettered}', _status)];
+GRANT EXECUTE ON FUNCTION status_name TO PUBLIC;
+
 -- Clients cannot read other values. Unlike a constraint of the table, a domain costs nothing in a statement that leaves its column alone.
 IF to_regtype('priority') IS NULL THEN
     CREATE DOMAIN priority AS int CHECK (VALUE BETWEEN 0 AND 9);
@@ -30,8 +36,12 @@ END IF;
 
 -- Ids, positions and fencing tokens. Only their order matters.
 CREATE SEQUENCE IF NOT EXISTS numbers;
--- `run` in entry_point.sql writes this only to make a commit wait for the disk.
+-- An entry point writes this only to make a commit wait for the disk.
 CREATE SEQUENCE IF NOT EXISTS flushes;
+-- See notifications.sql.
+CREATE SEQUENCE IF NOT EXISTS silence_of_tasks;
+CREATE SEQUENCE IF NOT EXISTS silence_of_resumptions;
+CREATE SEQUENCE IF NOT EXISTS silence_of_cancellations;
 
 -- A moment that bounds.sql records: its time, its value of `numbers`, the queue's event count, and the calls that were running.
 IF to_regtype('mark') IS NULL THEN
@@ -53,6 +63,7 @@ CREATE TABLE IF NOT EXISTS queues (
     rate          jsonb GENERATED ALWAYS AS (nullif((declared || overrides) -> 'rate', '-1')) STORED,
     revision      bigint NOT NULL DEFAULT 0,  -- increases with each pause, limit and cooldown
     recheck_after text COLLATE "C",           -- while claims compute `turns.start_at` again: the last group that is done
+    set_aside     bigint[],                   -- the items that chores skip, see chores.sql
 
     -- See bounds.sql.
     generation    bigint NOT NULL DEFAULT 0,
@@ -82,13 +93,16 @@ CREATE TABLE IF NOT EXISTS cleanups (
     pruned_from    timestamptz  -- the first `delete_at` at that time
 ) WITH (fillfactor = 20);
 
--- See notifications.sql.
-CREATE TABLE IF NOT EXISTS notifications (
-    queue       int,
-    claims      text COLLATE "C",  -- a `ClaimKind`
-    quiet_until timestamptz NOT NULL DEFAULT '-infinity',
-    PRIMARY KEY (queue, claims)
-) WITH (fillfactor = 20);
+-- See chores.sql.
+CREATE TABLE IF NOT EXISTS failed_chores (
+    queue    int,
+    number   bigint DEFAULT nextval('numbers'),
+    retry_at timestamptz NOT NULL,
+    kind     text NOT NULL,
+    items    bigint[] NOT NULL,
+    error    text NOT NULL,
+    PRIMARY KEY (queue, number)
+);
 
 CREATE TABLE IF NOT EXISTS tasks (
     id               bigint PRIMARY KEY,
@@ -139,6 +153,7 @@ CREATE TABLE IF NOT EXISTS tasks (
 
     has_group        boolean NOT NULL,
     has_secrets      boolean NOT NULL,
+    has_report       boolean NOT NULL DEFAULT false,  -- it has a row in `reports`
     has_checkpoint   boolean NOT NULL DEFAULT false,
     is_reclaimed     boolean NOT NULL DEFAULT false,
     is_suspect       boolean NOT NULL DEFAULT false,
@@ -171,12 +186,16 @@ CREATE TABLE IF NOT EXISTS tasks (
 ) WITH (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_cost_delay = 0, vacuum_truncate = off);
 
 -- Each has its own condition or expression, so a query can use only the intended one, whatever the statistics say.
-CREATE INDEX IF NOT EXISTS tasks_in_order ON tasks (queue, has_group, level, position) WHERE position IS NOT NULL;
+-- A condition on `status_name` lets the view use the index for that status.
+CREATE INDEX IF NOT EXISTS tasks_in_order ON tasks (queue, has_group, level, position)
+    WHERE position IS NOT NULL OR status_name(status) = 'queued';
 CREATE INDEX IF NOT EXISTS tasks_by_name ON tasks (queue, group_name, name, level, coalesce(position, 0)) WHERE status = 'queued';
 CREATE INDEX IF NOT EXISTS tasks_running_in_groups ON tasks (queue, group_name, coalesce(lease_until, 'infinity'))
     WHERE status = 'running' AND has_group;
-CREATE INDEX IF NOT EXISTS tasks_by_timer ON tasks (queue, status, timer_at, id) WHERE timer_at IS NOT NULL;
-CREATE INDEX IF NOT EXISTS tasks_by_lease ON tasks (queue, lease_until, name) WHERE lease_until IS NOT NULL;
+CREATE INDEX IF NOT EXISTS tasks_unfinished_in_groups ON tasks (queue, group_name, (-id), name) WHERE has_group AND finished_at IS NULL;
+CREATE INDEX IF NOT EXISTS tasks_by_timer ON tasks (queue, status, timer_at, id)
+    WHERE timer_at IS NOT NULL OR status_name(status) = ANY ('{delayed,retrying,waiting}');
+CREATE INDEX IF NOT EXISTS tasks_by_lease ON tasks (queue, lease_until, name) WHERE status_name(status) = 'running';
 CREATE INDEX IF NOT EXISTS tasks_by_deletion ON tasks (queue, status, delete_at, id) WHERE delete_at IS NOT NULL;
 CREATE INDEX IF NOT EXISTS tasks_to_prune ON tasks (queue, coalesce(delete_at, 'infinity')) WHERE prunable_bytes IS NOT NULL;
 CREATE INDEX IF NOT EXISTS tasks_failing ON tasks (queue, failing_since) WHERE failing_since IS NOT NULL;
@@ -192,11 +211,11 @@ CREATE INDEX IF NOT EXISTS tasks_of_unique_key ON tasks (unique_key, id) WHERE u
 CREATE TABLE IF NOT EXISTS requests (
     number          bigint PRIMARY KEY,
     position        bigint,  -- of its transaction, in the order of the commits
+    task_position   bigint,  -- that its task gets, so that a later direct enqueue does not overtake it
     called_at       timestamptz NOT NULL,
     committed_at    timestamptz,
     lease           bigint,  -- of a completion
-    cursor_id       bigint,  -- with `cursor_name`, the last task of a large group that it has reached
-    cursor_name     text COLLATE "C",
+    cursor          bigint,  -- the last task of a large group that it has reached
     queue           text COLLATE "C" NOT NULL,  -- its name, because it may not exist yet
     kind            text NOT NULL,              -- `enqueue`, `cancel`, `change`, `signal` or `complete`
 
@@ -505,6 +524,7 @@ CREATE TABLE IF NOT EXISTS duties (
 CREATE TABLE IF NOT EXISTS definitions (
     name        text COLLATE "C" PRIMARY KEY,
     definition  text NOT NULL,
+    others      text[] NOT NULL DEFAULT '{}',  -- the definitions that it has replaced, the latest first
     stamp       timestamptz NOT NULL,  -- the stamp (see manifests.sql) of the newest worker that has declared it
     declared_at timestamptz NOT NULL
 );

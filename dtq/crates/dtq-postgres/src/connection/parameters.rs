@@ -51,8 +51,9 @@ const URL_ONLY: [&str; 13] = [
     "schema",
 ];
 
-/// Pairs of a name that sqlx accepts and the name in libpq.
-const ALIASES: [(&str, &str); 5] = [
+/// Pairs of a name that sqlx or libpq accepts and the name in dtq.
+const ALIASES: [(&str, &str); 6] = [
+    ("keepalives_count", "keepalives_retries"),
     ("ssl-mode", "sslmode"),
     ("ssl-root-cert", "sslrootcert"),
     ("ssl-ca", "sslrootcert"),
@@ -155,10 +156,18 @@ impl Parameters {
 
     fn read_query(&mut self, query: &str) -> Result<(), String> {
         let mut follows_password = false;
+        let mut settings = String::new();
         for pair in query.split_terminator('&') {
             let (name, value) = pair.split_once('=').ok_or(WRONG_SEPARATOR)?;
             let is_optional_gss = name == "gssencmode" && matches!(value, "disable" | "prefer");
             if IGNORED.contains(&name) || is_optional_gss {
+                continue;
+            }
+            // In sqlx, `options[name]=value` adds `-c name=value` to the server's options.
+            let decoded = percent_decode_str(name).decode_utf8_lossy();
+            if let Some(setting) = decoded.strip_prefix("options[").and_then(|rest| rest.strip_suffix(']')) {
+                let value = value.replace("%5C", "%5C%5C").replace(['+', ' '], "%20").replace("%20", "%5C%20");
+                settings += &format!(" -c {setting}={value}");
                 continue;
             }
             let name = ALIASES.into_iter().find(|(alias, _)| *alias == name).map_or(name, |(_, name)| name);
@@ -177,7 +186,8 @@ impl Parameters {
             self.set(name, value)?;
             follows_password |= name == "password";
         }
-        Ok(())
+        let options = percent_encode(self.text("options").as_bytes(), NON_ALPHANUMERIC).to_string();
+        self.set("options", &(options + &settings))
     }
 
     fn read_environment(&mut self, environment: Environment<'_>) -> Result<(), String> {

@@ -1,12 +1,12 @@
 //! Keeps connections for further calls.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use deadpool::managed::{
     self, BuildError, Manager, Metrics, Object, PoolError, QueueMode, RecycleError, RecycleResult,
 };
-use dtq_core::internal::boxed;
+use dtq_core::internal::{boxed, lock};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
@@ -23,12 +23,16 @@ const SPARE_TIME: Duration = Duration::from_secs(20);
 /// How often a call looks for a free connection if the server accepts no further one.
 const SHARING_PAUSE: Duration = Duration::from_millis(10);
 
+/// How long a connection may take to show that it works, after another one has failed.
+const PING_TIMEOUT: Duration = Duration::from_millis(500);
+
 pub(crate) struct Pool {
     pub(crate) target: Arc<Target>,
     sessions: managed::Pool<Connector>,
     /// Leaves one connection to the vital calls.
     ordinary_calls: Semaphore,
     polls: Semaphore,
+    repeats: Semaphore,
 }
 
 /// Decides how many connections the calls of one kind may use.
@@ -39,6 +43,8 @@ pub(crate) enum Urgency {
     Ordinary,
     /// Periodic calls that wait for no queue. They run one at a time, so that an idle worker needs few connections.
     Poll,
+    /// Calls that wait for the requests of a large commit. They also run one at a time, so that other queues get connections.
+    Repeat,
 }
 
 /// A connection in use.
@@ -50,25 +56,30 @@ pub(crate) struct Borrowed<'a> {
 impl Pool {
     pub(crate) fn new(target: &Arc<Target>) -> Result<Self, BuildError> {
         let size = target.options.pool_size;
+        let connector = Connector { target: Arc::clone(target), failed_at: Mutex::default() };
         // The connection that was used last has the most plans in its cache.
-        let sessions =
-            managed::Pool::builder(Connector(Arc::clone(target))).max_size(size).queue_mode(QueueMode::Lifo).build()?;
+        let sessions = managed::Pool::builder(connector).max_size(size).queue_mode(QueueMode::Lifo).build()?;
         Ok(Self {
             target: Arc::clone(target),
             sessions,
             ordinary_calls: Semaphore::new(size - 1),
             polls: Semaphore::new(1),
+            repeats: Semaphore::new(1),
         })
     }
 
     pub(crate) async fn borrow(&self, urgency: Urgency) -> Result<Borrowed<'_>, ConnectError> {
         let limit = self.target.time_to_connect().saturating_add(self.target.options.response_timeout);
         let borrowed = timeout(limit, async {
-            let poll = if urgency == Urgency::Poll { self.polls.acquire().await.ok() } else { None };
+            let turn = match urgency {
+                Urgency::Poll => self.polls.acquire().await.ok(),
+                Urgency::Repeat => self.repeats.acquire().await.ok(),
+                Urgency::Vital | Urgency::Ordinary => None,
+            };
             let call = if urgency == Urgency::Vital { None } else { self.ordinary_calls.acquire().await.ok() };
             let session = self.session().await?;
             self.sessions.retain(|_, metrics| metrics.last_used() < SPARE_TIME);
-            Ok(Borrowed { session, _permits: [poll, call] })
+            Ok(Borrowed { session, _permits: [turn, call] })
         });
         borrowed.await.map_err(|_| ConnectError::timeout("connection", limit))?
     }
@@ -92,26 +103,40 @@ impl Pool {
         }
     }
 
-    /// Removes a connection that has failed. The idle ones go too, because each would otherwise fail another call.
+    /// Removes a connection that has failed. The others are checked before their next use, because each could fail another call.
     pub(crate) fn discard(&self, borrowed: Borrowed<'_>) -> Session {
-        self.sessions.retain(|_, _| false);
+        *lock(&self.sessions.manager().failed_at) = Some(Instant::now());
         Object::take(borrowed.session)
+    }
+
+    /// Removes a connection and all idle ones.
+    pub(crate) fn discard_all(&self, borrowed: Borrowed<'_>) {
+        self.sessions.retain(|_, _| false);
+        self.discard(borrowed);
     }
 }
 
-pub(crate) struct Connector(Arc<Target>);
+pub(crate) struct Connector {
+    target: Arc<Target>,
+    /// When a connection has last failed.
+    failed_at: Mutex<Option<Instant>>,
+}
 
 impl Manager for Connector {
     type Type = Session;
     type Error = ConnectError;
 
     async fn create(&self) -> Result<Session, ConnectError> {
-        boxed(Session::open(&self.0, self.0.application_name())).await
+        boxed(Session::open(&self.target, self.target.application_name())).await
     }
 
     async fn recycle(&self, session: &mut Session, metrics: &Metrics) -> RecycleResult<ConnectError> {
         if session.client.is_closed() || metrics.last_used() > MAX_IDLE_TIME {
             return Err(RecycleError::message("the connection has ended"));
+        }
+        let may_be_dead = *lock(&self.failed_at) > metrics.recycled.or(Some(metrics.created));
+        if may_be_dead && !matches!(timeout(PING_TIMEOUT, boxed(session.client.batch_execute(""))).await, Ok(Ok(()))) {
+            return Err(RecycleError::message("the connection does not reply"));
         }
         Ok(())
     }

@@ -161,8 +161,11 @@ impl Target {
             }
         };
         let hosts: Vec<_> = self.hosts.iter().map(host).collect();
-        let database = self.hosts[0].get_dbname().or(self.hosts[0].get_user()).unwrap_or_default();
-        format!("postgres://{}/{database}?schema={}", hosts.join(","), self.options.schema)
+        format!("postgres://{}/{}?schema={}", hosts.join(","), self.database(), self.options.schema)
+    }
+
+    pub(crate) fn database(&self) -> &str {
+        self.hosts[0].get_dbname().or(self.hosts[0].get_user()).unwrap_or_default()
     }
 
     /// Returns the name of the schema as SQL.
@@ -330,6 +333,14 @@ mod tests {
             let error = target(&format!("postgres://{url}")).err().expect(&url);
             assert!(error.contains("%26") && !error.contains("hunter2"), "{url}: {error}");
         }
+    }
+
+    #[test]
+    fn the_spellings_of_libpq_and_sqlx_work() {
+        let url = "postgres://h/d?keepalives_count=3&options[search_path]=a,%20b&options=-cjit=off&options%5Bx.y%5D=1";
+        let target = Target::in_environment(url, PostgresOptions::default(), &|_| None).unwrap();
+        assert_eq!(target.hosts[0].get_keepalives_retries(), Some(3));
+        assert_eq!(target.hosts[0].get_options(), Some(r"-cjit=off -c search_path=a,\ b -c x.y=1"));
     }
 
     #[test]

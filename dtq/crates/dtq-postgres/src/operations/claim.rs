@@ -100,7 +100,15 @@ struct OwnedLease {
 impl PostgresStore {
     pub(super) async fn claim_tasks(&self, claim: &Claim) -> Result<ClaimReply> {
         let call = self.call(claim.kind.operation(), claim_json(claim)).in_queue(&claim.queue);
-        let (Reply { now, lease, tasks, report }, mut payloads) = call.send_for_attachments().await?;
+        self.notifications.take_hint(claim.kind.into(), &claim.queue);
+        // The worker's other queues wait for this claim, so it gives up about as soon as a chore does.
+        let patience = self.target.options.response_timeout / 50;
+        let Some((Reply { now, lease, tasks, report }, mut payloads)) = call.send_within(patience).await? else {
+            return Ok(ClaimReply { more: true, ..ClaimReply::default() });
+        };
+        if tasks.is_some() {
+            self.notifications.note_delivery(claim.kind.into(), &claim.queue);
+        }
         let now = Timestamp::from(now);
         let report = report.unwrap_or_default();
         let deliver =

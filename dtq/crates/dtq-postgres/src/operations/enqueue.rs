@@ -33,7 +33,9 @@ impl PostgresStore {
             }
             calls.push(merge(call_json(task), object! { "is_repeated": is_repeated }));
         }
-        let call = self.call("enqueue", calls).in_queue(queue).attach(tasks.iter().map(|task| Some(&task.payload)));
+        let locks = tasks.iter().any(|task| has_key_or_order(task) || task.group.is_some());
+        let request = object! { "locks": locks, "calls": calls };
+        let call = self.call("enqueue", request).in_queue(queue).attach(tasks.iter().map(|task| Some(&task.payload)));
         Ok(call.send::<Vec<Outcome>>().await?.into_iter().map(|outcome| outcome.in_queue(queue)).collect())
     }
 }

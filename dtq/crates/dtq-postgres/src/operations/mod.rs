@@ -93,7 +93,10 @@ impl Transport for PostgresStore {
         if let Some(queue) = &queue {
             call = call.in_queue(queue);
         }
-        let (body, attachments) = call.send_for_attachments().await?;
+        let (body, attachments) = call.send_for_attachments::<Value>().await?;
+        if operation == "heartbeat" {
+            self.notifications.set_peers(&body["peers"]);
+        }
         Ok(Reply { label, address: self.location.address.clone(), body, attachments: attachments.rest() })
     }
 

@@ -108,7 +108,7 @@ pub(super) fn enqueued_at(id: &TaskId) -> Timestamp {
 
 impl PostgresStore {
     pub(super) async fn read_record(&self, id: &TaskId) -> Result<Option<Record>> {
-        Ok(read_records(self.call("get", id.to_string())).await?.pop())
+        Ok(read_records(self.call("get", id.to_string()).in_queue(id.queue())).await?.pop())
     }
 }
 
@@ -132,6 +132,7 @@ impl SearchStore for PostgresStore {
                 "group": query.group,
                 "after": after,
                 "limit": size,
+                "is_exhaustive": query.is_exhaustive,
                 "preview": TaskSummary::PAYLOAD_PREVIEW,
             };
             let (page, mut previews) =
@@ -168,7 +169,7 @@ impl SearchStore for PostgresStore {
 }
 
 fn search_json(TaskSearch { names, group, key, statuses }: &TaskSearch) -> Value {
-    object! { "names": names, "group": group, "key": key, "statuses": statuses }
+    object! { "names": names, "group": group, "key": key, "statuses": statuses, "is_exhaustive": true }
 }
 
 async fn read_records(call: Call) -> Result<Vec<Record>> {

@@ -52,10 +52,9 @@ pub(crate) struct Cache {
 impl PostgresStore {
     /// Returns the store's identity, with which `submit` detects a transaction in the database of another store.
     ///
-    /// The application's connection may work while the store's own do not, so only the first lookup delays a transaction.
-    async fn identity_if_known(&self) -> Option<&String> {
+    /// It is looked up in the background, because the transaction may hold the last connection of a pooler.
+    fn identity_if_known(&self) -> Option<&String> {
         let cache = &self.for_transactions;
-        cache.first_lookup.get_or_init(|| self.look_up_identity()).await;
         if cache.identity.get().is_none()
             && let Ok(guard) = cache.later_lookup.clone().try_lock_owned()
         {
@@ -79,8 +78,23 @@ impl PostgresStore {
 
 #[async_trait]
 impl TransactionStore for PostgresStore {
-    async fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String) {
-        let store = self.identity_if_known().await;
+    fn table_check(&self) -> Option<(&'static str, String)> {
+        // In a database with another name, the store is probably the wrong one, which only its identity can show.
+        const SQL: &str = "SELECT marker FROM pg_catalog.json_to_record($1::pg_catalog.text::pg_catalog.json) \
+                           AS own (database pg_catalog.name, marker pg_catalog.text) \
+                           WHERE database = pg_catalog.current_database() AND pg_catalog.to_regproc(marker) IS NOT NULL";
+        if self.for_transactions.identity.get().is_some() {
+            return None;
+        }
+        Some((SQL, object! { "database": self.target.database(), "marker": self.marker() }.to_string()))
+    }
+
+    async fn create_tables(&self) {
+        self.for_transactions.first_lookup.get_or_init(|| self.look_up_identity()).await;
+    }
+
+    fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String) {
+        let store = self.identity_if_known();
         let common =
             object! { "version": schema::VERSION, "store": store, "queue": queue, "test_time": self.test_time() };
         let new_statement = || intern(format!("SELECT {}($1::pg_catalog.text)", self.target.qualify("submit")));

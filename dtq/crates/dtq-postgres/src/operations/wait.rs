@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::PostgresStore;
 use crate::json::object;
-use crate::notifications::{Message, Subscription, Topic};
+use crate::notifications::{Hint, Kind};
 
 #[derive(Deserialize)]
 struct Cancellation {
@@ -32,42 +32,45 @@ impl PostgresStore {
         let began = Instant::now();
         let time_left = || wait.timeout.saturating_sub(began.elapsed());
         let query = WorkQuery { kind: wait.kind, queues: wait.queues, unknown: wait.unknown };
+        let kind = Kind::from(query.kind);
+        let mut is_first = true;
         loop {
             // Subscribe before asking the store, so that work which arrives in between is not missed.
             let mut messages = self.notifications.subscribe();
             let clock_change = self.target.options.clock.next_change();
-            let poll_interval = self.notifications.poll_interval();
-            let pauses = Vec::from_iter(
-                query.queues.iter().filter_map(|queue| self.notifications.pause_if_busy(queue, query.kind)),
-            );
-            let mut pause = pauses.iter().copied().chain(poll_interval).fold(time_left(), Duration::min);
+            let hint = query.queues.iter().filter_map(|queue| self.notifications.take_hint(kind, queue)).max();
+            let mut next_poll = self.notifications.time_to_poll(kind, &query.queues);
+            let mut next_due = None;
 
-            // A claim of a busy queue probably finds a task, so asking first would only add a call.
-            let claims_blindly = query.queues.len() == 1 && !pauses.is_empty() && pause < time_left();
-            if !claims_blindly {
+            // The caller has just claimed, so it waits for its poll if the store is silent.
+            let only_polls = std::mem::take(&mut is_first)
+                && hint != Some(Hint::Announced)
+                && next_poll.is_some_and(|time| time < time_left());
+            if !only_polls {
                 let with_checks = false;
                 let times = self.times_until_work(&query, with_checks).await?;
-                let mut with_work = Vec::new();
-                for (queue, time) in query.queues.iter().zip(&times) {
-                    if *time == Some(Duration::ZERO) {
-                        with_work.push(queue.clone());
-                    }
-                }
+                let with_work = query.queues.iter().zip(&times).filter(|(_, time)| **time == Some(Duration::ZERO));
+                let with_work = Vec::from_iter(with_work.map(|(queue, _)| queue.clone()));
                 if !with_work.is_empty() || time_left().is_zero() {
                     return Ok(with_work);
                 }
-                pause = times.into_iter().flatten().fold(pause, Duration::min);
+                next_due = times.into_iter().flatten().min();
+                next_poll = self.notifications.time_to_poll(kind, &query.queues).or(next_poll);
             }
+            let pauses = [next_poll, next_due, self.notifications.poll_interval()];
             tokio::select! {
                 biased;
-                queue = next_with_work(&mut messages, &query) => if let Some(queue) = queue {
+                queue = messages.next(kind, &query.queues) => if let Some(queue) = queue {
                     return Ok(vec![queue.clone()]);
                 },
-                () = sleep(pause) => if claims_blindly {
-                    return Ok(query.queues.clone());
-                } else if time_left().is_zero() {
-                    return Ok(Vec::new());
-                },
+                () = sleep(pauses.into_iter().flatten().fold(time_left(), Duration::min)) => {
+                    if only_polls && hint == Some(Hint::HadWork) && query.queues.len() == 1 {
+                        // Asking first would only add a call.
+                        return Ok(query.queues.clone());
+                    } else if time_left().is_zero() {
+                        return Ok(Vec::new());
+                    }
+                }
                 () = clock_change => {}
             }
         }
@@ -78,6 +81,7 @@ impl PostgresStore {
         let mut positions = Positions::read(query.after.as_deref().unwrap_or_default())?;
         loop {
             let mut messages = self.notifications.subscribe();
+            let next_poll = self.notifications.time_to_poll(Kind::Cancellations, &query.queues);
             let found: Vec<Cancellation> =
                 self.call("cancellations", object! { "queues": query.queues, "after": positions }).send().await?;
             let time_left = query.wait.saturating_sub(began.elapsed());
@@ -88,23 +92,8 @@ impl PostgresStore {
                 let tasks = found.into_iter().map(|cancellation| cancellation.id).collect();
                 return Ok(Cancellations { tasks, incomplete: false, next: Some(positions.to_string()) });
             }
-            let notified =
-                async { while !matches!(messages.next().await, Message::Cancellation | Message::Unknown) {} };
-            let _ = timeout(self.notifications.poll_interval().unwrap_or(time_left).min(time_left), notified).await;
-        }
-    }
-}
-
-/// Waits for a message about one of these queues. Returns `None` if the caller must decide again how to wait.
-async fn next_with_work<'a>(messages: &mut Subscription, query: &'a WorkQuery) -> Option<&'a QueueName> {
-    let find =
-        |topic: &Topic| query.queues.iter().find(|queue| topic.claims == query.kind && queue.as_str() == topic.queue);
-    loop {
-        match messages.next().await {
-            Message::Work(topic) if find(&topic).is_some() => return find(&topic),
-            Message::Busy { topic, .. } if find(&topic).is_some() => return None,
-            Message::Unknown => return None,
-            _ => {}
+            let pause = next_poll.into_iter().chain(self.notifications.poll_interval()).fold(time_left, Duration::min);
+            let _ = timeout(pause, messages.next(Kind::Cancellations, &query.queues)).await;
         }
     }
 }

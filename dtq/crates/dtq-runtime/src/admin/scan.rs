@@ -207,6 +207,8 @@ impl<'a> Scan<'a> {
             after: self.within.clone(),
             limit,
             max_scan: self.tasks.max_scan,
+            // Only the scan of a bulk action has this time.
+            is_exhaustive: self.earliest_time.is_some(),
         };
         let page = self.tasks.client.store().list(query).await?;
         let is_behind = self.earliest_time.is_some_and(|time| page.now.plus(MAX_CLOCK_SKEW) < time);

@@ -80,7 +80,7 @@ fn enqueue(
 ) -> Result<Statement<Vec<Handle<()>>, EnqueueError>, EnqueueError> {
     let Some(first) = tasks.first().cloned() else { return Ok(Statement::Unneeded(Vec::new())) };
     let count = tasks.len();
-    Ok(Statement::request(
+    Statement::request(
         connection,
         client.store().clone(),
         first.queue.clone(),
@@ -95,7 +95,7 @@ fn enqueue(
             }
             other => Err(DatabaseError::new(format!("unexpected reply {other:?}").into()).into()),
         },
-    ))
+    )
 }
 
 fn only_handle<T>(mut handles: Vec<Handle<()>>) -> Handle<T> {
@@ -162,10 +162,10 @@ fn act(connection: Connection, action: DeferredAction) -> Result<Statement<(), A
             TransactionRequest::Change(selection, changes, client.actor(reason))
         }
     };
-    Ok(Statement::request(connection, client.store().clone(), queue, request, |outcome| match outcome {
+    Statement::request(connection, client.store().clone(), queue, request, |outcome| match outcome {
         TransactionOutcome::Unchangeable(reason) => Err(ActionError::Unchangeable(reason)),
         _ => Ok(()),
-    }))
+    })
 }
 
 /// Returns the selection, or explains why a transaction cannot use it.
@@ -214,9 +214,9 @@ fn signal(connection: Connection, signal: EncodedSignal) -> Result<Statement<(),
     let selection = selection_of(&targets).map_err(|detail| SignalError::Invalid { name: name.clone(), detail })?;
     let (client, queue) = targets.place.resolve()?;
     let request = TransactionRequest::Signal(selection, name, value);
-    Ok(Statement::request(connection, client.store().clone(), queue, request, move |outcome| match outcome {
+    Statement::request(connection, client.store().clone(), queue, request, move |outcome| match outcome {
         TransactionOutcome::NotSent(outcome, Some(id)) => signal_result(outcome, id),
         TransactionOutcome::NotSent(SignalOutcome::NotFound, None) => Err(recipient.not_found()),
         _ => Ok(()),
-    }))
+    })
 }

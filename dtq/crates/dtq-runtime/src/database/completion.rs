@@ -66,6 +66,6 @@ impl Context {
             .map_err(|rule| TaskError::permanent(format!("complete_in: {rule}")))?;
         let request = TransactionRequest::Complete(self.lease().clone(), stored);
         // The reply needs no check, because a lost lease fails the statement itself.
-        Ok(Statement::request(connection, store, self.task_id().queue().clone(), request, |_| Ok(result)))
+        Statement::request(connection, store, self.task_id().queue().clone(), request, |_| Ok(result))
     }
 }

@@ -30,9 +30,7 @@ pub trait Transaction<M>: Send {
     fn is_open(&mut self) -> bool;
 
     /// Runs a statement with one text parameter, and returns the only column of its rows, which is text.
-    fn query<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, Vec<String>>
-    where
-        Self: 'a;
+    fn query(&mut self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>>;
 }
 
 /// A [`Transaction`] of a synchronous driver, such as Diesel.
@@ -53,7 +51,7 @@ pub trait BlockingTransaction<M> {
     ///
     /// # Errors
     /// Returns the error of the driver.
-    fn query(self, sql: &'static str, parameter: String) -> Result<Vec<String>, BoxError>;
+    fn query(&mut self, sql: &'static str, parameter: String) -> Result<Vec<String>, BoxError>;
 }
 
 /// A connection pool of the application's database, for a [`Relay`](crate::outbox::Relay).
@@ -165,7 +163,7 @@ macro_rules! driver {
                 }
 
                 fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
-                    Box::pin(async move { Transaction::<Driver>::query(&self.get().await?, sql, parameter).await })
+                    Box::pin(async move { Transaction::<Driver>::query(&mut &self.get().await?, sql, parameter).await })
                 }
             }
         });
@@ -248,7 +246,7 @@ macro_rules! driver {
                 is_open(self)
             }
 
-            fn query(self, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+            fn query(&mut self, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
                 texts(self, sql, parameter)
             }
         }
@@ -316,11 +314,8 @@ macro_rules! driver {
                 $is_open
             }
 
-            fn query<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, Vec<String>>
-            where
-                Self: 'a,
-            {
-                Box::pin($query(self, sql, parameter))
+            fn query(&mut self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
+                Box::pin($query(*self, sql, parameter))
             }
         }
     };

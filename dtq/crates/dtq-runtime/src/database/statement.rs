@@ -31,8 +31,10 @@ type Reader<T, E> = Box<dyn FnOnce(Result<Vec<String>, BoxError>) -> Result<T, E
 /// A statement, and how to read its reply.
 pub(crate) enum Statement<T, E> {
     Query {
-        /// Yields the SQL and its parameter.
-        text: BoxFuture<'static, Result<(&'static str, String), DatabaseError>>,
+        sql: &'static str,
+        parameter: String,
+        /// The store whose tables it needs.
+        store: Option<Arc<dyn Store>>,
         read: Reader<T, E>,
     },
     /// The result is known without the database.
@@ -46,10 +48,7 @@ impl<T, E: From<DatabaseError>> Statement<T, E> {
         parameter: String,
         read: impl FnOnce(Vec<String>) -> T + Send + 'static,
     ) -> Self {
-        Self::Query {
-            text: Box::pin(std::future::ready(Ok((sql, parameter)))),
-            read: Box::new(|rows| Ok(read(rows.map_err(DatabaseError::new)?))),
-        }
+        Self::Query { sql, parameter, store: None, read: Box::new(|rows| Ok(read(rows.map_err(DatabaseError::new)?))) }
     }
 
     /// Returns the statement of a request to a store in the same database.
@@ -59,18 +58,15 @@ impl<T, E: From<DatabaseError>> Statement<T, E> {
         queue: QueueName,
         request: TransactionRequest,
         read: impl FnOnce(TransactionOutcome) -> Result<T, E> + Send + 'static,
-    ) -> Self {
-        let text = Box::pin({
-            let store = store.clone();
-            let queue = queue.clone();
-            async move { Ok(transactions_of(&*store, connection)?.statement(&queue, request).await) }
-        });
+    ) -> Result<Self, E> {
+        let (sql, parameter) = transactions_of(&*store, connection)?.statement(&queue, request);
+        let needed = Some(store.clone());
         let read: Reader<T, E> = Box::new(move |rows| {
             let reply = rows.map_err(DatabaseError::of_store)?.concat();
             let outcome = transactions_of(&*store, connection)?.outcome(&queue, &reply);
             read(outcome.map_err(|error| DatabaseError::new(error.into()))?)
         });
-        Self::Query { text, read }
+        Ok(Self::Query { sql, parameter, store: needed, read })
     }
 }
 
@@ -89,6 +85,11 @@ fn transactions_of(store: &dyn Store, connection: Connection) -> Result<&dyn Tra
     Err(DatabaseError::new(message.into()))
 }
 
+fn table_check(store: Option<&dyn Store>) -> Option<(&dyn TransactionStore, (&'static str, String))> {
+    let transactions = store?.transactions()?;
+    Some((transactions, transactions.table_check()?))
+}
+
 /// Builds a statement with `prepare` at once, and returns a future that runs it and reads its reply.
 // This is not an `async fn`, whose lifetimes would keep the futures of some callers from being `Send`.
 pub(crate) fn run<'a, M, T: Send + 'a, E: From<DatabaseError> + Send + 'a>(
@@ -100,8 +101,12 @@ pub(crate) fn run<'a, M, T: Send + 'a, E: From<DatabaseError> + Send + 'a>(
         return Box::pin(std::future::pending());
     }
     match prepare(Connection { dialect: transaction.dialect(), is_in_transaction: transaction.is_open() }) {
-        Ok(Statement::Query { text, read }) => Box::pin(async move {
-            let (sql, parameter) = text.await?;
+        Ok(Statement::Query { sql, parameter, store, read }) => Box::pin(async move {
+            if let Some((store, (check, parameter))) = table_check(store.as_deref())
+                && transaction.query(check, parameter).await.map_err(DatabaseError::of_store)?.is_empty()
+            {
+                store.create_tables().await;
+            }
             read(transaction.query(sql, parameter).await)
         }),
         Ok(Statement::Unneeded(result)) => Box::pin(std::future::ready(Ok(result))),
@@ -119,8 +124,12 @@ pub(crate) fn run_blocking<M, T, E: From<DatabaseError>>(
         );
     }
     match prepare(Connection { dialect: transaction.dialect(), is_in_transaction: transaction.is_open() })? {
-        Statement::Query { text, read } => {
-            let (sql, parameter) = block_on(text)?;
+        Statement::Query { sql, parameter, store, read } => {
+            if let Some((store, (check, parameter))) = table_check(store.as_deref())
+                && transaction.query(check, parameter).map_err(DatabaseError::of_store)?.is_empty()
+            {
+                block_on(store.create_tables());
+            }
             read(transaction.query(sql, parameter))
         }
         Statement::Unneeded(result) => Ok(result),

@@ -1,0 +1,91 @@
+-- A *chore* is work that a call does for others, with the lock of its queue. No chore can stop that queue.
+--
+-- Chores get a small part of the call's time, and the next call continues them. If one fails or outlasts the call, its items are tried
+-- one by one. An item that fails alone is *set aside*: all scans skip it, `probe` reports it, and a later cleanup brings it back.
+
+-- The items are the ids of tasks, or the numbers of requests. The cleanup has the item 0.
+CREATE TYPE chore AS (kind text, items bigint[]);
+
+CREATE FUNCTION is_set_aside(_queue queues, _item bigint) RETURNS boolean IMMUTABLE RETURN (_item = ANY (_queue.set_aside)) IS TRUE;
+
+-- About 120 ms by default. The wait for the lock counts, so the calls that line up for it do not each add this time.
+CREATE FUNCTION chore_deadline() RETURNS timestamptz RETURN statement_timestamp() + time_limit() / 32;
+
+CREATE FUNCTION chore_for_each(_kind text, _items bigint[]) RETURNS chore[] LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN ARRAY(SELECT (_kind, ARRAY[item])::chore FROM unnest(_items) AS item);
+END $$;
+
+-- Returns false if a part of the chore is left.
+CREATE FUNCTION do_chore(_queue queues, _chore chore, _deadline timestamptz, _events_to_keep bigint) RETURNS boolean
+LANGUAGE plpgsql AS $$
+BEGIN
+    CASE _chore.kind
+        WHEN 'enqueue' THEN RETURN apply_calls(_queue, _chore.items, _deadline);
+        WHEN 'cancel', 'change', 'signal', 'complete' THEN RETURN apply_request(_queue.id, _chore.items[1], _deadline);
+        WHEN 'promote' THEN PERFORM promote_if_due(_chore.items[1]);
+        WHEN 'reclaim' THEN PERFORM reclaim_if_lost(_chore.items[1]);
+        WHEN 'release' THEN PERFORM leave_order(_chore.items);
+        WHEN 'delete' THEN PERFORM delete_records(_queue.id, _chore.items);
+        WHEN 'clean up' THEN RETURN clean_up_tables(_queue, _events_to_keep);
+    END CASE;
+    RETURN true;
+END $$;
+
+-- Does chores in their order, and at least one. Returns false if any are left.
+CREATE FUNCTION do_chores(_queue queues, _chores chore[], _events_to_keep bigint DEFAULT NULL) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    -- A call that has spent its time waiting still gets a moment, or a crowded queue would hardly get anything done.
+    _deadline timestamptz := greatest(chore_deadline(), clock_timestamp() + time_limit() / 256);
+    _chore chore;
+    _began timestamptz;
+BEGIN
+    IF _chores = '{}' OR is_overdue() THEN
+        RETURN _chores = '{}';
+    ELSIF _queue.set_aside IS NOT NULL THEN
+        _chores := ARRAY(SELECT unnest(CASE WHEN EXISTS (SELECT FROM failed_chores WHERE queue = _queue.id AND items && own.items)
+                                            THEN chore_for_each(kind, items) ELSE ARRAY[own] END) FROM unnest(_chores) AS own);
+    END IF;
+    -- One block for all, because many subtransactions slow the whole server down.
+    BEGIN
+        FOREACH _chore IN ARRAY _chores LOOP
+            IF _began IS NOT NULL AND clock_timestamp() > _deadline THEN
+                RETURN false;
+            END IF;
+            _began := clock_timestamp();
+            IF NOT do_chore(_queue, _chore, _deadline, _events_to_keep) THEN
+                RETURN false;
+            END IF;
+        END LOOP;
+        RETURN true;
+    -- Other errors, such as a full disk or a lock timeout, are not the fault of an item. A client cancels a call that times out.
+    EXCEPTION WHEN data_exception OR integrity_constraint_violation OR cardinality_violation OR case_not_found
+                   OR program_limit_exceeded OR plpgsql_error OR internal_error OR query_canceled THEN
+        IF SQLSTATE = '57014' AND (clock_timestamp() - _began > time_limit() / 2) IS NOT TRUE THEN
+            RAISE;
+        END IF;
+        -- The pause doubles with each failure of the last hour.
+        INSERT INTO failed_chores (queue, kind, items, error, retry_at)
+        SELECT _queue.id, _chore.kind, _chore.items, CASE SQLSTATE WHEN '57014' THEN 'it took too long' ELSE SQLERRM END,
+               clock() + interval '10 s' * 2 ^ least(count(*), 7)
+        FROM failed_chores WHERE queue = _queue.id AND items = _chore.items;
+        PERFORM update_set_aside(_queue.id);
+        RETURN false;
+    END;
+END $$;
+
+-- `queues.set_aside` saves each scan a join. It is NULL unless a chore has failed lately.
+CREATE FUNCTION update_set_aside(_id int, OUT _queue queues) LANGUAGE plpgsql AS $$
+DECLARE
+    _items bigint[];
+BEGIN
+    DELETE FROM failed_chores WHERE queue = _id AND NOT is_within('1 hour', retry_at);
+    SELECT coalesce(array_agg(items[1] ORDER BY number) FILTER (WHERE cardinality(items) = 1 AND retry_at > clock()), '{}')
+    INTO _items FROM failed_chores WHERE queue = _id HAVING count(*) > 0;
+    UPDATE queues SET set_aside = _items WHERE id = _id AND set_aside IS DISTINCT FROM _items;
+    IF FOUND THEN
+        -- The bounds may have passed an item that returns.
+        PERFORM drop_bounds(_id), note_work(_id), note_work(_id, 'resumptions');
+    END IF;
+    _queue := read_queue(_id);
+END $$;

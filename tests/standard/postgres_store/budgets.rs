@@ -1,0 +1,89 @@
+//! What a task costs the server, as its owner sees it in `pg_stat_statements`. These counts do not depend on the machine.
+
+use std::time::Duration;
+
+use dtq::PostgresOptions;
+use dtq::store::{Settlement, Transition};
+use dtq_tests::{ProgramFixture, SqlSession, World, drains, lasting, task};
+
+use super::{KINDS, own_server, url_of};
+
+const SETTINGS: [&str; 3] = ["shared_preload_libraries=pg_stat_statements", "autovacuum=off", "full_page_writes=off"];
+
+/// The buffers and the bytes of WAL for a single task of each of [`KINDS`], about 15% above the measured values.
+const BUDGETS: [(u64, u64); 6] = [(142, 4100), (192, 6600), (210, 6350), (244, 7050), (216, 6450), (148, 4850)];
+
+/// Returns a sum over the calls of some entry points.
+fn total(admin: &SqlSession, column: &str, operations: &str) -> u64 {
+    let sql = format!(
+        "SELECT coalesce(sum({column}), 0) FROM pg_stat_statements WHERE query ~ '^CALL .*run_({operations})\\('"
+    );
+    admin.run(&sql)[0].parse().unwrap()
+}
+
+#[tokio::test]
+async fn a_single_task_stays_within_its_calls_buffers_and_wal() {
+    const TASKS: usize = 50;
+    let (server, admin) = own_server(&SETTINGS);
+    admin.run("CREATE EXTENSION pg_stat_statements");
+    let w = World::postgres().await.through(&url_of(&server, "jobs"), PostgresOptions::default());
+    let mut excesses = Vec::new();
+    for ((name, like), budget) in KINDS.into_iter().zip(BUDGETS) {
+        for n in 0..2 * TASKS {
+            // The first half fills the caches of the connection.
+            if n == TASKS {
+                admin.run("SELECT pg_stat_statements_reset()");
+                w.advance(Duration::from_secs(1));
+            }
+            w.succeed(&w.running(like(n)).await).await;
+        }
+        let per_task = |column, operations| total(&admin, column, operations) / TASKS as u64;
+        assert_eq!(["enqueue", "claim", "settle", ".*"].map(|operation| per_task("calls", operation)), [1, 1, 1, 3]);
+        let used = (per_task("shared_blks_hit + shared_blks_read", ".*"), per_task("wal_bytes", ".*"));
+        if used.0 > budget.0 || used.1 > budget.1 {
+            excesses.push((name, used, budget));
+        }
+    }
+    assert_eq!(excesses, []);
+}
+
+/// A slow machine only makes fewer calls in the same time.
+#[tokio::test]
+async fn the_workers_of_a_busy_store_together_poll_at_a_fixed_rate() {
+    let (server, admin) = own_server(&SETTINGS);
+    admin.run("CREATE EXTENSION pg_stat_statements");
+    let fixture = ProgramFixture::at(url_of(&server, "jobs"));
+    let _workers = futures_util::future::join_all([(); 4].map(|()| fixture.worker(&[]))).await;
+    // The store stays silent, however slow the producer is. The workers learn of that and of each other within a few seconds.
+    admin.run(
+        r#"CREATE OR REPLACE FUNCTION dtq.silences() RETURNS text RETURN '{"tasks": 600000}';
+           CREATE OR REPLACE FUNCTION dtq.may_notify() RETURNS boolean RETURN false"#,
+    );
+    lasting(Duration::from_secs(5)).await;
+
+    let began = std::time::Instant::now();
+    admin.run("SELECT pg_stat_statements_reset()");
+    for n in 0..300 {
+        fixture.quick(n).await;
+        lasting(Duration::from_millis(5)).await;
+    }
+    drains("tasks", async || fixture.client.queue("default").stats().await.unwrap().unfinished()).await;
+    let claims = total(&admin, "calls", "claim");
+    assert!((1..=40 * (began.elapsed().as_secs() + 1)).contains(&claims), "{claims} in {:?}", began.elapsed());
+}
+
+#[tokio::test]
+async fn the_size_that_counts_towards_the_retention_is_close_to_the_real_one() {
+    let (server, admin) = own_server(&SETTINGS);
+    let w = World::postgres().await.through(&url_of(&server, "jobs"), PostgresOptions::default());
+    for _ in 0..20 {
+        w.enqueue_many(128, || task("a").payload(vec![b'1'; 200])).await;
+        let succeed = |delivery| Settlement { delivery, transition: Transition::Succeeded { result: None } };
+        w.store().settle(w.claim(128).await.into_iter().map(succeed).collect()).await.unwrap();
+        admin.run("VACUUM dtq.tasks");
+    }
+    let ratio: f64 = admin.run("SELECT pg_total_relation_size('dtq.tasks') / sum(prunable_bytes) FROM dtq.tasks")[0]
+        .parse()
+        .unwrap();
+    assert!((0.7..1.4).contains(&ratio), "{ratio}");
+}

@@ -1,0 +1,203 @@
+//! No item stops its queue, whether it fails, hangs or is only slow. See chores.sql.
+
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::store::{BATCH, Claim, ClaimKind, Settlement, Transition};
+use dtq::types::Timestamp;
+use dtq_tests::{
+    PostgresServer, ProgramFixture, SqlSession, claim_request, connect_pool, drains, eventually, promptly, queue, task,
+};
+use futures_util::future::join_all;
+
+use crate::fixture::{Fixture, HOUR, assert_has, echo, hook};
+
+const MOMENT: Duration = Duration::from_millis(1);
+
+/// The priority of the tasks whose rows cannot be written.
+const BAD: u8 = 1;
+
+/// A queue for each chore, with the condition on `tasks` or `requests` under which the chore is still to be done.
+const CHORES: [(&str, &str); 9] = [
+    ("delay", "tasks WHERE status = 'delayed'"),
+    ("expiry", "tasks WHERE status = 'queued'"),
+    ("group", "tasks WHERE status = 'queued'"),
+    ("resumption", "tasks WHERE status = 'delayed'"),
+    ("hold", "tasks JOIN order_members ON task = id WHERE held_until IS NOT NULL"),
+    ("lease", "tasks WHERE attempt = 1"),
+    ("record", "tasks WHERE true"),
+    ("cancel", "tasks WHERE status = 'delayed'"),
+    ("enqueue", "(SELECT task AS public_id FROM requests) AS own WHERE true"),
+];
+
+fn claim_in(name: &str) -> Claim {
+    let kind = if name == "resumption" { ClaimKind::Resumptions } else { ClaimKind::Tasks };
+    Claim { kind, queue: queue(name), lease: HOUR, reclaim_until: Some(Timestamp::NEVER), ..claim_request(BATCH) }
+}
+
+/// Creates a bad item and then a good one. Returns the id of the bad one.
+async fn prepare(name: &str, url: &str, sql: &SqlSession) -> anyhow::Result<TaskId> {
+    let client = Client::connect(&format!("{url}?response_timeout=60s"))?;
+    let mut tx = connect_pool(url).begin().await?;
+    let mut ids = Vec::new();
+    for priority in [BAD, 5] {
+        let call = echo::enqueue(0).queue(name).priority(priority).on(&client);
+        let handle = match name {
+            "enqueue" => call.in_transaction(&mut tx).await?,
+            "delay" | "resumption" => call.delay(MOMENT).await?,
+            "expiry" => call.ttl(MOMENT).await?,
+            "group" => call.ttl(MOMENT).group("7").await?,
+            "cancel" | "hold" => call.delay(HOUR).await?,
+            _ => call.await?,
+        };
+        if name == "cancel" {
+            handle.cancel("").in_transaction(&mut tx).await?;
+        }
+        ids.push(handle.id().clone());
+    }
+    tx.commit().await?;
+
+    let own = format!("queue_of(public_id) = '{name}'");
+    match name {
+        "lease" => drop(client.store().claim(Claim { lease: MOMENT, ..claim_in(name) }).await?),
+        "record" => {
+            let deliveries = client.store().claim(claim_in(name)).await?.deliveries;
+            let succeed = |delivery| Settlement { delivery, transition: Transition::Succeeded { result: None } };
+            client.store().settle(deliveries.into_iter().map(succeed).collect()).await?;
+            sql.run(&format!("UPDATE tasks SET delete_at = finished_at WHERE {own}"));
+        }
+        "resumption" => drop(sql.run(&format!(
+            "UPDATE tasks SET workflow_started = true WHERE {own};
+             INSERT INTO workflows (task, queue, resume_at) SELECT id, queue, due_at FROM tasks WHERE {own}"
+        ))),
+        "hold" => drop(sql.run(&format!(
+            "INSERT INTO order_members SELECT id, id, enqueued_at, queue, false, priority, name FROM tasks WHERE {own}"
+        ))),
+        _ => {}
+    }
+    Ok(ids.remove(0))
+}
+
+async fn each_queue_goes_on_without_its_bad_item(fault: &str, error: &str) -> anyhow::Result<()> {
+    let server = PostgresServer::start()?;
+    let url = server.url();
+    let sql = SqlSession::open(&url);
+    sql.run("SET search_path = dtq");
+    let mut bad_items = Vec::new();
+    for (name, _) in CHORES {
+        bad_items.push(prepare(name, &url, &sql).await?);
+    }
+    prepare("cleanup", &url, &sql).await?;
+    let cleanup = sql.run("SELECT id FROM queues WHERE name = 'cleanup'").concat();
+    sql.run(&format!(
+        "CREATE FUNCTION public.fault() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {fault}; RETURN NULL; END $$;
+         CREATE TRIGGER new AFTER INSERT ON tasks FOR EACH ROW WHEN (NEW.priority = {BAD}) EXECUTE FUNCTION public.fault();
+         CREATE TRIGGER old AFTER UPDATE OR DELETE ON tasks FOR EACH ROW WHEN (OLD.priority = {BAD} AND OLD.queue <> {cleanup})
+         EXECUTE FUNCTION public.fault();
+         CREATE TRIGGER old AFTER DELETE ON order_members FOR EACH ROW WHEN (OLD.key = '{BAD}') EXECUTE FUNCTION public.fault();
+         CREATE TRIGGER old AFTER UPDATE ON totals FOR EACH ROW WHEN (OLD.queue = {cleanup}) EXECUTE FUNCTION public.fault()"
+    ));
+
+    // A claim that meets a hanging item times out.
+    let claim_until = async |name, condition: String| {
+        let client = Client::connect(&url).unwrap();
+        eventually(&condition, async || {
+            client.store().claim(claim_in(name)).await.ok()?;
+            sql.run(&format!("SELECT 1 FROM queues WHERE name = '{name}' AND {condition}")).pop()
+        })
+        .await;
+    };
+    let left = |pending| format!("(SELECT count(*) FROM {pending} AND queue_of(public_id) = queues.name)");
+    let only_bad = |(name, pending)| claim_until(name, format!("{} = 1 AND set_aside <> '{{}}'", left(pending)));
+    tokio::join!(join_all(CHORES.map(only_bad)), claim_until("cleanup", "set_aside = '{0}'".into()));
+
+    let operator = ProgramFixture::at(format!("{url}?response_timeout=60s"));
+    sql.run("UPDATE failed_chores SET retry_at = now() + '10 min'");
+    let report = operator.dtq(&["doctor"]).out.split_whitespace().collect::<Vec<_>>().join(" ");
+    for id in bad_items {
+        assert_has(&report, &format!("task {id}: {error}"));
+    }
+    assert_has(&report, &format!("clean up its tables: {error}"));
+    assert_has(&report, "DELETE FROM dtq.requests WHERE number = ");
+
+    let retry = "UPDATE dtq.failed_chores SET retry_at = now()";
+    assert_has(&report, retry);
+    sql.run(&format!("DROP FUNCTION public.fault CASCADE; {retry}"));
+    for (name, pending) in CHORES {
+        // Only a claim of tasks cleans up.
+        eventually("the item returns", async || {
+            operator.client.store().claim(Claim { kind: ClaimKind::Tasks, ..claim_in(name) }).await.unwrap();
+            sql.run(&format!("SELECT 1 FROM queues WHERE name = '{name}' AND {} = 0", left(pending))).pop()
+        })
+        .await;
+    }
+    claim_until("cleanup", "set_aside = '{}'".into()).await;
+    assert_eq!(sql.run("SELECT count(*) FROM items_set_aside(); SELECT repair()::text"), ["0", "false"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_item_that_fails_is_set_aside() -> anyhow::Result<()> {
+    each_queue_goes_on_without_its_bad_item("RAISE 'forbidden'", "forbidden").await
+}
+
+#[tokio::test]
+async fn an_item_that_hangs_is_set_aside() -> anyhow::Result<()> {
+    each_queue_goes_on_without_its_bad_item("PERFORM pg_sleep(600)", "it took too long").await
+}
+
+#[tokio::test]
+async fn calls_that_follow_one_that_is_set_aside_keep_their_order() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    f.sql.run("ALTER TABLE tasks ADD CONSTRAINT fault CHECK (metadata IS NULL)");
+    let mut connection = f.pool.acquire().await?;
+    let cancelled = echo::enqueue(0).meta("is", "bad").in_transaction(&mut connection).await?;
+    hook::enqueue(7, 1).meta("is", "bad").in_transaction(&mut connection).await?;
+    hook::enqueue(7, 2).in_transaction(&mut connection).await?;
+    cancelled.cancel("").in_transaction(&mut connection).await?;
+    echo::enqueue(1).in_transaction(&mut connection).await?;
+    let report = f.drain().await;
+    f.sql.run("ALTER TABLE tasks DROP CONSTRAINT fault");
+    assert_eq!(report.assert_ran::<hook>(0).results::<echo>(), [1]);
+
+    f.advance(HOUR).await;
+    assert_eq!(f.drain().await.assert_ran::<echo>(0).results::<hook>(), [1, 2]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_batch_that_would_outlast_a_call_is_applied_in_parts() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    echo::enqueue_many([0; BATCH]).group("7").await?;
+    echo::tasks().group("7").cancel("").in_transaction(&mut f.pool.acquire().await?).await?;
+    f.sql.run(
+        "CREATE FUNCTION pg_temp.slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.05); RETURN NULL; END';
+         CREATE TRIGGER slow AFTER UPDATE ON tasks FOR EACH ROW WHEN (NEW.status = 'cancelled') EXECUTE FUNCTION pg_temp.slow()",
+    );
+    let client = Client::connect(&f.schema.url())?;
+    drains("tasks to cancel", async || {
+        assert!(client.store().claim(claim_request(1)).await.unwrap_or_default().deliveries.is_empty());
+        f.sql.run("SELECT id FROM tasks WHERE status <> 'cancelled'").len() as u64
+    })
+    .await;
+    assert_eq!(f.sql.run("DROP TRIGGER slow ON tasks; SELECT count(*) FROM failed_chores"), ["0"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_pause_a_plain_enqueue_a_renewal_and_doctor_leave_a_large_commit_to_the_workers() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let lease = f.running().await;
+    echo::enqueue_many([0; 5 * BATCH]).in_transaction(&mut f.pool.acquire().await?).await?;
+    let blocker = f.schema.session();
+    blocker.run("BEGIN; LOCK requests IN SHARE MODE");
+    promptly("the calls end", async {
+        f.client().queue("default").pause("").await?;
+        f.client().store().enqueue(vec![task("a").build()]).await?;
+        let renewal = dtq::store::Renewal { worker: claim_request(1).worker, lease: HOUR, leases: vec![lease] };
+        anyhow::Ok(f.client().store().renew(renewal).await?)
+    })
+    .await?;
+    assert_has(ProgramFixture::at(f.schema.url()).dtq(&["doctor"]).out, "paused");
+    Ok(())
+}
