@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 source tests/common.sh
 
 RUNS=(sqlite postgres redis power-loss sentinel unreplicated cluster slot-moves outages-sqlite outages-redis outages-sentinel
-    outages-cluster outages-postgres poison random soak)
+    outages-cluster outages-postgres shared-database poison random soak)
 
 # Without the operator, who prunes records, every task is checked against its record.
 tasks=tasks,delays,retries,failures,cancellation,expiry,plain-functions,groups,rates,idempotency-keys
@@ -41,6 +41,7 @@ run() {
         # Constant faults.
         sqlite) swarm sqlite $tasks $processes,frozen-producer --seconds 8 ;;
         postgres) swarm postgres $tasks $processes,frozen-producer,$network,restart --seconds 8 ;;
+        shared-database) swarm postgres $tasks kill,large-transaction,old-snapshot,slow-flush,upgrade --seconds 15 ;;
         redis) swarm redis $tasks $processes,frozen-producer,$network,restart --seconds 8 ;;
         power-loss) swarm redis $tasks $processes,$network,power-loss --seconds 6 --durability relaxed ;;
         sentinel) swarm sentinel $tasks $processes,lossy-failover --seconds 6 ;;

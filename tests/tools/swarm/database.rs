@@ -4,10 +4,15 @@
 
 use std::path::Path;
 use std::sync::OnceLock;
+use std::time::Duration;
 
+use anyhow::Context;
 use dtq::types::TaskId;
 use sqlx::any::AnyPoolOptions;
-use sqlx::{Any, AnyPool, Transaction};
+use sqlx::{Any, AnyPool, AssertSqlSafe, Transaction};
+use tokio::time::sleep;
+
+use crate::run::eventually;
 
 const URL_FILE: &str = "database-url";
 
@@ -29,6 +34,38 @@ impl Database {
             sqlx::any::install_default_drivers();
             let pool = AnyPoolOptions::new().max_connections(3).connect_lazy(&url)?;
             DATABASE.get_or_init(|| Self(pool));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn get() -> anyhow::Result<&'static Self> {
+        DATABASE.get().context("the store is not on Postgres")
+    }
+
+    /// Repeats a script until it succeeds, because the server may be restarting.
+    pub(crate) async fn run(&self, script: &str) -> anyhow::Result<()> {
+        eventually(async || sqlx::raw_sql(AssertSqlSafe(script)).execute(&self.0).await.map(drop)).await
+    }
+
+    pub(crate) async fn hold_snapshot(&self, time: Duration) -> anyhow::Result<()> {
+        let _connection = eventually(async || {
+            let mut connection = self.0.acquire().await?.detach();
+            let begin =
+                "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM dtq.schema_version, dtq.task_records LIMIT 1";
+            sqlx::raw_sql(begin).execute(&mut connection).await?;
+            anyhow::Ok(connection)
+        })
+        .await?;
+        sleep(time).await;
+        Ok(())
+    }
+
+    pub(crate) async fn slow_down_flushes(&self, time: Duration) -> anyhow::Result<()> {
+        self.run("ALTER SYSTEM SET commit_siblings = 0").await?;
+        for (micros, time) in [(20_000, time), (0, Duration::ZERO)] {
+            self.run(&format!("ALTER SYSTEM SET commit_delay = {micros}")).await?;
+            self.run("SELECT pg_reload_conf()").await?;
+            sleep(time).await;
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 use dtq_tests::{Fault as NetworkFault, Proxy};
 use tokio::time::sleep;
 
+use crate::database::Database;
 use crate::fleet::Member;
 use crate::handlers::{LIST, poison, simple};
 use crate::ledger::{Event, Ledger, SECOND, now};
@@ -56,6 +57,14 @@ impl Run {
             Kind::ClockForward => {
                 self.advance_clock(Duration::from_secs(600));
                 Ok(())
+            }
+            // These are not in the ledger, so they excuse nothing.
+            Kind::LargeTransaction => self.caller().commit_many_calls(Database::get()?).await,
+            Kind::OldSnapshot => Database::get()?.hold_snapshot(lasts).await,
+            Kind::SlowFlush => Database::get()?.slow_down_flushes(lasts).await,
+            Kind::Upgrade => {
+                let script = self.client.store().schema().context("the store has no schema")?.script(&[]);
+                Database::get()?.run(&script.replace("OR _lacks_functions THEN", "OR true THEN")).await
             }
             Kind::Stall => Ok(()),
         }

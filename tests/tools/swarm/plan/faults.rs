@@ -52,6 +52,14 @@ pub(crate) enum Kind {
     ClockBack,
     /// The clock jumps forward by ten minutes
     ClockForward,
+    /// One transaction enqueues thousands of calls, and cancels them
+    LargeTransaction,
+    /// A transaction keeps its snapshot and its locks, as `pg_dump` does
+    OldSnapshot,
+    /// Each flush of Postgres's log takes 20 ms
+    SlowFlush,
+    /// All functions of the Postgres store are replaced
+    Upgrade,
     /// Not injected: the machine itself has paused a process, the disk or a server.
     #[value(skip)]
     Stall,
@@ -80,6 +88,9 @@ impl Kind {
                 matches!(plan.store, Store::Sqlite | Store::Redis | Store::Postgres)
                     && plan.durability == Durability::Full
                     && plan.soak.is_none()
+            }
+            Self::LargeTransaction | Self::OldSnapshot | Self::SlowFlush | Self::Upgrade => {
+                plan.store == Store::Postgres
             }
             Self::Stall => false,
         }
@@ -123,7 +134,7 @@ impl Kind {
             Self::Network | Self::ProducerNetwork if is_brief => rng.u64(500..4_500),
             Self::Restart if is_brief => rng.u64(50..800),
             Self::FrozenWorker | Self::FrozenProducer | Self::Network | Self::ProducerNetwork => long / 2,
-            Self::FrozenServer => long,
+            Self::FrozenServer | Self::OldSnapshot | Self::SlowFlush => long,
             Self::Restart | Self::FullServer | Self::ReadOnlyServer => 3_000,
             Self::Kill | Self::KillProducer | Self::PowerLoss | Self::SlotMove => rng.u64(..800),
             Self::Refusal | Self::Latency | Self::LossyFailover => rng.u64(500..3_000),

@@ -5,9 +5,9 @@ use dtq::database::ActionError;
 use dtq::types::TaskId;
 use dtq::{Call, KeyLookup, Task};
 
-use super::{Caller, Reply};
+use super::{Caller, NEVER, Reply};
 use crate::database::Database;
-use crate::handlers::work;
+use crate::handlers::{simple, work};
 use crate::ledger::{Accepted, Event, Promise, now};
 use crate::plan::Feature;
 use crate::run::eventually;
@@ -34,6 +34,18 @@ impl Caller<'_> {
         .await?;
         let owner = eventually(async || handle.merged_into().await).await?;
         Ok(Reply { is_new: owner.is_none(), id: owner.unwrap_or_else(|| handle.id().clone()), sent })
+    }
+
+    /// The queue drains only if the cancellation reaches all of these tasks.
+    pub(crate) async fn commit_many_calls(&self, database: &Database) -> anyhow::Result<()> {
+        eventually(async || {
+            let mut tx = database.begin().await?;
+            let calls = simple::enqueue_many((0..2000).map(|n| (format!("bulk-{n}"), 0)));
+            calls.group("bulk").delay(NEVER).on(self.client).in_transaction(&mut tx).await?;
+            simple::tasks().group("bulk").on(self.client).cancel("swarm").in_transaction(&mut tx).await?;
+            anyhow::Ok(tx.commit().await?)
+        })
+        .await
     }
 
     pub(super) async fn cancel_in(
