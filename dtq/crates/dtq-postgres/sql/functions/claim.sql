@@ -141,6 +141,8 @@ BEGIN
         END IF;
     END IF;
     IF _claim.has_requests_left THEN
+        -- With a time of 0, even a worker without free slots claims again.
+        _report.more := true;
         _report.next_due_ms := 0;
     END IF;
     IF _claim.due_schedules IS NOT NULL THEN

@@ -109,7 +109,7 @@ CREATE FUNCTION items_set_aside() RETURNS TABLE (message text, remedy text) LANG
                            'the tasks with ' || coalesce(request.group_name, request.unique_key), 'its tables'), error),
            concat(format('remove the cause; workers try again in %s s, or at once after UPDATE %I.failed_chores SET retry_at = now()',
                          millis_until(retry_at) / 1000, current_schema),
-                  format('; to discard the call for good, run DELETE FROM %I.requests WHERE number = ', current_schema) || request.number)
+                  format('; to discard the call, run DELETE FROM %I.requests WHERE number = ', current_schema) || request.number)
     FROM queues JOIN failed_chores AS chore ON chore.queue = queues.id AND cardinality(items) = 1 AND items[1] = ANY (set_aside)
     LEFT JOIN requests AS request ON request.number = items[1] LEFT JOIN task_with_id(items[1]) AS task ON true
     WHERE coalesce(request.number, task.id, 0) = items[1]

@@ -265,7 +265,9 @@ BEGIN
                 UNION ALL SELECT task.* FROM keys, task_with_id(id_of(keys.owner)) AS task WHERE keys.queue = _queue.id AND key = text) AS named
         )
         SELECT FROM (SELECT text FROM texts UNION TABLE related) AS own
-        WHERE (SELECT true FROM requests_mentioning(_queue.name, own.text, _kinds) WHERE NOT is_set_aside(_queue, number) LIMIT 1));
+        WHERE (SELECT true FROM requests_mentioning(_queue.name, own.text, _kinds)
+               -- A settlement applies the completion of its task itself.
+               WHERE NOT is_set_aside(_queue, number) AND NOT (kind = 'complete' AND _input ? 'settlements') LIMIT 1));
 END $$;
 
 -- Returns true if the remaining requests can change the outcome of a call, other than by the order of unrelated tasks.
