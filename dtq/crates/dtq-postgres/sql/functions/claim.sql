@@ -250,6 +250,11 @@ BEGIN
         -- The next claim continues the cleanup, so ask for one at once.
         _report.next_upkeep_ms := 1;
     END IF;
+    IF _queue.set_aside <> '{}' THEN
+        -- The cleanup may have brought items back.
+        _queue := read_queue(_queue.id);
+        _claim.has_requests_left := first_commit(_queue) IS NOT NULL;
+    END IF;
     IF _queue.id IS NULL OR is_overdue() THEN
         _reply := claim_reply(_queue, _claim, _report);
         RETURN;
