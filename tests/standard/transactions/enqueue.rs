@@ -175,6 +175,7 @@ async fn what_cannot_work_names_its_remedy() -> anyhow::Result<()> {
     assert_has(error(&elsewhere, &client).await, "DTQ_URL names this database");
     Client::connect(&elsewhere)?.migrate().await?;
     assert_has(error(&elsewhere, &client).await, "a store other than the client's");
+    assert_has(error(&elsewhere, &Client::connect(&server.url())?).await, "a store other than the client's");
     assert_has(
         error(&format!("postgres://stranger@127.0.0.1:{}/postgres", server.port()), &client).await,
         "migrate --grant",

@@ -26,13 +26,15 @@ impl Connection {
     }
 }
 
+/// Returns the SQL and its parameter. It runs after the table check, during which the store may learn its identity.
+type Text = Box<dyn FnOnce() -> Result<(&'static str, String), DatabaseError> + Send>;
+
 type Reader<T, E> = Box<dyn FnOnce(Result<Vec<String>, BoxError>) -> Result<T, E> + Send>;
 
 /// A statement, and how to read its reply.
 pub(crate) enum Statement<T, E> {
     Query {
-        sql: &'static str,
-        parameter: String,
+        text: Text,
         /// The store whose tables it needs.
         store: Option<Arc<dyn Store>>,
         read: Reader<T, E>,
@@ -48,7 +50,11 @@ impl<T, E: From<DatabaseError>> Statement<T, E> {
         parameter: String,
         read: impl FnOnce(Vec<String>) -> T + Send + 'static,
     ) -> Self {
-        Self::Query { sql, parameter, store: None, read: Box::new(|rows| Ok(read(rows.map_err(DatabaseError::new)?))) }
+        Self::Query {
+            text: Box::new(move || Ok((sql, parameter))),
+            store: None,
+            read: Box::new(|rows| Ok(read(rows.map_err(DatabaseError::new)?))),
+        }
     }
 
     /// Returns the statement of a request to a store in the same database.
@@ -59,14 +65,19 @@ impl<T, E: From<DatabaseError>> Statement<T, E> {
         request: TransactionRequest,
         read: impl FnOnce(TransactionOutcome) -> Result<T, E> + Send + 'static,
     ) -> Result<Self, E> {
-        let (sql, parameter) = transactions_of(&*store, connection)?.statement(&queue, request);
+        transactions_of(&*store, connection)?;
+        let text: Text = Box::new({
+            let store = store.clone();
+            let queue = queue.clone();
+            move || Ok(transactions_of(&*store, connection)?.statement(&queue, request))
+        });
         let needed = Some(store.clone());
         let read: Reader<T, E> = Box::new(move |rows| {
             let reply = rows.map_err(DatabaseError::of_store)?.concat();
             let outcome = transactions_of(&*store, connection)?.outcome(&queue, &reply);
             read(outcome.map_err(|error| DatabaseError::new(error.into()))?)
         });
-        Ok(Self::Query { sql, parameter, store: needed, read })
+        Ok(Self::Query { text, store: needed, read })
     }
 }
 
@@ -101,12 +112,13 @@ pub(crate) fn run<'a, M, T: Send + 'a, E: From<DatabaseError> + Send + 'a>(
         return Box::pin(std::future::pending());
     }
     match prepare(Connection { dialect: transaction.dialect(), is_in_transaction: transaction.is_open() }) {
-        Ok(Statement::Query { sql, parameter, store, read }) => Box::pin(async move {
+        Ok(Statement::Query { text, store, read }) => Box::pin(async move {
             if let Some((store, (check, parameter))) = table_check(store.as_deref())
                 && transaction.query(check, parameter).await.map_err(DatabaseError::of_store)?.is_empty()
             {
                 store.create_tables().await;
             }
+            let (sql, parameter) = text()?;
             read(transaction.query(sql, parameter).await)
         }),
         Ok(Statement::Unneeded(result)) => Box::pin(std::future::ready(Ok(result))),
@@ -124,12 +136,13 @@ pub(crate) fn run_blocking<M, T, E: From<DatabaseError>>(
         );
     }
     match prepare(Connection { dialect: transaction.dialect(), is_in_transaction: transaction.is_open() })? {
-        Statement::Query { sql, parameter, store, read } => {
+        Statement::Query { text, store, read } => {
             if let Some((store, (check, parameter))) = table_check(store.as_deref())
                 && transaction.query(check, parameter).map_err(DatabaseError::of_store)?.is_empty()
             {
                 block_on(store.create_tables());
             }
+            let (sql, parameter) = text()?;
             read(transaction.query(sql, parameter))
         }
         Statement::Unneeded(result) => Ok(result),
