@@ -243,6 +243,7 @@ DECLARE
     _report claim_report;
     _timer timestamptz;
     _lease_end timestamptz;
+    _has_lost_tasks boolean;
     _needs_lock boolean;
 BEGIN
     _queue := begin_without_lock(_queue);
@@ -266,14 +267,15 @@ BEGIN
     IF _claim.manifest IS NOT NULL THEN
         _report.needs_manifest := NOT EXISTS (SELECT FROM manifests WHERE queue = _queue.name AND hash = _claim.manifest);
     END IF;
-    _needs_lock := least(_timer, _lease_end) <= clock() OR _report.needs_manifest
+    _has_lost_tasks := _claim.reclaim_until_ms IS NOT NULL AND _lease_end <= clock();
+    _needs_lock := _timer <= clock() OR _has_lost_tasks OR _report.needs_manifest
         OR num_nonnulls(_claim.owned_leases, _queue.recheck_after, _queue.pause, _queue.concurrency, _queue.rate) > 0
         OR has_turns(_queue) OR has_suspects(_queue);
     IF _needs_lock IS NOT TRUE THEN
         _claim := note_restrictions(_claim, _queue);
     END IF;
     IF _needs_lock OR _claim.by_name THEN
-        _reply := claim_with_lock(_claim, _report, _timer, _has_lost_tasks => _lease_end <= clock());
+        _reply := claim_with_lock(_claim, _report, _timer, _has_lost_tasks);
         -- The cleanup above skips a locked queue, and a busy one may always be locked.
         PERFORM clean_up_after('2 s', _queue.id, _cleaned_at, _events_to_keep);
         RETURN;

@@ -122,17 +122,17 @@ BEGIN
 END $$;
 
 -- Cleans up if a pause has passed since the last time. `_cleaned_at` is from the start of the call, and usually saves reading that again.
-CREATE FUNCTION clean_up_after(_pause interval, _queue int, _cleaned_at timestamptz, _events_to_keep bigint) RETURNS boolean
-RETURN is_within(_pause, _cleaned_at) OR is_within(_pause, cleanup_time(_queue)) OR clean_up(_queue, _events_to_keep);
+CREATE FUNCTION clean_up_after(_pause interval, _queue int, _cleaned_at timestamptz, _events_to_keep bigint,
+                               _deletes_records boolean DEFAULT true) RETURNS boolean
+RETURN is_within(_pause, _cleaned_at) OR is_within(_pause, cleanup_time(_queue)) OR clean_up(_queue, _events_to_keep, _deletes_records);
 
 -- A queue may have no worker, so the calls that add tasks also clean up. The pause is short under a depth limit, because each enqueue
 -- then reads all changes since the last cleanup. A plain enqueue leaves the records to others, because they can take long.
 CREATE FUNCTION clean_up_after_enqueue(_queue queues, _cleaned_at timestamptz, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _pause interval := CASE WHEN _queue.max_depth IS NULL THEN interval '5 s' ELSE '200 ms' END;
 BEGIN
-    IF is_within(CASE WHEN _queue.max_depth IS NULL THEN interval '5 s' ELSE '200 ms' END, _cleaned_at) THEN
-        RETURN true;
-    END IF;
-    RETURN is_within('200 ms', cleanup_time(_queue.id)) OR clean_up(_queue.id, _events_to_keep, _deletes_records => own_queue() IS NOT NULL);
+    RETURN clean_up_after(_pause, _queue.id, _cleaned_at, _events_to_keep, _deletes_records => own_queue() IS NOT NULL);
 END $$;
 
 CREATE FUNCTION prunable_bytes_of(_queue queues) RETURNS bigint RETURN coalesce((counts_of(_queue) -> 'prunable_bytes')::bigint, 0);

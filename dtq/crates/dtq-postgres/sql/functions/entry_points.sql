@@ -154,7 +154,6 @@ BEGIN
 
         IF current_setting('dtq.missing_locks', true) <> '' THEN
             _locks := _locks || coalesce(own_queue(), _queue.id) || items_of('dtq.missing_locks')::int[];
-            must_wait := false;
             ROLLBACK;
             CONTINUE;
         ELSIF must_wait AND _behind[1] IS NULL THEN

@@ -13,19 +13,20 @@ RETURN add_item('dtq.work', concat(_kind, ' ', coalesce(_queue, 0)));
 CREATE FUNCTION forget_work(_queue int, _kind text) RETURNS text
 RETURN set_config('dtq.work', array_to_string(array_remove(items_of('dtq.work'), concat(_kind, ' ', _queue)), ','), true);
 
+CREATE FUNCTION silence_ms() RETURNS int IMMUTABLE RETURN 500;
+
 -- Nothing waits for this lock. Any role could take it, but idle workers would then only fall back to their polls.
 CREATE FUNCTION may_notify() RETURNS boolean RETURN pg_try_advisory_xact_lock(to_regclass('silence_of_tasks')::int, 0);
 
 -- Returns true if it has sent a message. The store is busy if this comes within 50 ms of the last message or silence.
 CREATE FUNCTION announce(_kind text, _queue int) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    _silence_ms constant int := 500;
     _sequence pg_catalog.regclass := 'silence_of_' || _kind;
     _last bigint := pg_sequence_last_value(_sequence);
     _now bigint := to_millis(clock_timestamp());
 BEGIN
     -- A time that is further ahead means that the clock was set back.
-    IF _last - _now BETWEEN 1 AND _silence_ms THEN
+    IF _last - _now BETWEEN 1 AND silence_ms() THEN
         RETURN false;
     ELSIF (_now - _last BETWEEN 0 AND 50) IS NOT TRUE THEN
         PERFORM setval(_sequence, _now);
@@ -36,7 +37,7 @@ BEGIN
     END IF;
     -- Listeners read the silences after each message, so the message of another transaction serves as well. If the sender
     -- rolls back, the work of this silence waits for the next message or an idle worker's poll.
-    PERFORM setval(_sequence, _now + _silence_ms);
+    PERFORM setval(_sequence, _now + silence_ms());
     PERFORM pg_notify('dtq.' || current_schema, json_build_object('kind', _kind)::text) WHERE may_notify();
     RETURN FOUND;
 END $$;
@@ -63,5 +64,5 @@ BEGIN
     RETURN coalesce(json_object_agg(kind, time_left), '{}')
     FROM unnest('{tasks,resumptions,cancellations}'::text[]) AS kind,
          int8mi(pg_sequence_last_value('silence_of_' || kind), to_millis(clock_timestamp())) AS time_left
-    WHERE time_left BETWEEN 1 AND 500;
+    WHERE time_left BETWEEN 1 AND silence_ms();
 END $$;

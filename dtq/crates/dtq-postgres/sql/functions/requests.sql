@@ -292,7 +292,7 @@ BEGIN
     _queue := create_and_lock(_queue);
     _has_more := NOT apply_requests(_queue);
     _must_wait := _has_more AND depends_on_requests(_queue, _operation, _input);
-    PERFORM clean_up_after_enqueue(_queue, cleanup_time(_queue.id), _events_to_keep);
+    PERFORM clean_up_after_enqueue(_queue, _cleaned_at => NULL, _events_to_keep => _events_to_keep);
 END $$;
 
 -- The limit keeps a huge commit from stopping the calls that would report it.

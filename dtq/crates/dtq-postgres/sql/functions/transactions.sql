@@ -164,7 +164,7 @@ DECLARE
     _queue queues;
     _action requests;
 BEGIN
-    IF (_request -> 'version')::int NOT BETWEEN @oldest_version@ AND @version@ THEN
+    IF (_request -> 'version')::int NOT BETWEEN oldest_version() AND installed_version() THEN
         RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
             'the store has schema version @version@, and this program needs %s; run `store migrate`, or upgrade the program', _request -> 'version');
     ELSIF EXISTS (SELECT FROM identity WHERE id <> _request ->> 'store') THEN

@@ -54,7 +54,7 @@ FROM (
            lease, coalesce(delete_at > statement_timestamp(), true) AS is_shown
     FROM tasks
     UNION ALL
-    SELECT task, split_part(task, '-', -1)::bigint, (body ->> 'name') COLLATE "C",
+    SELECT task, coalesce(completed, number), (body ->> 'name') COLLATE "C",
            CASE WHEN kind = 'complete' THEN 'succeeded' WHEN due_at > statement_timestamp() THEN 'delayed' ELSE 'queued' END,
            group_name, idempotency_key, unique_key, payload, CASE kind WHEN 'complete' THEN payload END, body -> 'metadata',
            (body -> 'priority')::int, 1::bigint, (body -> 'max_attempts')::bigint, NULL::jsonb, NULL::text, called_at, due_at, NULL::timestamptz,
