@@ -122,7 +122,7 @@ FROM workflows JOIN tasks ON seq = task;
 SELECT task, n + 1 AS position, at, entry FROM history;
 
 -- name: steps
-SELECT task, seq AS position, workflow, (SELECT id FROM queues WHERE name = origin) AS workflow_queue, number, part,
+SELECT task, seq AS position, workflow, (SELECT queue FROM tasks WHERE tasks.seq = workflow) AS workflow_queue, number, part,
        shared AS is_shared, pivot AS is_pivot, dropped AS has_dropped
 FROM steps;
 

@@ -24,9 +24,9 @@ mod waiters;
 use std::path::Path;
 use std::sync::Arc;
 
-use database::job::{Call, Job, Reply, Work};
+use database::job::{Call, Job, Reply, Work, within_budget};
 use database::{Database, Location};
-use dtq_core::store::{BATCH, Result, StoreError, StoreKind, StoreLocation};
+use dtq_core::store::{Result, StoreKind, StoreLocation};
 use errors::{JobResult, unusable};
 pub use export::Export;
 pub use options::{SqliteOptions, Synchronous};
@@ -117,29 +117,34 @@ impl SqliteStore {
         self.submit(operation, work).reply()
     }
 
-    /// Writes a long list in transitions of [`BATCH`] items. All are sent to the writer at once, so they can share a
-    /// commit.
-    async fn write_batches<I, T, F>(&self, operation: &'static str, items: Vec<I>, work: F) -> Result<Vec<T>>
+    /// Writes a long list in batches, each limited to `max_items` and by the `size` of its items. A batch is sent only after the
+    /// previous one is committed, so other calls get their turn in between.
+    async fn write_batches<I, T, F>(
+        &self,
+        operation: &'static str,
+        items: Vec<I>,
+        max_items: usize,
+        size: fn(&I) -> usize,
+        work: F,
+    ) -> Result<Vec<T>>
     where
         I: Send + 'static,
         T: Send + 'static,
         F: Fn(&mut Txn<'_>, &[I]) -> JobResult<Vec<T>> + Clone + Send + 'static,
     {
-        let mut answers = Vec::with_capacity(items.len().div_ceil(BATCH));
-        for batch in batches(items) {
-            let work = work.clone();
-            answers.push(self.write(operation, move |txn| work(txn, &batch)));
-        }
+        let mut items = items.into_iter();
         let mut all = Vec::new();
-        let mut errors = Vec::new();
-        for answer in answers {
-            match answer.await {
+        while !items.as_slice().is_empty() {
+            let batch = within_budget(items.by_ref().take(max_items), size);
+            let work = work.clone();
+            match self.write(operation, move |txn| work(txn, &batch)).await {
                 Ok(outputs) if all.is_empty() => all = outputs,
                 Ok(outputs) => all.extend(outputs),
-                Err(error) => errors.push(error),
+                Err(error) if all.is_empty() => return Err(error),
+                Err(error) => return Err(error.after_partial_success()),
             }
         }
-        error_of_batches(errors, !all.is_empty()).map_or(Ok(all), Err)
+        Ok(all)
     }
 
     fn read<T: Send + 'static>(
@@ -165,29 +170,6 @@ impl SqliteStore {
         self.database.submit(job);
         Call::new(&self.name, operation, answer)
     }
-}
-
-/// Returns the error of a call whose batches had these errors. It states whether any batch may have been applied.
-fn error_of_batches(errors: Vec<StoreError>, has_succeeded_in_part: bool) -> Option<StoreError> {
-    // Prefer an error whose batch may have been applied.
-    let error = errors.into_iter().min_by_key(|error| !error.may_be_applied())?;
-    Some(if has_succeeded_in_part && !error.may_be_applied() {
-        StoreError::PartiallyApplied(Box::new(error))
-    } else {
-        error
-    })
-}
-
-fn batches<I>(items: Vec<I>) -> Vec<Vec<I>> {
-    if items.len() <= BATCH {
-        return if items.is_empty() { Vec::new() } else { vec![items] };
-    }
-    let mut items = items.into_iter();
-    let mut batches = Vec::new();
-    while !items.as_slice().is_empty() {
-        batches.push(items.by_ref().take(BATCH).collect());
-    }
-    batches
 }
 
 impl std::fmt::Debug for SqliteStore {

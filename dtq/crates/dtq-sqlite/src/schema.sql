@@ -218,7 +218,7 @@ CREATE TABLE workflows (
 CREATE INDEX workflows_by_timer ON workflows (queue, timer, task) WHERE timer IS NOT NULL;
 CREATE INDEX workflows_with_unreadable ON workflows (queue) WHERE unreadable = 1;
 
--- The history of each workflow.
+-- The history of each workflow. Entries can be large, and a search in a WITHOUT ROWID table would read each one that it passes.
 CREATE TABLE history (
     task  INTEGER NOT NULL, -- tasks.seq
     n     INTEGER NOT NULL, -- the position, from 0
@@ -226,15 +226,14 @@ CREATE TABLE history (
     nonce INTEGER NOT NULL, -- tells it from other entries that had this position, before a replacement
     entry TEXT    NOT NULL, -- JSON: `HistoryEntry` in store/workflows.rs
     PRIMARY KEY (task, n)
-) STRICT, WITHOUT ROWID;
+) STRICT;
 
 -- The unfinished tasks of steps.
 CREATE TABLE steps (
     seq      INTEGER PRIMARY KEY,
     workflow INTEGER NOT NULL, -- tasks.seq
-    origin   TEXT    NOT NULL, -- the name of the workflow's queue
-    number   INTEGER NOT NULL,
-    part     INTEGER,          -- the position of one of many tasks
+    number   INTEGER NOT NULL CHECK (number BETWEEN 0 AND 0xffffffff),
+    part     INTEGER CHECK (part BETWEEN 0 AND 0xffffffff), -- the position of one of many tasks
     task     INTEGER NOT NULL, -- tasks.seq
     shared   INTEGER NOT NULL, -- 1: the step did not create the task, but waits for it
     pivot    INTEGER NOT NULL, -- 1: its success commits the workflow

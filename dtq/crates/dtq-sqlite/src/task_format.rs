@@ -385,6 +385,11 @@ pub(crate) struct Body {
 }
 
 impl Head {
+    /// Returns the size of the payload and the result, which SQLite copies whenever the row changes.
+    pub(crate) fn size(&self) -> usize {
+        usize::try_from(self.payload_len + self.result_len).unwrap_or(usize::MAX)
+    }
+
     /// Reads the columns of [`head!`].
     pub(crate) fn read(row: &Row<'_>) -> JobResult<Self> {
         let flags = TaskFlags::from_bits_retain(row.get(col!("flags"))?);

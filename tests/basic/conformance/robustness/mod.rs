@@ -4,5 +4,6 @@ mod bounded_steps;
 mod clock_changes;
 mod crashes;
 mod extreme_values;
+mod large_tasks;
 mod lost_replies;
 mod races;

@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use rusqlite::Params;
 
+use super::job::within_budget;
 use super::row::{FromColumn, Row};
 use crate::errors::{JobError, JobResult};
 
@@ -64,6 +65,12 @@ impl Connection {
         let mut all = Vec::new();
         self.for_each_row(sql, params, &mut |row| read(row).map(|value| all.push(value)))?;
         Ok(all)
+    }
+
+    /// Runs a query for row numbers and their sizes. Returns the first numbers, as many as fit in one batch.
+    pub(crate) fn query_batch(&self, sql: &str, params: impl Params) -> JobResult<Vec<i64>> {
+        let rows = self.query_all(sql, params, |row| Ok((row.get(0)?, row.get(1)?)))?;
+        Ok(within_budget(rows, |&(_, size)| size).into_iter().map(|(seq, _)| seq).collect())
     }
 
     /// Returns the row of a query that has at most one.

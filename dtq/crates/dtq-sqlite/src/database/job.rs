@@ -17,6 +17,23 @@ use tokio::time::Instant;
 use crate::errors::{JobError, JobResult, unusable};
 use crate::transaction::{Txn, View};
 
+/// The size of the payloads and results at which a batch is full, so that no job holds the write lock for long.
+pub(crate) const MAX_BYTES: usize = 4 << 20;
+
+/// Takes items until their sizes add up to [`MAX_BYTES`]. It always takes the first, however large that is.
+pub(crate) fn within_budget<T>(items: impl IntoIterator<Item = T>, size: impl Fn(&T) -> usize) -> Vec<T> {
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    for item in items {
+        bytes += size(&item);
+        batch.push(item);
+        if bytes >= MAX_BYTES {
+            break;
+        }
+    }
+    batch
+}
+
 pub(crate) type Output = Box<dyn Any + Send>;
 pub(crate) type Write = Box<dyn Fn(&mut Txn<'_>) -> JobResult<Output> + Send>;
 pub(crate) type Read = Box<dyn Fn(&View<'_>) -> JobResult<Output> + Send>;

@@ -58,6 +58,12 @@ impl FromColumn for u64 {
     }
 }
 
+impl FromColumn for usize {
+    fn from_column(value: ValueRef<'_>) -> Option<Self> {
+        i64::from_column(value)?.try_into().ok()
+    }
+}
+
 impl FromColumn for bool {
     fn from_column(value: ValueRef<'_>) -> Option<Self> {
         Some(i64::from_column(value)? != 0)

@@ -10,6 +10,7 @@ use super::transitions::TaskEnd;
 use super::{
     clock_changes, declared_limits, reclaim, redelivery, resumptions, schedule_runs, selection, steps, suspects,
 };
+use crate::database::job::within_budget;
 use crate::errors::JobResult;
 use crate::task_format::{Head, PARKED, SEQUENCE_MASK, TaskFlags, status_code};
 use crate::transaction::expiry::{expires_at, from_expiring};
@@ -150,7 +151,7 @@ fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>, may_have_su
 /// Ends a batch of the ready tasks whose time to live is over, wherever they wait.
 fn expire_ready(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     let expired = txn.queue.expired_tasks(txn.conn, txn.now)?;
-    for head in &expired {
+    for head in &within_budget(expired, Head::size) {
         txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None))?;
     }
     Ok(())
@@ -161,7 +162,7 @@ fn expire_ready(txn: &mut QueueTxn<'_>) -> JobResult<()> {
 fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     let mut due = Vec::new();
     for status in txn.queue.statuses_with_due_time() {
-        due.extend(txn.overdue(status_code(status))?);
+        due.extend(within_budget(txn.overdue(status_code(status))?, Head::size));
     }
     due.sort_by_key(|head| head.key);
     due.iter().try_for_each(|head| promote_task(txn, head))

@@ -9,6 +9,7 @@ use dtq_core::types::Status;
 use rusqlite::params;
 
 use super::actions;
+use crate::database::job::within_budget;
 use crate::errors::JobResult;
 use crate::task_format::{DISCARDED, Head, sql_int, status_code};
 use crate::transaction::QueueTxn;
@@ -39,11 +40,13 @@ impl QueueTxn<'_> {
             return Ok(None);
         }
         let records = self.expired_records()?;
+        let found = records.len();
+        let records = within_budget(records, Head::size);
         for head in &records {
             self.uncount_record(head);
             actions::purge(self, head)?;
         }
-        let mut has_more_rows = records.len() == BATCH;
+        let mut has_more_rows = found == BATCH || records.len() < found;
         for (table, key, condition) in EXPIRING {
             // With a composite key, the `DELETE` may read all rows of the queue, even if none has expired.
             let sql = format!("SELECT 1 FROM {table} WHERE {condition}");

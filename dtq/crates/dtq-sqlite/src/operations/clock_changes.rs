@@ -39,16 +39,16 @@ fn restart_leases(txn: &mut QueueTxn<'_>) -> JobResult<()> {
 /// Restarts the delays of the next batch of tasks.
 fn restart_delays(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     let Some(after) = txn.queue.state.restart_after else { return Ok(()) };
-    let sql = "SELECT seq FROM tasks WHERE seq > ?1 ORDER BY seq LIMIT 1 OFFSET ?2";
-    let last = txn.conn.query_optional(sql, [after, RESTART_BATCH - 1], |row| row.get(0))?;
-    txn.queue.state.restart_after = last;
+    let sql = "SELECT seq, iif(queue = ?3, length(payload), 0) FROM tasks WHERE seq > ?1 ORDER BY seq LIMIT ?2";
+    let last = txn.conn.query_batch(sql, [after, RESTART_BATCH, txn.queue.id])?.pop().unwrap_or(after);
+    let has_more = txn.conn.exists("SELECT 1 FROM tasks WHERE seq > ?1", [last])?;
+    txn.queue.state.restart_after = if has_more { Some(last) } else { None };
 
     // `+ 0` keeps the planner from reading all tasks with the status.
     let sql = "UPDATE tasks SET key = ?3 + wait_ms
                WHERE seq > ?4 AND seq <= ?5 AND queue + 0 = ?1 AND status + 0 = ?2 AND max(key, ?3) - ?3 > wait_ms";
     for status in [Status::Delayed, Status::Retrying, Status::Waiting] {
-        txn.conn
-            .execute(sql, [txn.queue.id, status_code(status), txn.now.as_millis(), after, last.unwrap_or(i64::MAX)])?;
+        txn.conn.execute(sql, [txn.queue.id, status_code(status), txn.now.as_millis(), after, last])?;
     }
     Ok(())
 }

@@ -7,13 +7,11 @@ use dtq_core::types::{Delivery, Status, Timestamp};
 
 use super::transitions::RunningState;
 use super::workers;
+use crate::database::job::MAX_BYTES;
 use crate::errors::JobResult;
 use crate::limits::parked::Candidate;
 use crate::task_format::{Body, Grant, Head, delivery, head_and_body, millis, sql_int, status_code};
 use crate::transaction::QueueTxn;
-
-/// A claim is full once its payloads have this size, so that it does not hold the lock for long.
-const MAX_BYTES: usize = 4 << 20;
 
 /// The deliveries collected for one claim.
 pub(super) struct Deliveries<'a> {

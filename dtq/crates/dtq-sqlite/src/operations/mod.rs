@@ -68,9 +68,13 @@ use dtq_core::types::{
 };
 
 use crate::SqliteStore;
+use crate::database::job::within_budget;
 use crate::errors::JobResult;
 use crate::limits::overrides;
 use crate::transaction::Txn;
+
+/// How many items of a long list share a commit. Smaller batches would spend most of their time waiting for the disk.
+const ITEMS_PER_COMMIT: usize = 4 * BATCH;
 
 /// Does the work that a job has left to its end.
 pub(crate) fn follow_up(txn: &mut Txn<'_>) -> JobResult<()> {
@@ -112,7 +116,7 @@ impl Store for SqliteStore {
 #[async_trait]
 impl TaskStore for SqliteStore {
     async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
-        self.write_batches("enqueue", tasks, enqueue::run).await
+        self.write_batches("enqueue", tasks, ITEMS_PER_COMMIT, |task| task.payload.len(), enqueue::run).await
     }
 
     async fn claim(&self, claim: Claim) -> Result<ClaimReply> {
@@ -120,12 +124,19 @@ impl TaskStore for SqliteStore {
     }
 
     async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>> {
-        self.write_batches("settle", settlements, settle::run).await
+        self.write_batches("settle", settlements, ITEMS_PER_COMMIT, settle::size, settle::run).await
     }
 
     async fn renew(&self, renewal: Renewal) -> Result<Vec<RenewOutcome>> {
         let Renewal { worker, leases, lease } = renewal;
-        self.write_batches("renew", leases, move |txn, leases| renew::run(txn, &worker, leases, lease)).await
+        self.write_batches(
+            "renew",
+            leases,
+            ITEMS_PER_COMMIT,
+            |_| 0,
+            move |txn, leases| renew::run(txn, &worker, leases, lease),
+        )
+        .await
     }
 
     async fn next_work(&self, query: WorkQuery) -> Result<Vec<Option<Duration>>> {
@@ -153,7 +164,7 @@ impl AttemptStore for SqliteStore {
     }
 
     async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>> {
-        self.write_batches("report", reports, reports::run).await
+        self.write_batches("report", reports, BATCH, |_| 0, reports::run).await
     }
 
     async fn begin_once(&self, request: BeginOnceRequest) -> Result<OnceState> {
@@ -237,7 +248,9 @@ impl StepStore for SqliteStore {
         let CancelStepsRequest { lease, numbers, reason, mode } = request;
         let workflow = lease.task_id.clone();
         let rows = self.read("cancel_steps", move |view| steps::rows(view, &workflow, numbers.as_deref())).await?;
-        for rows in rows.chunks(BATCH).map(<[_]>::to_vec) {
+        let mut left = rows.into_iter();
+        while !left.as_slice().is_empty() {
+            let rows = within_budget(left.by_ref().take(BATCH), |row| row.size);
             let reason = reason.clone();
             let lease = lease.clone();
             self.write("cancel_steps", move |txn| steps::cancel(txn, &lease, &rows, &reason, mode)).await?;
@@ -328,7 +341,8 @@ impl AdminStore for SqliteStore {
             }
             return Ok(outcomes);
         }
-        self.write_batches(operation, targets, move |txn, targets| actions::act(txn, &request, targets)).await
+        self.write_batches(operation, targets, BATCH, |_| 0, move |txn, targets| actions::act(txn, &request, targets))
+            .await
     }
 
     async fn change_queue(&self, request: QueueRequest) -> Result<bool> {

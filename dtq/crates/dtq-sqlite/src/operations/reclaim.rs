@@ -6,14 +6,18 @@ use dtq_core::types::{ErrorKind, EventKind, Failure, Status, WorkerId};
 use super::deliveries::{Deliveries, first_by_status};
 use super::transitions::TaskEnd;
 use super::{suspects, workers};
+use crate::database::job::within_budget;
 use crate::errors::JobResult;
 use crate::limits::parked::Candidate;
 use crate::task_format::{Head, OPEN, TaskFlags};
 use crate::transaction::QueueTxn;
 
-/// Ends lost attempts, up to [`BATCH`]. Their tasks are ready or finished afterwards.
+/// Ends a batch of lost attempts. Their tasks are ready or finished afterwards.
 pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> {
     let lost = lost_tasks(txn, claimed.claim)?;
+    let found = lost.len();
+    let lost = within_budget(lost, |task| task.head.size());
+    claimed.more |= lost.len() < found;
     for Candidate { head, body } in lost {
         let failure = failure(txn, &head)?;
         claimed.lost.push(LostAttempt {

@@ -60,9 +60,9 @@ fn last_key(paused: bool) -> i64 {
 
 fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     let latest = if txn.queue.paused { TIMER_OF_CANCELLED } else { txn.now.as_millis() };
-    let sql = "SELECT task FROM workflows WHERE queue = ?1 AND timer <= ?2 ORDER BY timer, task LIMIT ?3";
-    let due: Vec<i64> = txn.conn.query_all(sql, params![txn.queue.id, latest, sql_int(BATCH)], |row| row.get(0))?;
-    for seq in due {
+    let sql = "SELECT task, length(payload) FROM workflows JOIN tasks ON seq = task
+               WHERE workflows.queue = ?1 AND timer <= ?2 ORDER BY timer, task LIMIT ?3";
+    for seq in txn.conn.query_batch(sql, params![txn.queue.id, latest, sql_int(BATCH)])? {
         let Some(head) = txn.by_row(seq)? else { continue };
         if !head.status.has_due_time() {
             txn.set_timer(&head, None)?;

@@ -126,11 +126,11 @@ impl QueueTxn<'_> {
 
     /// Returns up to `most` schedules that must be checked now.
     pub(super) fn due_schedules(&self, most: i64) -> JobResult<Vec<StoredSchedule>> {
-        let sql = format!(
-            "SELECT {COLUMNS} FROM schedules WHERE queue = ?1 AND check_at <= ?2 ORDER BY check_at, name LIMIT ?3"
-        );
-        let params = params![self.queue.id, self.now.as_millis(), most];
-        self.conn.query_all(&sql, params, StoredSchedule::read)
+        let sql = "SELECT seq, length(payload) FROM schedules WHERE queue = ?1 AND check_at <= ?2
+                   ORDER BY check_at, name LIMIT ?3";
+        let due = self.conn.query_batch(sql, params![self.queue.id, self.now.as_millis(), most])?;
+        let sql = format!("SELECT {COLUMNS} FROM schedules WHERE seq = ?1");
+        due.into_iter().map(|seq| self.conn.query_one(&sql, [seq], StoredSchedule::read)).collect()
     }
 
     /// Returns the number of schedules in the queue.

@@ -11,6 +11,7 @@ use dtq_core::types::Priority;
 
 use super::deliveries::{Deliveries, first_queued};
 use super::transitions::TaskEnd;
+use crate::database::job::MAX_BYTES;
 use crate::errors::JobResult;
 use crate::limits::eligible::{Round, TaskLimits};
 use crate::limits::parked::Candidate;
@@ -156,10 +157,12 @@ impl Selection<'_, '_> {
                 break;
             }
 
+            // A large task counts as several skips, which limits their bytes too.
+            let skip_cost = (head.size() / (MAX_BYTES / BATCH)).clamp(1, self.skips_left);
             match end {
                 Some(end) => {
                     has_ended = true;
-                    self.skips_left -= 1;
+                    self.skips_left -= skip_cost;
                     txn.finish(head, &end)?;
                     // An ended task does not use the turn of its group, unless so many have ended that others would wait.
                     if self.skips_left == 0 {
@@ -169,7 +172,7 @@ impl Selection<'_, '_> {
                 None if stays_parked => {}
                 None if may_start => self.start(txn, task)?,
                 None => {
-                    self.skips_left -= 1;
+                    self.skips_left -= skip_cost;
                     txn.park(&task)?;
                     if is_skipped {
                         txn.add_name(&body.name)?;

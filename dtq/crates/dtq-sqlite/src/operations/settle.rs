@@ -17,6 +17,12 @@ pub(super) fn run(txn: &mut Txn<'_>, settlements: &[Settlement]) -> JobResult<Ve
     settlements.iter().map(|settlement| settle(txn, settlement)).collect()
 }
 
+/// Returns roughly how many bytes a settlement writes.
+pub(super) fn size(Settlement { delivery, transition }: &Settlement) -> usize {
+    let result_len = if let Transition::Succeeded { result: Some(result) } = transition { result.len() } else { 0 };
+    delivery.payload.len() + result_len
+}
+
 fn settle(txn: &mut Txn<'_>, settlement: &Settlement) -> JobResult<SettleOutcome> {
     let lease = &settlement.delivery.lease;
     let Some(mut queue_txn) = txn.queue(lease.task_id.queue())? else {

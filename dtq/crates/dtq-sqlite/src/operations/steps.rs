@@ -32,7 +32,7 @@ const NOT_SHAREABLE: &str =
 
 macro_rules! link_columns {
     () => {
-        "workflow, number, part, shared, origin, seq, dropped, pivot"
+        "workflow, number, part, shared, queues.name AS origin, steps.seq AS seq, dropped, pivot"
     };
 }
 
@@ -140,12 +140,13 @@ pub(super) fn unfinished(view: &View<'_>, workflow: &TaskId) -> JobResult<Vec<(u
 }
 
 /// An unfinished step to cancel.
-#[derive(Clone)]
 pub(super) struct StepRow {
     /// Its row in `steps`.
     row: i64,
     task: TaskId,
     is_running: bool,
+    /// The size of the task's payload.
+    pub(super) size: usize,
 }
 
 /// Returns a workflow's unfinished steps with these numbers, or all. The running ones come last, so that no others start in their
@@ -154,11 +155,13 @@ pub(super) fn rows(view: &View<'_>, workflow: &TaskId, numbers: Option<&[u32]>) 
     let workflow = LocalId::of(workflow).seq;
     let ranges =
         numbers.map_or(vec![(0, u32::MAX)], |numbers| numbers.iter().map(|&number| (number, number)).collect());
-    let sql = "SELECT steps.seq, status, (SELECT name FROM queues WHERE id = queue), tasks.seq, priority, enqueued_at
+    let sql = "SELECT steps.seq, status, (SELECT name FROM queues WHERE id = queue), tasks.seq, priority, enqueued_at,
+                      length(payload)
                FROM steps JOIN tasks ON tasks.seq = task WHERE workflow = ?1 AND number BETWEEN ?2 AND ?3";
     let read = |row: &Row<'_>| {
         let task = LocalId::read(row, 3)?.in_queue(&queue_name(&row.get::<String>(2)?)?);
-        Ok(StepRow { row: row.get(0)?, task, is_running: status_of(row.get(1)?)? == Status::Running })
+        let is_running = status_of(row.get(1)?)? == Status::Running;
+        Ok(StepRow { row: row.get(0)?, task, is_running, size: row.get(6)? })
     };
     let mut steps = Vec::new();
     for (first, last) in ranges {
@@ -425,7 +428,6 @@ impl QueueTxn<'_> {
             number: link.number,
             part: link.part,
             shared: link.shared,
-            origin: link.origin.as_str(),
             pivot: link.is_pivot,
         })
     }
@@ -495,7 +497,12 @@ impl QueueTxn<'_> {
 
     /// Returns the steps that wait for a task.
     fn links_of(&self, task: i64) -> JobResult<Vec<Link>> {
-        let sql = concat!("SELECT ", link_columns!(), " FROM steps WHERE task = ?1 ORDER BY seq");
+        let sql = concat!(
+            "SELECT ",
+            link_columns!(),
+            " FROM steps JOIN tasks ON tasks.seq = workflow JOIN queues ON queues.id = queue
+              WHERE task = ?1 ORDER BY steps.seq"
+        );
         self.conn.query_all(sql, [task], Link::read)
     }
 
