@@ -1,6 +1,7 @@
 //! Stored data that another program has overwritten spoils only its own task or schedule. These tests are seeded:
 //! `DTQ_TEST_SEED` and `DTQ_TEST_CASES` select the cases. `redis_store/foreign_writes.rs` has the stream entries of Redis.
 
+mod links;
 mod overwrite;
 mod scenes;
 

@@ -7,7 +7,7 @@ use fastrand::Rng;
 use redis::Commands;
 use rusqlite::OptionalExtension;
 
-const ROOT: &str = "dtq:{default}:";
+pub(super) const ROOT: &str = "dtq:{default}:";
 
 /// The fields without which a record on Redis is incomplete. Without another field, it is a different valid record.
 const REQUIRED: [&str; 6] = ["status", "entry", "name", "due", "ended", "dead"];
@@ -46,7 +46,7 @@ fn redis(w: &World) -> Option<redis::Connection> {
     w.is_redis().then(|| w.server().connection().unwrap())
 }
 
-fn place(id: &TaskId) -> String {
+pub(super) fn place(id: &TaskId) -> String {
     format!("{}-{}-{}", id.priority().level(), id.time(), id.number())
 }
 

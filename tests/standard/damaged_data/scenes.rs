@@ -125,7 +125,7 @@ async fn limit_to_one(w: &World, name: &str, rng: &mut Rng) {
 }
 
 /// Returns a suspended workflow and its delayed step.
-async fn waiting_for_step(w: &World, workflow: TaskBuilder, step: TaskBuilder) -> (TaskId, TaskId) {
+pub(super) async fn waiting_for_step(w: &World, workflow: TaskBuilder, step: TaskBuilder) -> (TaskId, TaskId) {
     let delivery = w.running(workflow).await;
     let id = delivery.lease.task_id.clone();
     let mut step: NewTask = step.delay(DELAY).build();

@@ -14,6 +14,7 @@
 local backlog = require('backlog')
 local due = require('due')
 local latest_calls = require('latest_calls')
+local parse = require('parse')
 local queue = require('queue')
 local tasks = require('tasks')
 
@@ -152,7 +153,7 @@ local function end_hold(q, id)
   redis.call('HDEL', q.root .. 'holds', id)
   redis.call('ZREM', q.root .. 'held_groups', id)
   due.remove(q, due.hold_end(id))
-  return cjson.decode(text)
+  return parse.hold(text) -- If it is damaged, the dead letter stays in its group as a lost task.
 end
 
 -- Like `leave`, for a task whose key merges calls. It is usually alone.
@@ -191,8 +192,9 @@ function order.held_groups(q, count)
   local list = {}
   local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')
   for i = 1, #oldest, 2 do
-    local hold = cjson.decode(redis.call('HGET', q.root .. 'holds', oldest[i]))
-    local waiting = redis.call('ZCARD', key(q, hold.name, hold)) - 1
+    local hold = parse.hold(redis.call('HGET', q.root .. 'holds', oldest[i]))
+      or { name = tasks.UNKNOWN_NAME, group = tasks.UNKNOWN_NAME }
+    local waiting = math.max(0, redis.call('ZCARD', key(q, hold.name, hold)) - 1)
     list[#list + 1] = {
       dead_letter = oldest[i], since = tonumber(oldest[i + 1]), task = hold.name, group = hold.group, waiting = waiting,
     }

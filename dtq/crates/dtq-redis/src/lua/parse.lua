@@ -48,9 +48,11 @@ local function is_requeued(list)
     and is_below(list[3], MILLIS)
 end
 
+local function is_queue(value) return matches(value, '^[%w_.-]+$') end
+
 local function is_step(list)
   if type(list) ~= 'table' then return false end
-  if not (matches(list[1], '^[%w_.-]+$') and is_id(list[2]) and is_below(list[3], COUNT)) then return false end
+  if not (is_queue(list[1]) and is_id(list[2]) and is_below(list[3], COUNT)) then return false end
   return #list == 3 or (#list == 4 and is_below(list[4], COUNT))
 end
 
@@ -119,12 +121,28 @@ function are_options(options)
   return true
 end
 
--- Returns the options of an entry.
-function parse.options(text)
-  local is_json, options = pcall(cjson.decode, text)
-  if is_json and are_options(options) then return options end
-  return nil
+-- Returns a function that parses JSON and checks its value.
+local function parser(is_valid)
+  return function(text)
+    local is_json, value = pcall(cjson.decode, text)
+    return is_json and is_valid(value) and value or nil
+  end
 end
+
+local LINK = { queue = is_queue, id = is_id, transfer = TEXT, cancel = function(list) return type(list) == 'table' end }
+
+-- The options of an entry, a step and its link (workflows.lua), a hold (order.lua), and orphans (transfers.lua).
+parse.options = parser(are_options)
+parse.step = parser(is_step)
+parse.link = parser(function(link) return conforms(link, LINK) and link.queue and (link.id or link.transfer) end)
+parse.hold = parser(function(hold) return type(hold) == 'table' and is_text(hold.name) and is_text(hold.group) end)
+parse.orphans = parser(function(list)
+  if type(list) ~= 'table' then return false end
+  for _, orphan in pairs(list) do
+    if not (type(orphan) == 'table' and is_queue(orphan[1]) and is_step(orphan[2]) and is_id(orphan[3])) then return false end
+  end
+  return true
+end)
 
 -- Returns whether a lane looks like UTF-8. With a damaged lane, a task would release the wrong permit and keep its own
 -- forever.

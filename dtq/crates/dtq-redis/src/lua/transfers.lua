@@ -32,6 +32,7 @@
 -- A failover of the step's queue can also create an orphan, by repeating the `enqueue` of a step that has ended.
 
 local flags = require('flags')
+local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 local trim_before = require('trim_before')
@@ -61,7 +62,10 @@ local function cancel_orphan(q, peer, step, id)
 end
 
 local function orphans_of(q, workflow)
-  return cjson.decode(redis.call('HGET', q.root .. 'flow:' .. workflow.id, 'orphans') or '[]')
+  local key = q.root .. 'flow:' .. workflow.id
+  local orphans = parse.orphans(redis.call('HGET', key, 'orphans') or '[]')
+  if not orphans then redis.log(redis.LOG_WARNING, 'dtq: orphans not cancelled: their list is damaged in ' .. key) end
+  return orphans or {}
 end
 
 -- Cancels an orphan. `workflow`: the unfinished workflow if it may adopt the task.

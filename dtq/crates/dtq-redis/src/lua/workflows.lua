@@ -28,6 +28,7 @@
 
 local due = require('due')
 local flags = require('flags')
+local parse = require('parse')
 local queue = require('queue')
 local tasks = require('tasks')
 local transfers = require('transfers')
@@ -168,19 +169,13 @@ local function field(q, step)
   return q.root .. 'steps:' .. step[2], step[4] and step[3] .. '/' .. step[4] or step[3]
 end
 
--- Returns the step of a workflow that has this field in `steps:<id>`.
+-- Returns the step of a workflow that has this field in `steps:<id>`, or nil if dtq did not write the field.
 function workflows.step_at(q, id, name)
   local number, part = string.match(name, '^(%d+)/?(%d*)$')
-  return { queue.name(q), id, tonumber(number), tonumber(part) }
+  return number and { queue.name(q), id, tonumber(number), tonumber(part) }
 end
 
--- Returns the link of an unfinished step, or false. Here and below, `q` is the queue of the workflow.
-function workflows.link(q, step)
-  local text = redis.call('HGET', field(q, step))
-  return text and cjson.decode(text)
-end
-
--- Stores the link of an unfinished step.
+-- Stores the link of an unfinished step. Here and below, `q` is the queue of the workflow.
 function workflows.set_link(q, step, link)
   local key, name = field(q, step)
   local is_new = redis.call('HSET', key, name, cjson.encode(link)) == 1
@@ -253,15 +248,25 @@ function workflows.end_step(q, step, entry)
   redis.call('HDEL', field(q, step))
 end
 
+-- Returns the link of an unfinished step, if there is one. A damaged link fails its step, because nothing else leads to the task.
+function workflows.link(q, step)
+  local text = redis.call('HGET', field(q, step))
+  local link = text and parse.link(text)
+  if text and not link then
+    workflows.end_step(q, step, workflows.step_entry(step, nil, 'failed', '"the link to its task is damaged"', 'in_doubt'))
+  end
+  return link
+end
+
 -- Ends some steps of a workflow whose tasks are gone without notifying it, because a record was damaged or an entry deleted.
 function workflows.end_lost_steps(q, id)
   local links = redis.call('HSCAN', q.root .. 'steps:' .. id, 0, 'COUNT', CHECKED_STEPS)[2]
   for i = 1, math.min(#links, 2 * CHECKED_STEPS), 2 do
-    local link = cjson.decode(links[i + 1])
+    local step = workflows.step_at(q, id, links[i])
+    local link = step and workflows.link(q, step)
     -- A call cannot read the queue of a transfer.
-    local other = not link.transfer and workflows.queue(q, link.queue)
+    local other = link and not link.transfer and workflows.queue(q, link.queue)
     if other and not tasks.find_unfinished(other, link.id) then
-      local step = workflows.step_at(q, id, links[i])
       local task = tasks.find_finished(other, link.id)
       local status = 'failed'
       local value = '"its task is no longer in the store"'
@@ -342,8 +347,9 @@ function workflows.task_ended(q, task, status, result)
   if not has_waiters then return end
 
   local waiters = q.root .. 'waiters:' .. task.id
-  for _, step in ipairs(redis.call('SMEMBERS', waiters)) do
-    report_end(q, cjson.decode(step), { queue = name, id = task.id, shared = true }, status, value, stage)
+  for _, text in ipairs(redis.call('SMEMBERS', waiters)) do
+    local step = parse.step(text) -- If it is damaged, `end_lost_steps` ends the step later.
+    if step then report_end(q, step, { queue = name, id = task.id, shared = true }, status, value, stage) end
   end
   redis.call('DEL', waiters)
 end
