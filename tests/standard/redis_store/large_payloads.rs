@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, RequeueFrom, TaskAction, TaskQuery, Transition};
-use dtq::types::{Status, TaskId};
-use dtq_tests::{LEASE, World, claim_request, failure, queue, task, worker};
+use dtq::store::{CancelMode, CancelStepsRequest, Claim, RequeueFrom, TaskAction, TaskQuery, Transition};
+use dtq::types::{Status, TaskId, WorkflowStep};
+use dtq_tests::{LEASE, World, claim_request, every, failure, queue, task, worker};
+
+use crate::workflow_requests::first_advance;
 
 const TASKS: usize = 60;
 const BYTES: usize = 300_000;
@@ -92,4 +94,40 @@ async fn claims_read_whole_pages_again_once_a_large_task_has_started() {
     assert_eq!(w.store().claim(claim_request(50)).await.unwrap().deliveries.len(), 50);
     let stats: String = w.server().command(&["INFO", "commandstats"]);
     assert!(stats.contains("cmdstat_xreadgroup:calls=1,"), "{stats}");
+}
+
+#[tokio::test]
+async fn large_steps_are_cancelled_a_few_at_a_time() {
+    let all = Vec::from_iter((0..).take(TASKS));
+    for numbers in [None, Some(all.clone())] {
+        let w = &World::redis().await;
+        let lease = w.running(task("workflow")).await.lease;
+        let steps = all.iter().map(|&number| {
+            let mut step = task("step").payload("7".repeat(BYTES)).build();
+            step.step = Some(WorkflowStep::new(lease.task_id.clone(), number));
+            step
+        });
+        assert!(w.store().advance(first_advance(&lease, steps.collect())).await.unwrap());
+        // Running steps keep their links, and must not use up the budget of every call.
+        for _ in 0..4 {
+            assert_eq!(w.claim(1).await.len(), 1);
+        }
+
+        let request = CancelStepsRequest { lease, numbers, reason: "not needed".into(), mode: CancelMode::Normal };
+        in_many_calls(w, "cancel steps", w.store().cancel_steps(request)).await.unwrap();
+        assert_eq!(w.stats().await.cancelled, TASKS as u64 - 4);
+    }
+}
+
+#[tokio::test]
+async fn large_schedules_are_claimed_a_few_at_a_time() {
+    let w = World::redis().await;
+    for n in 0..3 {
+        let mut spec = every(60, &format!("default:s{n}"));
+        spec.payload = "7".repeat(BYTES).into();
+        w.add(spec).await;
+    }
+    for count in [2, 1] {
+        assert_eq!(w.due_schedules_of("default").await.len(), count);
+    }
 }

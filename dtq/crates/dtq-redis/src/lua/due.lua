@@ -190,13 +190,13 @@ function due.take_expiries(q, take_task)
   due.flush(q)
 end
 
--- Removes a batch of due members. Calls `take_task(id)` for each task until it returns false, and `others[kind](name)` for the
--- rest. The caller flushes the changes.
+-- Removes a batch of due members. Calls `take_task(id)` for each task and `others[kind](name)` for the rest, in both cases
+-- until one returns false. The caller flushes the changes.
 function due.take(q, take_task, others)
   for _, member in ipairs(read_due(q, OTHERS)) do
     due.remove(q, member)
     local kind = KINDS[string.sub(member, 1, 1)]
-    if kind then others[kind](string.sub(member, 2)) end
+    if kind and others[kind](string.sub(member, 2)) == false then break end
   end
 
   local ids, set_of = due_tasks(q)

@@ -142,9 +142,8 @@ local function drop(q, task, step, reason, force)
 end
 
 -- Cancels a step whose task is in the queue `q`. It drops the task, unless somebody else needs that task or has already dropped
--- it. `cancel`: the reason, the `CancelMode`, and whether the step is a pivot.
-function steps.cancel_task(q, step, id, cancel)
-  local task = tasks.find_unfinished(q, id)
+-- it. `cancel`: the reason, the `CancelMode`, and whether the step is a pivot. `task` is nil if it has finished.
+function steps.cancel_task(q, step, task, cancel)
   if not task then return end
   local has_dropped = cjson.encode(task.record.dropped) == cjson.encode(step)
   local reason, mode, is_pivot = unpack(cancel)
@@ -171,11 +170,14 @@ function steps.cancel_orphan(q, step, id)
   drop(q, task, step, 'its workflow lost the step in a failover')
 end
 
--- Cancels an unfinished step of a workflow in the queue `q`.
+-- Cancels an unfinished step of a workflow in the queue `q`. Returns its task if it had to read it.
 function steps.cancel(q, step, link, cancel)
   cancel = { cancel[1], cancel[2], link.pivot }
   if not link.transfer then
-    steps.cancel_task(workflows.queue(q, link.queue), step, link.id, cancel)
+    local other = workflows.queue(q, link.queue)
+    local task = tasks.find_unfinished(other, link.id)
+    steps.cancel_task(other, step, task, cancel)
+    return task
   else
     -- The id of the task may be unknown, or change in a failover. exchange.lua calls this again when it learns the id.
     local was_forced = link.cancel and link.cancel[2] == 'force'

@@ -76,13 +76,17 @@ impl StepStore for RedisStore {
         let Some(token) = Token::of(&lease) else { return Ok(()) };
         let queue = lease.task_id.queue();
         let mut peers = BTreeSet::new();
+        let mut rest = Vec::<String>::new();
         let mut cursor = SCAN_BOUNDARY.to_owned();
         loop {
-            let fields = json!({ "lease": token.to_json(), "cursor": cursor, "reason": reason, "mode": mode, "numbers": numbers });
+            let fields = json!({
+                "lease": token.to_json(), "cursor": cursor, "rest": rest, "reason": reason, "mode": mode, "numbers": numbers,
+            });
             let reply = self.call(&Request::in_queue("cancel_steps", queue).with(fields)).await?;
             cursor = reply.read("the cursor", |reply| reply.get("cursor"))?;
             peers.extend(reply.fields().texts("peers").filter_map(|peer| QueueName::new(peer).ok()));
-            if cursor == SCAN_BOUNDARY {
+            rest = reply.fields().texts("rest").map(str::to_owned).collect();
+            if cursor == SCAN_BOUNDARY && rest.is_empty() {
                 break;
             }
         }

@@ -75,7 +75,7 @@ local function cancel_now(q, cancel, ...)
 end
 
 function apply.cancel(q, _, _, _, step, id, cancel)
-  cancel_now(q, steps.cancel_task, step, id, cancel)
+  cancel_now(q, steps.cancel_task, step, tasks.find_unfinished(q, id), cancel)
 end
 
 function apply.cancel_orphan(q, _, _, _, step, id)
