@@ -208,10 +208,15 @@ impl Listener {
         timeout(limit, connection.client.batch_execute(&listen)).await??;
 
         let read_silences = format!("SELECT {}()", target.qualify("silences"));
+        let mut follows_message = false;
         loop {
             let row = timeout(limit, connection.client.query_typed_one(&read_silences, &[])).await??;
-            self.set_silences(serde_json::from_str(row.try_get(0)?)?);
-            let Ok(notification) = timeout(PING_INTERVAL, connection.notifications.recv()).await else { continue };
+            let millis_left = serde_json::from_str(row.try_get(0)?)?;
+            let pause = time_to_next_read(&millis_left, follows_message);
+            self.set_silences(millis_left);
+            let received = timeout(pause, connection.notifications.recv()).await;
+            follows_message = received.is_ok();
+            let Ok(notification) = received else { continue };
             let notification = notification.ok_or("the connection has ended")?;
             match serde_json::from_str(notification.payload()).unwrap_or_default() {
                 // It only prolongs the silence.
@@ -249,9 +254,27 @@ impl Listener {
     }
 }
 
+/// Returns when the listener reads the silences again if no message arrives.
+///
+/// A silence begins right after a message or another silence. Nothing announces it if its transaction then fails to commit.
+fn time_to_next_read(millis_left: &HashMap<Kind, u64>, follows_message: bool) -> Duration {
+    match millis_left.values().min() {
+        Some(&left) => Duration::from_millis(left) + COMMIT_TIME,
+        None if follows_message => COMMIT_TIME,
+        None => PING_INTERVAL,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_listener_reads_during_a_silence_that_nothing_has_announced() {
+        // It begins up to 50 ms after the message or the previous silence, and lasts for 500 ms.
+        assert!((50..500).contains(&time_to_next_read(&HashMap::new(), true).as_millis()));
+        assert!((450..900).contains(&time_to_next_read(&[(Kind::Tasks, 400)].into(), false).as_millis()));
+    }
 
     #[test]
     fn workers_poll_at_even_intervals() {

@@ -35,8 +35,7 @@ BEGIN
             RETURN true;
         END IF;
     END IF;
-    -- Listeners read the silences after each message, so the message of another transaction serves as well. If the sender
-    -- rolls back, the work of this silence waits for the next message or an idle worker's poll.
+    -- Listeners read the silences after each message, so the message of another transaction serves as well.
     PERFORM setval(_sequence, _now + silence_ms());
     PERFORM pg_notify('dtq.' || current_schema, json_build_object('kind', _kind)::text) WHERE may_notify();
     RETURN FOUND;
