@@ -6,7 +6,8 @@ use dtq::prelude::*;
 use dtq::store::{BATCH, Claim, ClaimKind, Settlement, Transition};
 use dtq::types::Timestamp;
 use dtq_tests::{
-    PostgresServer, ProgramFixture, SqlSession, claim_request, connect_pool, drains, eventually, promptly, queue, task,
+    PostgresServer, ProgramFixture, SqlSession, TIMEOUT, claim_request, connect_pool, drains, eventually, promptly,
+    queue, task,
 };
 use futures_util::future::join_all;
 
@@ -199,5 +200,31 @@ async fn a_pause_a_plain_enqueue_a_renewal_and_doctor_leave_a_large_commit_to_th
     })
     .await?;
     assert_has(ProgramFixture::at(f.schema.url()).dtq(&["doctor"]).out, "paused");
+    Ok(())
+}
+
+/// A settlement waits like this while a large commit still has calls with its task's key.
+#[tokio::test]
+async fn settlements_that_wait_leave_their_capacity_to_other_queues() -> anyhow::Result<()> {
+    let server = PostgresServer::start()?;
+    let client = Client::connect(&format!("{}?response_timeout=10m", server.url()))?;
+    // With one slot, a worker has capacity for three unsettled tasks.
+    echo::enqueue_many([0; 3]).queue("stalled").priority(BAD).on(&client).await?;
+    let sql = SqlSession::open(&server.url());
+    sql.run(&format!(
+        "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
+         CREATE TRIGGER wait AFTER UPDATE ON dtq.tasks FOR EACH ROW WHEN (NEW.priority = {BAD} AND NEW.status = 'succeeded')
+         EXECUTE FUNCTION wait();
+         SELECT pg_advisory_lock(1)"
+    ));
+    let mut app = dtq::App::new();
+    app.only_registered().register::<echo>();
+    let config = dtq::WorkerConfig::new().queues([queue("stalled"), queue("default")]).concurrency(1);
+    let worker = dtq::Worker::new(client.clone(), app, config)?.start().await?;
+    drains("tasks to start", async || sql.run("SELECT id FROM dtq.tasks WHERE status = 'queued'").len() as u64).await;
+
+    assert_eq!(echo::enqueue(1).on(&client).await?.result(TIMEOUT).await?, 1);
+    sql.run("SELECT pg_advisory_unlock(1)");
+    worker.stop().await;
     Ok(())
 }

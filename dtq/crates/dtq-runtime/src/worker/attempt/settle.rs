@@ -27,8 +27,8 @@ pub(crate) struct Finished {
 /// The maximum number of concurrent store calls for one queue. Only full batches are sent concurrently.
 const MAX_CALLS: usize = 4;
 
-/// On a cluster, the finished attempts of a queue free their capacity after this time without progress. Otherwise the outage
-/// of their queue could stop the claims from all others.
+/// On a store where one queue can stall alone, its finished attempts free their capacity after this time without progress.
+/// Otherwise they could stop the claims from all other queues.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Settles finished attempts until all senders are dropped.
@@ -42,13 +42,14 @@ pub(crate) async fn run(worker: &WorkerState, finished: &mut mpsc::UnboundedRece
 }
 
 async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<Finished>) {
-    let is_cluster = worker.store().location().is_cluster;
+    let location = worker.store().location();
+    let can_stall_alone = (location.is_cluster || location.has_remote_locks) && worker.config.queues.len() > 1;
     let mut attempts = FinishedAttempts::default();
     let mut calls = FuturesUnordered::new();
     let mut received = Vec::new();
 
     while !attempts.is_done() {
-        let may_stall = is_cluster && attempts.uses_capacity();
+        let may_stall = can_stall_alone && attempts.uses_capacity();
         tokio::select! {
             biased;
             Some(count) = calls.next() => attempts.mark_settled(count),
