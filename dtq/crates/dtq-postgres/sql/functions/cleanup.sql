@@ -43,7 +43,9 @@ CREATE FUNCTION expired_records(_queue queues, _now timestamptz, _count int) RET
 $$;
 
 -- Returns true if `_at` is less than `_pause` from now. It may be in the future if the clock was set back.
-CREATE FUNCTION is_within(_pause interval, _at timestamptz) RETURNS boolean RETURN (clock() - _at < _pause AND _at - clock() < _pause) IS TRUE;
+-- Postgres can inline this with any arguments, because it uses each only once.
+CREATE FUNCTION is_within(_pause interval, _at timestamptz) RETURNS boolean
+RETURN (abs(date_part('epoch', clock() - _at)) < date_part('epoch', _pause)) IS TRUE;
 
 -- The part of a cleanup that concerns no task's record. Returns false if work is left.
 CREATE FUNCTION clean_up_tables(_locked queues, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
