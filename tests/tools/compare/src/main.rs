@@ -4,6 +4,7 @@
 //! machine's load affects all of them. The table shows the median of each figure.
 
 mod chart;
+mod commits;
 mod contenders;
 mod figure;
 mod measure;
@@ -67,6 +68,9 @@ struct Options {
     /// Instead of draining the backlog, measures how long commands and the first starts take
     #[arg(long, conflicts_with = "chart")]
     latencies: bool,
+    /// Instead of a scenario, measures the application's commits on a disk whose flush takes this long, up to 100
+    #[arg(long, value_name = "MS", value_parser = milliseconds, conflicts_with_all = ["scenario", "peers"])]
+    flush: Option<Duration>,
     /// Connects dtq through PgBouncer in transaction mode, and runs no other library
     #[arg(long, conflicts_with = "peers")]
     pgbouncer: bool,
@@ -94,8 +98,11 @@ impl Options {
     fn check(&self) -> anyhow::Result<()> {
         let needs_redis = self.chart.is_some() || self.appendfsync.is_some();
         ensure!(!needs_redis || self.store == StoreKind::Redis, "--chart and --appendfsync need --store redis");
-        let needs_postgres = self.pgbouncer || !self.hold.is_empty();
-        ensure!(!needs_postgres || self.store == StoreKind::Postgres, "--pgbouncer and --hold need --store postgres");
+        let needs_postgres = self.pgbouncer || self.flush.is_some() || !self.hold.is_empty();
+        ensure!(
+            !needs_postgres || self.store == StoreKind::Postgres,
+            "--pgbouncer, --flush and --hold need --store postgres"
+        );
         ensure!(
             self.round_trip.is_zero() || self.store != StoreKind::Sqlite,
             "SQLite has no server: remove --round-trip"
@@ -158,6 +165,9 @@ fn main() -> anyhow::Result<()> {
         return contenders::run(&serde_json::from_str(plan)?);
     }
     options.check()?;
+    if let Some(flush) = options.flush {
+        return commits::measure(&stores::Store::start(&options)?.url, flush, options.runs);
+    }
     options.scenario.iter().try_for_each(|&scenario| compare(&options, options.plan_for(scenario)))
 }
 
