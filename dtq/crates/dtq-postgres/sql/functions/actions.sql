@@ -109,9 +109,7 @@ BEGIN
     IF _payload IS NOT NULL OR _restarts THEN
         PERFORM drop_checkpoint(_task);
     END IF;
-    IF _task.is_step THEN
-        UPDATE parents SET check_at = NULL, is_only_for_steps = false, is_dropped = false, inherits_protection = false WHERE task = _task.id;
-    END IF;
+    UPDATE parents SET check_at = NULL, is_only_for_steps = false, is_dropped = false, inherits_protection = false WHERE task = _task.id;
     IF _task.workflow_started THEN
         PERFORM reopen_workflow(_task.id, _restarts, _skips_failed => _action.mode = 'skip_failed');
     END IF;
@@ -214,10 +212,7 @@ BEGIN
             _outcome := coalesce(refusal(_task, _action, _target.finished_at), outcome('done'));
         ELSE
             _task := lock_task(_task.id);
-            _outcome := refusal(_task, _action, _target.finished_at);
-            IF _outcome IS NULL THEN
-                _outcome := apply_action(_task, _action, _payload);
-            END IF;
+            _outcome := coalesce(refusal(_task, _action, _target.finished_at), apply_action(_task, _action, _payload));
             IF _outcome ->> 'outcome' = 'obsolete' THEN
                 PERFORM discard_dead_letter(_task);
             END IF;

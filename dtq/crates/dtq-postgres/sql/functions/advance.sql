@@ -114,14 +114,10 @@ BEGIN
 END $$;
 
 -- Returns true if the unsuccessful task of a reopened step is a workflow that can continue for this call.
-CREATE FUNCTION can_continue(_task tasks, _call call) RETURNS boolean LANGUAGE plpgsql AS $$
-BEGIN
-    IF _task.status = 'cancelled' AND owner_of(_task.queue, '{idempotency}', _call.idempotency_key, _call.name) <> _task.public_id THEN
-        -- It has released its key, and another task has taken that.
-        RETURN false;
-    END IF;
-    RETURN _task.workflow_started AND NOT _task.is_pruned;
-END $$;
+-- A cancelled one cannot if it has released its key, and another task has taken that.
+CREATE FUNCTION can_continue(_task tasks, _call call) RETURNS boolean
+RETURN _task.workflow_started AND NOT _task.is_pruned
+   AND (_task.status <> 'cancelled' OR owner_of(_task.queue, '{idempotency}', _call.idempotency_key, _call.name, _except => _task.public_id) IS NULL);
 
 -- Runs a step again after its workflow was requeued, with its previous task if possible. See `WorkflowStep::previous`.
 CREATE FUNCTION reopen_step(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end LANGUAGE plpgsql AS $$

@@ -16,16 +16,13 @@ END $$;
 
 CREATE FUNCTION delete_records(_queue int, _ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF _ids = '{}' THEN
-        RETURN;
-    END IF;
     PERFORM leave_order(_ids), delete_details(_ids);
     -- The only counts that change are the dead letters and the prunable bytes. There is no event.
     WITH deleted AS (DELETE FROM tasks WHERE id = ANY (_ids) RETURNING public_id, status, discarded_at, prunable_bytes)
     INSERT INTO changes (queue, at, was, prunable_bytes, subjects, attempts)
     SELECT _queue, clock(), 'dead_lettered', -sum(prunable_bytes),
            coalesce(array_agg(public_id) FILTER (WHERE status = 'dead_lettered' AND discarded_at IS NULL), '{}'), '{}'
-    FROM deleted;
+    FROM deleted HAVING count(*) > 0;
 END $$;
 
 -- Returns false if records are left.

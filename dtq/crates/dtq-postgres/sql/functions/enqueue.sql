@@ -213,8 +213,7 @@ BEGIN
     _call.metadata := _task.metadata;
     _opening := format('{%s:{"id":"%s","error":{"kind":"%s","message":%s},"args":',
                        _task.on_failure -> 'argument', _task.public_id, _kind, unescaped(to_json(_message)));
-    SELECT insert_tasks(queues, ARRAY[_call], ARRAY[convert_to(_opening, 'UTF8') || _task.payload || '}}'::bytea]) INTO _ids
-    FROM queues WHERE id = _task.queue;
+    _ids := insert_tasks(read_queue(_task.queue), ARRAY[_call], ARRAY[convert_to(_opening, 'UTF8') || _task.payload || '}}'::bytea]);
     IF _task.workflow_started THEN
         PERFORM append_entry(_task.id, 'on_failure', json_build_object('name', _call.name, 'task', _ids[1]));
     END IF;

@@ -93,10 +93,8 @@ END $$;
 CREATE FUNCTION limits_of(_queue int, _name text, OUT _limits limits) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     SELECT * INTO _limits FROM limits WHERE queue = _queue AND name = _name;
-    IF NOT FOUND THEN
-        _limits.queue := _queue;
-        _limits.name := _name;
-    END IF;
+    _limits.queue := _queue;
+    _limits.name := _name;
 END $$;
 
 CREATE FUNCTION name_gate(_queue queues, _limits limits) RETURNS gate LANGUAGE plpgsql AS $$

@@ -10,14 +10,9 @@ CREATE FUNCTION has_history(_task bigint) RETURNS boolean STABLE RETURN (workflo
 
 CREATE FUNCTION has_committed(_task tasks) RETURNS boolean STABLE RETURN _task.workflow_started AND (workflow_of(_task.id)).has_committed;
 
-CREATE FUNCTION history_length(_workflow bigint) RETURNS int LANGUAGE plpgsql STABLE AS $$
-BEGIN
-    RETURN coalesce((SELECT position FROM history WHERE task = _workflow ORDER BY position DESC LIMIT 1), 0);
-END $$;
-
 CREATE FUNCTION append_entries(_workflow bigint, _entries text[], _at timestamptz DEFAULT clock()) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    _length int := history_length(_workflow);
+    _length int := coalesce((SELECT position FROM history WHERE task = _workflow ORDER BY position DESC LIMIT 1), 0);
 BEGIN
     INSERT INTO history (task, position, at, entry)
     SELECT _workflow, _length + ordinality, _at, entry FROM unnest(_entries) WITH ORDINALITY AS own (entry);
@@ -112,36 +107,23 @@ BEGIN
     PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')], clock() - millis(_age_ms)), wake(_task.id);
 END $$;
 
--- Returns a `SignalOutcome`.
-CREATE FUNCTION add_signal(_queue int, _workflow text, _entry bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
+-- Returns a `SignalOutcome`. A receipt recognizes a repeated call.
+CREATE FUNCTION send_signal(_queue queues, _request jsonb, _entry bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
-    _now timestamptz := clock();
-    _task tasks := lock_task((SELECT id FROM find_task(resolve_id(_workflow), _now) WHERE queue = _queue));
+    _token text := concat_ws(' ', 'signal', _request ->> 'workflow', _request ->> 'id');
+    _task tasks := lock_record(resolve_id(_request ->> 'workflow'));
 BEGIN
-    IF _task.id IS NULL THEN
+    IF receipt_age(_queue.id, _token) IS NOT NULL THEN
+        RETURN '"stored"';
+    ELSIF (_task.queue = _queue.id) IS NOT TRUE THEN
         RETURN '"not_found"';
     ELSIF NOT accepts_signals(_task) THEN
         RETURN jsonb_build_object('finished', _task.status);
     ELSIF has_too_many_signals(_task.id) THEN
         RETURN '"too_many"';
     END IF;
-    PERFORM append_signal(_task, _entry, _age_ms => 0);
+    PERFORM append_signal(_task, _entry, _age_ms => 0), add_receipt(_queue.id, _token, released_receipt_retention());
     RETURN '"stored"';
-END $$;
-
--- A receipt recognizes a repeated call.
-CREATE FUNCTION send_signal(_queue queues, _request jsonb, _entry bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
-DECLARE
-    _token text := concat_ws(' ', 'signal', _request ->> 'workflow', _request ->> 'id');
-    _outcome jsonb := '"stored"';
-BEGIN
-    IF receipt_age(_queue.id, _token) IS NULL THEN
-        _outcome := add_signal(_queue.id, _request ->> 'workflow', _entry);
-        IF _outcome = '"stored"' THEN
-            PERFORM add_receipt(_queue.id, _token, released_receipt_retention());
-        END IF;
-    END IF;
-    RETURN _outcome;
 END $$;
 
 CREATE FUNCTION with_unreadable_signals(_queue int, _limit bigint) RETURNS json STABLE

@@ -14,15 +14,12 @@ CREATE FUNCTION begin_import() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _tables text[] := ARRAY(SELECT quote_ident(tablename) FROM pg_tables
                             WHERE schemaname = current_schema AND tablename = ANY ('@relations@'));
-    _table text;
 BEGIN
     -- The first check keeps a mistake from locking a store that is in use.
     PERFORM ensure_unused();
     EXECUTE 'LOCK ' || array_to_string(_tables, ', ');
     PERFORM ensure_unused();
-    FOREACH _table IN ARRAY _tables LOOP
-        EXECUTE 'DELETE FROM ' || _table;
-    END LOOP;
+    EXECUTE (SELECT string_agg('DELETE FROM ' || own, '; ') FROM unnest(_tables) AS own);
 END $$;
 
 -- Inserts the rows that export.rs of dtq-sqlite has written, and returns their number. The fields of the first row name the columns.

@@ -33,12 +33,8 @@ CREATE FUNCTION apply_manifests(_name text, _creates_queue boolean) RETURNS int 
 DECLARE
     _of_queue jsonb := (SELECT strictest(queue_limits ORDER BY hash) FROM manifests WHERE queue = _name);
     _of_tasks jsonb := (SELECT jsonb_object_agg(name, declared) FROM declared_task_limits(_name));
-    _queue int := (SELECT id FROM queues WHERE name = _name);
+    _queue int := (create_and_lock(queue_named(_name), _creates_queue OR _of_queue <> '{}' OR _of_tasks @? '$.*.*')).id;
 BEGIN
-    IF _queue IS NULL AND (_creates_queue OR _of_queue <> '{}' OR _of_tasks @? '$.*.*') THEN
-        _queue := (create_queue(_name)).id;
-    END IF;
-    PERFORM lock_queue(_queue);
     UPDATE queues SET declared = _of_queue WHERE id = _queue AND declared <> _of_queue;
     IF FOUND THEN
         PERFORM rules_changed(_queue);

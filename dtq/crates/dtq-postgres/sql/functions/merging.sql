@@ -96,18 +96,15 @@ CREATE FUNCTION merge_call(_queue queues, _call call, _payload bytea) RETURNS js
 DECLARE
     -- If a claim gets the task first, the call becomes its successor.
     _last tasks := lock_task(last_in_order(_queue.id, 'merge', _call.unique_key, _call.name));
-    _first tasks;
 BEGIN
     IF _last.id IS NULL OR _last.status = 'running' OR _last.workflow_started THEN
         RETURN NULL;
     END IF;
     -- If the last task is a successor, the earlier task gets the new arguments too, provided that it is back in the backlog.
     IF _last.status IN ('waiting', 'delayed') THEN
-        SELECT first.* INTO _first FROM lock_task(first_in_order(_queue.id, _call.unique_key, _call.name, _merges => true)) AS first
-        WHERE first.id <> _last.id AND first.status < 'running' AND NOT has_history(first.id);
-        IF FOUND THEN
-            PERFORM merge_into(_first, _call, _payload);
-        END IF;
+        PERFORM merge_into(earlier, _call, _payload)
+        FROM lock_task(first_in_order(_queue.id, _call.unique_key, _call.name, _merges => true)) AS earlier
+        WHERE earlier.id <> _last.id AND earlier.status < 'running' AND NOT has_history(earlier.id);
     END IF;
     IF merge_into(_last, _call, _payload) THEN
         RETURN insert_task(_queue, _call, _payload);

@@ -12,12 +12,9 @@ DECLARE
     _now timestamptz := clock();
     _groups text[] := ARRAY(SELECT group_name FROM group_states WHERE queue = _queue.id AND cooldown_until > _now
                             ORDER BY cooldown_until LIMIT batch_size());
-    _group text;
 BEGIN
-    FOREACH _group IN ARRAY _groups LOOP
-        UPDATE group_states SET cooldown_until = NULL WHERE queue = _queue.id AND group_name = _group;
-        PERFORM recheck_turns(_queue.id, _group), note_work(_queue.id);
-    END LOOP;
+    UPDATE group_states SET cooldown_until = NULL WHERE queue = _queue.id AND group_name = ANY (_groups);
+    PERFORM recheck_turns(_queue.id, own), note_work(_queue.id) FROM unnest(_groups) AS own;
     RETURN cardinality(_groups);
 END $$;
 

@@ -53,10 +53,7 @@ END $$;
 -- names must be sorted to prevent a deadlock.
 CREATE FUNCTION also_lock_all(_names jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    IF _names = '[]' THEN
-        RETURN true;
-    END IF;
-    RETURN bool_and(also_lock((create_queue(name)).id)) FROM unnest(texts(_names)) AS name;
+    RETURN bool_and(also_lock((create_queue(name)).id)) IS NOT FALSE FROM jsonb_array_elements_text(_names) AS name;
 END $$;
 
 CREATE FUNCTION lock_task(_id bigint, OUT _task tasks) LANGUAGE plpgsql STRICT AS $$

@@ -86,7 +86,6 @@ END $$;
 -- Returns true if anything was wrong. Only then does it take locks.
 CREATE FUNCTION repair() RETURNS boolean LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
-    _queue int;
     _queues int[];
     _step steps;
 BEGIN
@@ -99,9 +98,7 @@ BEGIN
 
     PERFORM catch_up_numbers(max((mark).number)) FROM queues;
     PERFORM FROM queues ORDER BY id FOR NO KEY UPDATE;
-    FOREACH _queue IN ARRAY _queues LOOP
-        PERFORM rebuild(_queue);
-    END LOOP;
+    PERFORM rebuild(own) FROM unnest(_queues) AS own;
     PERFORM delete_details(ARRAY(SELECT task FROM (SELECT task FROM reports UNION SELECT task FROM workflows UNION SELECT task FROM parents
                                                    UNION SELECT owner FROM merged_calls) AS known
                                  WHERE is_missing(task)));

@@ -340,13 +340,8 @@ BEGIN
         FOREACH _turn IN ARRAY _turns LOOP
             CONTINUE WHEN EXISTS (SELECT FROM queued_in_lane(_queue.id, _turn.group_name, _turn.name, _level, _turn.position)
                                   WHERE NOT is_set_aside(_queue, id));
-            IF _queue.set_aside IS NULL THEN
-                DELETE FROM turns
-                WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level);
-            ELSE
-                UPDATE turns SET start_at = clock() + interval '1 s'
-                WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level);
-            END IF;
+            UPDATE turns SET start_at = clock() + interval '1 s'
+            WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level);
             _claim.skips_left := _claim.skips_left - FOUND::int;
         END LOOP;
     END IF;
