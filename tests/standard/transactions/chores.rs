@@ -228,3 +228,21 @@ async fn settlements_that_wait_leave_their_capacity_to_other_queues() -> anyhow:
     worker.stop().await;
     Ok(())
 }
+
+#[tokio::test]
+async fn a_deferred_foreign_key_to_all_records_neither_stops_their_queue_nor_keeps_it_busy() -> anyhow::Result<()> {
+    let server = PostgresServer::start()?;
+    let t = TestApp::postgres(&format!("{}?response_timeout=60s", server.url())).await;
+    echo::enqueue_many([0; 100]).await?;
+    t.drain().await;
+    let sql = SqlSession::open(&server.url());
+    sql.run("CREATE TABLE links (task bigint REFERENCES dtq.tasks INITIALLY DEFERRED); INSERT INTO links SELECT id FROM dtq.tasks");
+    t.advance(1000 * HOUR).await;
+    for _ in 0..50 {
+        t.client().store().claim(claim_request(1)).await?;
+    }
+    assert_eq!(sql.run("SELECT max(cardinality(set_aside)) FROM dtq.queues"), ["16"]);
+    echo::enqueue(1).await?;
+    assert_eq!(t.drain().await.results::<echo>(), [1]);
+    Ok(())
+}

@@ -1,4 +1,4 @@
--- A *chore* is work that a call does for others, with the lock of its queue. No chore can stop that queue.
+-- A *chore* is work that a call does for others, with the lock of its queue. No single item can stop that queue.
 --
 -- Chores get a small part of the call's time, and the next call continues them. If one fails or outlasts the call, its items are tried
 -- one by one. An item that fails alone is *set aside*: all scans skip it, `probe` reports it, and a later cleanup brings it back.
@@ -32,7 +32,7 @@ BEGIN
     RETURN true;
 END $$;
 
--- Does chores in their order, and at least one. Returns false if any are left.
+-- Does chores in their order: at least one, unless the call is overdue. Returns false if any are left.
 CREATE FUNCTION do_chores(_queue queues, _chores chore[], _events_to_keep bigint DEFAULT NULL) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     -- A call that has spent its time waiting still gets a moment, or a crowded queue would hardly get anything done.
@@ -46,6 +46,8 @@ BEGIN
         _chores := ARRAY(SELECT unnest(CASE WHEN EXISTS (SELECT FROM failed_chores WHERE queue = _queue.id AND items && own.items)
                                             THEN chore_for_each(kind, items) ELSE ARRAY[own] END) FROM unnest(_chores) AS own);
     END IF;
+    -- A deferred foreign key would fail at the commit, where nothing can catch its error.
+    SET CONSTRAINTS ALL IMMEDIATE;
     -- One block for all, because many subtransactions slow the whole server down.
     BEGIN
         FOREACH _chore IN ARRAY _chores LOOP

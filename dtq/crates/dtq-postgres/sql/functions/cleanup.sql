@@ -25,6 +25,9 @@ BEGIN
     FROM deleted HAVING count(*) > 0;
 END $$;
 
+-- A foreign key may hold on to all records. Setting each one aside would then keep the server busy.
+CREATE FUNCTION may_delete(_queue queues) RETURNS boolean IMMUTABLE RETURN (cardinality(_queue.set_aside) >= 16) IS NOT TRUE;
+
 -- Returns false if records are left.
 CREATE FUNCTION delete_in_batches(_queue queues, _ids bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
@@ -106,7 +109,8 @@ BEGIN
 
     -- A request needs the keys and the records that existed at its commit.
     _applied_until := time_of(first_commit(_queue));
-    _ids := ARRAY(SELECT id FROM expired_records(_queue, _applied_until, _max_records) WHERE _deletes_records LIMIT _max_records);
+    _ids := ARRAY(SELECT id FROM expired_records(_queue, _applied_until, _max_records)
+                  WHERE _deletes_records AND may_delete(_queue) LIMIT _max_records);
     _is_done := delete_in_batches(_queue, _ids) AND cardinality(_ids) < _max_records;
     IF NOT is_set_aside(_queue, 0) THEN
         _is_done := do_chores(_queue, chore_for_each('clean up', '{0}'), _events_to_keep) AND _is_done;
@@ -167,7 +171,7 @@ DECLARE
     _ids bigint[] := '{}';
     _task record;
 BEGIN
-    IF _before <= _keep THEN
+    IF _before <= _keep OR NOT may_delete(_queue) THEN
         RETURN json_build_object('tasks', 0, 'freed_bytes', 0, 'kept_bytes', greatest(_before, 0));
     END IF;
     -- This may have to pass many dead entries, so it comes before the lock.
