@@ -94,8 +94,10 @@ async fn an_upgrade_during_a_dump_fails_no_running_statement() {
 
     let objects = "SELECT oid FROM pg_proc UNION ALL SELECT oid FROM pg_type ORDER BY 1";
     let before = admin.run(objects);
+    admin.run("GRANT EXECUTE ON FUNCTION dtq.enqueue TO PUBLIC");
     admin.run(&t.client().store().schema().unwrap().script(&[]).replace("OR _lacks_functions THEN", "OR true THEN"));
     assert!(admin.run(objects) == before, "the upgrade has dropped something");
+    assert_eq!(admin.run("SELECT has_function_privilege('public', 'dtq.enqueue'::regproc, 'EXECUTE')::text"), ["true"]);
     admin.run("SELECT pg_advisory_unlock(1)");
     insert.join().unwrap();
     assert_eq!(t.drain().await.results::<echo>(), [1, 2, 3]);

@@ -135,6 +135,10 @@ async fn a_call_that_fits_another_version_of_its_task_is_accepted() {
 
     start_version(r#"|| '{"secret_arguments": ["path"]}'"#);
     assert_has(error(r#"'index', '{"path": "/"}'"#), "is a secret");
+    start_version(
+        r#"|| '{"secret_arguments": ["url"], "argument_types": [{"names": ["url", "path"], "type": "Secret"}]}'"#,
+    );
+    assert_has(error(r#"'index', '{"path": "/"}'"#), "is a secret");
 }
 
 #[tokio::test]

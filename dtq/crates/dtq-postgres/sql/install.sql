@@ -12,6 +12,7 @@ DECLARE
     _installed int;  -- the schema version before this script; 0 for a new store
     _lacks_tables boolean;
     _lacks_functions boolean;
+    _old_functions oid[];
     _shadowing text;
     _error text;
     _statement text;
@@ -89,6 +90,7 @@ _lacks_functions := _installed = @version@ AND NOT '@routines@' <@ ARRAY(
 
 IF _installed < @version@ OR _lacks_tables OR _lacks_functions THEN
 
+_old_functions := ARRAY(SELECT oid FROM pg_proc WHERE pronamespace = _namespace);
 -- Functions are replaced in place, which locks no table and fails no running statement.
 CREATE OR REPLACE FUNCTION installed_version() RETURNS int RETURN @version@;
 IF _lacks_tables THEN
@@ -99,6 +101,7 @@ END IF;
 @migrations@
 @functions@
 -- Default privileges may have let other roles add triggers, foreign keys or overloads, which can run code with the owner's rights.
+-- A new function that has those rights needs its own grant.
 FOR _statement IN
     SELECT format('REVOKE %s FROM %s CASCADE', privilege, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) FROM (
         SELECT format('%s ON %s', privilege_type, oid::regclass) AS privilege, grantee FROM pg_class, aclexplode(relacl)
@@ -106,6 +109,9 @@ FOR _statement IN
         UNION
         SELECT 'CREATE ON SCHEMA @schema@', grantee FROM pg_namespace, aclexplode(nspacl)
         WHERE _namespace IS NULL AND oid = '@schema@'::regnamespace AND privilege_type = 'CREATE' AND grantee <> nspowner
+        UNION
+        SELECT format('ALL ON FUNCTION %s', oid::regprocedure), 0 FROM pg_proc
+        WHERE pronamespace = '@schema@'::regnamespace AND prosecdef AND oid <> ALL (_old_functions)
     ) AS granted
 LOOP
     EXECUTE _statement;

@@ -108,8 +108,11 @@ DECLARE
 BEGIN
     RETURN checked_call(_options, _definition, _given);
 EXCEPTION WHEN invalid_parameter_value THEN
+    IF EXISTS (SELECT FROM jsonb_to_recordset(_definition -> 'argument_types') AS own (names text[])
+               WHERE _definition -> 'secret_arguments' ? names[1] AND jsonb_strip_nulls(_given) ?| names) THEN
+        RAISE;
+    END IF;
     FOR _other IN SELECT unnest(others) FROM definitions WHERE name = _options.name LOOP
-        CONTINUE WHEN jsonb_strip_nulls(_given) ?| texts(_definition -> 'secret_arguments');
         BEGIN
             RETURN checked_call(_options, _other, _given);
         EXCEPTION WHEN invalid_parameter_value THEN
@@ -221,5 +224,3 @@ BEGIN
             ELSE 'has ended as ' || (_refusal ->> 'finished') END;
     END IF;
 END $$;
-
-REVOKE ALL ON FUNCTION enqueue, cancel, signal FROM PUBLIC;

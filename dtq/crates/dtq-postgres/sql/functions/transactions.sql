@@ -224,7 +224,6 @@ BEGIN
 END $$;
 
 IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass('requests') AND tgname = 'commit_request') THEN
-    REVOKE ALL ON FUNCTION commit_request FROM PUBLIC;
     CREATE CONSTRAINT TRIGGER commit_request AFTER INSERT OR UPDATE OF kind ON requests INITIALLY DEFERRED
     FOR EACH ROW EXECUTE FUNCTION commit_request();
 END IF;
