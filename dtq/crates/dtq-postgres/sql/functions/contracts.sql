@@ -2,7 +2,7 @@
 --
 -- PL/pgSQL has no global variables, so functions share state through these settings. All end with their transaction.
 --
---   setting             value                                     written by      read by
+--   setting             value                                     mainly set by   read by
 --   dtq.own_queue       the id of the queue that the call locked  lock_queue      own_queue
 --   dtq.missing_locks   the ids of queues that were locked        also_lock       the entry points
 --   dtq.work            the kinds of new work, with their queues  note_work       announce_work

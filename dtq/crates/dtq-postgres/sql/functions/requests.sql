@@ -87,7 +87,7 @@ END $$;
 
 -- Enqueues consecutive requests together. They may come from different clients, so only the store can find repeated keys.
 --
--- Of the calls with the same keys and options, only the first and the last can have an effect. The others just get their task's id.
+-- Of the calls with the same keys and options, only the first and the last can have an effect. The others just get the last one's task.
 CREATE FUNCTION apply_calls(_queue queues, _numbers bigint[], _deadline timestamptz) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _own record;
@@ -96,12 +96,11 @@ DECLARE
     _seen text[] := '{}';
     _contested int[] := '{}';
     _applied bigint[];  -- the numbers of `_calls`
-    _outcome_of int[];  -- for each request, an index of `_calls`
+    _folded_into bigint[];  -- for each request, one of `_applied`
     _outcomes jsonb;
-    _count int;
 BEGIN
     FOR _own IN
-        SELECT request, keys, number, first_value(number) OVER alike AS first, lead(number) OVER alike IS NULL AS is_last
+        SELECT request, keys, number, first_value(number) OVER alike AS first, last_value(number) OVER alike AS last
         FROM unnest(_numbers) WITH ORDINALITY AS own (wanted), LATERAL (
             SELECT *, requests AS request,
                    array_remove(ARRAY[idempotency_key, unique_key, CASE WHEN body ->> 'ordering' <> 'merge' THEN group_name END], NULL) AS keys
@@ -109,20 +108,18 @@ BEGIN
         WINDOW alike AS (PARTITION BY CASE WHEN coalesce(idempotency_key, unique_key) IS NULL THEN number END, idempotency_key, unique_key,
                                       body - '{payload_hash,metadata}'::text[],
                                       -- These keys can expire between two commits.
-                                      CASE WHEN body ?| '{unique_period_ms,idempotency_key}' THEN position END ORDER BY ordinality)
+                                      CASE WHEN body ?| '{unique_period_ms,idempotency_key}' THEN position END
+                         ORDER BY ordinality ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING)
         ORDER BY ordinality
     LOOP
-        IF _own.number <> _own.first AND NOT _own.is_last THEN
-            _outcome_of := array_append(_outcome_of, array_position(_applied, _own.first));
-            CONTINUE;
-        END IF;
+        _folded_into := array_append(_folded_into, CASE _own.number WHEN _own.first THEN _own.first ELSE _own.last END);
+        CONTINUE WHEN _own.number NOT IN (_own.first, _own.last);
         _calls := array_append(_calls, call_of(_own.request, _own.keys && _seen));
         _payloads := array_append(_payloads, (_own.request).payload);
         _applied := array_append(_applied, _own.number);
-        _outcome_of := array_append(_outcome_of, cardinality(_applied));
         _seen := _seen || _own.keys;
     END LOOP;
-    IF cardinality(_outcome_of) IS DISTINCT FROM cardinality(_numbers) THEN
+    IF cardinality(_folded_into) IS DISTINCT FROM cardinality(_numbers) THEN
         -- An operator has just discarded one.
         RETURN false;
     ELSIF _seen <> '{}' THEN
@@ -130,16 +127,16 @@ BEGIN
     END IF;
 
     _outcomes := insert_calls(_queue, _calls, _payloads, _contested, _depth => NULL, _deadline => _deadline);
-    _count := coalesce(array_position(_outcome_of, jsonb_array_length(_outcomes) + 1) - 1, cardinality(_numbers));
+    _applied := _applied[:jsonb_array_length(_outcomes)];
     IF _contested <> '{}' THEN
         INSERT INTO merged_calls (public_id, owner)
         SELECT (SELECT task FROM requests WHERE number = _numbers[place]), owner.id
         FROM jsonb_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(coalesce(value ->> 'owner', value #>> '{}'))) AS owner,
-             unnest(array_positions(_outcome_of[:_count], ordinality::int)) AS place
+             unnest(array_positions(_folded_into, _applied[ordinality])) AS place
         WHERE owner.id <> _numbers[place];
     END IF;
-    DELETE FROM requests WHERE number = ANY (_numbers[:_count]);
-    RETURN _count = cardinality(_numbers);
+    DELETE FROM requests WHERE number = ANY (_numbers) AND _folded_into[array_position(_numbers, number)] = ANY (_applied);
+    RETURN cardinality(_applied) = cardinality(_calls);
 END $$;
 
 -- Applies any other request. Returns false if it has not reached all tasks of its group yet. Its caller has gone, so the audit log

@@ -14,7 +14,7 @@ END $$;
 GRANT EXECUTE ON FUNCTION redacted_json TO PUBLIC;
 
 -- One row for each id that a caller may have: of a task, of a request that is not applied yet, or of a call that was merged into
--- another task. Of the requests, it shows only those whose effect is certain, which are new tasks and completions.
+-- another task. Of the requests, it shows only enqueues and completions, because nothing can refuse those.
 --
 -- The parts of the union have equal types and neither joins nor conditions, because only then do joins and limits reach their indexes.
 CREATE OR REPLACE VIEW task_records AS
@@ -70,7 +70,7 @@ FROM (
            ARRAY[owner], owner, owner, NULL::bigint, (SELECT coalesce(delete_at > statement_timestamp(), true) FROM tasks WHERE id = owner)
     FROM merged_calls
 ) AS own
--- The keys of these three joins are NULL for most rows, which then read nothing here.
+-- The keys of these joins are NULL for most rows, which then read nothing here.
 LEFT JOIN tasks AS other ON other.id = own.other_task
 LEFT JOIN reports AS report ON report.task = own.reporter
 -- The planner expects nearly all rows to pass `IS NOT NULL`. If it expected few, it would sort them instead of stopping at a limit.
