@@ -122,7 +122,8 @@ impl Endpoint for Dtq {
         client.check().await?;
         let count = if plan.scenario == Scenario::Queues { plan.tasks } else { plan.queues };
         let queues: Vec<QueueName> = (0..count).map(|number| queue_name(number).parse()).collect::<Result<_, _>>()?;
-        let mut config = WorkerConfig::new().queues(queues);
+        // As by default, the queues have equal weights.
+        let mut config = WorkerConfig::new().weighted_queues(queues.into_iter().map(|queue| (queue, 1)));
         if let Some(concurrency) = plan.concurrency {
             config = config.concurrency(concurrency);
         }
