@@ -217,7 +217,7 @@ async fn settlements_that_wait_leave_their_capacity_to_other_queues() -> anyhow:
          EXECUTE FUNCTION wait();
          SELECT pg_advisory_lock(1)"
     ));
-    let mut app = dtq::App::new();
+    let mut app = App::new();
     app.only_registered().register::<echo>();
     let config = dtq::WorkerConfig::new().queues([queue("stalled"), queue("default")]).concurrency(1);
     let worker = dtq::Worker::new(client.clone(), app, config)?.start().await?;
@@ -234,7 +234,7 @@ async fn a_deferred_foreign_key_to_all_records_neither_stops_their_queue_nor_kee
     let server = PostgresServer::start()?;
     let t = TestApp::postgres(&format!("{}?response_timeout=60s", server.url())).await;
     echo::enqueue_many([0; 100]).await?;
-    t.drain().await;
+    t.drain().await.assert_all_succeeded();
     let sql = SqlSession::open(&server.url());
     sql.run("CREATE TABLE links (task bigint REFERENCES dtq.tasks INITIALLY DEFERRED); INSERT INTO links SELECT id FROM dtq.tasks");
     t.advance(1000 * HOUR).await;
