@@ -167,6 +167,34 @@ async fn calls_that_follow_one_that_is_set_aside_keep_their_order() -> anyhow::R
 }
 
 #[tokio::test]
+async fn a_cancellation_of_a_locked_task_neither_stops_the_queue_nor_reaches_its_replacement() -> anyhow::Result<()> {
+    let server = PostgresServer::start()?;
+    let patient = Client::connect(&format!("{}?response_timeout=60s", server.url()))?;
+    let reminder = || echo::enqueue(0).group("7").delay(HOUR).on(&patient);
+    reminder().await?;
+    let [sql, blocker] = [(); 2].map(|()| SqlSession::open(&server.url()));
+    blocker.run("BEGIN; SELECT FROM dtq.tasks FOR SHARE");
+    let mut tx = connect_pool(&server.url()).begin().await?;
+    echo::tasks().on(&patient).group("7").cancel("").in_transaction(&mut tx).await?;
+    reminder().in_transaction(&mut tx).await?;
+    echo::enqueue(1).on(&patient).in_transaction(&mut tx).await?;
+    tx.commit().await?;
+
+    let client = Client::connect(&server.url())?;
+    eventually("another task starts", async || client.store().claim(claim_in("default")).await.ok()?.deliveries.pop())
+        .await;
+    assert_has(server.log(), "sets work of queue default aside");
+    blocker.run("COMMIT; UPDATE dtq.failed_chores SET retry_at = now()");
+    drains("requests", async || {
+        patient.store().claim(claim_request(1)).await.unwrap();
+        sql.run("SELECT number FROM dtq.requests").len() as u64
+    })
+    .await;
+    assert_eq!(sql.run("SELECT status FROM dtq.task_records ORDER BY number"), ["cancelled", "delayed", "running"]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_batch_that_would_outlast_a_call_is_applied_in_parts() -> anyhow::Result<()> {
     let f = Fixture::new().await;
     echo::enqueue_many([0; BATCH]).group("7").await?;

@@ -43,7 +43,7 @@ BEGIN
     IF _chores = '{}' OR is_overdue() THEN
         RETURN _chores = '{}';
     ELSIF _queue.set_aside IS NOT NULL THEN
-        _chores := ARRAY(SELECT unnest(CASE WHEN EXISTS (SELECT FROM failed_chores WHERE queue = _queue.id AND items && own.items)
+        _chores := ARRAY(SELECT unnest(CASE WHEN own.items && ARRAY(SELECT DISTINCT unnest(items) FROM failed_chores WHERE queue = _queue.id)
                                             THEN chore_for_each(kind, items) ELSE ARRAY[own] END) FROM unnest(_chores) AS own);
     END IF;
     -- A deferred foreign key would fail at the commit, where nothing can catch its error.
@@ -60,15 +60,19 @@ BEGIN
             END IF;
         END LOOP;
         RETURN true;
-    -- Other errors, such as a full disk or a lock timeout, are not the fault of an item. A client cancels a call that times out.
+    -- Other errors, such as a full disk, are not the fault of an item. A client cancels a call that times out.
     EXCEPTION WHEN data_exception OR integrity_constraint_violation OR cardinality_violation OR case_not_found
-                   OR program_limit_exceeded OR plpgsql_error OR internal_error OR query_canceled THEN
-        IF SQLSTATE = '57014' AND (clock_timestamp() - _began > time_limit() / 2) IS NOT TRUE THEN
+                   OR program_limit_exceeded OR plpgsql_error OR internal_error OR query_canceled OR lock_not_available THEN
+        -- Neither is a timeout if the item had little time, or if a whole table is locked.
+        IF SQLSTATE IN ('57014', '55P03') AND ((clock_timestamp() - _began > time_limit() / 2) IS NOT TRUE
+            OR EXISTS (SELECT FROM table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}', 'write to'))) THEN
             RAISE;
         END IF;
+        RAISE WARNING 'dtq sets work of queue % aside, which `doctor` shows: %', _queue.name, SQLERRM USING ERRCODE = 'DQ003';
         -- The pause doubles with each failure of the last hour.
         INSERT INTO failed_chores (queue, kind, items, error, retry_at)
-        SELECT _queue.id, _chore.kind, _chore.items, CASE SQLSTATE WHEN '57014' THEN 'it took too long' ELSE SQLERRM END,
+        SELECT _queue.id, _chore.kind, _chore.items,
+               CASE SQLSTATE WHEN '57014' THEN 'it took too long' WHEN '55P03' THEN 'another transaction has locked it' ELSE SQLERRM END,
                clock() + interval '10 s' * 2 ^ least(count(*), 7)
         FROM failed_chores WHERE queue = _queue.id AND items = _chore.items;
         PERFORM update_set_aside(_queue.id);

@@ -18,6 +18,7 @@
 --
 --   DQ000                             It returns `Unusable`. The message must include a remedy.
 --   DQ001                             It upgrades the schema, and repeats the call.
+--   DQ003                             It logs this warning.
 --   object_not_in_prerequisite_state  It returns `Refused`: the call was not applied, and may be retried.
 --   object_in_use                     It returns `Refused`, too.
 --   transaction_resolution_unknown    It returns `Unreachable`, and reports that the call may have been applied.

@@ -106,15 +106,17 @@ END $$;
 CREATE FUNCTION items_set_aside() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
     SELECT format('queue %s has set work aside, because it could not %s %s: %s', queues.name, chore.kind,
                   coalesce('task ' || coalesce(request.task, task.public_id), request.body #>> '{audit,target}',
-                           'the tasks with ' || coalesce(request.group_name, request.unique_key), 'its tables'), error),
+                           'the tasks with ' || coalesce(request.group_name, request.unique_key), 'its tables'),
+                  coalesce(error, 'an earlier call for the same task, key or group had failed')),
            concat(format('remove the cause; workers try again in %s s, or at once after UPDATE %I.failed_chores SET retry_at = now()',
                          millis_until(retry_at) / 1000, current_schema),
-                  format('; to discard the call, run DELETE FROM %I.requests WHERE number = ', current_schema) || request.number)
+                  format('; to discard the call, run DELETE FROM %I.requests WHERE number = ', current_schema)
+                  || CASE WHEN error IS NOT NULL THEN request.number END)
     FROM queues JOIN failed_chores AS chore ON chore.queue = queues.id AND cardinality(items) = 1 AND items[1] = ANY (set_aside)
     LEFT JOIN requests AS request ON request.number = items[1] LEFT JOIN task_with_id(items[1]) AS task ON true
     WHERE coalesce(request.number, task.id, 0) = items[1]
       AND NOT EXISTS (SELECT FROM failed_chores WHERE (queue, items) = (chore.queue, chore.items) AND number > chore.number)
-    ORDER BY chore.number LIMIT 10
+    ORDER BY error IS NULL, chore.number LIMIT 10
 $$;
 
 -- Returns the warnings, or raises an error if the store cannot work.

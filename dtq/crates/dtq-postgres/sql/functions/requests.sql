@@ -194,15 +194,17 @@ CREATE FUNCTION requests_per_call() RETURNS int IMMUTABLE RETURN 512;
 -- tasks do not wait for each other in a group without an order. Returns true if there were any.
 CREATE FUNCTION set_followers_aside(_queue queues, _now timestamptz) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO failed_chores (queue, kind, items, error, retry_at)
-    SELECT _queue.id, own.kind, ARRAY[own.number], 'an earlier call for the same task, key or group is set aside', earlier.retry_at
+    WITH other AS MATERIALIZED (
+        SELECT request.*, retry_at FROM failed_chores, LATERAL (SELECT * FROM requests WHERE number = items[1] LIMIT 1) AS request
+        WHERE failed_chores.queue = _queue.id AND cardinality(items) = 1 AND retry_at > _now ORDER BY failed_chores.number
+    )
+    INSERT INTO failed_chores (queue, kind, items, retry_at)
+    SELECT _queue.id, own.kind, ARRAY[own.number], earlier.retry_at
     FROM (SELECT * FROM committed_requests(_queue) LIMIT requests_per_call()) AS own, LATERAL (
-        SELECT retry_at FROM failed_chores, LATERAL (SELECT * FROM requests WHERE number = items[1] LIMIT 1) AS other
-        WHERE failed_chores.queue = _queue.id AND cardinality(items) = 1 AND retry_at > _now
-          AND (other.position, other.number) < (own.position, own.number)
+        SELECT retry_at FROM other WHERE (other.position, other.number) < (own.position, own.number)
           AND (ARRAY[other.task, other.idempotency_key, other.unique_key] && ARRAY[own.task, own.idempotency_key, own.unique_key]
-               OR other.group_name = own.group_name AND (own.task IS NULL OR own.body ->> 'ordering' <> 'merge'))
-        ORDER BY failed_chores.number LIMIT 1) AS earlier;
+               OR other.group_name = own.group_name AND (own.task IS NULL OR other.task IS NULL OR own.body ->> 'ordering' <> 'merge'))
+        LIMIT 1) AS earlier;
     RETURN FOUND;
 END $$;
 
@@ -225,7 +227,7 @@ BEGIN
             WINDOW earlier AS (ROWS UNBOUNDED PRECEDING)) AS counted
         WHERE bytes_before < batch_bytes() GROUP BY actions, kind ORDER BY actions, kind = 'enqueue') AS runs (chore, size, bytes);
     -- This comes second, so that it sees every request of the batch.
-    IF _queue.set_aside IS NOT NULL AND set_followers_aside(_queue, _now) THEN
+    IF (_queue.set_aside <> '{}') IS TRUE AND set_followers_aside(_queue, _now) THEN
         PERFORM update_set_aside(_queue.id);
         _is_done := false;
         RETURN;

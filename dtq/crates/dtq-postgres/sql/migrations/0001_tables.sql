@@ -100,7 +100,7 @@ CREATE TABLE IF NOT EXISTS failed_chores (
     retry_at timestamptz NOT NULL,
     kind     text NOT NULL,
     items    bigint[] NOT NULL,
-    error    text NOT NULL,
+    error    text,  -- NULL for a request that only waits behind another
     PRIMARY KEY (queue, number)
 );
 

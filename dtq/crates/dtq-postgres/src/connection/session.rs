@@ -79,7 +79,11 @@ impl Session {
                     // A listener that has fallen behind connects again, and then checks all queues.
                     AsyncMessage::Notification(notification) => sender.try_send(notification).is_err(),
                     // The server would report success, although it has stopped waiting for its synchronous replica.
-                    AsyncMessage::Notice(warning) => warning.routine() == Some("SyncRepWaitForLSN"),
+                    AsyncMessage::Notice(warning) if warning.routine() == Some("SyncRepWaitForLSN") => true,
+                    AsyncMessage::Notice(warning) if warning.code().code() == errors::SET_ASIDE => {
+                        tracing::warn!("{}", warning.message());
+                        false
+                    }
                     _ => false,
                 };
                 if must_close {
