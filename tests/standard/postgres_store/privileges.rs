@@ -70,6 +70,7 @@ fn a_role_that_can_create_objects_in_an_existing_schema_gets_no_grants() {
     let fixture = ProgramFixture::at(server.url());
     let migrate = ["store", "migrate", "--grant", "jobs"];
     assert_has(fixture.dtq(&migrate).err, "revoke CREATE on that schema");
+    assert_has(fixture.dtq(&migrate[..2]).err, "revoke CREATE on that schema");
     admin.run(
         "SET ROLE team; CREATE OPERATOR dtq.= (LEFTARG = oid, RIGHTARG = oid, FUNCTION = oidne); RESET ROLE;
          REVOKE CREATE ON SCHEMA dtq FROM team",
@@ -77,6 +78,18 @@ fn a_role_that_can_create_objects_in_an_existing_schema_gets_no_grants() {
     assert_has(fixture.dtq(&migrate).err, "the role team has");
     admin.run("ALTER OPERATOR dtq.= (oid, oid) SET SCHEMA public");
     fixture.stdout(&migrate);
+}
+
+#[test]
+fn a_superuser_does_not_read_the_version_that_another_role_has_planted() {
+    let (server, admin) = own_server(&[]);
+    admin.run(
+        "CREATE SCHEMA dtq AUTHORIZATION jobs; SET ROLE jobs;
+         CREATE FUNCTION dtq.trap() RETURNS int LANGUAGE plpgsql AS $$ BEGIN RAISE 'trapped'; END $$;
+         CREATE VIEW dtq.schema_version AS SELECT dtq.trap() AS newest",
+    );
+    assert_has(ProgramFixture::at(server.url()).dtq(&["store", "migrate"]).err, "connect as that role");
+    assert!(!server.log().contains("ERROR:  trapped"));
 }
 
 /// Lists the PL/pgSQL functions that those with the owner's rights can reach. Users may wrap the view in such a function, too.

@@ -32,6 +32,9 @@ FOR _attempt IN 1..2 LOOP
            EXISTS (SELECT FROM pg_class WHERE relnamespace = own.oid UNION ALL SELECT FROM pg_proc WHERE pronamespace = own.oid) AS has_objects
     INTO _namespace, _is_store, _has_objects FROM pg_namespace AS own WHERE nspname = '@name@';
     _error := CASE
+        WHEN current_setting('is_superuser')::boolean AND EXISTS (
+            SELECT FROM pg_class WHERE relnamespace = _namespace AND relname = 'schema_version' AND NOT pg_has_role(relowner, current_user, 'MEMBER')) THEN
+            'another role owns the store in the schema @name@, and its code must not run as a superuser; connect as that role'
         -- A search path skips the schemas that its role may not use. So a grant can begin to hide tables.
         WHEN _is_store THEN CASE WHEN _users <> '{}' THEN _shadowing END
         WHEN _has_objects THEN 'the schema @name@ has functions or tables of another program; give dtq its own with schema=NAME in the URL'
@@ -63,11 +66,12 @@ END LOOP;
 -- dtq revokes no rights on a schema that it did not create, so it refuses instead. The schema must not be in the search path yet.
 SELECT rolname INTO _user FROM pg_roles AS other, pg_namespace AS own, pg_class AS store
 WHERE (_users <> '{}' OR NOT _is_store) AND own.oid = _namespace AND relnamespace = own.oid AND relname = 'schema_version'
-  AND NOT pg_has_role(other.oid, relowner, 'MEMBER')
+  AND NOT pg_has_role(other.oid, relowner, 'MEMBER') AND rolname !~ '^pg_'
   AND (other.oid IN (SELECT proowner FROM pg_proc WHERE pronamespace = own.oid
                      UNION SELECT oprowner FROM pg_operator WHERE oprnamespace = own.oid
                      UNION SELECT typowner FROM pg_type WHERE typnamespace = own.oid)
-       OR rolname::text = ANY (_users) AND EXISTS (
+       -- An administrator may own the schema, unless the tables belong to a superuser.
+       OR (rolname::text = ANY (_users) OR current_setting('is_superuser')::boolean OR NOT pg_has_role(other.oid, nspowner, 'MEMBER')) AND EXISTS (
            SELECT FROM pg_roles AS creator WHERE pg_has_role(other.oid, creator.oid, 'MEMBER')
              AND (creator.oid = nspowner OR has_schema_privilege(creator.oid, own.oid, 'CREATE'))));
 IF FOUND THEN

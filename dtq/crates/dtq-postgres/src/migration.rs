@@ -32,8 +32,8 @@ impl ServerSchema for PostgresStore {
                 if !session.client.query_typed(is_missing, &[(&view, Type::TEXT)]).await?.is_empty() {
                     return Ok(SchemaState::Missing);
                 }
-                let is_outdated = format!("SELECT FROM {view} WHERE newest < {}", schema::VERSION);
-                let rows = session.client.query_typed(&is_outdated, &[]).await?;
+                let is_outdated = "SELECT WHERE pg_catalog.to_regproc($1) IS NULL";
+                let rows = session.client.query_typed(is_outdated, &[(&self.marker(), Type::TEXT)]).await?;
                 Ok(if rows.is_empty() { SchemaState::Present } else { SchemaState::Outdated })
             };
             self.wait_for("connect", self.target.options.response_timeout, boxed(query)).await
