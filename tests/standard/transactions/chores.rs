@@ -274,3 +274,21 @@ async fn a_deferred_foreign_key_to_all_records_neither_stops_their_queue_nor_kee
     assert_eq!(t.drain().await.results::<echo>(), [1]);
     Ok(())
 }
+
+#[tokio::test]
+async fn shared_steps_that_would_outlast_a_call_are_settled_in_parts() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    echo::enqueue_many([0; 20]).await?;
+    f.sql.run(
+        "UPDATE tasks SET is_shared = true;
+         CREATE FUNCTION pg_temp.slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.3); RETURN NULL; END';
+         CREATE TRIGGER slow AFTER UPDATE ON tasks FOR EACH ROW WHEN (NEW.status = 'succeeded') EXECUTE FUNCTION pg_temp.slow()",
+    );
+    let deliveries = f.client().store().claim(claim_in("default")).await?.deliveries;
+    let succeed = |delivery| Settlement { delivery, transition: Transition::Succeeded { result: None } };
+    let settlements = Vec::from_iter(deliveries.into_iter().map(succeed));
+    let client = Client::connect(&f.schema.url())?;
+    eventually("all are settled", async || client.store().settle(settlements.clone()).await.ok()).await;
+    assert_eq!(f.sql.run("DROP TRIGGER slow ON tasks; SELECT count(*) FROM tasks WHERE status = 'succeeded'"), ["20"]);
+    Ok(())
+}

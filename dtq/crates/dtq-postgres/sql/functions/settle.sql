@@ -127,8 +127,8 @@ END $$;
 CREATE FUNCTION concerns_others(_has_key_or_order boolean, _is_step boolean, _is_shared boolean) RETURNS boolean IMMUTABLE
 RETURN _has_key_or_order OR _is_step OR _is_shared;
 
--- Does what `finish` does for many successes at once. Skips locked tasks, kept steps, and without the queue's lock those that concern
--- other tasks. Returns the positions of the settlements that it has applied.
+-- Does what `finish` does for many successes at once. Skips locked tasks, shared and kept steps, and without the queue's lock those
+-- that concern other tasks. Returns the positions of the settlements that it has applied.
 CREATE FUNCTION settle_successes(_queue int, _settlements jsonb, _results bytea[], _has_lock boolean) RETURNS bigint[]
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -147,17 +147,17 @@ BEGIN
             SELECT ctid FROM tasks
             WHERE id = id_of(own.id) AND (public_id, lease, attempt) = (own.id, own.lease, own.attempt)
               AND (_has_lock OR NOT concerns_others(has_key_or_order(idempotency_key, unique_key, ordering), is_step, is_shared))
-              AND NOT (is_step AND requeues > 0)
+              AND NOT (is_shared OR is_step AND requeues > 0)
             FOR UPDATE SKIP LOCKED) AS locked
         WHERE own.outcome = 'succeeded' AND tasks.ctid = locked.ctid
-        RETURNING ordinality, tasks.id, public_id, tasks.attempt, prunable_bytes, is_step OR is_shared AS is_awaited,
+        RETURNING ordinality, tasks.id, public_id, tasks.attempt, prunable_bytes, is_step,
                   has_key_or_order(idempotency_key, unique_key, ordering)
     ), recorded AS (
         INSERT INTO changes (queue, at, event, was, became, prunable_bytes, subjects, attempts)
         SELECT _queue, _now, 'succeeded', 'running', 'succeeded', sum(prunable_bytes), array_agg(public_id), array_agg(attempt)
         FROM finished HAVING count(*) > 0
     )
-    SELECT array_agg(ordinality), array_agg(id) FILTER (WHERE has_key_or_order), array_agg(id) FILTER (WHERE is_awaited)
+    SELECT array_agg(ordinality), array_agg(id) FILTER (WHERE has_key_or_order), array_agg(id) FILTER (WHERE is_step)
     INTO _applied, _with_keys, _awaited FROM finished;
     IF _awaited IS NOT NULL THEN
         PERFORM end_steps(_awaited);
@@ -181,13 +181,14 @@ BEGIN
            OR (SELECT concurrency IS NOT NULL FROM limits WHERE queue = _queue.id AND name = task.name));
 END $$;
 
--- Returns the status of each task, or NULL if its lease is stale. If `locks` is false, NULL may also mean that the task was
--- skipped, and the client sends it again with `locks`.
+-- Returns the status of each task, or NULL if its lease is stale. `running` means that the task was skipped, and the client
+-- sends it again with `locks`. Either it needs that lock, or the time is up, since thousands of steps may wait for each task.
 CREATE FUNCTION settle(_queue queues, _request jsonb, _results bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _settlements jsonb := _request -> 'settlements';
     _takes_lock boolean := _request -> 'locks';
     _done bigint[];
+    _deadline timestamptz;
     _statuses status[];
 BEGIN
     _queue := CASE WHEN _takes_lock THEN lock_queue(_queue.id) ELSE begin_without_lock(_queue) END;
@@ -198,10 +199,12 @@ BEGIN
     IF cardinality(_done) = cardinality(_results) THEN
         _statuses := array_fill('succeeded'::status, ARRAY[cardinality(_done)]);
     ELSE
+        _deadline := clock_timestamp() + time_limit() / 16;
         _statuses := ARRAY(
             SELECT CASE WHEN row_number() OVER () = ANY (_done) THEN 'succeeded'
-                        WHEN _takes_lock THEN settle_one(own, _results[row_number() OVER ()])
-                        WHEN was_completed(own.id, own.lease) THEN 'succeeded' END
+                        WHEN _takes_lock AND (row_number() OVER () = 1 OR clock_timestamp() < _deadline)
+                            THEN settle_one(own, _results[row_number() OVER ()])
+                        WHEN was_completed(own.id, own.lease) THEN 'succeeded' ELSE 'running' END
             FROM jsonb_populate_recordset(NULL::settlement, _settlements) AS own);
     END IF;
 

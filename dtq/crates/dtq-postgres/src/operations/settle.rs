@@ -12,14 +12,16 @@ use super::claim::{concerns_others, lease_json};
 use crate::PostgresStore;
 use crate::json::{bigint, merge, millis, object};
 
+/// The reply for a settlement that the store has left to the next call.
+const SKIPPED: Option<Status> = Some(Status::Running);
+
 impl PostgresStore {
     /// Settles a batch without the queue's lock if it has only plain successes. Those that the store skips are sent again with the lock.
     pub(super) async fn settle_batch(&self, queue: &QueueName, batch: Vec<&Settlement>) -> Result<Vec<SettleOutcome>> {
         let locks = batch.iter().copied().any(needs_lock) || has_repeats(&batch);
         let mut statuses = self.send_settlements(queue, &batch, locks).await?;
-        if !locks && statuses.contains(&None) {
-            // These tasks were locked, or their leases are stale.
-            let skipped = statuses.iter_mut().zip(batch).filter(|(status, _)| status.is_none());
+        while statuses.contains(&SKIPPED) {
+            let skipped = statuses.iter_mut().zip(batch.iter().copied()).filter(|(status, _)| **status == SKIPPED);
             let (gaps, batch): (Vec<_>, Vec<_>) = skipped.unzip();
             let locks = true;
             let repeated =
