@@ -29,6 +29,16 @@ LANGUAGE sql STABLE AS $$
     ) AS mentions WHERE queue = _queue
 $$;
 
+-- Returns true if a cancellation or a change of one of these tasks is not applied yet.
+CREATE FUNCTION have_pending_actions(_queue queues, _ids bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN EXISTS (
+        SELECT FROM unnest(_ids) AS wanted, task_with_id(wanted) AS own, unnest(
+            ARRAY[public_id, group_name, idempotency_key, unique_key] || ARRAY(SELECT public_id FROM merged_calls WHERE owner = id)) AS text
+        WHERE (SELECT true FROM requests_mentioning(_queue.name, text, '{cancel,change}')
+               WHERE kind IN ('cancel', 'change') AND (own.name = ANY (names)) IS NOT FALSE AND NOT is_set_aside(_queue, number) LIMIT 1));
+END $$;
+
 -- Returns the tasks with one of two keys under any of these names, the oldest first. As in `KeyLookup`, an idempotency key takes precedence.
 CREATE FUNCTION owners_of(_queue int, _names text[], _idempotency_key text, _unique_key text, _at timestamptz) RETURNS SETOF bigint
 LANGUAGE plpgsql AS $$
@@ -273,6 +283,8 @@ END $$;
 -- `claim_reply` checks a claim afterwards.
 CREATE FUNCTION depends_on_requests(_queue queues, _operation text, _input jsonb) RETURNS boolean
 RETURN CASE WHEN _operation IN ('claim', 'claim_resumptions') OR _operation = 'may_start' AND NOT has_actions(_queue) THEN false
+            -- Only a call with a key or an order has a hash.
+            WHEN _operation = 'enqueue' AND NOT _input @? '$.calls[*].payload_hash' THEN false
             WHEN _input @> '{"is_exhaustive": true}' AND NOT _input ?| '{group,key}' THEN true
             ELSE are_mentioned(_queue, _input) END;
 

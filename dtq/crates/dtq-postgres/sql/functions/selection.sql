@@ -294,6 +294,9 @@ BEGIN
             SELECT turn.*, of_group.capacity, of_group.rate
             FROM rotation(_queue, _level, own.name, _now) AS turn, group_gate(_queue, limits, turn.group_name) AS of_group
             WHERE of_group.has_permit
+              -- A group whose tasks are being cancelled must not hold up the others. With too many, `claim_reply` ends the claim.
+              AND NOT (_claim.has_requests_left IS TRUE AND clock() < _now + interval '50 ms' AND have_pending_actions(
+                  _queue, ARRAY(SELECT id FROM queued_in_lane(_queue.id, turn.group_name, own.name, _level, turn.min_position) LIMIT 1)))
               -- The group's limit may have opened after the claim skipped its higher-priority tasks; those go first.
               AND (of_group.capacity = 0 OR (SELECT true FROM turns_of(_queue)
                                              WHERE group_name = turn.group_name AND name = own.name AND level < _level LIMIT 1) IS NULL)
