@@ -29,7 +29,9 @@ DECLARE
            OR owner.status <> 'running' AND NOT owner.workflow_started);
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
-        _depth := _depth + pending_calls(_queue);
+        -- Each request has used a number, so the sequence often shows that counting them is needless.
+        _depth := _depth + CASE WHEN _depth + _new + pg_sequence_last_value('numbers') - (SELECT position FROM committed_requests(_queue) LIMIT 1)
+                                     > _queue.max_depth THEN pending_calls(_queue) ELSE 0 END;
     END IF;
     RETURN CASE WHEN _new > 0 AND _depth + _new > _queue.max_depth THEN jsonb_build_object('depth', _depth, 'limit', _queue.max_depth) END;
 END $$;
