@@ -68,6 +68,9 @@ async fn no_task_of_a_large_group_starts_after_its_cancellation() -> anyhow::Res
     let claim = async || f.client().store().claim(claim_request(BATCH)).await.unwrap().deliveries;
     let started = eventually("a task starts", async || Some(claim().await).filter(|tasks| !tasks.is_empty())).await;
     assert_eq!(started.len(), 1);
+    while !f.sql.run("SELECT number FROM requests").is_empty() {
+        assert!(claim().await.is_empty());
+    }
     assert_eq!(f.client().queue("default").stats().await?.unfinished(), 1);
     Ok(())
 }

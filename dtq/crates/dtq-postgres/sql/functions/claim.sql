@@ -136,7 +136,7 @@ BEGIN
                    max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery;
         IF is_overdue() THEN
             RAISE object_not_in_prerequisite_state USING MESSAGE = 'the claim took so long that its worker may no longer wait for it';
-        ELSIF has_actions(_queue) AND have_pending_actions(_queue, _claim.started) THEN
+        ELSIF have_pending_actions(_queue, _claim.started) THEN
             RETURN NULL;
         END IF;
     END IF;

@@ -29,14 +29,17 @@ LANGUAGE sql STABLE AS $$
     ) AS mentions WHERE queue = _queue
 $$;
 
--- Returns true if a cancellation or a change of one of these tasks is not applied yet.
+-- Returns true if a cancellation or a change of one of these tasks may not be applied yet. It may name a call that will be merged.
 CREATE FUNCTION have_pending_actions(_queue queues, _ids bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
+    IF NOT has_actions(_queue) THEN
+        RETURN false;
+    END IF;
     RETURN EXISTS (
         SELECT FROM unnest(_ids) AS wanted, task_with_id(wanted) AS own, unnest(
             ARRAY[public_id, group_name, idempotency_key, unique_key] || ARRAY(SELECT public_id FROM merged_calls WHERE owner = id)) AS text
         WHERE (SELECT true FROM requests_mentioning(_queue.name, text, '{cancel,change}')
-               WHERE kind IN ('cancel', 'change') AND (own.name = ANY (names)) IS NOT FALSE AND NOT is_set_aside(_queue, number) LIMIT 1));
+               WHERE kind <> 'signal' AND (own.name = ANY (names)) IS NOT FALSE AND NOT is_set_aside(_queue, number) LIMIT 1));
 END $$;
 
 -- Returns the tasks with one of two keys under any of these names, the oldest first. As in `KeyLookup`, an idempotency key takes precedence.
