@@ -33,6 +33,7 @@ async fn each_application_creates_its_own_schema() {
         ));
     };
     set_versions(0, 0);
+    admin.run("DROP FUNCTION blog.has_version_1");
     assert_has(blog.dtq(&["status"]).err, "older than this program");
     blog.quick(1).await;
     blog.stdout(&["status"]);
@@ -57,7 +58,7 @@ async fn a_user_without_the_right_gets_the_tables_from_a_migration() {
     let script =
         ProgramFixture::at("postgres://nowhere/db".into()).stdout(&["store", "migrate", "--print", "--grant", "shop"]);
     let waiting = shop.quick(2).await;
-    admin.run(&script);
+    admin.run(&format!("SET ROLE jobs; {script} RESET ROLE"));
     assert!(waiting.record().await.unwrap().is_some());
     admin.run(&format!("DROP SCHEMA dtq CASCADE; {script}"));
     let _worker = shop.worker(&[]).await;
