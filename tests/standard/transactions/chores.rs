@@ -6,8 +6,8 @@ use dtq::prelude::*;
 use dtq::store::{BATCH, Claim, ClaimKind, Settlement, Transition};
 use dtq::types::Timestamp;
 use dtq_tests::{
-    PostgresServer, ProgramFixture, SqlSession, TIMEOUT, claim_request, connect_pool, drains, eventually, promptly,
-    queue, task,
+    PostgresServer, ProgramFixture, SqlSession, TIMEOUT, claim_request, connect_pool, drains, eventually, lasting,
+    promptly, queue, task,
 };
 use futures_util::future::join_all;
 
@@ -99,14 +99,16 @@ async fn each_queue_goes_on_without_its_bad_item(fault: &str, error: &str) -> an
          CREATE TRIGGER old AFTER UPDATE ON totals FOR EACH ROW WHEN (OLD.queue = {cleanup}) EXECUTE FUNCTION public.fault()"
     ));
 
-    // A claim that meets a hanging item times out.
+    // A claim that meets a hanging item times out, first with its batch and then alone. So this takes several timeouts.
     let claim_until = async |name, condition: String| {
         let client = Client::connect(&url).unwrap();
-        eventually(&condition, async || {
-            client.store().claim(claim_in(name)).await.ok()?;
-            sql.run(&format!("SELECT 1 FROM queues WHERE name = '{name}' AND {condition}")).pop()
-        })
-        .await;
+        let query = format!("SELECT 1 FROM queues WHERE name = '{name}' AND {condition}");
+        let claims = async {
+            while client.store().claim(claim_in(name)).await.is_err() || sql.run(&query).is_empty() {
+                lasting(50 * MOMENT).await;
+            }
+        };
+        tokio::time::timeout(3 * TIMEOUT, claims).await.expect(&query);
     };
     let left = |pending| format!("(SELECT count(*) FROM {pending} AND queue_of(public_id) = queues.name)");
     let only_bad = |(name, pending)| claim_until(name, format!("{} = 1 AND set_aside <> '{{}}'", left(pending)));

@@ -64,9 +64,12 @@ BEGIN
     EXCEPTION WHEN data_exception OR integrity_constraint_violation OR cardinality_violation OR case_not_found
                    OR program_limit_exceeded OR plpgsql_error OR internal_error OR query_canceled OR lock_not_available THEN
         -- Neither is a timeout if the item had little time, or if a whole table is locked.
-        IF SQLSTATE IN ('57014', '55P03') AND ((clock_timestamp() - _began > time_limit() / 2) IS NOT TRUE
-            OR EXISTS (SELECT FROM table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}', 'write to'))) THEN
+        IF SQLSTATE IN ('57014', '55P03') AND (clock_timestamp() - _began > time_limit() / 2) IS NOT TRUE THEN
             RAISE;
+        ELSIF SQLSTATE = '55P03' THEN
+            IF EXISTS (SELECT FROM table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}', 'write to')) THEN
+                RAISE;
+            END IF;
         END IF;
         RAISE WARNING 'dtq sets work of queue % aside, which `doctor` shows: %', _queue.name, SQLERRM USING ERRCODE = 'DQ003';
         -- The pause doubles with each failure of the last hour.

@@ -117,6 +117,8 @@ impl Session {
         let limit = target.options.connect_timeout;
         tokio::spawn(boxed(async move {
             let _ = timeout(limit, boxed(self.client.cancel_token().cancel_query(tls))).await;
+            // The statement may still set an item aside, and a failure to send its warning would roll that back.
+            let _ = timeout(limit, boxed(self.client.batch_execute(""))).await;
             drop(self);
         }));
     }
