@@ -81,14 +81,16 @@ fn a_role_that_can_create_objects_in_an_existing_schema_gets_no_grants() {
 }
 
 #[test]
-fn a_superuser_does_not_read_the_version_that_another_role_has_planted() {
+fn an_administrator_does_not_read_the_version_that_another_role_has_planted() {
     let (server, admin) = own_server(&[]);
     admin.run(
-        "CREATE SCHEMA dtq AUTHORIZATION jobs; SET ROLE jobs;
+        "CREATE USER manager CREATEROLE IN ROLE jobs; CREATE SCHEMA dtq AUTHORIZATION jobs; SET ROLE jobs;
          CREATE FUNCTION dtq.trap() RETURNS int LANGUAGE plpgsql AS $$ BEGIN RAISE 'trapped'; END $$;
          CREATE VIEW dtq.schema_version AS SELECT dtq.trap() AS newest",
     );
-    assert_has(ProgramFixture::at(server.url()).dtq(&["store", "migrate"]).err, "connect as that role");
+    for url in [server.url(), url_of(&server, "manager")] {
+        assert_has(ProgramFixture::at(url).dtq(&["store", "migrate"]).err, "connect as that role");
+    }
     assert!(!server.log().contains("ERROR:  trapped"));
 }
 

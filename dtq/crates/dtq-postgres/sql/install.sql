@@ -32,9 +32,9 @@ FOR _attempt IN 1..2 LOOP
            EXISTS (SELECT FROM pg_class WHERE relnamespace = own.oid UNION ALL SELECT FROM pg_proc WHERE pronamespace = own.oid) AS has_objects
     INTO _namespace, _is_store, _has_objects FROM pg_namespace AS own WHERE nspname = '@name@';
     _error := CASE
-        WHEN current_setting('is_superuser')::boolean AND EXISTS (
+        WHEN (SELECT rolsuper OR rolcreaterole FROM pg_roles WHERE rolname = current_user) AND EXISTS (
             SELECT FROM pg_class WHERE relnamespace = _namespace AND relname = 'schema_version' AND NOT pg_has_role(relowner, current_user, 'MEMBER')) THEN
-            'another role owns the store in the schema @name@, and its code must not run as a superuser; connect as that role'
+            'another role owns the store in the schema @name@, and its code must not run as an administrator; connect as that role'
         -- A search path skips the schemas that its role may not use. So a grant can begin to hide tables.
         WHEN _is_store THEN CASE WHEN _users <> '{}' THEN _shadowing END
         WHEN _has_objects THEN 'the schema @name@ has functions or tables of another program; give dtq its own with schema=NAME in the URL'
