@@ -26,7 +26,10 @@ BEGIN
 END $$;
 
 -- A foreign key may hold on to all records. Setting each one aside would then keep the server busy.
-CREATE FUNCTION may_delete(_queue queues) RETURNS boolean IMMUTABLE RETURN (cardinality(_queue.set_aside) >= 16) IS NOT TRUE;
+CREATE FUNCTION may_delete(_queue queues) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN count(*) < 16 FROM unnest(_queue.set_aside) AS own, task_with_id(own) WHERE delete_at IS NOT NULL;
+END $$;
 
 -- Returns false if records are left.
 CREATE FUNCTION delete_in_batches(_queue queues, _ids bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
