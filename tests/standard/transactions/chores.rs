@@ -301,10 +301,12 @@ async fn the_cancellation_of_a_large_group_holds_up_no_other_task() -> anyhow::R
     echo::enqueue_many([0; 5 * BATCH]).group("7").await?;
     echo::enqueue(1).group("8").await?;
     hook::enqueue(7, 1).await?;
+    let without_group = echo::enqueue(0).await?;
     echo::tasks().group("7").cancel("").in_transaction(&mut f.pool.acquire().await?).await?;
+    without_group.cancel("").in_transaction(&mut f.pool.acquire().await?).await?;
     assert_eq!(f.client().store().claim(claim_request(10)).await?.deliveries.len(), 2);
     echo::enqueue(2).group("7").await?;
-    assert_eq!(f.sql.run("SELECT count(*) FROM requests"), ["1"]);
+    assert_eq!(f.sql.run("SELECT count(*) FROM requests"), ["2"]);
     assert_eq!(f.drain().await.results::<echo>(), [2]);
     Ok(())
 }

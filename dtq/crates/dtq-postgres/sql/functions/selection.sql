@@ -30,7 +30,7 @@ BEGIN
     _claim := jsonb_populate_record(NULL::claim, _request);
     _claim.queue := _queue;
     _claim.is_for_resumptions := _is_for_resumptions;
-    _claim.has_requests_left := _has_requests_left;
+    _claim.has_requests_left := _has_requests_left IS TRUE;
     _claim.started := '{}';
     _claim.skips_left := batch_size();
     _claim.bytes_left := batch_bytes();
@@ -109,6 +109,13 @@ BEGIN
     RETURN NULL;
 END $$;
 
+-- While a large commit is being applied, the tasks that it may cancel or change must not hold up the others. Skipping many takes
+-- long, so a scan gives up after a moment, and `claim_reply` then rolls the claim back.
+CREATE FUNCTION should_skip(_queue queues, _scan_began timestamptz, _ids bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN clock() < _scan_began + interval '50 ms' AND have_pending_actions(_queue, _ids);
+END $$;
+
 -- Gives queued tasks a lease. The caller has locked their rows.
 CREATE FUNCTION start_tasks(INOUT _claim claim, _ids bigint[]) LANGUAGE plpgsql AS $$
 DECLARE
@@ -147,6 +154,7 @@ BEGIN
                 SELECT id, length(payload) AS bytes FROM tasks
                 WHERE queue = _queue.id AND NOT has_group AND level BETWEEN own AND least(own + levels_per_scan(_queue) - 1, _last_level)
                   AND position >= min_position(_queue, own) AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
+                  AND NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY[id]))
                 ORDER BY level, position FOR NO KEY UPDATE SKIP LOCKED) AS of_levels
             -- Start nothing if a pause, a limit or a cooldown has changed since this claim read the queue.
             WHERE _queue.revision = (SELECT revision FROM queue_with_id(_queue.id))
@@ -259,11 +267,14 @@ END $$;
 
 -- Merges the first tasks of each name that may start, so that the backlog of another name costs nothing.
 CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
 BEGIN
     RETURN ARRAY(
         SELECT (task.id, limits.name, '', task.level, capacity, NULL, NULL, limits.rate IS NOT NULL, task.position)::candidate
         FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits, capacity_of_name(_claim, limits) AS capacity, LATERAL (
-            SELECT id, level, position FROM ungrouped(_queue, own.level, own.name) LIMIT least(_count, capacity)) AS task
+            SELECT id, level, position FROM ungrouped(_queue, own.level, own.name)
+            WHERE NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY[id])) LIMIT least(_count, capacity)) AS task
         WHERE own.level <= _last_level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY task.level, task.position LIMIT _count);
 END $$;
@@ -294,9 +305,8 @@ BEGIN
             SELECT turn.*, of_group.capacity, of_group.rate
             FROM rotation(_queue, _level, own.name, _now) AS turn, group_gate(_queue, limits, turn.group_name) AS of_group
             WHERE of_group.has_permit
-              -- A group whose tasks are being cancelled must not hold up the others. With too many, `claim_reply` ends the claim.
-              AND NOT (_claim.has_requests_left IS TRUE AND clock() < _now + interval '50 ms' AND have_pending_actions(
-                  _queue, ARRAY(SELECT id FROM queued_in_lane(_queue.id, turn.group_name, own.name, _level, turn.min_position) LIMIT 1)))
+              AND NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY(
+                  SELECT id FROM queued_in_lane(_queue.id, turn.group_name, own.name, _level, turn.min_position) LIMIT _count)))
               -- The group's limit may have opened after the claim skipped its higher-priority tasks; those go first.
               AND (of_group.capacity = 0 OR (SELECT true FROM turns_of(_queue)
                                              WHERE group_name = turn.group_name AND name = own.name AND level < _level LIMIT 1) IS NULL)
