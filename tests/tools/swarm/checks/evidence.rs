@@ -214,6 +214,13 @@ impl Evidence {
         self.windows_until(attempt, known).map(|window| window.kind)
     }
 
+    /// Returns true if a deployment may have stopped an attempt that was repeating its completion. The ledger has its end before
+    /// the first commit.
+    pub(super) fn was_stopped_while_completing(&self, attempt: &Attempt, until: Micros) -> bool {
+        self.windows_until(attempt, until).any(|window| window.kind == Kind::Deploy)
+            && self.events().any(|event| matches!(event, Event::Completing { token, .. } if *token == attempt.token))
+    }
+
     /// Returns the duration of the slowest enqueue that was in progress at this time, and that no fault has delayed.
     fn latency_at(&self, time: Micros) -> Micros {
         let is_delayed = |from, to| self.windows.iter().any(|window| window.from <= to && from <= window.to);

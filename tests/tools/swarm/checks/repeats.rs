@@ -56,15 +56,17 @@ fn cause(evidence: &Evidence, key: &str, earlier: &Attempt, next: &Attempt) -> a
     let fault = faults.iter().find(|kind| **kind != Kind::Stall).or(faults.first());
     let fault = fault.with_context(|| format!("nothing explains {}", next.token))?;
     // A shutdown returns a task without using an attempt.
-    let may_repeat_number = faults.iter().any(|kind| *kind == Kind::Deploy || kind.rolls_back());
+    let may_repeat_number = faults.iter().any(|kind| *kind == Kind::Deploy || kind.rolls_back())
+        || evidence.was_stopped_while_completing(earlier, next.began);
     ensure!(earlier.number != next.number || may_repeat_number, "attempt {} ran twice", next.number);
     Ok(format!("{fault:?}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::story::Story;
+    use super::super::story::{Story, id};
     use super::*;
+    use crate::ledger::Event;
 
     /// The first attempt lasts from second 10 to 11.
     fn repeated(end: End, number: u32) -> Story {
@@ -111,6 +113,15 @@ mod tests {
         repeated(End::Dropped, 1).fault(Kind::Kill, "worker", 10, 11).fails(check, "attempt 1 ran twice");
         let killed = repeated(End::Dropped, 1).fault(Kind::Kill, "worker", 10, 11);
         killed.fault(Kind::Failover, "", 1, 2).fails(check, "attempt 1 ran twice");
+    }
+
+    #[test]
+    fn a_late_shutdown_repeats_a_number_only_if_a_fault_has_hit_a_completion() {
+        let deployed = || repeated(End::Succeeded, 1).fault(Kind::Deploy, "worker", 20, 21);
+        let completing = || deployed().with(Event::Completing { task: id(1), token: "worker#10".into() });
+        completing().fault(Kind::Network, "worker", 10, 11).passes(check);
+        completing().fails(check, "nothing explains");
+        deployed().fault(Kind::Network, "worker", 10, 11).fails(check, "attempt 1 ran twice");
     }
 
     #[test]
