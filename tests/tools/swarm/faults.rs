@@ -64,7 +64,8 @@ impl Run {
             Kind::SlowFlush => Database::get()?.slow_down_flushes(lasts).await,
             Kind::Upgrade => {
                 let script = self.client.store().schema().context("the store has no schema")?.script(&[]);
-                Database::get()?.run(&script.replace("OR _lacks_functions THEN", "OR true THEN")).await
+                let upgrade = script.replace("OR _lacks_functions THEN", "OR true THEN");
+                Database::get()?.run(&format!("SET LOCAL ROLE jobs; {upgrade}")).await
             }
             Kind::Stall => Ok(()),
         }
