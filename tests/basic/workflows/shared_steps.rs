@@ -189,7 +189,22 @@ async fn a_dropped_child_keeps_its_key_if_its_own_child_has_compensated(w: &Worl
     worker.stop().await;
 }
 
+#[dtq::task]
+async fn flow_crowd(flow: &Flow) -> String {
+    let _waiting = flow.run_many(step_close::enqueue_many([(1, false); 1001]));
+    flow.run(step_close::enqueue(1, false)).await.unwrap_err().message
+}
+
+async fn no_more_steps_wait_for_a_task_than_one_transition_can_end(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let error = flow_crowd::enqueue().on(&fixture.client).await.unwrap().result(3 * TIMEOUT).await.unwrap();
+    assert!(error.ends_with("1000 steps already wait for that task"), "{error}");
+    worker.stop().await;
+}
+
 on_all_stores! {
+    no_more_steps_wait_for_a_task_than_one_transition_can_end,
     a_dropped_child_keeps_its_key_if_its_own_child_has_compensated,
     a_dropped_child_starts_again_unless_it_has_compensated,
     a_shared_step_is_cancelled_only_with_its_last_owner,

@@ -14,7 +14,7 @@ use crate::types::{Lease, NewTask, QueueName, Status, TaskId, Timestamp};
 pub const MAX_UNREAD_SIGNALS: u64 = 1000;
 
 /// The maximum number of steps that may wait for one task because it owns their key. They all end in one transition.
-pub const MAX_STEPS_PER_TASK: u64 = 10_000;
+pub const MAX_STEPS_PER_TASK: u64 = 1000;
 
 /// The operations that a workflow needs in addition to those of a task.
 ///

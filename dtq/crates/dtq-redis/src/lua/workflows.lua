@@ -34,7 +34,7 @@ local tasks = require('tasks')
 local transfers = require('transfers')
 
 -- As `MAX_UNREAD_SIGNALS` and `MAX_STEPS_PER_TASK` in workflows.rs.
-local workflows = { MAX_UNREAD_SIGNALS = 1000, MAX_WAITERS = 10000 }
+local workflows = { MAX_UNREAD_SIGNALS = 1000, MAX_WAITERS = 1000 }
 
 -- How many steps `end_lost_steps` checks. A lost one is among them once the others have ended.
 local CHECKED_STEPS = 4
