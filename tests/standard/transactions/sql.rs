@@ -160,6 +160,23 @@ async fn sql_cancels_and_signals() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+async fn sql_reaches_tasks_in_the_queue_of_another_version() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    hook::enqueue(7, 1).await?;
+    order::enqueue(1).await?;
+    f.enqueue_in_sql(r#"'order', '{"id": 2}'"#);
+    f.sql.run(
+        r#"SELECT declare_definitions(jsonb_build_object('definitions', jsonb_object_agg(name, (definition::jsonb || '{"queue": "new"}')::text)))
+           FROM definitions;
+           SELECT cancel(task => 'hook', group_name => n::text) FROM generate_series(7, 8) AS n;
+           SELECT signal('paid', '5', task => 'order', key => 'order-' || n) FROM generate_series(1, 2) AS n"#,
+    );
+    assert_eq!(f.sql.run("SELECT group_name FROM requests WHERE queue = 'default' AND kind = 'cancel'"), ["7"]);
+    assert_eq!(f.run_to_end().await.assert_ran::<hook>(0).results::<order>(), [5, 5]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_view_redacts_secrets_and_survives_any_payload() -> anyhow::Result<()> {
     let f = Fixture::new().await;
     let calls = ["ada", "\0"].map(|user| (user.to_owned(), Secret::new("hunter2".to_owned())));

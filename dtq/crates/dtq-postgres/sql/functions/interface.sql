@@ -156,9 +156,10 @@ BEGIN
     RETURN _outcome #>> '{enqueued,0}';
 END $$;
 
--- Returns a request with its queue and the tasks that it names.
-CREATE FUNCTION request_for(_kind text, _id text, _task text, _key text, _group text, OUT _request requests) LANGUAGE plpgsql AS $$
+-- Returns a request for the task's queue, and one for each queue in which another version has left tasks with the key or the group.
+CREATE FUNCTION requests_for(_kind text, _id text, _task text, _key text, _group text) RETURNS SETOF requests LANGUAGE plpgsql AS $$
 DECLARE
+    _request @schema@.requests;
     _definition pg_catalog.jsonb;
 BEGIN
     PERFORM reject(CASE
@@ -169,6 +170,7 @@ BEGIN
     IF _id IS NOT NULL THEN
         _request.task := _id;
         _request.queue := queue_of(_id);
+        RETURN NEXT _request;
         RETURN;
     END IF;
 
@@ -181,6 +183,14 @@ BEGIN
     _request.group_name := checked_key('group_name', _group);
     _request.unique_key := checked_key('key', _key);
     _request.idempotency_key := _request.unique_key;
+    RETURN NEXT _request;
+
+    FOR _request.queue IN SELECT unnest(others)::jsonb ->> 'queue' FROM definitions WHERE name = _task EXCEPT SELECT _definition ->> 'queue' LOOP
+        IF EXISTS (SELECT FROM requests_mentioning(_request.queue, coalesce(_request.unique_key, _request.group_name), '{enqueue}'))
+           OR named_targets((queue_named(_request.queue)).id, _request) || group_targets((queue_named(_request.queue)).id, _request) <> '{}' THEN
+            RETURN NEXT _request;
+        END IF;
+    END LOOP;
 END $$;
 
 CREATE FUNCTION cancel(
@@ -189,15 +199,17 @@ CREATE FUNCTION cancel(
 @settings@
 AS $$
 DECLARE
-    _request @schema@.requests := request_for('cancel', id, task, key, group_name);
+    _request @schema@.requests;
     _reason pg_catalog.text := left(coalesce(reason, ''), 1000);
     _target pg_catalog.text := concat_ws(' ', id, 'task:' || task, 'key:' || key, 'group:' || group_name);
 BEGIN
-    -- The statuses up to `running` are the unfinished ones.
-    _request.body := jsonb_build_object(
-        'name', 'cancel', 'statuses', enum_range(NULL, 'running'::status), 'reason', _reason,
-        'audit', jsonb_build_object('action', 'cancel', 'target', _target, 'actor', session_user, 'reason', _reason));
-    PERFORM submit_action(begin_request(_request.queue), _request);
+    FOR _request IN SELECT * FROM requests_for('cancel', id, task, key, group_name) LOOP
+        -- The statuses up to `running` are the unfinished ones.
+        _request.body := jsonb_build_object(
+            'name', 'cancel', 'statuses', enum_range(NULL, 'running'::status), 'reason', _reason,
+            'audit', jsonb_build_object('action', 'cancel', 'target', _target, 'actor', session_user, 'reason', _reason));
+        PERFORM submit_action(begin_request(_request.queue), _request);
+    END LOOP;
 END $$;
 
 -- The limits are those of signals.rs.
@@ -209,14 +221,17 @@ CREATE FUNCTION signal(
 AS $$
 DECLARE
     _prefix constant pg_catalog.text := 'the signal was not sent: ';
-    _request @schema@.requests := request_for('signal', id, task, key, group_name);
+    _request @schema@.requests;
     _value pg_catalog.jsonb := coalesce(nullif(concat(value), ''), 'null');
     _refusal pg_catalog.jsonb;
 BEGIN
     PERFORM reject(_prefix || CASE WHEN octet_length(name) BETWEEN 1 AND 256 THEN json_error(_value, 64 << 10)
                                    ELSE 'its name must be 1 to 256 bytes long' END);
-    _request.payload := convert_to(format('{"signal":{"name":%s,"value":%s}}', to_json(name), _value), 'UTF8');
-    _refusal := submit_action(begin_request(_request.queue), _request) -> 'signal';
+    FOR _request IN SELECT * FROM requests_for('signal', id, task, key, group_name) LOOP
+        _request.payload := convert_to(format('{"signal":{"name":%s,"value":%s}}', to_json(name), _value), 'UTF8');
+        _refusal := submit_action(begin_request(_request.queue), _request) -> 'signal';
+        EXIT WHEN _refusal = '"too_many"' OR _refusal IS NULL AND group_name IS NULL;
+    END LOOP;
     IF _refusal IS NOT NULL THEN
         RAISE object_not_in_prerequisite_state USING MESSAGE = format('%sthe workflow %L ', _prefix, coalesce(id, key, group_name)) || CASE _refusal
             WHEN '"not_found"' THEN 'never existed, or its retention period has ended'

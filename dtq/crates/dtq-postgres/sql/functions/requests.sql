@@ -78,7 +78,8 @@ BEGIN
     RETURN ARRAY(
         SELECT id FROM tasks
         WHERE queue = _queue AND has_group AND finished_at IS NULL AND group_name = _request.group_name
-          AND -id > -coalesce(_request.cursor, _request.position) AND (_request.names IS NULL OR name = ANY (_request.names))
+          AND -id > -coalesce(_request.cursor, _request.position, 1::bigint << 62)
+          AND (_request.names IS NULL OR name = ANY (_request.names))
         ORDER BY -id LIMIT batch_size());
 END $$;
 
