@@ -115,6 +115,7 @@ impl Generator {
                 2 * can_call => Async(self.several(1..=2, Self::call)),
                 10 * can_call => Workflow(self.commands(2)),
                 3 * can_call => Workflow(self.saga()),
+                2 => Workflow(vec![Listen(self.pick(&[30, 200, 1200]))]),
             );
             self.add_function(id, kind);
         }
@@ -130,6 +131,11 @@ impl Generator {
         }
         let saga = self.saga();
         self.add_function(0, Workflow(saga));
+        let mut with_deadline = self.scenario.functions[0].clone();
+        with_deadline.options.push(Timeout(1));
+        if with_deadline.is_permitted() && self.rng.u8(..5) == 0 {
+            self.scenario.functions[0] = with_deadline;
+        }
     }
 
     fn add_function(&mut self, id: FunctionId, kind: Kind) {
@@ -258,6 +264,7 @@ impl Generator {
             3 => Sleep(self.pick(&[1, 5, HOUR])),
             2 => Receive(self.pick(&[0, 1])),
             1 => Fail,
+            1 => GiveUp,
             1 => NextRound,
             rarely => Panic,
             2 * nests => Join(self.commands(depth - 1), self.commands(depth - 1)),
@@ -297,10 +304,17 @@ impl Generator {
                 4 => this.saga_command(),
                 1 => Join(vec![this.saga_command()], vec![this.saga_command()]),
                 1 => Race(vec![this.saga_command()], vec![this.saga_command()]),
+                1 => Race(vec![this.saga_command()], vec![Sleep(1), this.command(0)]),
             )
         });
         commands.push(self.command(1));
-        commands.push(one_of!(self, "end of a saga": 2 => self.failing_step(), 2 => Sleep(5), 1 => NextRound));
+        commands.push(one_of!(self, "end of a saga":
+            2 => self.failing_step(),
+            2 => Sleep(5),
+            1 => NextRound,
+            1 => GiveUp,
+            1 => Listen(200),
+        ));
         commands
     }
 
@@ -403,6 +417,11 @@ impl Generator {
             1 => vec![Enqueue(top), wait.clone(), Operate(One(Cancel, target)), wait, Operate(self.requeue(target))],
             2 => vec![Enqueue(top), wait.clone(), Insist(self.requeue(target)), wait],
             1 => vec![Enqueue(top), wait.clone(), Operate(One(Cancel, target)), wait, Insist(self.requeue(target))],
+            // Signals meet timers.
+            4 => {
+                let send = Send { workflow: target, signal: 0 };
+                vec![Enqueue(call), wait, send.clone(), Pause(self.pick(&[0, 2])), send]
+            },
             1 => vec![Enqueue(top), SendMistyped(target), wait.clone(), Operate(One(DropSignals, target)), wait],
             1 => vec![Enqueue(top), Wait(self.rng.u64(..20)), self.start(0, V2), wait],
             2 => [self.several(2..=4, Self::backlog), vec![wait]].concat(),

@@ -2,6 +2,7 @@
 //! the event log, and their own actions. The promises are checked against it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, TaskId, Timestamp};
@@ -71,6 +72,10 @@ pub(crate) struct CallEntry {
     /// True if its task refuses one of its options, in any version that has made the call.
     pub(crate) is_invalid: bool,
     pub(crate) has_dropped_itself: bool,
+    /// True if it is a step with a compensation, and an execution has gone on without its result.
+    pub(crate) may_have_lost: bool,
+    /// The deadline of a workflow.
+    pub(crate) timeout: Option<Duration>,
     /// True if it has run with arguments that make it return a permanent error.
     pub(crate) may_have_refused: bool,
     /// When a task function was called with its arguments.
@@ -128,6 +133,10 @@ pub(crate) struct TaskEntry {
     pub(crate) decisions: BTreeMap<String, String>,
     /// If a workflow created it: the cleanups without a step that the workflow had declared before.
     pub(crate) declared: Vec<Label>,
+    /// If a workflow created it: the latest steps with a compensation whose results the workflow had received before.
+    pub(crate) received: Vec<Label>,
+    /// The number and the value of each signal that it has accepted from a direct call.
+    pub(crate) signals: Vec<(u8, Tick)>,
     pub(crate) events: Vec<Event>,
     /// When an operator changed it.
     pub(crate) operations: Vec<Tick>,

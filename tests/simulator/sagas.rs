@@ -220,9 +220,10 @@ fn each_promise_notices_a_tampered_ledger() {
     breaks(CleanupsRun, |ledger| task(ledger, "r0.0").events.clear());
     breaks(CleanupsRun, |ledger| task(ledger, "r0.1u").events.clear());
     breaks(OnlyWhatWasDoneIsUndone, |ledger| end_as(ledger, "r0.2", Cancelled));
-    breaks(CleanupsRunInReverse, |ledger| task(ledger, "r0.1u").position = Some(100));
+    breaks(CleanupsRunInReverse, |ledger| task(ledger, "r0.1u").events = task(ledger, "r0.3").events.clone());
     breaks(CompensatedWorkflowsNeverResume, |ledger| task(ledger, "r0.2").events = task(ledger, "r0.0").events.clone());
     breaks(NothingIsUndoneAfterAPivot, |ledger| end_as(ledger, "r0.3", Succeeded));
+    breaks(DeadlinesHold, |ledger| ledger.calls.values_mut().for_each(|call| call.timeout = Some(Default::default())));
     breaks(SagasDoNotGuess, |ledger| ledger.calls.values_mut().for_each(|call| call.may_have_refused = false));
     breaks(SkippedCompensationsStaySkipped, |ledger| {
         let refund = task(ledger, "r0.2u");

@@ -206,6 +206,8 @@ parts! {
         Sleep(u64),
         /// Waits for the signal with this number.
         Receive(u8),
+        /// Receives the first signal again and again, until this many milliseconds have passed.
+        Listen(u64),
         Join(Vec<Command>, Vec<Command>),
         Race(Vec<Command>, Vec<Command>),
         /// A race that polls its branches in random order, like `tokio::select!` in a helper function.
@@ -222,6 +224,8 @@ parts! {
         /// Only in version 2, without a patch.
         Unguarded(Vec<Command>),
         Fail,
+        /// Fails with `TaskError::cancel`.
+        GiveUp,
         /// Blocks the workflow forever.
         Panic,
         /// Continues as new in the first round, and does nothing in the second.
@@ -478,8 +482,7 @@ impl Function {
             is_batch && has!(Concurrency(_) | GroupConcurrency(_) | Ordered { .. }),
             has!(Ordered { .. }) && (has!(GroupConcurrency(_)) || self.merges_calls()),
             has!(Ordered { holds: true }) && has!(NoDeadLetter),
-            self.is_workflow()
-                && has!(Timeout(_) | MaxAttempts(_) | MaxCrashes(_) | Concurrency(_) | RatePerMinute(_) | Grouped),
+            self.is_workflow() && has!(MaxAttempts(_) | MaxCrashes(_) | Concurrency(_) | RatePerMinute(_) | Grouped),
         ];
         !conflicts.contains(&true)
     }

@@ -179,12 +179,17 @@ impl Driver<'_> {
     /// Sends a signal with a value that no other signal has.
     async fn send_signal(&self, workflow: &TaskId, signal: u8) -> Checked {
         let value = self.run.ledger().note(format!("signal {signal} to {workflow}"));
-        self.send(self.client.signal(workflow, program::signal(signal), value)).await
+        if self.send(self.client.signal(workflow, program::signal(signal), value)).await? {
+            self.run.ledger().task(workflow).signals.push((signal, value));
+        }
+        Ok(())
     }
 
-    async fn send(&self, call: SignalCall<impl Serialize + Unpin + Send>) -> Checked {
+    /// Returns true if the signal was accepted.
+    async fn send(&self, call: SignalCall<impl Serialize + Unpin + Send>) -> Checked<bool> {
         match call.await {
-            Ok(()) | Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => Ok(()),
+            Ok(()) => Ok(true),
+            Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => Ok(false),
             Err(error) => Err(Violation::new(Promise::CommandsWork, error)),
         }
     }

@@ -55,8 +55,9 @@ pub(crate) fn identify(
         let decisions = decisions.split_whitespace().filter_map(|decision| decision.split_once('='));
         let task = ledger.task(id);
         let workflow = label.split_once('/')?.0;
-        let declared = metadata.get("declared").unwrap_or_default().split_whitespace();
-        task.declared = declared.map(|path| format!("{workflow}/{path}")).collect();
+        let paths = |key| metadata.get(key).unwrap_or_default().split_whitespace();
+        [task.declared, task.received] =
+            ["declared", "received"].map(|key| paths(key).map(|path| format!("{workflow}/{path}")).collect());
         task.position = position.parse().ok();
         task.decisions = decisions.map(|(command, branch)| (command.to_owned(), branch.to_owned())).collect();
     }
@@ -97,11 +98,7 @@ macro_rules! with_options {
                 CallOption::At(delay) => call.at(prepared.now.plus(seconds(delay))),
                 CallOption::With(TaskOption::InQueue(queue)) => call.queue(queue.name()),
                 CallOption::With(TaskOption::Priority(level)) => call.priority(level),
-                CallOption::With(TaskOption::MaxAttempts(_) | TaskOption::Timeout(_))
-                    if prepared.definition.def.workflow =>
-                {
-                    call
-                }
+                CallOption::With(TaskOption::MaxAttempts(_)) if prepared.definition.def.workflow => call,
                 CallOption::With(TaskOption::MaxAttempts(attempts)) => call.max_attempts(attempts),
                 CallOption::With(TaskOption::Timeout(timeout)) => call.timeout(seconds(timeout) / prepared.run.speed),
                 CallOption::With(TaskOption::Ttl(ttl)) => call.ttl(seconds(ttl)),
@@ -148,6 +145,9 @@ impl Prepared<'_> {
         let is_new = self.labels.iter().any(|label| !ledger.calls.contains_key(label));
         let began = if is_new { ledger.note(format!("{label} calls {} with {:?}", def.name, self.options)) } else { 0 };
         let queue = find!(self.options, CallOption::With(TaskOption::InQueue(queue)) => queue);
+        let timeout =
+            find!(self.options, CallOption::With(TaskOption::Timeout(seconds)) => Duration::from_secs(seconds));
+        let timeout = timeout.map(|timeout| timeout / self.run.speed).or(def.policy.timeout).filter(|_| def.workflow);
         for (index, label) in (0..).zip(&self.labels) {
             let call = CallEntry {
                 origin: origin.clone(),
@@ -163,6 +163,8 @@ impl Prepared<'_> {
                 has_own_arguments: self.has_own_arguments(),
                 is_invalid: false,
                 has_dropped_itself: false,
+                may_have_lost: false,
+                timeout,
                 may_have_refused: false,
                 reply: None,
                 runs: Vec::new(),
@@ -171,6 +173,7 @@ impl Prepared<'_> {
             let is_ambiguous = ledger.calls.get(label).is_some_and(differs);
             let entry = ledger.calls.entry(label.clone()).or_insert(call);
             entry.is_ambiguous |= is_ambiguous;
+            entry.timeout = entry.timeout.or(timeout);
             entry.is_invalid |= self.has_refused_option();
         }
     }

@@ -55,7 +55,8 @@ impl Run {
     }
 }
 
-/// Returns the id of the workflow and the labels of its detached calls and declarations, as its result or as its error.
+/// Returns the id of the workflow and the labels of its detached calls and declarations, as its result or as its error. The
+/// [notes](State::notes) follow.
 async fn interpret(flow: &Flow, version: Version, keys: (u8, u8), input: Input) -> Result<String, TaskError> {
     let run = Run::current();
     let scheduled = || {
@@ -69,20 +70,28 @@ async fn interpret(flow: &Flow, version: Version, keys: (u8, u8), input: Input) 
     let Kind::Workflow(commands) = &definition.function.kind else { return Err("not a workflow".into()) };
 
     let round = u32::from(input.earlier_calls.is_some());
-    let state = State {
-        calls: 1000 * round,
-        decisions: Vec::new(),
-        declared: Vec::new(),
-        detached: input.earlier_calls.clone().unwrap_or_default(),
-    };
+    let state =
+        State { calls: 1000 * round, detached: input.earlier_calls.clone().unwrap_or_default(), ..State::default() };
     let interpreter =
         Interpreter { flow, run: run.clone(), version, definition, keys, input, state: Mutex::new(state) };
     let ended = interpreter.all(commands, format!("r{round}")).await;
     run.ledger().task(flow.id()).has_returned |= ended.is_ok();
     let state = interpreter.state.lock().unwrap();
     let declared: Vec<_> = state.declared.iter().map(|path| interpreter.label(path)).collect();
-    let report = format!("{} {} {DECLARED} {}", flow.id(), state.detached.join(" "), declared.join(" "));
-    if ended.is_ok() { Ok(report) } else { Err(TaskError::new(report)) }
+    let [detached, declared, notes] = [&state.detached, &declared, &state.notes].map(|words| words.join(" "));
+    let report = format!("{} {detached} {DECLARED} {declared} {notes}", flow.id());
+    match ended {
+        Ok(()) if matches!(commands.last(), Some(Command::Listen(_))) => Ok(format!("{report} listened")),
+        Ok(()) => Ok(report),
+        Err(Failed) if state.has_given_up => {
+            let mut ledger = run.ledger();
+            if let Some(label) = ledger.task(flow.id()).label.clone() {
+                ledger.calls.entry(label).and_modify(|call| call.has_dropped_itself = true);
+            }
+            Err(TaskError::cancel(report))
+        }
+        Err(Failed) => Err(TaskError::new(report)),
+    }
 }
 
 struct Interpreter<'a> {
@@ -96,12 +105,20 @@ struct Interpreter<'a> {
 }
 
 /// What the function has done so far. Each replay builds it again.
+#[derive(Default)]
 struct State {
     calls: u32,
     decisions: Vec<String>,
     /// The paths of the cleanups without a step.
     declared: Vec<String>,
     detached: Vec<Label>,
+    /// The paths of the steps with a compensation whose results it has received.
+    received: Vec<String>,
+    /// The calls of those that it still waits for.
+    open: Vec<Label>,
+    /// `heard:VALUE` for each signal, and `lost:LABEL` for each step with a compensation that has lost a race.
+    notes: Vec<String>,
+    has_given_up: bool,
 }
 
 /// A step failed, or the function failed by itself.
@@ -166,8 +183,12 @@ impl Interpreter<'_> {
                     .await;
             }
             Command::Receive(number) => {
-                let value: usize = flow.signal(signal(*number)).await;
+                let value = self.hear(*number).await;
                 self.decide(path, &format!("signal{value}"));
+            }
+            Command::Listen(millis) => {
+                let mut timer = flow.sleep(Duration::from_millis(*millis));
+                while dtq::select! { _ = self.hear(0) => true, () = &mut timer => false } {}
             }
             Command::Join(one, other) => {
                 let (one, other) = futures_util::future::join(branch(one, "a"), branch(other, "b")).await;
@@ -188,6 +209,7 @@ impl Interpreter<'_> {
                 })
                 .await;
                 self.decide(path, winner);
+                self.lose_steps(&format!("{path}{}", if winner == "a" { "b" } else { "a" }));
                 ended?;
             }
             Command::Repeat(times, commands) => {
@@ -214,9 +236,14 @@ impl Interpreter<'_> {
                 flow.log("failing");
                 return Err(Failed);
             }
+            Command::GiveUp => {
+                self.state.lock().unwrap().has_given_up = true;
+                return Err(Failed);
+            }
             Command::Panic => std::panic::resume_unwind(Box::new(ON_PURPOSE)),
             Command::NextRound if self.input.earlier_calls.is_some() => {}
             Command::NextRound => {
+                self.lose_steps("");
                 let earlier_calls = Some(self.state.lock().unwrap().detached.clone());
                 let call = asynchronous::enqueue(
                     self.keys.0,
@@ -228,6 +255,21 @@ impl Interpreter<'_> {
             }
         }
         Ok(())
+    }
+
+    async fn hear(&self, number: u8) -> usize {
+        let value = self.flow.signal(signal(number)).await;
+        self.state.lock().unwrap().notes.push(format!("heard:{value}"));
+        value
+    }
+
+    /// Records that the function goes on without the open steps of a branch.
+    fn lose_steps(&self, branch: &str) {
+        let State { open, notes, .. } = &mut *self.state.lock().unwrap();
+        for label in open.extract_if(.., |label| label.starts_with(&self.label(branch))) {
+            notes.push(format!("lost:{label}"));
+            self.run.ledger().calls.entry(label).and_modify(|call| call.may_have_lost = true);
+        }
     }
 
     fn label(&self, path: &str) -> Label {
@@ -243,7 +285,9 @@ impl Interpreter<'_> {
         let mut prepared = self.run.prepare(self.version, call, self.flow.now())?;
         prepared.record(origin, &self.label(path));
         let mut state = self.state.lock().unwrap();
-        for (key, list) in [("decisions", &state.decisions), ("declared", &state.declared)] {
+        for (key, list) in
+            [("decisions", &state.decisions), ("declared", &state.declared), ("received", &state.received)]
+        {
             prepared.metadata.push((key, list[list.len().saturating_sub(MAX_LISTED)..].join(" ")));
         }
         prepared.metadata.push(("position", state.calls.to_string()));
@@ -309,12 +353,15 @@ impl Interpreter<'_> {
         let undo = undo.with_count(step.many());
         let role = |index: usize| Role::Undoes(step.labels[index].clone(), after);
         let Some(undo) = self.prepare_step(&undo, &format!("{path}u"), role) else { return Ok(()) };
+        self.state.lock().unwrap().open.extend(step.labels.clone());
         let results = match (step.many(), after) {
             (Some(_), EventKind::Started) => self.flow.run_many(step.calls()).compensate(undo.calls()).await,
             (Some(_), _) => self.flow.run_many(step.calls()).compensate_with(self.by_result(&step, &undo)).await,
             (None, EventKind::Started) => vec![self.start(&step, line, path).compensate(undo.call()).await],
             (None, _) => vec![self.start(&step, line, path).compensate_with(self.by_result(&step, &undo)).await],
         };
+        self.state.lock().unwrap().open.retain(|label| !step.labels.contains(label));
+        self.state.lock().unwrap().received.push(path.to_owned());
         self.receive(&step, &results)
     }
 

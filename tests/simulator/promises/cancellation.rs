@@ -85,7 +85,8 @@ fn was_requeued_to_undo(ledger: &Ledger, id: &TaskId) -> bool {
             && ledger.tasks[id].reports.iter().any(|(_, report)| report.starts_with(CLEANUPS_LEFT))
 }
 
-/// Returns true if a task may have run with arguments that make it drop itself. Another call may have replaced its own.
+/// Returns true if a task may have run with arguments that make it drop itself, or is a workflow that has outlasted its timeout.
+/// Another call may have replaced its own.
 pub(super) fn drops_itself(ledger: &Ledger, id: &TaskId) -> bool {
     let Some(call) = ledger.call_of(id) else { return ledger.calls.values().any(|call| call.has_dropped_itself) };
     let may_be_merged = |other: &&CallEntry| {
@@ -93,7 +94,10 @@ pub(super) fn drops_itself(ledger: &Ledger, id: &TaskId) -> bool {
             && other.key == call.key
             && (other.function.merges_calls() || other.is_ambiguous)
     };
-    call.has_dropped_itself || ledger.calls.values().filter(may_be_merged).any(|other| other.has_dropped_itself)
+    let times = || ledger.tasks[id].events.iter().map(|event| event.at);
+    let age = times().max().zip(times().min()).map(|(last, first)| last.since(first));
+    let drops = |call: &CallEntry| call.has_dropped_itself || call.timeout.is_some() && call.timeout <= age;
+    drops(call) || ledger.calls.values().filter(may_be_merged).any(drops)
 }
 
 /// Returns true if a task that had started was cancelled in favour of another call with its unique key.

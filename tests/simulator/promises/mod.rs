@@ -77,6 +77,10 @@ pub(crate) enum Promise {
 
     /// Each race is decided once, and each signal is received once.
     DecisionsAreFinal,
+    /// A workflow that waits for a signal until it ends has received each one that was accepted.
+    AcceptedSignalsAreOffered,
+    /// After its timeout, a workflow calls no further task, unless a pivot that it had called succeeds.
+    DeadlinesHold,
     /// Code that is unchanged, or changed as the book permits, blocks no workflow.
     SafeCodeIsNeverBlocked,
     /// Every replay gives a step that has succeeded the same result, also after a requeue.
@@ -90,12 +94,17 @@ pub(crate) enum Promise {
     CleanupsRun,
     /// No compensation is enqueued that does not apply, or that has already succeeded.
     OnlyWhatWasDoneIsUndone,
-    /// Cleanups begin when the steps have ended, and run one after another in the reverse order of their declarations.
+    /// A compensation waits for its step, for the calls that followed that step's result, and for their compensations. A cleanup
+    /// without a step waits for all steps and all later cleanups.
     CleanupsRunInReverse,
+    /// If no call has followed the result of a step, its compensation waits for no other.
+    BranchesAreUndoneIndependently,
     /// After a compensation, no step starts and the workflow does not succeed, unless an operator confirms a restart.
     CompensatedWorkflowsNeverResume,
-    /// No compensation is enqueued after a pivot has succeeded.
+    /// No compensation is enqueued after a pivot has succeeded, except for a step that has lost a race.
     NothingIsUndoneAfterAPivot,
+    /// After its pivot, a workflow succeeds or becomes a dead letter, unless it is cancelled by force.
+    NobodyGivesUpAfterAPivot,
     /// If a saga needs the outcome of a step that has given no answer, it says so as a dead letter. After such a pivot, it undoes
     /// nothing until an operator has decided.
     SagasDoNotGuess,

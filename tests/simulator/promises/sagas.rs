@@ -68,6 +68,11 @@ impl<'a> Member<'a> {
         self.task.events.iter().any(|event| event.kind == kind && !other.precedes(event))
     }
 
+    /// Returns true if the function made its call after it had received the result of a step.
+    fn follows(&self, step: &str) -> bool {
+        self.task.received.iter().any(|received| step.split('#').next() == Some(received))
+    }
+
     fn ends_after(&self, event: &Event) -> bool {
         self.task.ends().next().is_none_or(|end| event.precedes(end))
     }
@@ -85,7 +90,10 @@ impl Saga<'_> {
             found.extend([
                 (Promise::CleanupsRun, self.ends().find_map(|end| self.missing_cleanup(end))),
                 (Promise::CleanupsRunInReverse, self.early_cleanup()),
+                (Promise::BranchesAreUndoneIndependently, self.late_compensation()),
                 (Promise::NothingIsUndoneAfterAPivot, self.compensation_after_pivot()),
+                (Promise::NobodyGivesUpAfterAPivot, self.silent_end_after_pivot()),
+                (Promise::DeadlinesHold, self.call_after_deadline()),
                 (Promise::SagasDoNotGuess, self.unanswered_steps().find_map(|step| self.guess_about(step))),
                 (Promise::SkippedCompensationsStaySkipped, self.repeated_skip()),
                 (Promise::CancellationsDoWhatTheySay, self.wrong_answer()),
@@ -105,6 +113,9 @@ impl Saga<'_> {
         let is_missing = |(label, call): &(&Label, &CallEntry)| {
             let is_due = match &call.role {
                 Role::Final => !admits_rest || report.contains(CLEANUP_FAILED),
+                Role::Undoes(step, _) if end.kind == EventKind::Succeeded => {
+                    report.split_whitespace().any(|word| word.strip_prefix("lost:") == Some(step))
+                }
                 role => role.is_compensation() && is_undone && round_of(label) == round && !admits_rest,
             };
             let cause = self.cause_of(label, &call.role, end);
@@ -152,8 +163,11 @@ impl Saga<'_> {
     }
 
     fn needless_compensation(&self) -> Option<String> {
-        self.compensations().find_map(|Member { label, call, enqueued, .. }| {
-            if self.members_of(label).any(|earlier| earlier.had_before(EventKind::Succeeded, enqueued)) {
+        let mut compensations = self.members.iter().filter(|member| member.call.role.is_compensation());
+        compensations.find_map(|Member { label, call, enqueued, .. }| {
+            // A forced requeue can repeat a race.
+            let may_repeat = self.may_undo_loser(call) && self.ledger.may_repeat_successes(self.id);
+            if !may_repeat && self.members_of(label).any(|earlier| earlier.had_before(EventKind::Succeeded, enqueued)) {
                 return Some(format!("{label} was enqueued again after it had succeeded"));
             }
             let Role::Undoes(step, kind) = &call.role else { return None };
@@ -172,6 +186,12 @@ impl Saga<'_> {
     }
 
     fn overtakes(&self, cleanup: &Member<'_>, other: &Member<'_>) -> bool {
+        if let Role::Undoes(step, _) = &cleanup.call.role
+            && other.label != step
+            && (!other.follows(step) || self.may_undo_loser(cleanup.call))
+        {
+            return false;
+        }
         let (own, others) = (cleanup.enqueued.seen, other.enqueued.seen);
         let is_unfinished = other.ends_after(cleanup.enqueued) && !self.was_requeued(own.min(others)..own.max(others));
         if !other.call.role.is_cleanup() {
@@ -191,6 +211,59 @@ impl Saga<'_> {
                     || self.is_skipped(task, cleanup.enqueued)
             });
         is_unfinished || needs_success && !may_have_succeeded
+    }
+
+    /// Finds an attempt that knew of the undoing and of a step's end, and left the compensation of that step for later.
+    fn late_compensation(&self) -> Option<String> {
+        let may_hold_all =
+            |call: &CallEntry| matches!(call.role, Role::Pivot | Role::Compensation | Role::Final) || call.is_invalid;
+        if self.workflow.was_requeued() || self.calls().any(|(_, call)| may_hold_all(call)) {
+            return None;
+        }
+        let cancellations = self.workflow.cancellations.iter().map(|(at, _)| *at);
+        let undone_since = cancellations.chain(self.compensations().map(|member| member.enqueued.seen)).min()?;
+        self.compensations().find_map(|compensation| {
+            let Role::Undoes(step, _) = &compensation.call.role else { return None };
+            let end = self.members_of(step).next()?.task.ends().next()?;
+            let may_have_dependants =
+                self.members.iter().any(|other| other.task.position.is_none() || other.follows(step))
+                    || self.calls().any(|(_, call)| may_share(self.ledger, call) || self.may_be_unseen(call));
+            let has_waited = self.workflow.events.windows(2).any(|attempt| {
+                let [start, stop] = attempt else { return false };
+                let knows_of_undoing =
+                    start.seen > undone_since || self.compensations().any(|other| other.enqueued.precedes(stop));
+                (start.kind, stop.kind) == (EventKind::Started, EventKind::Suspended)
+                    && knows_of_undoing
+                    && end.precedes(start)
+                    && stop.precedes(compensation.enqueued)
+            });
+            // The tasks of `run_many` are one step.
+            (has_waited && !may_have_dependants && !step.contains('#'))
+                .then(|| format!("{} was held up", compensation.label))
+        })
+    }
+
+    fn silent_end_after_pivot(&self) -> Option<String> {
+        // A pivot may succeed only after an earlier end.
+        let end = self.ends().last().filter(|end| self.report_of(end).is_some())?;
+        let is_silent = !matches!(end.kind, EventKind::Succeeded | EventKind::DeadLettered);
+        (is_silent && self.has_passed_pivot(self.round_at(end.seen)))
+            .then(|| format!("{} ended with {:?} after its pivot", self.id, end.kind))
+    }
+
+    fn call_after_deadline(&self) -> Option<String> {
+        let call = self.ledger.call_of(self.id).filter(|call| !call.is_ambiguous && !call.function.merges_calls())?;
+        let first_life = || self.workflow.events.iter().take_while(|event| !event.is_end());
+        let deadline = first_life().find(|event| event.kind == EventKind::Suspended)?.at.plus(call.timeout?);
+        let attempt = first_life().find(|event| event.kind == EventKind::Started && event.at > deadline)?;
+        let late = self.forward().find(|member| {
+            matches!(member.call.origin, Origin::Step(_))
+                && attempt.precedes(member.enqueued)
+                && member.enqueued.at > deadline
+                && !self.was_requeued(0..member.enqueued.seen + 1)
+                && !self.may_have_passed_pivot(round_of(member.label), member.enqueued.seen)
+        })?;
+        Some(format!("{} was enqueued after the timeout of its workflow", late.label))
     }
 
     fn resumption(&self) -> Option<String> {
@@ -218,7 +291,7 @@ impl Saga<'_> {
                 || self.owns(step)
                     && round_of(step.label) == round_of(first.label)
                     && !step.call.function.is_workflow()
-                    && events.any(|event| event.kind == EventKind::Started && first.enqueued.precedes(event))
+                    && events.any(|event| event.kind == EventKind::Started && self.is_undone_before(step, event))
         };
         Some(format!("{} started after {}", self.forward().find(is_late)?.label, first.label))
     }
@@ -365,8 +438,23 @@ impl<'a> Saga<'a> {
         self.members.iter().filter(move |member| member.label == label)
     }
 
+    /// Returns the compensations that prove that the whole workflow is being undone.
     fn compensations(&self) -> impl Iterator<Item = &Member<'a>> {
-        self.members.iter().filter(|member| member.call.role.is_compensation())
+        self.members.iter().filter(|member| member.call.role.is_compensation() && !self.may_undo_loser(member.call))
+    }
+
+    fn may_undo_loser(&self, call: &CallEntry) -> bool {
+        matches!(&call.role, Role::Undoes(step, _) if self.ledger.calls[step].may_have_lost)
+    }
+
+    /// Returns true if an event follows a compensation that had to wait for a step, or a requeue after any compensation.
+    fn is_undone_before(&self, step: &Member<'_>, event: &Event) -> bool {
+        self.compensations().filter(|member| member.enqueued.precedes(event)).any(|member| match &member.call.role {
+            Role::Undoes(undone, _) => {
+                step.label == undone || step.follows(undone) || self.was_requeued(member.enqueued.seen..event.seen)
+            }
+            _ => true,
+        })
     }
 
     /// Returns the steps and the detached tasks. A task whose arguments can be replaced may be another caller's.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dtq::types::ErrorKind;
+use dtq::types::event::EventKind;
 
 use super::{Promise, Violation};
 use crate::ledger::{Ledger, Origin, StepResult};
@@ -12,7 +13,23 @@ use crate::scenario::Version;
 pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
     let mut violations = blocked(run, ledger);
     if ledger.started_versions.len() == 1 || run.scenario.is_safe_change() {
-        violations.extend([results(ledger), repeated_steps(ledger), decisions(ledger)].concat());
+        violations.extend([results(ledger), repeated_steps(ledger), decisions(ledger), signals(ledger)].concat());
+    }
+    violations
+}
+
+fn signals(ledger: &Ledger) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for (id, task) in ledger.tasks.iter().filter(|(_, task)| task.first(EventKind::Succeeded).is_some()) {
+        let Some((_, report)) = task.reports.last().filter(|(_, report)| report.ends_with(" listened")) else {
+            continue;
+        };
+        let has_one_history = !task.was_requeued() && !task.was_restarted && ledger.continued(id).is_none();
+        for (_, value) in task.signals.iter().filter(|(number, _)| *number == 0 && has_one_history) {
+            if !report.contains(&format!("heard:{value} ")) {
+                violations.push(Violation::new(Promise::AcceptedSignalsAreOffered, format!("{id} missed {value}")));
+            }
+        }
     }
     violations
 }
