@@ -15,6 +15,7 @@ pub(crate) fn first_advance(lease: &Lease, tasks: Vec<NewTask>) -> AdvanceReques
         read: HistoryCursor::default(),
         writes: 0,
         handled_signals: 0,
+        closes_after: None,
         has_unreadable_signals: false,
         unless_cancelled: false,
         milestone: None,

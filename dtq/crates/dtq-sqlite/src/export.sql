@@ -114,7 +114,7 @@ FROM group_order WHERE position IS NOT NULL;
 
 -- name: workflows
 SELECT task, workflows.queue, writes, wakes, signals, handled AS handled_signals, unreadable AS has_unreadable_signals, timer AS resume_at,
-       flags & :COMMITTED <> 0 AS has_committed, flags & :FORCED <> 0 AS is_forced,
+       flags & :COMMITTED <> 0 AS has_committed, flags & :FORCED <> 0 AS is_forced, closed AS is_closed,
        flags & :INTERRUPTED <> 0 AS is_interrupted, iif(flags & :SUSPENDED, coalesce(waits, ''), NULL) AS waits_for
 FROM workflows JOIN tasks ON seq = task;
 

@@ -211,6 +211,7 @@ CREATE TABLE workflows (
     signals    INTEGER NOT NULL DEFAULT 0,
     handled    INTEGER NOT NULL DEFAULT 0, -- how many signals were read
     unreadable INTEGER NOT NULL DEFAULT 0, -- 1: it has signals that a worker could not read
+    closed     INTEGER NOT NULL DEFAULT 0, -- 1: it refuses signals
     waits      TEXT,                       -- while it is suspended: what it waits for
     timer      INTEGER                     -- its due time, if it has started and has one. It is 0 if the workflow is due and its
                                            -- cancellation was requested, because a pause does not stop it.

@@ -47,7 +47,8 @@ pub trait StepStore: Send + Sync {
     /// Adds a worker's entry to the history and enqueues tasks, in one transition. A depth limit does not apply to them.
     ///
     /// Returns false, and changes nothing, if the lease is not current, if the history has lost entries that the worker knows,
-    /// if the workflow was cancelled before it started, or because of [`AdvanceRequest::unless_cancelled`].
+    /// if the workflow was cancelled before it started, or because of [`AdvanceRequest::unless_cancelled`] or
+    /// [`AdvanceRequest::closes_after`].
     ///
     /// The end of a step, whatever the cause, adds a [`HistoryEntry::Step`]. It resumes the workflow unless another task with the
     /// same number is unfinished. If another task owns a key of the step, the step waits for that task and ends as it does. The
@@ -110,7 +111,7 @@ pub struct HistoryCursor {
 /// The end of a workflow's history, and the counters of the workflow at that point.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// The entries in order, each with the time at which it was stored. A signal from a transaction has the time of its commit.
+    /// The entries in order, each with the time at which it was stored.
     pub entries: Vec<(Timestamp, HistoryEntry)>,
     /// The position after the last entry.
     pub end: HistoryCursor,
@@ -247,6 +248,10 @@ pub struct AdvanceRequest {
     /// True to refuse the request if the workflow's cancellation was requested. A worker sets it while it knows of no
     /// cancellation.
     pub unless_cancelled: bool,
+    /// Set once the function can receive no further signal, to the [`History::signals`] that the worker has read. The request is
+    /// refused if there are more. Otherwise the workflow is *closed*: it refuses signals until a requeue or a request without this
+    /// field, except as a dead letter.
+    pub closes_after: Option<u64>,
     /// What the workflow reaches with this entry.
     pub milestone: Option<Milestone>,
     /// The content of the new [`HistoryEntry::Worker`].
@@ -323,7 +328,7 @@ pub struct SignalRequest {
 pub enum SignalOutcome {
     /// The signal is stored.
     Stored,
-    /// The workflow has ended with this status, and is not in the list of dead letters.
+    /// The workflow has this status. It has ended or is [closed](AdvanceRequest::closes_after), and is not in the list of dead letters.
     Finished(Status),
     /// The workflow has [`MAX_UNREAD_SIGNALS`] unread signals.
     TooMany,

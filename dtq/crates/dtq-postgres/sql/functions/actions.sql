@@ -90,7 +90,7 @@ END $$;
 
 CREATE FUNCTION reopen_workflow(_workflow bigint, _restarts boolean, _skips_failed boolean) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE workflows SET is_forced = false, has_committed = has_committed AND NOT _restarts WHERE task = _workflow;
+    UPDATE workflows SET is_forced = false, is_closed = false, has_committed = has_committed AND NOT _restarts WHERE task = _workflow;
     PERFORM append_entry(_workflow, 'requeue', json_build_object('restart', _restarts, 'skip_failed', _skips_failed));
 END $$;
 

@@ -172,7 +172,7 @@ BEGIN
 END $$;
 
 -- Returns false if the write is refused, because the worker has lost its lease, has an outdated history, or has missed a
--- cancellation. Returns NULL if another queue is locked, and the entry point then repeats the call.
+-- cancellation or a signal. Returns NULL if another queue is locked, and the entry point then repeats the call.
 CREATE FUNCTION advance(_queue queues, _request jsonb, _attachments bytea[]) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _request);
@@ -191,6 +191,8 @@ BEGIN
         RETURN false;
     ELSIF _task.cancel_reason IS NOT NULL AND ((_request -> 'unless_cancelled')::boolean OR NOT _task.workflow_started) THEN
         RETURN false;
+    ELSIF _request ? 'closes_after' AND (workflow_of(_task.id)).signals > (_request -> 'closes_after')::bigint THEN
+        RETURN false;
     ELSIF NOT also_lock_all(_request -> 'other_queues') THEN
         RETURN NULL;
     END IF;
@@ -200,7 +202,7 @@ BEGIN
         UPDATE tasks SET workflow = true, workflow_started = true, max_attempts = NULL, timeout_ms = NULL, expires_at = NULL WHERE id = _task.id;
     END IF;
     UPDATE workflows
-    SET writes = writes + 1, handled_signals = (_request -> 'handled_signals')::bigint,
+    SET writes = writes + 1, handled_signals = (_request -> 'handled_signals')::bigint, is_closed = _request ? 'closes_after',
         has_unreadable_signals = (_request -> 'has_unreadable_signals')::boolean,
         has_committed = (has_committed OR _request @> '{"milestone": "committed"}') AND NOT _request ? 'replacement_times'
     WHERE task = _task.id;

@@ -98,3 +98,9 @@ BEGIN
     END IF;
     _queue := read_queue(_id);
 END $$;
+
+-- The client logs this message. The server does not, because nothing is wrong with the database.
+CREATE FUNCTION warn(_message text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    RAISE INFO USING MESSAGE = _message, ERRCODE = 'DQ003';
+END $$;

@@ -10,8 +10,9 @@ CREATE FUNCTION has_history(_task bigint) RETURNS boolean STABLE RETURN (workflo
 
 CREATE FUNCTION has_committed(_task tasks) RETURNS boolean STABLE RETURN _task.workflow_started AND (workflow_of(_task.id)).has_committed;
 
-CREATE FUNCTION append_entries(_workflow bigint, _entries text[], _at timestamptz DEFAULT clock()) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION append_entries(_workflow bigint, _entries text[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
+    _at timestamptz := clock();
     _length int := coalesce((SELECT position FROM history WHERE task = _workflow ORDER BY position DESC LIMIT 1), 0);
 BEGIN
     INSERT INTO history (task, position, at, entry)
@@ -95,16 +96,17 @@ BEGIN
     RETURN 'waiting';
 END $$;
 
-CREATE FUNCTION accepts_signals(_task tasks) RETURNS boolean IMMUTABLE RETURN _task.status <= 'running' OR is_dead_letter(_task);
+CREATE FUNCTION accepts_signals(_task tasks) RETURNS boolean STABLE
+RETURN _task.status <= 'running' AND (workflow_of(_task.id)).is_closed IS NOT TRUE OR is_dead_letter(_task);
 
 -- `_pending` counts the signals that are still in `requests`.
 CREATE FUNCTION has_too_many_signals(_workflow bigint, _pending bigint DEFAULT 0) RETURNS boolean STABLE
 RETURN (SELECT coalesce(signals - handled_signals, 0) + _pending >= max_unread_signals() FROM workflow_of(_workflow));
 
-CREATE FUNCTION append_signal(_task tasks, _entry bytea, _age_ms bigint) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION append_signal(_task tasks, _entry bytea) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO workflows AS old (task, queue, signals) VALUES (_task.id, _task.queue, 1) ON CONFLICT (task) DO UPDATE SET signals = old.signals + 1;
-    PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')], clock() - millis(_age_ms)), wake(_task.id);
+    PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')]), wake(_task.id);
 END $$;
 
 -- Returns a `SignalOutcome`. A receipt recognizes a repeated call.
@@ -122,7 +124,7 @@ BEGIN
     ELSIF has_too_many_signals(_task.id) THEN
         RETURN '"too_many"';
     END IF;
-    PERFORM append_signal(_task, _entry, _age_ms => 0), add_receipt(_queue.id, _token, released_receipt_retention());
+    PERFORM append_signal(_task, _entry), add_receipt(_queue.id, _token, released_receipt_retention());
     RETURN '"stored"';
 END $$;
 

@@ -236,6 +236,6 @@ BEGIN
         RAISE object_not_in_prerequisite_state USING MESSAGE = format('%sthe workflow %L ', _prefix, coalesce(id, key, group_name)) || CASE _refusal
             WHEN '"not_found"' THEN 'never existed, or its retention period has ended'
             WHEN '"too_many"' THEN format('has %s unread signals; check that it is running, and that it waits for them', max_unread_signals())
-            ELSE 'has ended as ' || (_refusal ->> 'finished') END;
+            ELSE CASE WHEN (_refusal ->> 'finished')::status > 'running' THEN 'has ended as ' || (_refusal ->> 'finished') ELSE 'is ending' END END;
     END IF;
 END $$;

@@ -168,6 +168,10 @@ DECLARE
     _applied bigint := 0;
     _refused text[];
 BEGIN
+    IF _request.kind = 'signal' AND _ids = '{}' AND NOT _is_for_group THEN
+        -- The workflow has ended since the call, and has released its key.
+        _ids := ARRAY(SELECT id FROM tasks WHERE id = (_request.body -> 'recipient')::bigint);
+    END IF;
     _action.delay_ms := _action.delay_ms - age_of(_request.called_at);
     FOREACH _id IN ARRAY _ids LOOP
         -- A request that was set aside must not reach a later task with its key.
@@ -176,7 +180,11 @@ BEGIN
         IF _request.kind = 'complete' THEN
             PERFORM finish_if_completed(_task);
         ELSIF _request.kind = 'signal' THEN
-            PERFORM append_signal(_task, _request.payload, age_of(_request.committed_at)) WHERE accepts_signals(_task);
+            IF NOT accepts_signals(_task) AND NOT _is_for_group THEN
+                PERFORM warn(format('workflow %s ended before a transaction committed its signal, which stays unread', _task.public_id));
+            END IF;
+            -- The history also shows a signal that has come too late.
+            PERFORM append_signal(_task, _request.payload) WHERE accepts_signals(_task) OR _task.workflow_started;
         ELSE
             _outcome := coalesce(refusal(_task, _action, _seen_finished_at => NULL), apply_action(_task, _action, _payload => NULL));
         END IF;

@@ -71,7 +71,8 @@ DECLARE
     _requested pg_catalog.text;
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
-        _pending := count(*) FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key, _signal.group_name)) WHERE kind = 'signal';
+        _pending := count(DISTINCT number) FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key, _signal.group_name))
+                    WHERE kind = 'signal' AND names IS NOT DISTINCT FROM _signal.names;
     END IF;
     IF _signal.group_name IS NOT NULL THEN
         RETURN jsonb_build_object('signal', 'too_many', 'id', public_id) FROM tasks
@@ -103,6 +104,7 @@ BEGIN
     _action.queue := _queue.name;
     _action.task := resolve_id(_action.task);
     IF _action.kind = 'signal' THEN
+        _action.body := jsonb_strip_nulls(jsonb_build_object('recipient', (named_targets(_queue.id, _action))[1]));
         _refusal := refusal_of_signal(_action);
     ELSIF _action.task IS NOT NULL AND _queue.id IS NULL AND current_setting('transaction_isolation') = 'read committed' THEN
         -- An invented id must not create a queue.

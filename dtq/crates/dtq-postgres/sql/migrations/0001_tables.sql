@@ -264,6 +264,7 @@ CREATE TABLE IF NOT EXISTS workflows (
     queue                  int NOT NULL,
     has_unreadable_signals boolean NOT NULL DEFAULT false,
     has_committed          boolean NOT NULL DEFAULT false,  -- see `Milestone`
+    is_closed              boolean NOT NULL DEFAULT false,  -- see `AdvanceRequest::closes_after`
     is_forced              boolean NOT NULL DEFAULT false,  -- its cancellation was forced
     is_interrupted         boolean NOT NULL DEFAULT false,  -- it was cancelled during this attempt, so a retry has no delay
     waits_for              text                             -- NULL unless it is suspended

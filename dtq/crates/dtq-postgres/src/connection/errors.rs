@@ -8,8 +8,8 @@ use tokio_postgres::error::{Severity, SqlState};
 
 use super::tls;
 
-/// The SQLSTATE of the warning that a chore has failed, see chores.sql.
-pub(super) const SET_ASIDE: &str = "DQ003";
+/// The SQLSTATE of a message about a chore that belongs in the program's log, see chores.sql.
+pub(super) const WARNING: &str = "DQ003";
 
 /// dtq's own SQLSTATEs. `sql/functions/contracts.sql` lists the codes that its functions raise.
 const UNUSABLE: &str = "DQ000";

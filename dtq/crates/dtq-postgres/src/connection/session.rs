@@ -80,7 +80,7 @@ impl Session {
                     AsyncMessage::Notification(notification) => sender.try_send(notification).is_err(),
                     // The server would report success, although it has stopped waiting for its synchronous replica.
                     AsyncMessage::Notice(warning) if warning.routine() == Some("SyncRepWaitForLSN") => true,
-                    AsyncMessage::Notice(warning) if warning.code().code() == errors::SET_ASIDE => {
+                    AsyncMessage::Notice(warning) if warning.code().code() == errors::WARNING => {
                         tracing::warn!("{}", warning.message());
                         false
                     }

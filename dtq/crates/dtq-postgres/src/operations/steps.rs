@@ -39,6 +39,7 @@ impl StepStore for PostgresStore {
             "read": advance.read,
             "writes": bigint(advance.writes),
             "handled_signals": bigint(advance.handled_signals),
+            "closes_after": advance.closes_after.map(bigint),
             "has_unreadable_signals": advance.has_unreadable_signals,
             "unless_cancelled": advance.unless_cancelled,
             "milestone": advance.milestone,

@@ -11,6 +11,7 @@
 --                     orphans                  see transfers.lua
 --                     unreadable               1 if the workflow has signals that a worker could not read
 --                     cancelled, forced        set if its cancellation was requested, or forced
+--                     closed                   1 if it refuses signals, see `AdvanceRequest::closes_after`
 --                     committed                see `Milestone`
 --   unreadable      sorted set: the unfinished workflows that have unreadable signals
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
@@ -106,7 +107,7 @@ end
 function workflows.requeue(q, id, requeue)
   local counters = workflows.keys(q, id)
   workflows.append(q, id, cjson.encode({ requeue = requeue }))
-  redis.call('HDEL', counters, 'cancelled', 'forced')
+  redis.call('HDEL', counters, 'cancelled', 'forced', 'closed')
   if requeue.restart then redis.call('HDEL', counters, 'committed') end
 end
 

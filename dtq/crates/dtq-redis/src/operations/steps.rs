@@ -33,6 +33,7 @@ impl StepStore for RedisStore {
             "cursor": advance.read,
             "writes": advance.writes,
             "handled_signals": advance.handled_signals,
+            "closes_after": advance.closes_after,
             "has_unreadable_signals": advance.has_unreadable_signals,
             "unless_cancelled": advance.unless_cancelled,
             "milestone": advance.milestone,

@@ -19,7 +19,8 @@ type Lookup = Pin<Box<dyn Future<Output = Result<Vec<Handle<()>>, StoreError>> +
 /// A lookup of a task by its idempotency key or unique key, returned by the task's `by_key` and `by_arguments` functions.
 ///
 /// Awaiting it returns a [`Handle`] to the task, or `None` if there is none. An idempotency key also finds a finished task, until the
-/// key expires. A unique key finds the task that waits, or else the one that runs, or whose `period` has not ended.
+/// key expires. A unique key finds the task that waits, or else the one that runs, or whose `period` has not ended. But it
+/// finds a workflow that has started before its successor, because that is the one that waits for signals.
 ///
 /// ```
 /// #[dtq::task(idempotency_key = "order-{order}")]
@@ -101,6 +102,22 @@ impl KeyQuery {
         }
     }
 
+    /// Like [`Self::start`], but a workflow comes before its successor.
+    fn start_for_handle(self) -> Lookup {
+        Box::pin(async move {
+            let is_workflow = self.def.workflow;
+            // Only the record tells whether a declared task is a workflow.
+            let must_ask = self.def.is_declaration;
+            let mut found = self.start().await?;
+            if let [_, earlier] = &found[..]
+                && (is_workflow || must_ask && earlier.record().await?.is_some_and(|task| task.policy.workflow))
+            {
+                found.reverse();
+            }
+            Ok(found)
+        })
+    }
+
     /// Returns the tasks with the key, newest first. A unique key can have two: a running task and its successor.
     pub(crate) fn start(self) -> Lookup {
         Box::pin(async move {
@@ -121,7 +138,7 @@ impl<T: Task> Future for KeyLookup<T> {
     type Output = Result<Option<Handle<T::Output>>, StoreError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let lookup = self.lookup.take().unwrap_or_else(|| self.query.clone().start());
+        let lookup = self.lookup.take().unwrap_or_else(|| self.query.clone().start_for_handle());
         poll_or_keep(lookup, &mut self.lookup, cx).map_ok(|found| found.into_iter().next().map(Handle::of))
     }
 }

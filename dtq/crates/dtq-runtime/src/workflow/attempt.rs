@@ -444,7 +444,8 @@ impl Attempt<'_> {
         tasks: Vec<NewTask>,
     ) -> Result<(), Abort> {
         let request = self.request(&mut execution.journal, &Entry::Progress(progress))?;
-        self.advance(AdvanceRequest { tasks, milestone: execution.milestone.take(), ..request }).await
+        let closes_after = execution.is_closed().then_some(execution.journal.signal_count);
+        self.advance(AdvanceRequest { tasks, closes_after, milestone: execution.milestone.take(), ..request }).await
     }
 
     /// Returns the request that only adds an entry.
@@ -457,6 +458,7 @@ impl Attempt<'_> {
             handled_signals: journal.handled_signals(),
             has_unreadable_signals: journal.unreadable_signals().next().is_some(),
             unless_cancelled: journal.cancellation.is_none(),
+            closes_after: None,
             milestone: None,
             entry,
             tasks: Vec::new(),

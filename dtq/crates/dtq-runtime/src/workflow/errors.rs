@@ -35,13 +35,14 @@ impl StepError {
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum SignalError {
-    /// The workflow has ended. A dead letter still accepts signals, and receives them after its requeue.
-    #[error("the signal was not sent: workflow {id} has ended as {status}")]
+    /// The workflow has ended, or its function has and only cleanups are left. A dead letter still accepts signals, and receives
+    /// them after its requeue.
+    #[error("the signal was not sent: workflow {id} {}", describe_end(*status))]
     #[non_exhaustive]
     Finished {
         /// The workflow.
         id: TaskId,
-        /// How it ended.
+        /// Its status.
         status: Status,
     },
     /// The workflow never existed, or its retention is over.
@@ -76,6 +77,10 @@ pub enum SignalError {
     /// [`SignalCall::in_transaction`](crate::SignalCall::in_transaction) failed in the application's database.
     #[error(transparent)]
     Database(#[from] DatabaseError),
+}
+
+fn describe_end(status: Status) -> String {
+    if status.is_terminal() { format!("has ended as {status}") } else { "is ending".to_owned() }
 }
 
 impl SignalError {

@@ -387,7 +387,7 @@ pub(super) struct Journal {
     /// [`History::wakes`] at the latest read.
     pub(super) wakes: u64,
     /// [`History::signals`] at the latest read.
-    signal_count: u64,
+    pub(super) signal_count: u64,
     /// The size of all results and signals so far, in bytes.
     pub(super) value_bytes: usize,
 

@@ -1,7 +1,7 @@
 //! The open commands of an execution, and which of them receives its result next.
 //!
-//! Results are received in the order in which they occurred, by the store's clock. So a signal that arrived before a deadline wins,
-//! even if no worker ran until after the deadline.
+//! Results are received in the order in which they occurred, by the store's clock, even if no worker ran at the time. But a timer
+//! fires only when no awaited signal is waiting, because the signal's sender has been told that it was accepted.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -129,11 +129,10 @@ impl Mailbox {
         Some((position, Received { command, signal: None }))
     }
 
-    /// Returns the first awaited signal that arrived before a timer was due.
+    /// Returns the first awaited signal.
     fn first_signal(&self, journal: &Journal) -> Option<(Position, Received)> {
         for (&position, signal) in &journal.signals {
-            // A late signal does not end the search: one from a transaction can be older than the entries before it.
-            if self.skipped.contains(&position) || !self.precedes_timer(signal.at, journal) {
+            if self.skipped.contains(&position) {
                 continue;
             }
             // The oldest wait for this name receives the signal.

@@ -58,6 +58,7 @@ pub(crate) use export::Forecast;
 pub use export::HistoryExport;
 pub use futures::FlowFuture;
 use futures::{Issued, Read, Shared};
+use futures_util::future::{Either, FutureExt, select};
 pub use history::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
 pub(crate) use journal::first_number;
 use serde::de::DeserializeOwned;
@@ -180,7 +181,9 @@ impl Flow {
 
     /// Waits for the next signal with this name, and returns its value.
     ///
-    /// Signals that arrive early are buffered and received in order. A signal that cannot be decoded as `T`, or
+    /// Signals that arrive early are buffered and received in order, and before any timer that is due.
+    ///
+    /// A signal that cannot be decoded as `T`, or
     /// cannot be decrypted, is skipped and noted in the task's log. It is kept until another version of the code receives it, or
     /// until you [drop it](crate::Client::drop_unreadable_signals).
     ///
@@ -189,6 +192,36 @@ impl Flow {
     #[track_caller]
     pub fn signal<T: DeserializeOwned>(&self, signal: Signal<T>) -> FlowFuture<T> {
         self.wait(Issued::new(Command::Signal(signal.name().to_owned())), futures::signal)
+    }
+
+    /// Like [`Flow::signal`], but returns `None` at once if no signal with this name is waiting.
+    ///
+    /// If the function returns after a `None` without waiting for anything else, it has missed no such signal: later senders get
+    /// [`SignalError::Finished`].
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// # #[dtq::task] async fn pack(item: u64) {}
+    /// const ADD: Signal<u64> = Signal::new("add");
+    ///
+    /// #[dtq::task]
+    /// async fn pack_parcel(flow: &Flow, first: u64) -> Result<(), TaskError> {
+    ///     flow.run(pack::enqueue(first)).await?;
+    ///     while let Some(item) = flow.try_signal(ADD).await {
+    ///         flow.run(pack::enqueue(item)).await?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    #[track_caller]
+    pub fn try_signal<T: DeserializeOwned>(
+        &self,
+        signal: Signal<T>,
+    ) -> impl Future<Output = Option<T>> + Send + use<T> {
+        select(self.signal(signal), self.sleep(Duration::ZERO)).map(|first| match first {
+            Either::Left((value, _)) => Some(value),
+            Either::Right(_) => None,
+        })
     }
 
     /// Waits for `duration` on the store's clock, with a durable timer that survives restarts.

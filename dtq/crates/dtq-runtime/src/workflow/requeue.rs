@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::commands::Command;
+use super::commands::{Command, Length};
 use super::errors::Stop;
 use super::execution::Execution;
 use super::function::Program;
@@ -109,8 +109,10 @@ fn failures(journal: &Journal) -> Vec<Failure> {
                 Some(Command::Step(_)) => {
                     open_steps.contains(&number) && !journal.tasks.get(&number).is_some_and(CommandTasks::has_succeeded)
                 }
-                // A timer was a deadline if it made the function stop waiting for something else.
-                Some(Command::Timer(_)) => activation.dropped.iter().any(is_step_or_signal),
+                // A timer was a deadline if it made the function stop waiting for something else. One without a length only polls.
+                Some(Command::Timer(timer)) => {
+                    timer.length() != Length::Millis(0) && activation.dropped.iter().any(is_step_or_signal)
+                }
                 _ => false,
             };
             if is_failure {

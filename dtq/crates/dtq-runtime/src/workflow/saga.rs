@@ -146,6 +146,16 @@ impl Journal {
         self.cancellation.is_some() && !self.saga.has_passed_pivot && self.saga.ending.is_none()
     }
 
+    /// Returns true if it is certain that the workflow fails or is cancelled without passing a pivot.
+    pub(super) fn is_undoing(&self) -> bool {
+        self.is_stopping() && self.running_pivots().is_empty()
+    }
+
+    /// Returns true if the workflow is undone, unless a running pivot succeeds.
+    pub(super) fn is_stopping(&self) -> bool {
+        (self.is_being_cancelled() || self.saga.ending.is_some()) && !self.keeps_steps()
+    }
+
     /// Returns true if the workflow is cancelled or aborted, so that no call of the function starts any more.
     pub(super) fn is_interrupted(&self) -> bool {
         self.is_being_cancelled() || matches!(self.saga.ending, Some(Ending::Cancelled(_) | Ending::Aborted(_)))

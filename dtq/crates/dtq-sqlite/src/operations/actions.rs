@@ -280,7 +280,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     }
     uncount_dead_letter(txn, head);
     if head.flags.is_started_workflow() {
-        txn.append(head.seq, &HistoryEntry::Requeue { restart, skip_failed: mode == RequeueMode::SkipFailed })?;
+        txn.reopen_workflow(head.seq, restart, mode == RequeueMode::SkipFailed)?;
         txn.notify_resumptions();
     }
     txn.queue.count_transition(None, Status::Queued);

@@ -318,7 +318,8 @@ impl QueueTxn<'_> {
         let sql = "UPDATE tasks SET cancel_reason = NULL, flags = flags & ~?2 WHERE seq = ?1";
         self.conn.execute(sql, [head.seq, (TaskFlags::DROPPED | TaskFlags::COMMITTED | TaskFlags::FORCED).bits()])?;
         if head.flags.is_started_workflow() {
-            self.append(head.seq, &HistoryEntry::Requeue { restart: true, skip_failed: false })?;
+            let (restart, skip_failed) = (true, false);
+            self.reopen_workflow(head.seq, restart, skip_failed)?;
         }
         self.queue.event(EventKind::Released, head.attempt, head.id());
         self.make_ready(&Head { cancel_reason: None, ..head.clone() }, head.attempt, settled, self.now)

@@ -37,14 +37,22 @@ struct Counters {
     signals: u64,
     /// How many of these signals the workflow has handled.
     handled: u64,
+    /// See [`AdvanceRequest::closes_after`].
+    is_closed: bool,
 }
 
 impl Counters {
     fn read(conn: &Connection, workflow: i64) -> JobResult<Self> {
         let read = |row: &Row<'_>| {
-            Ok(Self { writes: row.get(0)?, wakes: row.get(1)?, signals: row.get(2)?, handled: row.get(3)? })
+            Ok(Self {
+                writes: row.get(0)?,
+                wakes: row.get(1)?,
+                signals: row.get(2)?,
+                handled: row.get(3)?,
+                is_closed: row.get(4)?,
+            })
         };
-        let sql = "SELECT writes, wakes, signals, handled FROM workflows WHERE task = ?1";
+        let sql = "SELECT writes, wakes, signals, handled, closed FROM workflows WHERE task = ?1";
         Ok(conn.query_optional(sql, [workflow], read)?.unwrap_or_default())
     }
 }
@@ -93,7 +101,7 @@ pub(super) fn waits_for(view: &View<'_>, head: &Head) -> JobResult<Option<String
 }
 
 /// Adds a worker's entry to a history, and enqueues its steps. Returns false, and changes nothing, if the worker has
-/// lost its lease, has read another history, or has missed a cancellation.
+/// lost its lease, has read another history, or has missed a cancellation or a signal.
 pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<bool> {
     let lease = &advance.lease;
     let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(false) };
@@ -115,6 +123,9 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<
     if head.cancel_reason.is_some() && (advance.unless_cancelled || !has_started) {
         return Ok(false);
     }
+    if advance.closes_after.is_some_and(|seen| counters.signals > seen) {
+        return Ok(false);
+    }
     if !has_started {
         queue_txn.create_workflow(&head, TaskFlags::STARTED)?;
     }
@@ -126,8 +137,10 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<
     }
 
     let handled = i64::try_from(advance.handled_signals).unwrap_or(i64::MAX);
-    let update = "UPDATE workflows SET writes = writes + 1, handled = ?2, unreadable = ?3 WHERE task = ?1";
-    queue_txn.conn.execute(update, [head.seq, handled, advance.has_unreadable_signals.into()])?;
+    let update = "UPDATE workflows SET writes = writes + 1, handled = ?2, unreadable = ?3, closed = ?4 WHERE task = ?1";
+    queue_txn
+        .conn
+        .execute(update, params![head.seq, handled, advance.has_unreadable_signals, advance.closes_after.is_some()])?;
     let entry = HistoryEntry::Worker(advance.entry.clone());
     match &advance.replace {
         Some(replacement) => queue_txn.replace_history(head.seq, advance.read.position, &entry, replacement)?,
@@ -155,10 +168,10 @@ pub(super) fn signal(txn: &mut Txn<'_>, workflow: &TaskId, name: &str, value: &R
     let Some(head) = queue_txn.find_task(workflow)? else { return Ok(SignalOutcome::NotFound) };
     // A dead letter accepts signals, because it may be requeued.
     let is_dead_letter = head.status == Status::DeadLettered && !head.discarded;
-    if head.status.is_terminal() && !is_dead_letter {
+    let counters = Counters::read(queue_txn.conn, head.seq)?;
+    if (head.status.is_terminal() || counters.is_closed) && !is_dead_letter {
         return Ok(SignalOutcome::Finished(head.status));
     }
-    let counters = Counters::read(queue_txn.conn, head.seq)?;
     if counters.signals.saturating_sub(counters.handled) >= MAX_UNREAD_SIGNALS {
         return Ok(SignalOutcome::TooMany);
     }
@@ -182,6 +195,12 @@ impl QueueTxn<'_> {
 
     pub(super) fn has_unreadable_signals(&self, head: &Head) -> JobResult<bool> {
         self.conn.exists("SELECT 1 FROM workflows WHERE task = ?1 AND unreadable = 1", [head.seq])
+    }
+
+    /// Records that a started workflow runs again.
+    pub(super) fn reopen_workflow(&self, workflow: i64, restart: bool, skip_failed: bool) -> JobResult<()> {
+        self.conn.execute("UPDATE workflows SET closed = 0 WHERE task = ?1", [workflow])?;
+        self.append(workflow, &HistoryEntry::Requeue { restart, skip_failed })
     }
 
     /// Adds an entry to the history of a workflow in any queue.

@@ -1,5 +1,5 @@
 -- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in workflows.rs.
--- Request  lease, writes, handled_signals, has_unreadable_signals, unless_cancelled, milestone, entry (attached)
+-- Request  lease, writes, handled_signals, has_unreadable_signals, unless_cancelled, closes_after, milestone, entry (attached)
 --          cursor        `{ position, fingerprint }`
 --          steps         a list of `{ queue, task }`
 --          replacement   instead of steps: `{ payload (attached), payload_hash, kept }`
@@ -81,8 +81,8 @@ return protocol.operation(function(q, request, attachments)
   if not leases.is_owned(q, lease) then return { is_applied = false } end
 
   local counters, history = workflows.keys(q, lease.id)
-  local stored_writes, generation, last_write, had_unreadable, is_cancelled =
-    unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write', 'unreadable', 'cancelled'))
+  local stored_writes, generation, last_write, had_unreadable, is_cancelled, signals =
+    unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write', 'unreadable', 'cancelled', 'signals'))
   local writes = request.writes
   local cursor = request.cursor
   local digest = redis.sha1hex(writes .. entry)
@@ -93,11 +93,12 @@ return protocol.operation(function(q, request, attachments)
     or workflows.fingerprint(generation, last_read) ~= cursor.fingerprint
   local task = { entry = lease.entry, id = lease.id, record = {} }
   if has_lost_entries or (is_cancelled and request.unless_cancelled) then return { is_applied = false } end
+  if request.closes_after and tonumber(signals or 0) > request.closes_after then return { is_applied = false } end
   if not update_record(q, task, request) then return { is_applied = false } end
 
   if request.milestone == 'committed' then redis.call('HSET', counters, 'committed', '1') end
   redis.call('HSET', counters, 'writes', writes + 1, 'last_write', digest, 'handled', request.handled_signals,
-    'unreadable', request.has_unreadable_signals and '1' or '0')
+    'unreadable', request.has_unreadable_signals and '1' or '0', 'closed', request.closes_after and '1' or '0')
   if request.has_unreadable_signals then
     redis.call('ZADD', q.root .. 'unreadable', 'NX', q.now, task.id)
   elseif had_unreadable == '1' then

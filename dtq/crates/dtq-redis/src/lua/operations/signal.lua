@@ -17,7 +17,8 @@ local function send(q, task, entry)
   -- A dead letter keeps its signals for a requeue. Its new keys get the rest of its retention below.
   if task.ended and not task.record.dead then return { finished = task.status } end
   local counters = workflows.keys(q, task.id)
-  local sent, handled = unpack(redis.call('HMGET', counters, 'signals', 'handled'))
+  local sent, handled, closed = unpack(redis.call('HMGET', counters, 'signals', 'handled', 'closed'))
+  if closed == '1' and not task.ended then return { finished = task.status } end
   if (sent or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS then return 'too_many' end
 
   workflows.mark(q, task, flags.WORKFLOW_KEYS)

@@ -30,6 +30,7 @@ use super::function::{self, Function, Program};
 use super::futures::{FutureId, Issued, Phase, Value};
 use super::journal::{Activation, Journal, Number, Position, Progress, Received, Recorded};
 use super::mailbox::Mailbox;
+use super::saga::Ending;
 use super::step::CleanupCalls;
 use crate::task::outcome::AttemptOutcome;
 
@@ -121,6 +122,15 @@ impl Execution {
         self.function.returned.is_some()
             || self.function.flow.shared().continuation.is_some()
             || self.journal.saga.ending.is_some()
+    }
+
+    /// Returns true if the function receives no further signal, not even in another round.
+    pub(super) fn is_closed(&self) -> bool {
+        match self.journal.saga.ending {
+            Some(Ending::Continued(_)) => false,
+            Some(_) => true,
+            None => self.function.returned.is_some() || self.journal.is_undoing(),
+        }
     }
 
     /// Returns true if the function has returned an error.
