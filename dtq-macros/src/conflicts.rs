@@ -30,9 +30,7 @@ pub(crate) fn check(
     if function.body.is_none() {
         check_declaration(params, settings, errors);
     } else if params::is_workflow(params) {
-        for entry in
-            find_all(settings, &["timeout", "max_attempts", "max_crashes", "concurrency", "rate", "group", "batch"])
-        {
+        for entry in find_all(settings, &["max_attempts", "max_crashes", "concurrency", "rate", "group", "batch"]) {
             errors.at(
                 &entry.key,
                 "this option does not apply to a workflow: put it on the tasks that the workflow runs as steps",

@@ -68,7 +68,7 @@ SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || pr
        (SELECT since FROM failing WHERE task = derived.seq) AS failing_since,
        nullif(requeued_at, 0) AS requeued_at, iif(requeues > 0, earlier, NULL) AS earlier_attempts, requeues, crashes,
        -- A workflow has neither limit. SQLite ignores the stored values when it reads the row, see `read_policy`.
-       iif(is_workflow, NULL, max_attempts) AS max_attempts, iif(is_workflow, NULL, timeout_ms) AS timeout_ms,
+       iif(is_workflow, NULL, max_attempts) AS max_attempts, timeout_ms,
        max_crashes, retention_ms, ttl_ms, dead_letter, is_workflow AS workflow, schedule, cancel_reason,
        grp IS NOT NULL AS has_group, coalesce(grp, '') AS group_name,
        flags & :CHECKPOINT <> 0 AS has_checkpoint, flags & :RECLAIMED <> 0 AS is_reclaimed, flags & :SUSPECT <> 0 AS is_suspect,

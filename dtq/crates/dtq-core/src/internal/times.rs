@@ -56,9 +56,14 @@ impl std::fmt::Display for TimeBound {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::At(at) => at.fmt(f),
-            Self::Ago(age) => f.write_str(&humantime::format_duration(*age).to_string().replace(' ', "")),
+            Self::Ago(age) => f.write_str(&format_duration(*age)),
         }
     }
+}
+
+/// Formats a duration as [`duration`] reads it, such as `1h30m`.
+pub fn format_duration(time: Duration) -> String {
+    humantime::format_duration(time).to_string().replace(' ', "")
 }
 
 /// Parses a duration such as `30s`, `10m` or `1h30m`.

@@ -393,8 +393,8 @@ pub enum Transition {
     /// attempts count from 1 again. Event: `Suspended`.
     Suspend(Suspension),
     /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters. A step that is a workflow, and whose
-    /// cancellation was requested, always becomes a dead letter. So does a started workflow that is unknown or has a failed
-    /// cleanup. The same transition enqueues its [`NewTask::on_failure`] task, whatever
+    /// cancellation was requested, always becomes a dead letter. So does a started workflow that is unknown, has committed or
+    /// has a failed cleanup. The same transition enqueues its [`NewTask::on_failure`] task, whatever
     /// the depth limit is.
     Failed {
         /// Why the attempt failed.

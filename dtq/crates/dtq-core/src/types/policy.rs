@@ -31,7 +31,7 @@ buildable!(
         /// to a workflow.
         #[serde(default = "default_max_crashes")]
         pub max_crashes: u32,
-        /// The time limit of one attempt, if there is one.
+        /// The time limit of one attempt, or of a whole workflow, if there is one.
         #[serde(rename = "timeout_ms", with = "as_optional_millis", default)]
         #[cfg_attr(feature = "web", schema(value_type = Option<u64>))]
         pub timeout: Option<Duration>,
@@ -75,11 +75,17 @@ impl Policy {
         self.max_attempts.is_some_and(|limit| attempt >= limit)
     }
 
-    /// Returns this policy for a workflow. Only its function ends a workflow, so it has no limit of attempts or time.
+    /// Returns this policy for a workflow. Only its function ends a workflow, so it has no limit of attempts.
     #[must_use]
     #[doc(hidden)]
     pub fn for_workflow(self) -> Self {
-        Self { max_attempts: None, timeout: None, workflow: true, ..self }
+        Self { max_attempts: None, workflow: true, ..self }
+    }
+
+    /// Returns the time limit of one attempt.
+    #[doc(hidden)]
+    pub fn attempt_timeout(&self) -> Option<Duration> {
+        if self.workflow { None } else { self.timeout }
     }
 }
 

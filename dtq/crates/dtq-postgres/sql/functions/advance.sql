@@ -199,7 +199,7 @@ BEGIN
 
     IF NOT _task.workflow_started THEN
         INSERT INTO workflows (task, queue) VALUES (_task.id, _queue.id) ON CONFLICT DO NOTHING;
-        UPDATE tasks SET workflow = true, workflow_started = true, max_attempts = NULL, timeout_ms = NULL, expires_at = NULL WHERE id = _task.id;
+        UPDATE tasks SET workflow = true, workflow_started = true, max_attempts = NULL, expires_at = NULL WHERE id = _task.id;
     END IF;
     UPDATE workflows
     SET writes = writes + 1, handled_signals = (_request -> 'handled_signals')::bigint, is_closed = _request ? 'closes_after',

@@ -109,7 +109,6 @@ BEGIN
     IF _settlement.workflow THEN
         _task.workflow := true;
         _task.max_attempts := NULL;
-        _task.timeout_ms := NULL;
     END IF;
     IF _settlement.outcome = 'succeeded' THEN
         _task.result := _result;

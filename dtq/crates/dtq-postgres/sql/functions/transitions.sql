@@ -177,7 +177,7 @@ CREATE FUNCTION fail(_task tasks, _failure jsonb) RETURNS status LANGUAGE plpgsq
 DECLARE
     -- The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
     _is_abandoned boolean := _task.is_step AND _task.workflow_started AND _task.cancel_reason IS NOT NULL;
-    _becomes_dead_letter boolean := _task.dead_letter OR _is_abandoned OR may_owe_cleanups(_task, _failure ->> 'kind');
+    _becomes_dead_letter boolean := _task.dead_letter OR _is_abandoned OR has_committed(_task) OR may_owe_cleanups(_task, _failure ->> 'kind');
 BEGIN
     RETURN finish(add_failure(_task, _failure), CASE WHEN _becomes_dead_letter THEN 'dead_lettered' ELSE 'failed'::status END);
 END $$;

@@ -77,6 +77,7 @@ function attempt.fail(q, task)
   local needs_dead_letter = task.options.dead_letter ~= false
     or is_abandoned
     or flags.has(task, flags.WANTS_DEAD_LETTER)
+    or workflows.has_committed(q, task)
     or workflows.may_owe_cleanups(task)
   local status = needs_dead_letter and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)

@@ -96,14 +96,12 @@ impl Overrides {
         }
     }
 
-    /// Returns an option that limits the number or the length of the attempts.
+    /// Returns an option that limits the number of attempts.
     fn limit_on_attempts(&self) -> Option<&'static str> {
         if self.max_attempts.and_then(attempt_limit).is_some() {
             Some("max_attempts")
         } else if self.max_crashes.is_some() {
             Some("max_crashes")
-        } else if self.timeout.and_then(Limit::bound).is_some() {
-            Some("timeout")
         } else {
             None
         }

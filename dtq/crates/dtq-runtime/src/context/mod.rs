@@ -16,7 +16,7 @@ use std::time::Duration;
 use completion::Completion;
 use dtq_core::store::Store;
 use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
-use dtq_core::types::{Delivery, Lease, Metadata, Priority, QueueName, TaskId, Timestamp};
+use dtq_core::types::{Delivery, Lease, Metadata, Policy, Priority, QueueName, TaskId, Timestamp};
 use once::{OnceFuture, OnceResults, OnceStore, OnceValue};
 use progress::{Reporting, SendResult};
 use serde::Serialize;
@@ -63,9 +63,8 @@ struct Inner {
     lease: Lease,
     protects_steps: bool,
     metadata: Metadata,
-    max_attempts: Option<u32>,
+    policy: Policy,
     enqueued_at: Timestamp,
-    timeout: Option<Duration>,
     started: Instant,
     cancellation: CancellationToken,
     states: Arc<States>,
@@ -103,9 +102,8 @@ impl Context {
             lease: delivery.lease.clone(),
             protects_steps: delivery.protects_steps,
             metadata: delivery.metadata.clone(),
-            max_attempts: delivery.policy.max_attempts,
+            policy: delivery.policy,
             enqueued_at: delivery.enqueued_at,
-            timeout: delivery.policy.timeout,
             started: Instant::now(),
             cancellation,
             states,
@@ -130,9 +128,8 @@ impl Context {
             lease: Lease { task_id, attempt: 1, token: String::new(), grant: 0 },
             protects_steps: false,
             metadata: Metadata::new(),
-            max_attempts: Some(1),
+            policy: dtq_core::build!(Policy { max_attempts: Some(1), ..Policy::DEFAULT }),
             enqueued_at: Timestamp::default(),
-            timeout: None,
             started: Instant::now(),
             cancellation: CancellationToken::new(),
             states: Arc::default(),
@@ -178,7 +175,7 @@ impl Context {
 
     /// Returns the maximum number of attempts, including the first, or `None` if there is no limit.
     pub fn max_attempts(&self) -> Option<u32> {
-        self.inner.max_attempts
+        self.inner.policy.max_attempts
     }
 
     /// Returns true if this is the last attempt, so that an error fails the task.
@@ -193,7 +190,7 @@ impl Context {
 
     /// Returns the time until the attempt's timeout, or `None` if it has none.
     pub fn time_until_timeout(&self) -> Option<Duration> {
-        self.inner.timeout.map(|timeout| timeout.saturating_sub(self.inner.started.elapsed()))
+        self.timeout().map(|timeout| timeout.saturating_sub(self.inner.started.elapsed()))
     }
 
     /// Returns the end of the attempt's timeout or of the task's time to live, whichever is first. Returns
@@ -398,7 +395,11 @@ impl Context {
     }
 
     pub(crate) fn timeout(&self) -> Option<Duration> {
-        self.inner.timeout
+        self.inner.policy.attempt_timeout()
+    }
+
+    pub(crate) fn policy(&self) -> &Policy {
+        &self.inner.policy
     }
 
     pub(crate) fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Option<&T> {

@@ -114,7 +114,7 @@ pub const fn implementation_conflict(def: &TaskDef, arguments: usize, each: Opti
         Some("the implementation must have `#[each]` on the same argument as its declaration")
     } else if def.workflow && has_step_options {
         Some(
-            "a workflow cannot have `timeout`, `max_attempts`, `max_crashes`, `concurrency`, `rate`, `group` or `batch`: \
+            "a workflow cannot have `max_attempts`, `max_crashes`, `concurrency`, `rate`, `group` or `batch`: \
              move these options from its declaration, or from the `policy` that it names, to its steps",
         )
     } else if def.workflow && is_scheduled && !handles_overlap {

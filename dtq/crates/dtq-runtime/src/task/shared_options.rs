@@ -98,19 +98,17 @@ impl QueueOption<QueueDef> {
     }
 }
 
-/// Returns true if a task sets its timeout, attempts or crashes, which a workflow cannot.
+/// Returns true if a task limits its attempts or crashes, which a workflow cannot.
 pub(super) const fn limits_attempts(def: &TaskDef) -> bool {
     let has_default_attempts =
         matches!((def.policy.max_attempts, Policy::DEFAULT.max_attempts), (Some(own), Some(default)) if own == default);
-    def.policy.timeout.is_some() || !has_default_attempts || def.policy.max_crashes != Policy::DEFAULT.max_crashes
+    !has_default_attempts || def.policy.max_crashes != Policy::DEFAULT.max_crashes
 }
 
 /// Returns a conflict between options that the macro cannot see, because they come from constants. The compiler reports it.
 pub const fn constant_conflict(def: &TaskDef) -> Option<&'static str> {
     if def.workflow && limits_attempts(def) {
-        Some(
-            "a workflow cannot use a `policy` with `timeout`, `max_attempts` or `max_crashes`: move `policy` to its steps",
-        )
+        Some("a workflow cannot use a `policy` with `max_attempts` or `max_crashes`: move `policy` to its steps")
     } else if matches!(def.ordered, Some(OnDeadLetter::Hold)) && !def.policy.dead_letter {
         Some("only a dead letter can hold an ordered group: write `dead_letter = true`")
     } else {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtq_core::internal::times;
 use dtq_core::store::{
     AdvanceRequest, CancelMode, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Milestone, Replacement,
     Store, StoreError, Suspension,
@@ -141,6 +142,11 @@ impl Attempt<'_> {
             self.carry_out_requeue(journal).await?;
             journal = Journal::new(self.read_history().await?)?;
         }
+        if let Some(timeout) = self.passed_timeout(&journal) {
+            let reason = format!("its timeout of {} has passed", times::format_duration(timeout));
+            self.write(&mut journal, &Entry::TimeOut(reason), None).await?;
+            journal = Journal::new(self.read_history().await?)?;
+        }
 
         let (execution, next) = self.execute(Box::new(Execution::new(self.program.clone(), journal))).await?;
         self.store_progress(execution, next).await
@@ -154,11 +160,18 @@ impl Attempt<'_> {
         }
         let history = self.store.history(&self.program.id, &execution.journal.cursor).await?;
         let is_current = execution.journal.catch_up(history);
-        if !is_current || execution.journal.cancellation.as_ref().is_some_and(|request| request.force) {
+        let is_forced = execution.journal.cancellation.as_ref().is_some_and(|request| request.force);
+        if !is_current || is_forced || self.passed_timeout(&execution.journal).is_some() {
             return Ok(None);
         }
         // If the cached execution cannot continue, a full replay decides what happens.
         Ok(self.execute(execution).await.ok())
+    }
+
+    /// Returns the workflow's timeout, if that must cancel it now.
+    fn passed_timeout(&self, journal: &Journal) -> Option<Duration> {
+        let timeout = self.ctx.policy().timeout;
+        if journal.deadline(timeout)? <= journal.now { timeout } else { None }
     }
 
     async fn read_history(&self) -> Result<History, StoreError> {
@@ -259,7 +272,8 @@ impl Attempt<'_> {
         match next {
             Next::Wait { until, waits_for } => {
                 let Journal { wakes, writes, .. } = execution.journal;
-                let until = until.into_iter().chain(self.next_offer(&execution.journal)).min();
+                let deadline = execution.journal.deadline(self.ctx.policy().timeout);
+                let until = [until, deadline, self.next_offer(&execution.journal)].into_iter().flatten().min();
                 self.runtime.put(execution);
                 Ok(AttemptOutcome::Suspend(Suspended(Suspension { until, wakes, writes, waits_for })))
             }

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::mem::take;
+use std::time::Duration;
 
 use dtq_core::internal::codec;
 use dtq_core::store::{FailureStage, History, HistoryCursor, HistoryEntry, StepEnd};
@@ -37,11 +38,16 @@ pub(super) enum Entry {
         next_number: Number,
         first_after_requeue: Number,
         round: u32,
+        /// See [`Journal::started_at`], in milliseconds. A restart has none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        started_at: Option<i64>,
         /// The signals that are carried over, and that the function could not read.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         unreadable: Vec<Position>,
     },
     Progress(Progress),
+    /// Cancels the workflow for this reason, because its timeout has passed.
+    TimeOut(String),
     /// Carries out a requeue.
     Reopen(Reopening),
     /// Carries out the requeue of a workflow that does not go forward: its failed cleanups run again.
@@ -407,6 +413,8 @@ pub(super) struct Journal {
     /// A requeue that no worker has carried out yet.
     pub(super) requeue: Option<Requeue>,
     pub(super) requeued_at: Vec<Timestamp>,
+    /// When its timeout began: at the first write of its first round, or at the first one after its latest requeue.
+    started_at: Option<Timestamp>,
     /// True if the function has ended the workflow by returning.
     pub(super) has_concluded: bool,
     pub(super) saga: Saga,
@@ -443,7 +451,9 @@ impl Journal {
         // An activation without a result extends the previous one, which the execution may already have consumed.
         let only_appends = |entry: &Entry| match entry {
             Entry::Progress(progress) => progress.activations.iter().all(|activation| activation.received.is_some()),
-            Entry::Begin { .. } | Entry::Reopen(_) | Entry::ContinueEnding | Entry::SkipFailed => false,
+            Entry::Begin { .. } | Entry::TimeOut(_) | Entry::Reopen(_) | Entry::ContinueEnding | Entry::SkipFailed => {
+                false
+            }
         };
         if history.start() != self.cursor.position {
             return false;
@@ -463,6 +473,7 @@ impl Journal {
                 self.apply_message(position, at, entry);
                 continue;
             };
+            self.started_at.get_or_insert(at);
             match self.unconfirmed.pop_front() {
                 // This journal has written the entry, and must not apply it twice.
                 Some(own) if own.get() == json.get() => {}
@@ -509,6 +520,7 @@ impl Journal {
                     Requeue::Reopen
                 });
                 self.requeued_at.push(at);
+                self.started_at = None;
             }
             HistoryEntry::OnFailure { name, task } => self.failure_tasks.push(FailureTask { at, name, id: task }),
             HistoryEntry::DropSignals => self.drop_request = Some(position),
@@ -541,13 +553,15 @@ impl Journal {
     /// Applies an entry that a worker has written.
     pub(super) fn apply(&mut self, at: Timestamp, entry: Entry) {
         match entry {
-            Entry::Begin { next_number, first_after_requeue, round, unreadable } => {
+            Entry::Begin { next_number, first_after_requeue, round, started_at, unreadable } => {
+                self.started_at = Some(started_at.map_or(at, Timestamp::from_millis));
                 self.next_number = next_number;
                 self.first_after_requeue = first_after_requeue;
                 self.round = round;
                 self.unreadable.extend(unreadable);
             }
             Entry::Progress(progress) => self.apply_progress(at, progress),
+            Entry::TimeOut(reason) => drop(self.cancellation.get_or_insert(Cancellation { at, reason, force: false })),
             Entry::Reopen(reopening) => self.reopen(at, reopening),
             Entry::ContinueEnding => self.continue_ending(),
             Entry::SkipFailed => self.skip_failed(),
@@ -726,6 +740,15 @@ impl Journal {
         Ok((json, self.writes - 1))
     }
 
+    /// Returns when a timeout cancels the workflow, or `None` if a cancellation would change nothing any more.
+    pub(super) fn deadline(&self, timeout: Option<Duration>) -> Option<Timestamp> {
+        let is_decided = self.cancellation.is_some()
+            || self.has_concluded
+            || self.saga.ending.is_some()
+            || self.saga.has_passed_pivot;
+        if is_decided { None } else { Some(self.started_at.unwrap_or(self.now).plus(timeout?)) }
+    }
+
     fn received_signals(&self) -> BTreeSet<Position> {
         self.activations.iter().filter_map(|activation| activation.received?.signal).collect()
     }
@@ -776,7 +799,11 @@ impl Journal {
         if let Some(Cancellation { at, reason, force }) = self.cancellation.clone() {
             carried_over.push((at, HistoryEntry::Cancel { reason, force }));
         }
-        (Entry::Begin { next_number: self.next_number, first_after_requeue, round, unreadable }, carried_over)
+        let started_at = self.started_at.map(Timestamp::as_millis);
+        (
+            Entry::Begin { next_number: self.next_number, first_after_requeue, round, started_at, unreadable },
+            carried_over,
+        )
     }
 
     /// Returns true if the workflow has a cleanup to run, or may still declare one. The journal must be whole.

@@ -104,7 +104,7 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 /// |---|---|
 /// | I/O, random numbers, or configuration that can change | a step: [`Flow::run`] |
 /// | `SystemTime::now` | [`Flow::now`] |
-/// | `tokio::time::sleep`, `tokio::time::timeout` | [`Flow::sleep`], in a [`select!`](crate::select) for a deadline |
+/// | `tokio::time::sleep`, `tokio::time::timeout` | [`Flow::sleep`], perhaps in a [`select!`](crate::select), or the workflow's `timeout` |
 /// | `tokio::select!`, which polls in random order | [`dtq::select!`](crate::select) |
 /// | `tokio::spawn` | `tokio::join!`, or a workflow as a step |
 /// | awaiting a [`Call`] | [`Flow::run`] or [`Flow::enqueue`] |
@@ -115,10 +115,14 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 /// it until you deploy code that matches. Use [`Flow::patched`] to change a workflow that has running instances.
 ///
 /// # Failures
-/// Steps are retried individually, so options such as `timeout` and `max_attempts` belong on the steps. A workflow that
+/// Steps are retried individually, so options such as `max_attempts` belong on the steps. A workflow that
 /// returns an error becomes a dead letter, and a [requeue](crate::Client::requeue) continues it from the failure. To undo
 /// its steps instead when it fails or is cancelled, declare their compensations: see [`Step`]. The "Workflows" and "Sagas"
 /// chapters of the dtq book have the details.
+///
+/// # Deadlines
+/// The `timeout` option of a workflow limits the whole workflow. When it has passed, the workflow is cancelled, which undoes a saga
+/// unless its pivot succeeds. It counts from the workflow's start or latest requeue, across all rounds.
 #[derive(Clone)]
 pub struct Flow {
     id: TaskId,

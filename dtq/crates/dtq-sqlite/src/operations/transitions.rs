@@ -37,7 +37,10 @@ impl TaskEnd<'_> {
     pub(super) fn failed(head: &Head, failure: Failure, settled: i64) -> Self {
         // The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
         let is_abandoned = head.flags.is_step() && head.flags.is_started_workflow() && head.cancel_reason.is_some();
-        let is_dead_letter = head.policy.dead_letter || is_abandoned || head.may_owe_cleanups(failure.kind);
+        let is_dead_letter = head.policy.dead_letter
+            || is_abandoned
+            || head.flags.has_committed()
+            || head.may_owe_cleanups(failure.kind);
         let status = if is_dead_letter { Status::DeadLettered } else { Status::Failed };
         Self { status, failure: Some(failure), result: None, settled }
     }

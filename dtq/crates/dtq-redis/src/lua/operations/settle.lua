@@ -66,7 +66,6 @@ local function close(q, settlement, fields, record)
   if settlement.is_workflow then
     task.options.workflow = true
     task.options.max_attempts = 0
-    task.options.timeout = nil
   end
   local may_be_superseded = task.options.merges or task.options.schedule
   -- In these cases the store may give the task another status than the worker asked for.

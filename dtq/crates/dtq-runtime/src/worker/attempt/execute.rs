@@ -347,7 +347,7 @@ impl Executor {
                 token.cancel();
                 None
             }
-            ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, may_be_dropped, handler) => ended,
+            ended = run_handler(worker, identity, &token, delivery.policy.attempt_timeout(), grace, may_be_dropped, handler) => ended,
         };
         if let Some(result) = ctx.completion().and_then(Completion::latest_result) {
             ended = boxed(self.outcome_after_completion(lease, result, ended)).await;

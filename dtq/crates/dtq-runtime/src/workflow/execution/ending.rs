@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dtq_core::internal::codec;
 use dtq_core::store::Milestone;
+use dtq_core::types::{ErrorKind, Failure};
 
 use super::{Execution, Next};
 use crate::task::outcome::AttemptOutcome;
@@ -15,6 +16,12 @@ impl Execution {
     pub(super) fn next(&mut self) -> Result<Next, Stop> {
         self.remove_done();
         self.function.returned = self.function.returned.take().map(|outcome| outcome.limit_result(self.max_result));
+        if self.journal.saga.has_passed_pivot
+            && let Some(AttemptOutcome::Drop(reason)) = &self.function.returned
+        {
+            let message = format!("it cannot cancel itself, because its pivot has succeeded: {reason}");
+            self.function.returned = Some(AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, message)));
+        }
         if let Some(ending) = self.journal.saga.ending.clone() {
             return self.clean_up(ending);
         }
