@@ -56,6 +56,8 @@ pub enum ErrorKind {
     /// A workflow could not finish its compensations or final steps, or has a step whose effect is in doubt. It is a dead letter
     /// whatever its policy says.
     Cleanup,
+    /// A workflow has failed, and its compensations have undone it. It owes nothing, and only a restart runs it again.
+    Undone,
     /// The task has a [secret] whose encryption key the worker lacks. It waits, and uses no attempt.
     ///
     /// [secret]: https://docs.rs/dtq/latest/dtq/struct.Secret.html
@@ -67,7 +69,7 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Error,
         Self::Permanent,
         Self::Panic,
@@ -81,6 +83,7 @@ impl ErrorKind {
         Self::Cancelled,
         Self::Blocked,
         Self::Cleanup,
+        Self::Undone,
         Self::MissingKey,
         Self::Superseded,
         Self::Expired,
@@ -102,6 +105,7 @@ impl ErrorKind {
             Self::Cancelled => "cancelled",
             Self::Blocked => "blocked",
             Self::Cleanup => "cleanup",
+            Self::Undone => "undone",
             Self::MissingKey => "missing_key",
             Self::Superseded => "superseded",
             Self::Expired => "expired",

@@ -45,6 +45,9 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// [`handler::mismatch`] for one task.
 type ArgumentCheck = fn(&[u8]) -> Option<AttemptOutcome>;
 
+/// The number of a command, and why its tasks cannot be enqueued.
+type InvalidCall = (Number, String);
+
 /// Runs an attempt of a workflow.
 pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
     start(call, handler::decode_and_call::<T>, handler::mismatch::<T::Task>)
@@ -229,13 +232,10 @@ impl Attempt<'_> {
 
     /// Stores the new activations of an execution, cancels and enqueues steps, and returns how the attempt ends.
     async fn store_progress(&self, mut execution: Box<Execution>, mut next: Next) -> Result<AttemptOutcome, Abort> {
-        match self.prepare_calls(&mut execution).await {
-            Err(Abort::Stop(Stop::Failed(reason))) => {
-                execution.abort(reason)?;
-                // The workflow resumes at once, to continue with its cleanups.
-                next = Next::Wait { until: Some(execution.journal.now), waits_for: String::new() };
-            }
-            checked => checked?,
+        while let Some((command, reason)) = self.prepare_calls(&mut execution).await? {
+            execution.reject(command, reason)?;
+            // The workflow resumes at once, to continue with its cleanups.
+            next = Next::Wait { until: Some(execution.journal.now), waits_for: String::new() };
         }
 
         // The activations are stored before a step is cancelled, so that a race stays decided. New steps start after that.
@@ -288,9 +288,16 @@ impl Attempt<'_> {
         }
     }
 
-    /// Completes and checks the tasks to enqueue, before anything is written.
-    async fn prepare_calls(&self, execution: &mut Execution) -> Result<(), Abort> {
-        execution.tasks_to_enqueue().try_for_each(complete_metadata)?;
+    /// Gives the tasks to enqueue their inherited metadata, and checks them before anything is written.
+    async fn prepare_calls(&self, execution: &mut Execution) -> Result<Option<InvalidCall>, StoreError> {
+        for (command, tasks) in execution.tasks_to_enqueue() {
+            Client::current()?.complete_metadata(tasks);
+            for task in tasks {
+                if let Some(error) = task.metadata.validation_error() {
+                    return Ok(Some((command, format!("the metadata of `{}` is invalid: {error}", task.task))));
+                }
+            }
+        }
         let keyed = execution.keyed_workflow_calls();
         self.check_keys(keyed).await
     }
@@ -374,15 +381,16 @@ impl Attempt<'_> {
     /// Fails a workflow that cannot continue, after its cleanups if they can still run.
     async fn abort(&self, reason: String) -> Result<AttemptOutcome, Abort> {
         let mut journal = Journal::new(self.read_history().await?)?;
-        if journal.has_cleanups_left() {
+        let has_ending = journal.saga.ending.is_some();
+        if has_ending && journal.has_cleanups_left() {
             let message = journal.describe_unfinished_cleanups(&reason);
             return Ok(AttemptOutcome::Failed(Failure::new(ErrorKind::Cleanup, message)));
         }
-        if journal.is_stopped_by_doubt() {
+        if has_ending && journal.is_stopped_by_doubt() {
             let message = format!("{}: {reason}", journal.describe_doubts(&self.program.id));
             return Ok(AttemptOutcome::Failed(Failure::new(ErrorKind::Cleanup, message)));
         }
-        if !journal.needs_ending() || journal.saga.ending.is_some() || journal.requeue.is_some() {
+        if !journal.needs_ending() || has_ending || journal.requeue.is_some() {
             return Err(Stop::Failed(reason).into());
         }
         let progress = Progress { ending: Some(Ending::Aborted(reason)), ..Progress::default() };
@@ -419,14 +427,14 @@ impl Attempt<'_> {
 
     /// Rejects a call whose key this workflow owns, because the call would never create a task. An awaited call is also
     /// rejected if an ancestor owns the key, because each workflow would wait for the other.
-    async fn check_keys(&self, mut calls: Vec<KeyedCall>) -> Result<(), Abort> {
+    async fn check_keys(&self, mut calls: Vec<KeyedCall>) -> Result<Option<InvalidCall>, StoreError> {
         let mut next_workflow = Some(self.program.id.clone());
         while let Some(id) = next_workflow
             && !calls.is_empty()
         {
             let Some(record) = self.store.get(&id).await? else { break };
-            if let Some(KeyedCall { call, .. }) = calls.iter().find(|keyed| owns_key(&record, &keyed.call)) {
-                return Err(Abort::Stop(Stop::Failed(if id == self.program.id {
+            if let Some(KeyedCall { command, call, .. }) = calls.iter().find(|keyed| owns_key(&record, &keyed.call)) {
+                let reason = if id == self.program.id {
                     format!(
                         "it calls `{0}` with its own key, so no task would be created: write \
                          `flow.continue_as_new({0}::enqueue(..)).await`",
@@ -438,12 +446,13 @@ impl Attempt<'_> {
                          key",
                         call.task
                     )
-                })));
+                };
+                return Ok(Some((*command, reason)));
             }
             calls.retain(|keyed| keyed.is_awaited);
             next_workflow = record.parent;
         }
-        Ok(())
+        Ok(None)
     }
 
     async fn write(&self, journal: &mut Journal, entry: &Entry, replace: Option<Replacement>) -> Result<(), Abort> {
@@ -528,17 +537,6 @@ fn keyed_detached_names(tasks: &[NewTask]) -> HashMap<Number, String> {
 
 fn resume_at_once(&Journal { now, wakes, writes, .. }: &Journal) -> AttemptOutcome {
     AttemptOutcome::Suspend(Suspended(Suspension { until: Some(now), wakes, writes, waits_for: String::new() }))
-}
-
-/// Gives the tasks of a workflow the metadata that they inherit.
-fn complete_metadata(tasks: &mut [NewTask]) -> Result<(), Abort> {
-    Client::current()?.complete_metadata(tasks);
-    for task in tasks {
-        if let Some(error) = task.metadata.validation_error() {
-            return Err(Stop::Failed(format!("the metadata of `{}` is invalid: {error}", task.task)).into());
-        }
-    }
-    Ok(())
 }
 
 /// Returns the time until the next attempt of a blocked workflow.

@@ -286,7 +286,8 @@ impl<'a> Events<'a> {
         }
         // A cancellation ends what is open, and so does the first cleanup.
         let request = journal.cancellation.as_ref().filter(|request| request.force || !journal.saga.has_passed_pivot);
-        let cleanups = journal.saga.cleanups.values().filter_map(|cleanup| Some(cleanup.run.as_ref()?.started_at));
+        let cleanups = journal.saga.cleanups.values().filter(|cleanup| !journal.saga.undoes_loser(cleanup));
+        let cleanups = cleanups.filter_map(|cleanup| Some(cleanup.run.as_ref()?.started_at));
         if let Some(at) = cleanups.chain(request.map(|request| request.at)).min() {
             for Recorded { number, command, .. } in journal.commands() {
                 let is_running_step =

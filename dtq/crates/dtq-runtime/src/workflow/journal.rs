@@ -20,7 +20,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::commands::Command;
 use super::errors::{StepError, Stop};
 use super::futures::Issued;
-use super::saga::{CleanupRun, Ending, Saga};
+use super::saga::{Cleanup, CleanupRun, Ending, Saga};
 use crate::secret::{Secret, decoding};
 
 /// The number of a command. A workflow never uses one twice, not even after it has continued as new.
@@ -86,9 +86,12 @@ pub(super) struct Progress {
     pub(super) concludes: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ending: Option<Ending>,
-    /// A cleanup that begins: the number of the command that has declared it, and its step.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) cleanup: Option<(Number, Box<Recorded>)>,
+    /// The new losers, see `saga.rs`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) losers: Vec<Number>,
+    /// The cleanups that begin: the number of the declaring command, and the step.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) cleanups: Vec<(Number, Recorded)>,
     /// The cleanups whose calls are invalid: the number of the declaring command, and the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) defects: Vec<(Number, String)>,
@@ -96,14 +99,16 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn is_empty(&self) -> bool {
-        let Self { activations, enqueued, unreadable, dropped_signals, concludes, ending, cleanup, defects } = self;
+        let Self { activations, enqueued, unreadable, dropped_signals, concludes, ending, losers, cleanups, defects } =
+            self;
         activations.is_empty()
             && enqueued.is_empty()
             && unreadable.is_empty()
             && dropped_signals.is_none()
             && !concludes
             && ending.is_none()
-            && cleanup.is_none()
+            && losers.is_empty()
+            && cleanups.is_empty()
             && defects.is_empty()
     }
 }
@@ -327,6 +332,13 @@ impl CommandTasks {
         self.ends.values().map(move |end| result_of(task, end))
     }
 
+    /// Lets all tasks of a reopened step run again, because their work was undone.
+    fn forget_effects(&mut self) {
+        self.ends.clear();
+        self.previous.clear();
+        self.started_before.clear();
+    }
+
     fn reopen(&mut self, number: Number) {
         self.started_before = (0..self.count).filter(|&part| self.may_have_started(part)).collect();
         self.doubted_before = self.in_doubt().map(|(part, end)| (part, end.clone())).collect();
@@ -510,6 +522,10 @@ impl Journal {
                 // continues as new, an ordinary cancellation stays, and ends the next round.
                 let is_for_next_round = !restart && matches!(self.saga.ending, Some(Ending::Continued(_)));
                 if let Some(request) = self.cancellation.take_if(|request| request.force || !is_for_next_round) {
+                    // A workflow that was stopped while it was being undone must not go forward.
+                    if !restart && self.saga.ending.is_none() && self.saga.has_compensated() {
+                        self.cancellation = Some(Cancellation { at, force: false, ..request.clone() });
+                    }
                     self.earlier_cancellations.push(request);
                 }
                 self.requeue = Some(if restart {
@@ -569,8 +585,17 @@ impl Journal {
     }
 
     fn apply_progress(&mut self, at: Timestamp, progress: Progress) {
-        let Progress { activations, enqueued, unreadable, dropped_signals, concludes, ending, cleanup, defects } =
-            progress;
+        let Progress {
+            activations,
+            enqueued,
+            unreadable,
+            dropped_signals,
+            concludes,
+            ending,
+            losers,
+            cleanups,
+            defects,
+        } = progress;
         if concludes {
             self.has_concluded = true;
         } else if !activations.is_empty() {
@@ -583,8 +608,9 @@ impl Journal {
         if ending.is_some() {
             self.saga.ending = ending;
         }
-        if let Some((declared_by, step)) = cleanup {
-            self.begin_cleanup(declared_by, at, *step);
+        self.saga.losers.extend(losers);
+        for (declared_by, step) in cleanups {
+            self.begin_cleanup(declared_by, at, step);
         }
         for (number, reason) in defects {
             self.saga.set_defect(number, reason);
@@ -602,6 +628,7 @@ impl Journal {
 
     /// Appends an activation, or merges an extension into the last one. See [`Activation::received`].
     fn add_activation(&mut self, mut activation: Activation) {
+        self.saga.note_result(activation.received, self.next_number);
         for recorded in &activation.commands {
             self.add_command(recorded, Timestamp::from_millis(activation.at));
         }
@@ -681,22 +708,34 @@ impl Journal {
                 self.activations.push_back(activation);
             }
         }
-        steps.into_iter().for_each(|command| self.reopen_step(command));
-        self.rebuild_saga();
+        steps.iter().for_each(|&command| self.reopen_step(command));
+        self.rebuild_saga(&steps);
+        self.reopen_cleanups();
     }
 
-    /// Rebuilds the saga from the activations that a requeue has left. A workflow is reopened only if no compensation
-    /// has begun. Its final steps run again at the next end.
-    fn rebuild_saga(&mut self) {
-        let old = take(&mut self.saga);
+    /// Rebuilds the saga from the activations that a requeue has left. A workflow is reopened only if it has not compensated.
+    /// Its final steps run again at the next end. A loser stays undone, unless it is among the `reopened` steps.
+    fn rebuild_saga(&mut self, reopened: &BTreeSet<Number>) {
+        let mut old = take(&mut self.saga);
         self.saga.has_passed_pivot = old.has_passed_pivot;
-        for run in old.cleanups.into_values().filter_map(|cleanup| cleanup.run) {
-            self.rewound.push((run.started_at, run.step));
-        }
+        let mut next_number = 0;
         for activation in &self.activations {
+            self.saga.note_result(activation.received, next_number);
             for recorded in &activation.commands {
                 self.saga.add(recorded, Timestamp::from_millis(activation.at));
+                next_number = recorded.number.saturating_add(1);
             }
+        }
+        for number in old.losers {
+            if !reopened.contains(&number) && self.saga.cleanups.contains_key(&number) {
+                self.saga.losers.insert(number);
+                self.saga.cleanups.extend(old.cleanups.remove_entry(&number));
+            } else if old.cleanups.get(&number).is_some_and(Cleanup::has_begun) && reopened.contains(&number) {
+                self.tasks.entry(number).and_modify(CommandTasks::forget_effects);
+            }
+        }
+        for run in old.cleanups.into_values().filter_map(|cleanup| cleanup.run) {
+            self.rewound.push((run.started_at, run.step));
         }
     }
 
@@ -713,8 +752,13 @@ impl Journal {
     fn continue_ending(&mut self) {
         self.requeue = None;
         self.saga.was_requeued = true;
-        self.saga.cleanups.values_mut().for_each(|cleanup| cleanup.defect = None);
         self.first_after_requeue = self.next_number;
+        self.reopen_cleanups();
+    }
+
+    /// Lets the failed cleanups run again.
+    fn reopen_cleanups(&mut self) {
+        self.saga.cleanups.values_mut().for_each(|cleanup| cleanup.defect = None);
         let needed = self.saga.cleanups.values().filter(|cleanup| !cleanup.is_skipped);
         for step in Vec::from_iter(needed.filter_map(|cleanup| Some(cleanup.run.as_ref()?.step.number))) {
             if !self.tasks.get(&step).is_some_and(CommandTasks::has_succeeded) {

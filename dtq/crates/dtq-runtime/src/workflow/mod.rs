@@ -244,8 +244,8 @@ impl Flow {
 
     /// Declares a *final step*, which runs however the workflow ends, or when it [continues as new](Flow::continue_as_new).
     ///
-    /// It starts when all other steps have ended. Final steps and [compensations](Step::compensate) run in the reverse order
-    /// of their declarations, and only a [forced cancellation](crate::Client::force_cancel) stops them. If it fails
+    /// It starts when all steps have ended, and so have the final steps and [compensations](Step::compensate) that were declared
+    /// after it. Only a [forced cancellation](crate::Client::force_cancel) stops it. If it fails
     /// permanently, the workflow becomes a dead letter, whose requeue repeats it.
     ///
     /// ```
@@ -268,7 +268,7 @@ impl Flow {
     }
 
     /// Declares a [compensation](Step::compensate) that belongs to no step. It runs if the workflow fails or is cancelled
-    /// before its pivot.
+    /// before its pivot. Like a [final step](Flow::finally), it waits for all steps.
     ///
     /// Use it for work that was done before the workflow [continued as new](Flow::continue_as_new). Each round runs up to its first
     /// `.await` even if it is already cancelled, so a compensation that is declared there leaves no gap between two rounds.

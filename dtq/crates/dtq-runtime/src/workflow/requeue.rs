@@ -58,7 +58,7 @@ impl<'a> Rewind<'a> {
         started
     }
 
-    /// Returns the steps that may run again: those that have not succeeded, and were still open at the first of the failures.
+    /// Returns the steps that may run again: losers and those that have not succeeded, if they were still open at the first of the failures.
     pub(super) fn steps(&self) -> impl Iterator<Item = (&'a Recorded, &'a CommandTasks)> + use<'a> {
         let journal = self.journal;
         let end = if let Some(&first) = self.activations.first() {
@@ -74,7 +74,8 @@ impl<'a> Rewind<'a> {
         let open =
             journal.commands().filter(move |recorded| recorded.command.is_step() && !closed.contains(&recorded.number));
         open.filter_map(|recorded| {
-            Some((recorded, journal.tasks.get(&recorded.number).filter(|tasks| !tasks.has_succeeded())?))
+            let has_lost = journal.saga.losers.contains(&recorded.number);
+            Some((recorded, journal.tasks.get(&recorded.number).filter(|tasks| has_lost || !tasks.has_succeeded())?))
         })
     }
 }

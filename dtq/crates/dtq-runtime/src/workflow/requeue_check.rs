@@ -19,6 +19,7 @@ use super::descendants::{self, Descendant, read_journal};
 use super::journal::{CommandTasks, Journal, Recorded};
 use super::requeue::{Rewind, started_from};
 use super::saga::Ending;
+use crate::client::Client;
 
 const NEEDS_RESTART: &str = "its history belongs to its old arguments, so new ones need `requeue --restart`";
 
@@ -209,6 +210,16 @@ impl Check<'_> {
     }
 }
 
+impl Client {
+    /// Returns why the history of a failed workflow forbids a plain requeue, if it does. It only reads.
+    #[doc(hidden)]
+    pub async fn requeue_refusal(&self, workflow: &TaskId) -> Result<Option<ActionOutcome>, StoreError> {
+        let Some(task) = &self.get(workflow).await? else { return Ok(None) };
+        let (store, mode) = (&**self.store(), RequeueMode::Continue);
+        Check { store, task, mode, has_new_arguments: false, force: false, superseded: None }.refusal().await
+    }
+}
+
 impl Risks {
     /// Notes the workflows that have received the outcome of a task.
     fn add_callers(&mut self, task: &Record) {
@@ -235,7 +246,12 @@ impl Risks {
         }
         // The final steps before a new round are in their proper place.
         if restarts || !journal.has_cleanups_left() {
-            commands.extend(journal.saga.runs());
+            let repeated: BTreeSet<_> = rewind.steps().map(|(step, _)| step.number).collect();
+            for (number, cleanup) in &journal.saga.cleanups {
+                if restarts || !journal.saga.undoes_loser(cleanup) || repeated.contains(number) {
+                    commands.extend(cleanup.run.as_ref().map(|run| &run.step));
+                }
+            }
         }
         // A forced requeue has not undone what it has taken back.
         commands.extend(journal.rewound.iter().map(|(_, recorded)| recorded));

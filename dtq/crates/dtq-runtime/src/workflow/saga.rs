@@ -1,8 +1,13 @@
 //! What a workflow must undo or finish before it ends (Garcia-Molina and Salem, "Sagas", SIGMOD 1987).
 //!
-//! A *cleanup* is a compensation or a final step. The function declares cleanups, and never sees them run. Once it has returned or
-//! was cancelled, the history records an [`Ending`]. When all steps have ended, the cleanups that apply run one after another, the
-//! latest first. This file derives their state from the history alone, so any client can show it.
+//! A *cleanup* is a compensation or a final step. The function declares cleanups, and never sees them run. Once it has returned, or
+//! was cancelled and its steps have ended, the history records an [`Ending`]. This file derives the state of the cleanups from the
+//! history alone, so any client can show it.
+//!
+//! A command *depends on* a step if the function issued it after receiving the step's result. A compensation waits for its own step,
+//! for the steps that depend on it, and for their cleanups. A cleanup without a step waits for all steps and all later cleanups.
+//!
+//! A *loser* is a step with a compensation that the function has gone on without. It is undone at once, however the workflow ends.
 //!
 //! A pivot, and a step whose compensation needs its result, can end without an answer. Such a step is *in doubt*, like a transaction
 //! that has lost its coordinator. The workflow does not guess: it becomes a dead letter, and after such a pivot it undoes nothing.
@@ -16,9 +21,9 @@ use serde_json::value::RawValue;
 
 use super::commands::{Command, Role};
 use super::errors::StepError;
-use super::journal::{Journal, Number, Recorded, result_of};
+use super::journal::{Journal, Number, Received, Recorded, result_of};
 
-/// How a workflow ends after its cleanups. It is recorded before the first of them, and the function is then not activated again.
+/// How a workflow ends after its cleanups. Once it is recorded, the function is not activated again.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Ending {
@@ -40,6 +45,7 @@ pub(super) struct Saga {
     /// By the number of the command that has declared each.
     pub(super) cleanups: BTreeMap<Number, Cleanup>,
     pub(super) pivots: BTreeMap<Number, Recorded>,
+    pub(super) losers: BTreeSet<Number>,
     pub(super) has_passed_pivot: bool,
     pub(super) ending: Option<Ending>,
     /// True if a requeue has continued the cleanups.
@@ -55,6 +61,8 @@ pub(super) struct Cleanup {
     /// The step that it undoes, or its own command.
     pub(super) declared_by: Recorded,
     pub(super) declared_at: Timestamp,
+    /// The commands from this number on depend on its step. `None` until the function has received the step's result.
+    pub(super) first_dependant: Option<Number>,
     /// Set once it has begun.
     pub(super) run: Option<CleanupRun>,
     /// Why its call is invalid. A requeue clears this, because another version may build a valid one.
@@ -81,6 +89,17 @@ pub(super) enum CleanupState {
     Skipped,
 }
 
+/// What keeps a cleanup from beginning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// The function is still going forward.
+    Function,
+    /// The step with this number is running, or is a pivot in doubt.
+    Step(Number),
+    /// The cleanup that this command has declared has not succeeded.
+    Cleanup(Number),
+}
+
 impl Cleanup {
     pub(super) fn is_final(&self) -> bool {
         matches!(self.declared_by.command, Command::Finally(_))
@@ -89,6 +108,11 @@ impl Cleanup {
     /// Returns the name of the step that it undoes.
     pub(super) fn undoes(&self) -> Option<&str> {
         Some(self.declared_by.command.invocation()?.name())
+    }
+
+    /// Returns true if it has a step, or an operator has done its work.
+    pub(super) fn has_begun(&self) -> bool {
+        self.run.is_some() || self.is_skipped
     }
 
     fn needs_result(&self) -> bool {
@@ -111,6 +135,7 @@ impl Saga {
                 task,
                 declared_by: recorded.clone(),
                 declared_at,
+                first_dependant: if recorded.command.is_step() { None } else { Some(recorded.number) },
                 run: None,
                 defect: None,
                 is_skipped: false,
@@ -128,15 +153,31 @@ impl Saga {
         self.cleanups.contains_key(&step) || self.pivots.contains_key(&step)
     }
 
-    /// Returns the steps of the cleanups that have begun.
-    pub(super) fn runs(&self) -> impl Iterator<Item = &Recorded> {
-        self.cleanups.values().filter_map(|cleanup| cleanup.run.as_ref()).map(|run| &run.step)
+    /// Notes that the function has received a result, and will give its next command this number.
+    pub(super) fn note_result(&mut self, received: Option<Received>, next_number: Number) {
+        if let Some(cleanup) = received.and_then(|received| self.cleanups.get_mut(&received.command)) {
+            cleanup.first_dependant = Some(next_number);
+        }
+    }
+
+    pub(super) fn undoes_loser(&self, cleanup: &Cleanup) -> bool {
+        self.losers.contains(&cleanup.declared_by.number)
+    }
+
+    /// Returns true if the function has returned a result or continues as new, and that is recorded as its ending.
+    fn has_succeeded(&self) -> bool {
+        matches!(self.ending, Some(Ending::Succeeded(_) | Ending::Continued(_)))
     }
 
     /// Returns true once a compensation has begun, or an operator has done its work. The workflow then never goes forward again.
+    /// Losers do not count.
     pub(super) fn has_compensated(&self) -> bool {
-        let mut compensations = self.cleanups.values().filter(|cleanup| !cleanup.is_final());
-        self.has_skipped_doubts || compensations.any(|cleanup| cleanup.run.is_some() || cleanup.is_skipped)
+        if self.has_passed_pivot || self.has_succeeded() {
+            return false;
+        }
+        let mut compensations =
+            self.cleanups.values().filter(|cleanup| !cleanup.is_final() && !self.undoes_loser(cleanup));
+        self.has_skipped_doubts || compensations.any(Cleanup::has_begun)
     }
 }
 
@@ -203,13 +244,10 @@ impl Journal {
     /// them, because it undoes itself.
     pub(super) fn awaited_results(&self) -> BTreeMap<Number, &Cleanup> {
         let mut awaited = BTreeMap::new();
-        let is_ending = self.is_being_cancelled() || self.saga.ending.is_some();
-        if !is_ending || self.keeps_steps() {
-            return awaited;
-        }
         for (number, cleanup) in &self.saga.cleanups {
             let Some(tasks) = self.tasks.get(number) else { continue };
-            if cleanup.needs_result() && !cleanup.declared_by.calls_workflow && tasks.is_running() {
+            let is_undone = self.is_stopping() || self.saga.undoes_loser(cleanup);
+            if is_undone && cleanup.needs_result() && !cleanup.declared_by.calls_workflow && tasks.is_running() {
                 awaited.insert(tasks.store_number, cleanup);
             }
         }
@@ -227,15 +265,15 @@ impl Journal {
         groups
     }
 
-    /// Returns true if nothing is undone, because the workflow has succeeded or passed its pivot.
+    /// Returns true if only losers are undone, because the workflow has succeeded or passed its pivot.
     fn keeps_steps(&self) -> bool {
-        let has_succeeded = match self.saga.ending {
-            Some(Ending::Succeeded(_) | Ending::Continued(_)) => true,
-            Some(Ending::Failed | Ending::Aborted(_) | Ending::Cancelled(_)) => false,
-            // Without a final step, a success records no ending.
-            None => self.has_concluded,
-        };
+        // Without a final step or a loser, a success records no ending.
+        let has_succeeded = self.saga.has_succeeded() || (self.saga.ending.is_none() && self.has_concluded);
         has_succeeded || self.saga.has_passed_pivot
+    }
+
+    fn keeps(&self, step: &Recorded) -> bool {
+        self.keeps_steps() && !self.saga.losers.contains(&step.number)
     }
 
     /// Returns the step and the error of each task that is in doubt, beginning with the pivots.
@@ -248,9 +286,8 @@ impl Journal {
         &'a self,
         steps: impl Iterator<Item = &'a Recorded>,
     ) -> impl Iterator<Item = (&'a Recorded, StepError)> {
-        let doubts_matter = !self.keeps_steps() && !self.saga.has_skipped_doubts;
-        let steps = if doubts_matter { Some(steps) } else { None };
-        let steps = steps.into_iter().flatten().filter_map(|step| Some((step, self.tasks.get(&step.number)?)));
+        let steps = steps.filter(|step| !self.saga.has_skipped_doubts && !self.keeps(step));
+        let steps = steps.filter_map(|step| Some((step, self.tasks.get(&step.number)?)));
         steps.flat_map(|(step, tasks)| {
             tasks.in_doubt().filter_map(move |(_, end)| {
                 let name = step.command.invocation()?.name();
@@ -301,11 +338,11 @@ impl Journal {
         if cleanup.is_final() {
             return CleanupState::Pending;
         }
-        let has_work_to_undo = !self.keeps_steps() && !self.parts_to_undo(cleanup).is_empty();
+        let has_work_to_undo = !self.keeps(&cleanup.declared_by) && !self.parts_to_undo(cleanup).is_empty();
         if has_work_to_undo { CleanupState::Pending } else { CleanupState::NotNeeded }
     }
 
-    /// Returns the cleanups in the order in which they run.
+    /// Returns the cleanups, the latest first.
     pub(super) fn cleanups(&self) -> impl Iterator<Item = (&Cleanup, CleanupState)> {
         self.saga.cleanups.values().rev().map(|cleanup| (cleanup, self.state_of(cleanup)))
     }
@@ -324,45 +361,78 @@ impl Journal {
         })
     }
 
-    /// Returns the cleanup that runs now. A pivot in doubt or a failed compensation stops the remaining compensations,
-    /// but no final step.
-    pub(super) fn current_cleanup(&self) -> Option<&Cleanup> {
-        let mut may_compensate = !self.is_pivot_in_doubt();
+    /// Returns the pending and the running cleanups, the latest first, each with what it waits for.
+    ///
+    /// A compensation is *stuck* if it has failed, or waits for a stuck one or for a pivot in doubt. Final steps do not wait for those.
+    pub(super) fn cleanup_plan(&self) -> Vec<(&Cleanup, Option<Obstacle>)> {
+        let is_running =
+            |number: &Number| self.tasks.get(number).is_some_and(|tasks| tasks.is_forward_step && tasks.is_running());
+        let last_running = self.tasks.keys().copied().filter(is_running).max();
+        let running_pivot = self.saga.pivots.keys().copied().find(is_running);
+        let pivot_in_doubt = self.in_doubt_among(self.saga.pivots.values()).next().map(|(pivot, _)| pivot.number);
+        let goes_forward = self.saga.ending.is_none() && !self.is_stopping();
+        let (mut last_stuck, mut last_active) = (None, None);
+
+        let mut plan = Vec::new();
         for (cleanup, state) in self.unfinished_cleanups() {
+            let number = cleanup.declared_by.number;
             if let CleanupState::Failed(_) = state {
-                if !cleanup.is_final() {
-                    may_compensate = false;
-                }
-            } else if cleanup.is_final() || may_compensate {
-                return Some(cleanup);
+                last_stuck = last_stuck.or(if cleanup.is_final() { None } else { Some(number) });
+                continue;
             }
+            let depends = |other: &Number| cleanup.first_dependant.is_some_and(|first| *other >= first);
+            let own_step = Some(number).filter(is_running);
+            let stuck_behind = pivot_in_doubt.map(Obstacle::Step).or(last_stuck.filter(depends).map(Obstacle::Cleanup));
+
+            let obstacle = if state == CleanupState::Running {
+                None
+            } else if self.saga.undoes_loser(cleanup) {
+                own_step.map(Obstacle::Step)
+            } else if goes_forward {
+                Some(Obstacle::Function)
+            } else if stuck_behind.is_some() && !cleanup.is_final() {
+                last_stuck.get_or_insert(number);
+                plan.push((cleanup, stuck_behind));
+                continue;
+            } else {
+                let later_step = last_running.filter(|step| cleanup.undoes().is_none() || depends(step));
+                let step = running_pivot.or(own_step).or(later_step);
+                step.map(Obstacle::Step).or(last_active.filter(depends).map(Obstacle::Cleanup))
+            };
+            last_active.get_or_insert(number);
+            plan.push((cleanup, obstacle));
         }
-        None
+        plan
+    }
+
+    /// Returns true if its ending is recorded, or a cancellation has begun to undo it.
+    fn has_begun_to_end(&self) -> bool {
+        self.saga.ending.is_some() || self.saga.has_compensated()
     }
 
     /// Returns true if the workflow has begun to end, and a requeue continues with its cleanups.
     pub(super) fn has_cleanups_left(&self) -> bool {
         let may_compensate = !self.is_pivot_in_doubt();
-        self.saga.ending.is_some()
-            && self.unfinished_cleanups().any(|(cleanup, _)| cleanup.is_final() || may_compensate)
+        let may_run = |cleanup: &Cleanup| may_compensate || cleanup.is_final() || self.saga.undoes_loser(cleanup);
+        self.has_begun_to_end() && self.unfinished_cleanups().any(|(cleanup, _)| may_run(cleanup))
     }
 
     /// Returns true if only its steps in doubt keep the workflow from ending.
     pub(super) fn is_stopped_by_doubt(&self) -> bool {
-        self.saga.ending.is_some() && self.has_steps_in_doubt() && !self.has_cleanups_left()
+        self.has_begun_to_end() && self.has_steps_in_doubt() && !self.has_cleanups_left()
     }
 
-    /// Returns true if a requeue runs the failed steps again. A cancelled workflow with steps in doubt must finish its
-    /// cancellation instead, unless one of these steps is a pivot.
+    /// Returns true if a requeue runs the failed steps again. A cancelled or successful workflow with steps in doubt must
+    /// finish its ending instead, unless one of these steps is a pivot.
     pub(super) fn can_resume(&self) -> bool {
-        let is_cancelled = matches!(self.saga.ending, Some(Ending::Cancelled(_)));
-        let must_finish_cancellation = is_cancelled && self.has_steps_in_doubt() && !self.is_pivot_in_doubt();
-        !self.has_cleanups_left() && !self.saga.has_compensated() && !must_finish_cancellation
+        let is_decided = matches!(self.saga.ending, Some(Ending::Cancelled(_))) || self.saga.has_succeeded();
+        let must_finish_ending = is_decided && self.has_steps_in_doubt() && !self.is_pivot_in_doubt();
+        !self.has_cleanups_left() && !self.saga.has_compensated() && !must_finish_ending
     }
 
     /// Returns true if the workflow has begun to end, was not stopped by force, and has a failed or pending compensation.
     pub(super) fn has_compensations_left(&self) -> bool {
-        self.saga.ending.is_some()
+        self.has_begun_to_end()
             && self.cancellation.as_ref().is_none_or(|request| !request.force)
             && self.unfinished_cleanups().any(|(cleanup, _)| !cleanup.is_final())
     }
@@ -405,7 +475,7 @@ impl Journal {
     }
 }
 
-fn list(items: Vec<String>) -> String {
+pub(super) fn list(items: Vec<String>) -> String {
     const SHOWN: usize = 5;
     if items.len() <= SHOWN {
         return items.join(", ");

@@ -1,15 +1,18 @@
 //! The futures of steps, on which a workflow declares compensations and pivots.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use dtq_core::internal::codec;
+use dtq_core::store::StoreError;
 use dtq_core::types::NewTask;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::commands::{Command, Role};
+use super::descendants::read_journal;
 use super::errors::{StepError, Stop};
 use super::futures::FlowFuture;
 use crate::client::{Call, CallMany};
@@ -40,9 +43,12 @@ use crate::task::definition::{StepTask, TaskDef};
 /// }
 /// ```
 ///
-/// If the workflow fails or is cancelled, it starts nothing more, cancels its open steps and waits for them to end. Then the
-/// compensations run one after another, in the reverse order of the calls, each with its own retries. This includes steps that
-/// ran in parallel or lost a race. A workflow that succeeds or [continues as new](crate::Flow::continue_as_new) undoes nothing.
+/// If the workflow fails, is cancelled or times out, it starts nothing more, and cancels its open steps. Each compensation waits for
+/// its own step, for the steps that were called after the function had received that step's result, and for their compensations. So
+/// a sequence is undone in reverse, and parallel branches are undone independently.
+///
+/// A step that loses a race, so that its future is dropped, is undone at once. A workflow that succeeds or
+/// [continues as new](crate::Flow::continue_as_new) undoes nothing else.
 /// To undo one without making a dead letter, as after an expected rejection, return [`TaskError::cancel`](crate::TaskError::cancel).
 ///
 /// Only a [forced cancellation](crate::Client::force_cancel) stops a compensation. If one fails permanently, the workflow becomes a
@@ -82,6 +88,7 @@ impl<T> Step<T> {
     /// **succeeded**. That includes a success after the cancellation, which the function never acts on.
     ///
     /// Once the task has started, a workflow that is being undone lets it run and retry until it has an [answer](Self#steps-in-doubt).
+    /// The task can ask [`Context::is_being_undone`](crate::Context::is_being_undone).
     /// Use [`compensate`](Self::compensate) for a step that should stop at once. A child workflow is cancelled as usual, and so is a
     /// declared task, which may be one.
     pub fn compensate_with<C: StepTask>(
@@ -100,8 +107,8 @@ impl<T> Step<T> {
     /// Once it has started, a cancellation waits for its outcome, including its retries. If it returns a permanent error, the
     /// workflow can still be undone. If it runs out of attempts, it is [in doubt](Self#steps-in-doubt).
     ///
-    /// After it has succeeded, no compensation runs, a cancellation returns
-    /// [`TooLate`](dtq_core::store::ActionOutcome::TooLate), and a failure makes a dead letter whose requeue goes forward. A child
+    /// After it has succeeded, only the losers of races are undone, a cancellation returns
+    /// [`TooLate`](dtq_core::store::ActionOutcome::TooLate), and any error makes a dead letter whose requeue goes forward. A child
     /// workflow counts as succeeded here if it has passed its own pivot. That pivot commits only the child, unless you mark the
     /// child's step too.
     pub fn pivot(self) -> FlowFuture<Result<T, StepError>> {
@@ -110,7 +117,7 @@ impl<T> Step<T> {
 }
 
 /// A [`Step`] with many tasks, returned by [`Flow::run_many`](crate::Flow::run_many). Its compensation has a task for each one
-/// that must be undone, and these run in parallel.
+/// that must be undone, and these run in parallel once the whole step has ended.
 #[must_use = "dropping a step cancels it"]
 pub struct Steps<T> {
     pub(super) future: FlowFuture<Vec<Result<T, StepError>>>,
@@ -166,6 +173,41 @@ impl<T> FlowFuture<T> {
         }
         drop(shared);
         self
+    }
+}
+
+impl crate::context::Context {
+    /// Returns true if this task is a step whose workflow is being undone, or a step with a compensation that has lost a race.
+    ///
+    /// A [pivot](Step::pivot) or a step with [`compensate_with`](Step::compensate_with) is then retried only because the workflow
+    /// needs its [answer](Step#steps-in-doubt). It should look for the effect of its earlier attempts, and cause no new one.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// # async fn find_booking(trip: u64) -> std::io::Result<Option<String>> { Ok(None) }
+    /// # async fn create_booking(trip: u64) -> std::io::Result<String> { Ok(String::new()) }
+    /// #[dtq::task]
+    /// async fn book_hotel(ctx: &Context, trip: u64) -> Result<String, TaskError> {
+    ///     if ctx.is_being_undone().await? {
+    ///         return find_booking(trip).await?.ok_or_else(|| TaskError::cancel("nothing was booked"));
+    ///     }
+    ///     Ok(create_booking(trip).await?)
+    /// }
+    /// ```
+    ///
+    /// It reads the workflow's history. It is false for a compensation, a final step, and a task that several workflows share.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn is_being_undone(&self) -> Result<bool, StoreError> {
+        let Some(store) = self.store() else { return Ok(false) };
+        let own = store.get(self.task_id()).await?.filter(|task| !task.is_shared);
+        let Some(workflow) = own.and_then(|task| task.parent) else { return Ok(false) };
+        let Some(journal) = read_journal(&*store, &workflow).await? else { return Ok(false) };
+        let mut undone = if journal.is_stopping() { journal.steps_to_cancel() } else { BTreeSet::new() };
+        undone.extend(journal.saga.losers.iter().filter_map(|step| Some(journal.tasks.get(step)?.store_number)));
+        let steps = if undone.is_empty() { Vec::new() } else { store.unfinished_steps(&workflow).await? };
+        Ok(steps.iter().any(|(number, task)| task == self.task_id() && undone.contains(number)))
     }
 }
 

@@ -1,8 +1,8 @@
-//! Runs the cleanups of a workflow whose ending is recorded. `saga.rs` decides which of them apply.
+//! Runs the cleanups of a workflow. `saga.rs` decides which of them apply, and when.
 
 use bytes::Bytes;
 use dtq_core::store::Milestone;
-use dtq_core::types::{ErrorKind, Failure, StepKind};
+use dtq_core::types::{ErrorKind, Failure};
 use serde_json::value::RawValue;
 
 use super::ending::without_retry;
@@ -13,41 +13,64 @@ use crate::workflow::commands::{Command, Invocation};
 use crate::workflow::errors::{StepError, Stop};
 use crate::workflow::futures::{Issued, check_cleanup};
 use crate::workflow::journal::{CommandTasks, Number, Recorded};
-use crate::workflow::saga::{Cleanup, Ending};
+use crate::workflow::saga::{Cleanup, Ending, list};
 use crate::workflow::step::CleanupCalls;
 
 impl Execution {
-    /// Waits for the steps, then starts or awaits the current cleanup, and finally ends the workflow.
-    pub(super) fn clean_up(&mut self, ending: Ending) -> Result<Next, Stop> {
-        if let Some(wait) = self.wait_for_running_steps() {
-            return Ok(wait);
-        }
-        while let Some(cleanup) = self.journal.current_cleanup().cloned() {
-            match self.start(&cleanup) {
-                Ok(()) => {
-                    return Ok(Next::Wait {
-                        until: None,
-                        waits_for: format!("the {} {}", cleanup.kind(), cleanup.task),
-                    });
+    /// Starts the cleanups whose turn has come. Returns a wait, unless no cleanup and no step is running.
+    pub(super) fn start_cleanups(&mut self) -> Result<Option<Next>, Stop> {
+        loop {
+            let ready = self.journal.cleanup_plan().into_iter().filter(|(_, obstacle)| obstacle.is_none());
+            let ready = Vec::from_iter(ready.map(|(cleanup, _)| cleanup.clone()));
+            let mut awaited = Vec::new();
+            for cleanup in &ready {
+                match self.start(cleanup) {
+                    Ok(()) => awaited.push(format!("the {} {}", cleanup.kind(), cleanup.task)),
+                    Err(Stop::Failed(reason)) => self.reject_cleanup(cleanup.declared_by.number, reason),
+                    Err(blocked) => return Err(blocked),
                 }
-                Err(Stop::Failed(reason)) => self.reject_cleanup(cleanup.declared_by.number, reason),
-                Err(blocked) => return Err(blocked),
+            }
+            // After a rejection, it may be the turn of other cleanups.
+            if awaited.len() == ready.len() {
+                awaited.extend(self.describe_running_steps());
+                return Ok((!awaited.is_empty()).then(|| Next::Wait { until: None, waits_for: list(awaited) }));
             }
         }
+    }
 
+    /// Runs the cleanups of a workflow whose ending is recorded, and then ends it.
+    pub(super) fn clean_up(&mut self, ending: Ending) -> Result<Next, Stop> {
+        if let Some(wait) = self.start_cleanups()? {
+            return Ok(wait);
+        }
         let message = if let Some((_, error)) = self.journal.failed_cleanups().next() {
             self.journal.describe_unfinished_cleanups(&self.with_own_error(&error, &ending))
         } else if let Some((_, error)) = self.journal.steps_in_doubt().next() {
             format!("{}: {}", self.journal.describe_doubts(&self.program().id), self.with_own_error(&error, &ending))
         } else {
-            return self.end_as(ending);
+            return Ok(match self.end_as(ending)? {
+                Next::End(AttemptOutcome::Failed(failure)) if self.journal.saga.has_compensated() => {
+                    failed(ErrorKind::Undone, failure.message)
+                }
+                next => next,
+            });
         };
         Ok(failed(ErrorKind::Cleanup, message))
     }
 
-    /// Fails a cleanup whose call is invalid.
-    pub(super) fn reject_cleanup(&mut self, declared_by: Number, reason: String) {
-        self.pending.retain(|_, pending| pending.kind != StepKind::Cleanup);
+    /// Handles a command whose tasks have proved invalid. A cleanup fails alone, and any other command fails the workflow.
+    pub(in crate::workflow) fn reject(&mut self, command: Number, reason: String) -> Result<(), Stop> {
+        let is_performed_by_it =
+            |cleanup: &&Cleanup| cleanup.run.as_ref().is_some_and(|run| run.step.number == command);
+        let Some(cleanup) = self.journal.saga.cleanups.values().find(is_performed_by_it) else {
+            return self.abort(reason);
+        };
+        self.pending.remove(&command);
+        self.reject_cleanup(cleanup.declared_by.number, reason);
+        Ok(())
+    }
+
+    fn reject_cleanup(&mut self, declared_by: Number, reason: String) {
         self.progress.defects.push((declared_by, reason.clone()));
         self.journal.saga.set_defect(declared_by, reason);
     }
@@ -82,10 +105,10 @@ impl Execution {
             issued.check().map_err(Stop::Failed)?;
             let source = cleanup.declared_by.source.clone();
             let step = Recorded { source, ..Recorded::new(number, &issued, self.journal.now)? };
-            self.progress.cleanup = Some((cleanup.declared_by.number, Box::new(step.clone())));
+            self.progress.cleanups.push((cleanup.declared_by.number, step.clone()));
             self.journal.begin_cleanup(cleanup.declared_by.number, self.journal.now, step);
         }
-        if !cleanup.is_final() {
+        if !cleanup.is_final() && !self.journal.saga.undoes_loser(cleanup) {
             self.milestone = Some(Milestone::Compensating);
         }
         self.pending.insert(number, Pending::cleanup(issued, cleanup.declared_at).map_err(Stop::Failed)?);

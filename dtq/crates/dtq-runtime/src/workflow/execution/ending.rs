@@ -34,7 +34,15 @@ impl Execution {
         } else {
             self.next_of_function()?
         };
-        let Some(ending) = self.ending_for(&next)? else { return Ok(next) };
+        let Some(ending) = self.ending_for(&next)? else {
+            // A running step holds up neither the losers nor the other branches of a cancelled workflow.
+            if self.journal.is_undoing() {
+                return Ok(self.start_cleanups()?.unwrap_or(next));
+            } else if !self.journal.saga.losers.is_empty() {
+                self.start_cleanups()?;
+            }
+            return Ok(next);
+        };
         self.record_ending(ending.clone());
         self.clean_up(ending)
     }
@@ -45,16 +53,11 @@ impl Execution {
     }
 
     /// Fails the workflow because of an invalid call. The new activations are kept only if they declare a cleanup,
-    /// which then runs. If the invalid call is itself a cleanup, only that cleanup fails.
+    /// which then runs.
     pub(in crate::workflow) fn abort(&mut self, reason: String) -> Result<(), Stop> {
-        if self.starts_only_cleanup()
-            && let Some(cleanup) = self.journal.current_cleanup()
-        {
-            self.reject_cleanup(cleanup.declared_by.number, reason);
-            return Ok(());
-        }
+        let has_acted_on_ending = self.progress.ending.is_some() && !self.progress.cleanups.is_empty();
         let mut commands = self.progress.activations.iter().flat_map(|activation| &activation.commands);
-        if self.progress.cleanup.is_some() || !commands.any(|recorded| recorded.command.is_cleanup()) {
+        if has_acted_on_ending || !commands.any(|recorded| recorded.command.is_cleanup()) {
             return Err(Stop::Failed(reason));
         }
         self.milestone = None;
@@ -63,8 +66,8 @@ impl Execution {
     }
 
     fn next_after_cancellation(&mut self) -> Next {
-        if let Some(wait) = self.wait_for_running_steps() {
-            return wait;
+        if let Some(waits_for) = self.describe_running_steps() {
+            return Next::Wait { until: None, waits_for };
         }
         // A returned error is recorded, so that a requeue takes its cause back (`Rewind::new`). A returned result is
         // not, because the workflow would then count as successful.
@@ -81,7 +84,11 @@ impl Execution {
             }
             return without_retry(returned).map(Next::End);
         }
-        if let Some(arguments) = self.function.flow.shared().continuation.clone() {
+        let continuation = self.function.flow.shared().continuation.clone();
+        if let Some(arguments) = continuation {
+            for number in Vec::from_iter(self.mailbox.open().map(|open| open.recorded.number)) {
+                self.note_loser(number);
+            }
             return Ok(Next::Continue(arguments));
         }
         if self.mailbox.awaited().next().is_none() {
@@ -102,12 +109,13 @@ impl Execution {
         if matches!(next, Next::Wait { .. }) || !self.journal.needs_ending() {
             return Ok(None);
         }
-        let has_final_step = self.journal.saga.cleanups.values().any(Cleanup::is_final);
+        let saga = &self.journal.saga;
+        let always_cleans_up = !saga.losers.is_empty() || saga.cleanups.values().any(Cleanup::is_final);
         let json = |bytes: &Bytes| codec::decode(bytes).map_err(Stop::Failed);
         Ok(match next {
             Next::Wait { .. } => None,
-            Next::End(AttemptOutcome::Succeeded(_)) if !has_final_step => None,
-            Next::Continue(_) if !has_final_step && self.journal.running_pivots().is_empty() => None,
+            Next::End(AttemptOutcome::Succeeded(_)) if !always_cleans_up => None,
+            Next::Continue(_) if !always_cleans_up && self.journal.running_pivots().is_empty() => None,
             Next::End(AttemptOutcome::Succeeded(result)) => {
                 Some(Ending::Succeeded(result.as_ref().map(json).transpose()?))
             }
@@ -119,8 +127,8 @@ impl Execution {
         })
     }
 
-    /// Returns a wait for the unfinished steps, or `None` if all have ended.
-    pub(super) fn wait_for_running_steps(&self) -> Option<Next> {
+    /// Says what the workflow needs from its unfinished steps, or returns `None` if all have ended.
+    pub(super) fn describe_running_steps(&self) -> Option<String> {
         if self.journal.running_steps().is_empty() {
             return None;
         }
@@ -131,7 +139,7 @@ impl Execution {
         } else {
             "its cancelled steps to end".to_owned()
         };
-        Some(Next::Wait { until: None, waits_for })
+        Some(waits_for)
     }
 
     /// Names the first of the awaited steps and signals.

@@ -333,6 +333,7 @@ impl Execution {
             )));
         }
 
+        self.journal.saga.note_result(received, self.journal.next_number);
         let mut commands = Vec::with_capacity(issued.len());
         for issued in issued {
             let recorded = Recorded::new(self.journal.next_number, &issued, self.journal.now)?;
@@ -391,8 +392,23 @@ impl Execution {
             self.mailbox.remove(number, &self.journal);
             self.pending.remove(&number);
             self.abandoned.insert(number);
+            // A function that fails drops its steps too, but a requeue may continue them.
+            if !self.has_failed() {
+                self.note_loser(number);
+            }
         }
         dropped
+    }
+
+    /// Records that the function has gone on without the result of a command, if that has a compensation.
+    fn note_loser(&mut self, number: Number) {
+        let saga = &mut self.journal.saga;
+        if saga.ending.is_none()
+            && saga.cleanups.get(&number).is_some_and(|cleanup| !cleanup.has_begun())
+            && saga.losers.insert(number)
+        {
+            self.progress.losers.push(number);
+        }
     }
 
     fn unreadable(&self, received: Option<Received>, error: &str) -> Stop {

@@ -17,7 +17,7 @@ const BATCH_BYTES: usize = 512 << 10;
 /// Tasks that the function has called, and that may not all be enqueued.
 pub(super) struct Pending {
     tasks: Vec<NewTask>,
-    pub(super) kind: StepKind,
+    kind: StepKind,
     is_workflow: bool,
     /// See [`WorkflowStep::declared_at`].
     declared_at: Option<Timestamp>,
@@ -40,6 +40,7 @@ impl Pending {
 
 /// A call of a workflow that has an idempotency key or a unique key.
 pub(in crate::workflow) struct KeyedCall {
+    pub(in crate::workflow) command: Number,
     pub(in crate::workflow) call: NewTask,
     /// False for a detached task.
     pub(in crate::workflow) is_awaited: bool,
@@ -82,29 +83,24 @@ impl Execution {
     /// Returns the workflows with keys among the tasks to enqueue.
     pub(in crate::workflow) fn keyed_workflow_calls(&self) -> Vec<KeyedCall> {
         let mut calls = Vec::new();
-        for pending in self.pending.values() {
+        for (&command, pending) in &self.pending {
             if !pending.is_workflow || !self.may_start(pending.kind) {
                 continue;
             }
             for task in pending.tasks.iter().filter(|task| task.has_keys()) {
-                calls.push(KeyedCall { call: task.clone(), is_awaited: pending.is_step() });
+                calls.push(KeyedCall { command, call: task.clone(), is_awaited: pending.is_step() });
             }
         }
         calls
     }
 
     /// Returns the tasks of each command that may be enqueued now.
-    pub(in crate::workflow) fn tasks_to_enqueue(&mut self) -> impl Iterator<Item = &mut [NewTask]> {
+    pub(in crate::workflow) fn tasks_to_enqueue(&mut self) -> impl Iterator<Item = (Number, &mut [NewTask])> {
         let may_start: Vec<_> = self.pending.values().map(|pending| self.may_start(pending.kind)).collect();
         self.pending
-            .values_mut()
+            .iter_mut()
             .zip(may_start)
-            .filter_map(|(pending, may_start)| may_start.then_some(&mut pending.tasks[..]))
-    }
-
-    /// Returns true if the tasks to enqueue are those of a cleanup.
-    pub(super) fn starts_only_cleanup(&self) -> bool {
-        self.pending.values().map(|pending| pending.kind).filter(|&kind| self.may_start(kind)).eq([StepKind::Cleanup])
+            .filter_map(|((&command, pending), may_start)| may_start.then_some((command, &mut pending.tasks[..])))
     }
 
     /// Forgets the pending tasks that the store has accepted.
