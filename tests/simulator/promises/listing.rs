@@ -35,7 +35,7 @@ fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> 
             run.versions_of(call.function.id).all(|function| function.unique().is_none_or(|own| own == mode));
         task.unique_key.clone().filter(|_| has_mode)
     };
-    let owned_unique_key = |task: Unfinished<'_>| key_in(Mode::Finished, task);
+    let owned_unique_key = |task: Unfinished<'_>| key_in(Mode::Finished, task).filter(|_| !task.0.cancel_requested);
     let running_key = |task: Unfinished<'_>| {
         key_in(Mode::Latest, task).filter(|_| matches!(task.0.status, Status::Running | Status::Queued))
     };

@@ -42,6 +42,9 @@ impl Model {
         }
         let owned = self.owner(true, new.queue, new.unique?.key)?;
         if self.status_of(&owned).is_some_and(|status| !status.is_terminal()) {
+            if self.task(owned.task).cancel_requested && self.task(owned.task).dropped_by.is_none() {
+                return None;
+            }
             self.join(owned.task, new, is_step);
         }
         Some(Reply::Existing { task: owned.task, other_arguments: self.payload_differs(owned.task, payload) })

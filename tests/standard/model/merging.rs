@@ -4,7 +4,7 @@ use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, Status};
 
 use super::answers::Why;
-use super::operations::{End, KeyMode, New, Ticks};
+use super::operations::{Delay, End, KeyMode, New, Ticks};
 use super::pure::{Model, Task};
 
 pub(super) const SUPERSEDED: Why = (ErrorKind::Superseded, "");
@@ -56,7 +56,8 @@ impl Model {
             let task = self.task(number);
             task.retry_at = task.retry_at.min(limit);
         }
-        let due = due.min(latest).max(self.now);
+        let is_fixed = matches!(call.delay, Delay::At(_)) && due > self.now;
+        let due = if is_fixed { due } else { due.min(latest).max(self.now) };
         self.adopt_lifetime(number, call);
         self.set_latest_call(number, call);
 
@@ -68,6 +69,11 @@ impl Model {
         task.new.priority = task.new.priority.max(call.priority);
         task.new.max_attempts = task.new.max_attempts.max(used + call.max_attempts);
         match task.status {
+            _ if is_fixed => {
+                self.reschedule(number, Status::Delayed, due);
+                let task = self.task(number);
+                (task.has_fixed_time, task.suspect, task.reclaimed) = (true, false, false);
+            }
             Status::Retrying => task.due = task.retry_at.min(task.expires),
             _ if task.suspect => {}
             _ if due != own_due => self.reschedule(number, Status::Delayed, due),
@@ -99,15 +105,20 @@ impl Model {
             return false;
         }
         let own_due = self.own_due(successor);
+        let keeps_time = own_due > self.now && self.task(successor).has_fixed_time;
         let new = self.task(successor);
         new.new.priority = new.new.priority.max(old.new.priority);
         new.attempts.extend(failure.map(|failure| (old.attempt, failure)));
         new.crashes = old.crashes;
-        new.extend_ttl(old.new.ttl, old.expires);
+        if !keeps_time {
+            new.extend_ttl(old.new.ttl, old.expires);
+        }
         if new.status == Status::Waiting {
             new.due = new.expires;
         }
-        if failure.is_some_and(|(kind, _)| kind == ErrorKind::WorkerLost) && old.crashes > 1 {
+        if keeps_time {
+            // It inherits no backoff.
+        } else if failure.is_some_and(|(kind, _)| kind == ErrorKind::WorkerLost) && old.crashes > 1 {
             self.make_suspect(successor);
         } else if let End::Retry(delay) = end {
             new.attempt = old.attempt;
@@ -171,7 +182,7 @@ impl Model {
             self.event(number, EventKind::RetryScheduled);
         }
         let task = self.task(number);
-        task.retry_at = due;
+        (task.retry_at, task.has_fixed_time) = (due, false);
         (task.due, task.place, task.settled_by) = (due.min(task.expires), None, None);
     }
 }

@@ -31,6 +31,8 @@ pub(super) struct Task {
     pub(super) crashes: u32,
     /// When its retry is due, even if it expires first.
     pub(super) retry_at: Ticks,
+    /// While it is delayed: whether it waits for an instant.
+    pub(super) has_fixed_time: bool,
     /// When its backoff began.
     pub(super) failed_at: Ticks,
     /// True while it runs after it was reclaimed, or waits for that as a suspect or a resumption.
@@ -176,6 +178,7 @@ impl Model {
             lease_end: 0,
             crashes: 0,
             retry_at: 0,
+            has_fixed_time: matches!(new.delay, Delay::At(_)),
             failed_at: 0,
             reclaimed: false,
             suspect: false,

@@ -147,7 +147,6 @@ async fn a_conflict_changes_no_option(w: &World) {
     let cases = [
         (w.create_as(Status::Retrying, task("a")).await.id, to().max_attempts(1), ChangeRefusal::NoAttemptLeft),
         (w.enqueue(task("a").workflow()).await, to().max_attempts(3), ChangeRefusal::WorkflowAttempts),
-        (w.enqueue(task("a").latest("k")).await, to().at(w.now().plus(HOUR)), ChangeRefusal::MergesCalls),
         (w.enqueue(task("a").ttl(HOUR)).await, to().delay(HOUR), ChangeRefusal::WouldExpire),
     ];
     for (id, changes, reason) in cases {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use dtq::types::UniqueMode;
+use dtq::store::Transition;
+use dtq::types::{ErrorKind, Failure, Status, UniqueMode};
 use dtq::{Client, EnqueueError};
 use dtq_tests::{Reply, World, existing, on_all_stores, task};
 
@@ -85,18 +86,50 @@ async fn an_owned_unique_key_with_other_arguments_is_reported(w: &World) {
 #[dtq::task(unique)]
 async fn builds_feed() {}
 
-async fn a_call_for_a_fixed_time_is_not_merged_into_an_earlier_run(w: &World) {
+async fn a_call_for_a_fixed_time_moves_its_task_in_any_status(w: &World) {
     let client = Client::with_store(w.store());
-    let tomorrow = w.now().plus(DAY);
-    let call = || builds_feed::enqueue().on(&client);
-    call().await.unwrap();
+    let moves_to = async |days| {
+        let time = w.now().plus(days * DAY);
+        (builds_feed::enqueue().on(&client).at(time).await.unwrap().id().clone(), time)
+    };
+    let is_moved = async |(id, time)| {
+        let task = w.record(&id).await;
+        assert_eq!((task.status, task.due_at), (Status::Delayed, Some(time)));
+        let status = w.store().queue_status(id.queue()).await.unwrap();
+        assert_eq!((status.stats.unfinished(), status.failing_since), (1, None));
+    };
+    let running = async || {
+        builds_feed::enqueue().on(&client).await.unwrap();
+        w.claim_one().await
+    };
+    let retry = Transition::Retry { delay: DAY / 24, failure: Failure::new(ErrorKind::Error, "no") };
 
-    for merged in [call(), call().unique("own"), call().unique_mode(UniqueMode::debounce(DAY))] {
-        let error = merged.at(tomorrow).await.unwrap_err();
-        assert!(error.to_string().contains("set `at` on another task"), "{error}");
+    builds_feed::enqueue().on(&client).await.unwrap();
+    for days in [2, 3, 1] {
+        is_moved(moves_to(days).await).await;
     }
-    let unmerged = call().unique_mode(UniqueMode::UntilFinished).at(tomorrow).await.unwrap();
-    assert_eq!(w.record(unmerged.id()).await.due_at, Some(tomorrow));
+    w.settle(&running().await, retry.clone()).await;
+    is_moved(moves_to(2).await).await;
+    for end in [retry, Transition::Release, Transition::Succeeded { result: None }] {
+        let old = running().await;
+        let new = moves_to(2).await;
+        w.settle(&old, end).await;
+        is_moved(new).await;
+    }
+}
+
+async fn a_task_that_is_being_cancelled_absorbs_no_call(w: &World) {
+    let client = Client::with_store(w.store());
+    for (key, mode) in [("a", UniqueMode::UntilFinished), ("b", UniqueMode::Period(DAY))] {
+        let call = || builds_feed::enqueue().on(&client).unique(key).unique_mode(mode);
+        let old = call().await.unwrap();
+        let attempt = w.claim_one().await;
+        old.cancel("").await.unwrap();
+        let new = call().delay(DAY).await.unwrap();
+        assert!(!new.is_duplicate());
+        w.settle(&attempt, Transition::Release).await;
+        assert_eq!(call().await.unwrap().id(), new.id());
+    }
 }
 
 /// A number that counts how often it is serialized.
@@ -133,7 +166,8 @@ async fn a_key_of_all_arguments_does_not_serialize_them_again(w: &World) {
 
 on_all_stores! {
     a_key_of_all_arguments_does_not_serialize_them_again,
-    a_call_for_a_fixed_time_is_not_merged_into_an_earlier_run,
+    a_call_for_a_fixed_time_moves_its_task_in_any_status,
+    a_task_that_is_being_cancelled_absorbs_no_call,
     different_arguments_make_different_keys,
     a_key_is_as_readable_as_its_arguments,
     a_known_idempotency_key_with_other_arguments_is_reported,

@@ -72,8 +72,6 @@ pub enum ChangeRefusal {
     NoAttemptLeft,
     /// It is in an ordered group, and so cannot get a due time.
     Ordered,
-    /// Its unique key merges calls, so it cannot wait for an instant.
-    MergesCalls,
     /// Its time to live would end before the new due time.
     WouldExpire,
 }
@@ -87,9 +85,6 @@ impl fmt::Display for ChangeRefusal {
             Self::NoAttemptLeft => "it has already used that many attempts; allow more, or cancel it",
             Self::Ordered => {
                 "its due time would hold up its whole ordered group; pause the group instead, or use run-now to skip a backoff"
-            }
-            Self::MergesCalls => {
-                "calls with its unique key are merged, so it might not run at that time; give it a delay instead"
             }
             Self::WouldExpire => "its time to live would end first; choose an earlier time, or cancel it and enqueue a new task",
         })

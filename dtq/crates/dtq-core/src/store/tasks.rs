@@ -31,14 +31,15 @@ pub trait TaskStore: Send + Sync {
     ///    over.
     /// 2. If it has a unique key, the [`UniqueMode`] decides:
     ///    - A *skipping* call returns the task that owns the key, and states whether its payload differs. A key whose task is
-    ///      deleted or finished is free, unless its period has not ended.
+    ///      deleted or finished is free, unless its period has not ended. So is one whose task is being cancelled.
     ///    - A *merging* call changes and returns the last unfinished task with the key, unless that is running or is a started
     ///      workflow. If there is no task to change, the call creates a *successor*, which is `waiting` instead of `queued` until
     ///      the unfinished task has ended.
     ///
     ///      A changed task gets the payload, group, metadata, policy and failure handler of the call, but the higher priority,
     ///      the later expiry and the longer retention. Its limit of attempts rises so that the call gets all of its own. The call's
-    ///      idempotency key refers to the changed task, and the key's retention counts from now.
+    ///      idempotency key refers to the changed task, and the key's retention counts from now. A call for a future instant makes
+    ///      the task `delayed` until then, whatever its status was.
     ///
     ///      Different arguments discard the task's checkpoint. They also cut its backoff to `2^(attempt - 1)` seconds, at most a minute,
     ///      but not to before the call is due. So do arguments with secrets, which cannot be compared.
@@ -114,7 +115,7 @@ pub trait TaskStore: Send + Sync {
     ///
     /// If a task with a successor would fail or run again, here or after a reclaim, it is *superseded*: it ends as `cancelled`, and
     /// the successor gets the higher priority, the earlier due time and the later expiry. The successor also gets the count of
-    /// crashes, and becomes a suspect from the second crash on.
+    /// crashes, and becomes a suspect from the second crash on. But a successor that waits for an instant keeps that and its expiry.
     ///
     /// After [`Transition::Retry`], the successor becomes `retrying` with the superseded task's attempt, failure and delay.
     /// Different arguments may cut the delay, as in [`enqueue`](Self::enqueue).

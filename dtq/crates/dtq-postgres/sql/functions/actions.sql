@@ -46,7 +46,6 @@ DECLARE
         WHEN _change.max_attempts IS NOT NULL AND _task.workflow THEN 'workflow_attempts'
         WHEN _change.max_attempts <= used_attempts(_task) THEN 'no_attempt_left'
         WHEN _due_at IS NOT NULL AND _task.ordering <> 'merge' THEN 'ordered'
-        WHEN _change.due_at_ms IS NOT NULL AND _task.ordering = 'merge' THEN 'merges_calls'
         WHEN _due_at >= _task.expires_at THEN 'would_expire' END;
 BEGIN
     RETURN CASE WHEN _reason IS NOT NULL THEN outcome('unchangeable', _reason) END;

@@ -7,6 +7,13 @@
 CREATE FUNCTION is_protected(_task tasks, _parent parents) RETURNS boolean IMMUTABLE
 RETURN (_parent.kind = 'cleanup' OR _parent.kind = 'pivot' AND was_claimed(_task)) IS TRUE;
 
+-- A dropped step does not count, because a call that joins it revives it.
+CREATE FUNCTION is_being_cancelled(_id bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN status <= 'running' AND cancel_reason IS NOT NULL AND (parent_of(id)).is_dropped IS NOT TRUE AND NOT has_committed(tasks)
+    FROM tasks WHERE id = _id;
+END $$;
+
 -- Ends a step as cancelled, while its task continues.
 CREATE FUNCTION leave_task(_step steps, _task tasks, _reason text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN

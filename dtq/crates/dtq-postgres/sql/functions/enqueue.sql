@@ -111,8 +111,10 @@ BEGIN
         RETURN NULL;
     END IF;
 
-    SELECT id, status, is_step, payload_hash INTO _task FROM tasks WHERE id = id_of(_owner);
-    IF _task.is_step AND _task.status <= 'running' AND _call.is_step IS NOT TRUE THEN
+    SELECT id, status, is_step, payload_hash, cancel_reason INTO _task FROM tasks WHERE id = id_of(_owner);
+    IF NOT _has_same_idempotency_key AND _task.cancel_reason IS NOT NULL AND is_being_cancelled(_task.id) THEN
+        RETURN NULL;
+    ELSIF _task.is_step AND _task.status <= 'running' AND _call.is_step IS NOT TRUE THEN
         -- From now on, this caller relies on the task too.
         UPDATE parents SET is_only_for_steps = false WHERE task = _task.id AND kind <> 'undoable';
         UPDATE tasks SET dead_letter = true WHERE id = _task.id AND FOUND AND _call.dead_letter AND NOT dead_letter;

@@ -43,7 +43,7 @@ BEGIN
     _call.ordering := coalesce(CASE WHEN _mode = '"latest"' OR _mode ? 'debounce' THEN 'merge' END, _definition ->> 'ordered');
     _call.unique_period_ms := _mode -> 'period_ms';
     _call.max_wait_ms := _mode #> '{debounce,max_wait_ms}';
-    _call.delay_ms := coalesce(_call.delay_ms, (_mode #> '{debounce,wait_ms}')::bigint);
+    _call.delay_ms := coalesce(_call.delay_ms, CASE WHEN _call.due_at_ms IS NULL THEN (_mode #> '{debounce,wait_ms}')::bigint END);
     IF _call.idempotency_key IS NOT NULL THEN
         _call.key_retention_ms := _definition -> 'idempotency_keep_ms';
         _call.retention_ms := greatest(_call.retention_ms, _call.key_retention_ms);
@@ -75,7 +75,6 @@ RETURN CASE
     WHEN _definition ->> 'ordered' IS NOT NULL
          AND (_call.priority <> (_definition -> 'priority')::int OR _call.ordering = 'merge' OR coalesce(_call.delay_ms, _call.due_at_ms) IS NOT NULL) THEN
         'its groups are ordered, so leave out priority, delay, due_at and unique_key'
-    WHEN _call.due_at_ms IS NOT NULL AND _call.ordering = 'merge' THEN 'its calls are merged, so it might not run at that time; pass delay instead of due_at'
     WHEN _call.due_at_ms IS NOT NULL AND _call.delay_ms IS NOT NULL THEN 'pass either delay or due_at'
     WHEN millis(_call.delay_ms) NOT BETWEEN '0' AND '366 days' THEN 'the delay must be between 0 and 366 days; for other times, pass due_at'
     WHEN _call.due_at_ms >= never_ms() THEN 'due_at must be before the year 5138'

@@ -67,7 +67,11 @@ BEGIN
     END IF;
     _task := adopt_options(_task, _call);
 
-    IF _due <> _own_due AND NOT _continues AND NOT _task.is_suspect AND _task.status <> 'retrying' THEN
+    IF _call.due_at_ms > to_millis(_now) AND NOT _continues THEN
+        _task.due_is_absolute := true;
+        _task.failing_since := NULL;
+        PERFORM reschedule(_task, 'delayed', due_time(_call, _now));
+    ELSIF _due <> _own_due AND NOT _continues AND NOT _task.is_suspect AND _task.status <> 'retrying' THEN
         _task.due_is_absolute := _call.due_at_ms IS NOT NULL;
         PERFORM reschedule(_task, 'delayed', _due);
     ELSIF _needs_position THEN
@@ -151,12 +155,19 @@ DECLARE
     _own_due timestamptz := own_due_time(_successor, _now);
     _max_backoff interval := max_backoff(_task, _successor.payload_hash, _successor.has_secrets);
 BEGIN
-    _successor := extend_ttl(_successor, _task.ttl_ms, _task.expires_at);
     _successor.priority := greatest(_successor.priority, _task.priority);
     _successor.crashes := _task.crashes;
     IF _failure IS NOT NULL THEN
         _task := add_failure(_task, _failure);
         _successor := add_failure(_successor, _failure);
+    END IF;
+    IF _own_due > _now AND _successor.due_is_absolute THEN
+        PERFORM save(_successor);
+        RETURN finish_as_superseded(_task, _successor.public_id);
+    END IF;
+
+    _successor := extend_ttl(_successor, _task.ttl_ms, _task.expires_at);
+    IF _failure IS NOT NULL THEN
         _successor.failing_since := least(_successor.failing_since, _task.failing_since, _now);
     ELSIF _outcome = 'release' THEN
         _successor.failing_since := least(_successor.failing_since, _task.failing_since);

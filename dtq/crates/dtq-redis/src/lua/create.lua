@@ -31,7 +31,7 @@ end
 local function merge(q, priority, name, payload, options, how)
   local task, continues = merging.merge(q, name, {
     payload = payload, options = options, priority = tonumber(priority),
-    time = due_time(q, how) or q.now, delay = how.delay, max_wait = how.max_wait,
+    time = due_time(q, how) or q.now, is_fixed = (how.at or 0) > q.now, delay = how.delay, max_wait = how.max_wait,
   })
   if not task or continues then return nil, continues end
   keys.merge(q, task.id, name, options)
@@ -47,6 +47,11 @@ function create.duplicate(q, name, payload, options)
   return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id)
 end
 
+-- A dropped step does not count, because a call that joins it revives it.
+local function is_being_cancelled(q, task)
+  return task.record.cancel and not task.record.dropped and not workflows.has_committed(q, task)
+end
+
 -- Returns the reply if another task has the unique key of the new task. Otherwise returns nil, and whether the new task is
 -- the successor of a task that continues from its checkpoint. The depth limit does not apply to such a successor.
 -- `tail`: see `order.tail`.
@@ -55,6 +60,7 @@ local function conflict(q, priority, name, payload, options, how, tail)
     if not tail.is_empty then return merge(q, priority, name, payload, options, how) end
   elseif options.unique_key then
     local owner, id = keys.unique_owner(q, name, options)
+    if owner and is_being_cancelled(q, owner) then return nil end
     if owner then workflows.join(q, owner, options) end
     if id then return existing('existing', owner or tasks.find(q, id), payload, options, id) end
   end

@@ -101,6 +101,7 @@ end
 
 -- Returns the new due time of a task into which a call is merged, or nil if it keeps its own.
 local function merged_due_time(q, task, call)
+  if call.is_fixed then return call.time end
   if task.status == 'retrying' or task.options.suspect then return nil end
   local own = own_due_time(q, task)
   -- Only a debounced call can postpone the task, and only up to its `max_wait`.
@@ -146,6 +147,7 @@ local function merge_into(q, task, call)
   adopt(q, task, call)
 
   if time then
+    if call.is_fixed then failing.remove(q, task) end
     backlog.reschedule(q, task, 'delayed', time, call.delay)
   elseif moves and task.options.suspect then
     make_suspect(q, task)
@@ -165,8 +167,8 @@ end
 -- Merges a call into the tasks that wait with its key. Returns the newest of them, or nil if there are none. The second
 -- result is true if that task continues from its checkpoint, in which case the caller must also create a successor.
 --
--- `call` has `payload`, `options`, `priority` and its due `time`. It may have `delay` and `max_wait`, see
--- operations/enqueue.lua.
+-- `call` has `payload`, `options`, `priority` and its due `time`, which `is_fixed` if it is a future instant. It may have `delay`
+-- and `max_wait`, see operations/enqueue.lua.
 function merging.merge(q, name, call)
   local members = order.members(q, name, call.options)
   local last = find_changeable(q, members[1])
@@ -179,10 +181,13 @@ end
 -- Lets a successor take over from a task. See `attempt.close` for `outcome` and `delay`. `has_failed`: the attempt has an error.
 function merging.take_over(q, task, successor, outcome, delay, has_failed)
   local own_due = own_due_time(q, successor)
-  extend_ttl(successor, task.options.ttl, tasks.deadline(task))
   raise_priority(successor, tasks.own_priority(task))
   successor.options.crashes = task.options.crashes
   if has_failed then successor.record.failures = { task.record.failures[#task.record.failures] } end
+  local keeps_time = own_due > q.now and not successor.record.delay
+  if keeps_time then return rewrite(q, successor) end
+
+  extend_ttl(successor, task.options.ttl, tasks.deadline(task))
   if has_failed or outcome == 'release' then failing.pass_on(q, task, successor, has_failed) end
 
   if outcome ~= 'retry' and outcome ~= 'snooze' then delay = 0 end

@@ -36,6 +36,13 @@ pub(crate) fn check(
             "a late outbox row would replace a newer call: remove this option from the call, and set it in the task's attribute",
         );
     }
+    if merges && task.delay.instant().is_some() {
+        return refuse(
+            "at",
+            "a late outbox row would move the task back to an older time: enqueue a `unique` task that reads the time from \
+             your database, and let that enqueue this one",
+        );
+    }
     if merges && !covers_all(template.unwrap_or_default(), arguments, &task.payload) {
         let debounces = task.unique.as_ref().is_some_and(|unique| matches!(unique.mode, UniqueMode::Debounce { .. }));
         return refuse(

@@ -139,7 +139,7 @@ impl ClientLimits {
     }
 }
 
-/// Rejects a `delay` or `debounce` that is not shorter than the `ttl`, and an `at` for a call that can be merged. An `at` beyond the
+/// Rejects a `delay` or `debounce` that is not shorter than the `ttl`. An `at` beyond the
 /// `ttl` only logs a warning, because that comparison uses the client's clock.
 pub(crate) fn check_timing(task: &NewTask) -> Result<(), EnqueueError> {
     const RULE: &str =
@@ -148,11 +148,6 @@ pub(crate) fn check_timing(task: &NewTask) -> Result<(), EnqueueError> {
         (Delay::After(delay), Some(ttl)) if delay >= ttl => {
             let option = if task.delay == Delay::None { "debounce" } else { "delay" };
             return Err(EnqueueError::Invalid { task: task.task.clone(), option, rule: RULE });
-        }
-        (Delay::At(_), _) if task.merge_key().is_some() => {
-            let rule = "calls with this unique key are merged, so it might not run at that time: set `at` on another task \
-                        that enqueues this one, or use `delay` if the exact time does not matter";
-            return Err(EnqueueError::Invalid { task: task.task.clone(), option: "at", rule });
         }
         (Delay::At(at), Some(ttl)) if task.expires_before_start(Clock::System.now()) => {
             tracing::warn!(task = task.task, %at, ?ttl, "{RULE}");

@@ -30,8 +30,6 @@ pub(super) fn refusal_of_change(head: &Head, changes: &CheckedChanges, now: Time
         ChangeRefusal::NoAttemptLeft
     } else if due.is_some() && head.flags.is_ordered() && !head.flags.merges_calls() {
         ChangeRefusal::Ordered
-    } else if changes.due.instant().is_some() && head.flags.merges_calls() {
-        ChangeRefusal::MergesCalls
     } else if let Some(due) = due
         && head.expires_at().is_some_and(|expiry| due >= expiry)
     {

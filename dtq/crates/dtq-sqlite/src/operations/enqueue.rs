@@ -85,7 +85,7 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
         return Ok(None);
     };
     let head = head.filter(|head| !head.status.is_terminal());
-    if head.is_none() && !owner.has_period() {
+    if head.as_ref().map_or(!owner.has_period(), is_being_cancelled) {
         return Ok(None);
     }
 
@@ -94,6 +94,11 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
     }
     let id = owner.task.in_queue(&task.queue);
     Ok(Some(EnqueueOutcome::Existing { id, other_arguments: txn.differs(owner.task, &task.payload)? }))
+}
+
+/// A dropped step does not count, because a call that joins it revives it.
+fn is_being_cancelled(head: &Head) -> bool {
+    head.cancel_reason.is_some() && !head.flags.is_dropped() && !head.flags.has_committed()
 }
 
 /// Returns true if a task is in another group than a call.

@@ -58,7 +58,12 @@ impl QueueTxn<'_> {
             self.change_group(&mut head, call.group.as_deref())?;
         }
         match (due, head.status) {
-            (Some(due), _) => self.reschedule(&head, Status::Delayed, due, delay(call.effective_delay()))?,
+            (Some(due), _) => {
+                if self.fixed_time(call).is_some() {
+                    self.unmark_failing(&head)?;
+                }
+                self.reschedule(&head, Status::Delayed, due, delay(call.effective_delay()))?;
+            }
             (None, Status::Queued) if changes_lane && !head.flags.is_suspect() => {
                 self.make_ready(&head, head.attempt, head.settled, self.now)?;
             }
@@ -148,12 +153,14 @@ impl QueueTxn<'_> {
         settled: i64,
     ) -> JobResult<Status> {
         let own_due = self.own_due_time(&successor);
+        let waits_for_instant = "SELECT 1 FROM tasks WHERE seq = ?1 AND wait_ms IS NULL";
+        let keeps_time = own_due > self.now && self.conn.exists(waits_for_instant, [successor.seq])?;
         self.raise_priority(&mut successor, head.priority)?;
         let ttl = match (head.policy.ttl, head.expires_at()) {
             (Some(ttl), Some(end)) => Some((ttl, end.minus(ttl))),
             _ => None,
         };
-        let is_extended = self.extend_ttl(&mut successor, ttl)?;
+        let is_extended = !keeps_time && self.extend_ttl(&mut successor, ttl)?;
         let mut head = head.clone();
         if let Some(failure) = transition.failure() {
             self.add_attempt(&head, failure)?;
@@ -161,10 +168,16 @@ impl QueueTxn<'_> {
             head.flags.insert(TaskFlags::HAS_FAILURES);
             self.set_flags(successor.seq, TaskFlags::HAS_FAILURES)?;
         }
-        if transition.failure().is_some() || *transition == Transition::Release && head.flags.is_failing() {
+        let is_failing =
+            transition.failure().is_some() || *transition == Transition::Release && head.flags.is_failing();
+        if is_failing && !keeps_time {
             self.mark_failing(&head, &successor)?;
         }
         self.set_crashes(successor.seq, head.crashes)?;
+        let successor_id = successor.id().in_queue(&self.queue.name);
+        if keeps_time {
+            return self.finish_as_superseded(&head, &successor_id, settled);
+        }
         let is_lost = transition.failure().is_some_and(|failure| failure.kind == ErrorKind::WorkerLost);
 
         let delay = match transition {
@@ -190,7 +203,6 @@ impl QueueTxn<'_> {
             self.set_due(&successor, Timestamp::NEVER)?;
         }
 
-        let successor_id = successor.id().in_queue(&self.queue.name);
         self.finish_as_superseded(&head, &successor_id, settled)
     }
 
@@ -233,8 +245,15 @@ impl QueueTxn<'_> {
         }
     }
 
+    fn fixed_time(&self, call: &NewTask) -> Option<Timestamp> {
+        call.delay.instant().filter(|time| *time > self.now)
+    }
+
     /// Returns the new due time of a task into which a call is merged, or `None` if it keeps its own.
     fn merged_due_time(&self, head: &Head, call: &NewTask) -> Option<Timestamp> {
+        if let Some(time) = self.fixed_time(call) {
+            return Some(time);
+        }
         let own = self.own_due_time(head);
         let latest = match call.unique.as_ref()?.mode {
             UniqueMode::Debounce { max_wait, .. } => head.enqueued_at.plus(max_wait),

@@ -17,7 +17,6 @@ local function refusal_of_change(task, changes, time)
   if changes.max_attempts and options.workflow then return 'workflow_attempts' end
   if changes.max_attempts and changes.max_attempts <= used_attempts then return 'no_attempt_left' end
   if time and options.ordered then return 'ordered' end
-  if changes.due_at_ms and options.merges then return 'merges_calls' end
   if time and time >= (tasks.deadline(task) or math.huge) then return 'would_expire' end
 end
 
