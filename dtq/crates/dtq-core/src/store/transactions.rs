@@ -75,8 +75,15 @@ pub enum Selection {
 /// The reply to a [`TransactionRequest`]. After a refusal, the transaction can continue without the request.
 #[derive(Debug, Clone)]
 pub enum TransactionOutcome {
-    /// The request is recorded. An enqueue has an id for each task.
-    Accepted(Vec<TaskId>),
+    /// The request is recorded.
+    Accepted,
+    /// The calls are recorded.
+    Enqueued {
+        /// The id of each call.
+        ids: Vec<TaskId>,
+        /// The ascending indexes of those whose idempotency key is taken with other arguments, as far as the transaction can see.
+        differing: Vec<usize>,
+    },
     /// The tasks would exceed the depth limit.
     Full(QueueFull),
     /// The task with the id or the key cannot get these options.

@@ -112,6 +112,7 @@ DECLARE
     _applied bigint[];  -- the numbers of `_calls`
     _folded_into bigint[];  -- for each request, one of `_applied`
     _outcomes jsonb;
+    _differing text;
 BEGIN
     FOR _own IN
         SELECT request, keys, number, first_value(number) OVER alike AS first, last_value(number) OVER alike AS last
@@ -143,11 +144,17 @@ BEGIN
     _outcomes := insert_calls(_queue, _calls, _payloads, _contested, _depth => NULL, _deadline => _deadline);
     _applied := _applied[:jsonb_array_length(_outcomes)];
     IF _contested <> '{}' THEN
-        INSERT INTO merged_calls (public_id, owner)
-        SELECT (SELECT task FROM requests WHERE number = _numbers[place]), owner.id
-        FROM jsonb_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(coalesce(value ->> 'owner', value #>> '{}'))) AS owner,
-             unnest(array_positions(_folded_into, _applied[ordinality])) AS place
-        WHERE owner.id <> _numbers[place];
+        WITH merged AS (
+            SELECT request.task, owner.id, owner.public_id, owner.ordering IS DISTINCT FROM 'merge' AND owner.payload_hash <> hash AS differs
+            FROM jsonb_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(coalesce(value ->> 'owner', value #>> '{}'))) AS owner,
+                 unnest(array_positions(_folded_into, _applied[ordinality])) AS place,
+                 LATERAL (SELECT task, (body -> 'payload_hash')::bigint AS hash FROM requests WHERE number = _numbers[place] LIMIT 1) AS request
+            WHERE owner.id <> _numbers[place]
+        ), inserted AS (
+            INSERT INTO merged_calls (public_id, owner) SELECT task, id FROM merged
+        )
+        SELECT string_agg(DISTINCT public_id, ', ') INTO _differing FROM merged WHERE differs;
+        PERFORM warn('enqueues in transactions found existing tasks with different arguments: ' || _differing) WHERE _differing IS NOT NULL;
     END IF;
     DELETE FROM requests WHERE number = ANY (_numbers) AND _folded_into[array_position(_numbers, number)] = ANY (_applied);
     RETURN cardinality(_applied) = cardinality(_calls);

@@ -62,6 +62,17 @@ BEGIN
     RETURN jsonb_build_object('enqueued', _ids);
 END $$;
 
+-- Returns the indexes, from 0, of the calls whose idempotency key is known to be taken with other arguments.
+CREATE FUNCTION differing_calls(_queue queues, _calls jsonb) RETURNS bigint[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT ordinality - 1 FROM jsonb_populate_recordset(NULL::call, _calls) WITH ORDINALITY AS call WHERE call.payload_hash <> coalesce(
+            (SELECT task.payload_hash FROM owner_of(_queue.id, '{idempotency}', call.idempotency_key, call.name) AS own, task_with_id(id_of(own)) AS task),
+            (SELECT (body -> 'payload_hash')::bigint FROM requests
+             WHERE current_setting('transaction_isolation') <> 'serializable' AND (idempotency_key, kind) = (call.idempotency_key, 'enqueue')
+               AND queue = _queue.name AND body ->> 'name' = call.name LIMIT 1)));
+END $$;
+
 -- Returns a `SignalOutcome` if the workflow cannot receive a signal. A request may be applied at any moment, so after looking
 -- for one, this looks for its task again.
 CREATE FUNCTION refusal_of_signal(_signal requests) RETURNS jsonb LANGUAGE plpgsql AS $$
@@ -179,7 +190,8 @@ BEGIN
     _queue := begin_request(_request ->> 'queue', (_request -> 'test_time')::bigint);
 
     IF _request ? 'calls' THEN
-        RETURN submit_calls(_queue, _request -> 'calls');
+        RETURN submit_calls(_queue, _request -> 'calls') || jsonb_build_object(
+            'differing', CASE WHEN _request @? '$.calls[*].idempotency_key' THEN differing_calls(_queue, _request -> 'calls') ELSE '{}' END);
     ELSIF _request ? 'lease' THEN
         PERFORM submit_completion(_queue, jsonb_populate_record(NULL::lease, _request -> 'lease'), _payload);
         RETURN 'null';

@@ -27,7 +27,7 @@ const LOOKUP_PAUSE: Duration = Duration::from_secs(10);
 #[serde(untagged)]
 enum Reply {
     Accepted,
-    Enqueued { enqueued: Vec<TaskId> },
+    Enqueued { enqueued: Vec<TaskId>, differing: Vec<usize> },
     Full { full: Depth },
     Unchangeable { unchangeable: ChangeRefusal },
     NotSent { signal: SignalOutcome, id: Option<TaskId> },
@@ -104,8 +104,8 @@ impl TransactionStore for PostgresStore {
 
     fn outcome(&self, queue: &QueueName, reply: &str) -> Result<TransactionOutcome> {
         Ok(match json::decode(reply).map_err(|error| self.corrupt("submit", error))? {
-            Reply::Accepted => TransactionOutcome::Accepted(Vec::new()),
-            Reply::Enqueued { enqueued } => TransactionOutcome::Accepted(enqueued),
+            Reply::Accepted => TransactionOutcome::Accepted,
+            Reply::Enqueued { enqueued, differing } => TransactionOutcome::Enqueued { ids: enqueued, differing },
             Reply::Full { full: Depth { depth, limit } } => {
                 TransactionOutcome::Full(QueueFull { queue: queue.clone(), depth, limit })
             }

@@ -67,7 +67,7 @@ impl<T> Handle<T> {
     }
 
     /// Returns a handle to the existing task that has a key of the call.
-    pub(super) fn existing(client: Client, id: TaskId, other_arguments: bool) -> Self {
+    pub(crate) fn existing(client: Client, id: TaskId, other_arguments: bool) -> Self {
         if other_arguments {
             tracing::warn!(task = %id, "enqueue returned an existing task with different arguments");
         }
@@ -96,6 +96,9 @@ impl<T> Handle<T> {
     /// Returns true if the call found an existing task with the same key but different arguments.
     ///
     /// The call's own arguments were discarded, and the client has logged a warning. This is false for a merged call.
+    ///
+    /// A call in a transaction knows this only of an idempotency key that the transaction can see. Any other difference shows after the
+    /// commit, and is logged by the process that applies the call.
     pub fn payload_differs(&self) -> bool {
         self.other_arguments
     }

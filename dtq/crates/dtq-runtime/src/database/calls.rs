@@ -86,9 +86,17 @@ fn enqueue(
         first.queue.clone(),
         TransactionRequest::Enqueue(tasks),
         move |outcome| match outcome {
-            TransactionOutcome::Accepted(ids) if ids.len() == count => {
+            TransactionOutcome::Enqueued { ids, differing } if ids.len() == count => {
                 enqueue_counts::add(&first, count);
-                Ok(ids.into_iter().map(|id| Handle::created(client.clone(), id)).collect())
+                let handle = |(index, id)| {
+                    let differs = differing.binary_search(&index).is_ok();
+                    if differs {
+                        Handle::existing(client.clone(), id, differs)
+                    } else {
+                        Handle::created(client.clone(), id)
+                    }
+                };
+                Ok(ids.into_iter().enumerate().map(handle).collect())
             }
             TransactionOutcome::Full(QueueFull { queue, depth, limit }) => {
                 Err(EnqueueError::QueueFull { queue, depth, limit, enqueued: Arc::default() })
