@@ -323,7 +323,7 @@ pub use dtq_macros::subscriber;
 /// | `--concurrency` | 64 | the maximum number of tasks that run at once |
 /// | `--threads` | the number of CPU cores | the maximum number of plain functions that run at once |
 /// | `--lease` | `10s` | how long a lease lasts without renewal |
-/// | `--drain-timeout` | `30s` | how long a shutdown waits for running tasks |
+/// | `--drain-timeout` | `25s` | how long a shutdown waits for running tasks |
 /// | `--cancel-grace` | `10s` | how long a cancelled task may keep running |
 /// | `--retention-size` | `512MiB`, or a tenth of `maxmemory` | the space for records of finished tasks in each queue |
 /// | `--max-result` | `16MiB` | the largest encoded result |

@@ -85,7 +85,7 @@ impl Default for WorkerConfig {
             concurrency: 64,
             threads: std::thread::available_parallelism().map_or(1, NonZero::get),
             lease: Duration::from_secs(10),
-            drain_timeout: Duration::from_secs(30),
+            drain_timeout: Duration::from_secs(25),
             cancel_grace: Duration::from_secs(10),
             heartbeat: Duration::from_secs(2),
             max_result: 16 * 1024 * 1024,
@@ -186,7 +186,8 @@ impl WorkerConfig {
         self
     }
 
-    /// Sets how long a graceful shutdown waits for running tasks. The default is 30 s.
+    /// Sets how long a graceful shutdown waits for running tasks. The default is 25 s, so that the whole shutdown fits into the 30 s
+    /// that Kubernetes allows.
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.drain_timeout = timeout;
         self

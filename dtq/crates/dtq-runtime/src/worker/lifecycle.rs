@@ -337,7 +337,7 @@ impl RunningWorker {
     /// Shuts the worker down gracefully.
     ///
     /// The worker stops claiming, and waits for its running tasks for up to the [drain
-    /// timeout](WorkerConfig::drain_timeout), 30 s by default. It returns unfinished tasks to their queues without
+    /// timeout](WorkerConfig::drain_timeout), 25 s by default. It returns unfinished tasks to their queues without
     /// using up an attempt, and then removes itself from the store. These last two phases take at most four seconds,
     /// even if the store is unreachable.
     ///
