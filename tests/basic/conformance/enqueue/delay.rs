@@ -118,7 +118,16 @@ async fn a_waiting_task_is_not_mistaken_for_a_lost_one(w: &World) {
     assert_eq!(w.events_of(&id).await, [EventKind::Queued]);
 }
 
+async fn an_urgent_task_does_not_wait_for_the_promotion_of_a_backlog(w: &World) {
+    let hour = Duration::from_secs(3600);
+    w.enqueue_many(3 * dtq::store::BATCH, || task("a").delay(hour)).await;
+    let urgent = w.enqueue(task("a").priority(9).delay(2 * hour)).await;
+    w.advance(2 * hour);
+    assert_eq!(w.claim(1).await[0].lease.task_id, urgent);
+}
+
 on_all_stores! {
+    an_urgent_task_does_not_wait_for_the_promotion_of_a_backlog,
     a_delayed_task_is_delayed_until_it_is_due,
     a_delay_counts_from_acceptance,
     a_task_can_be_due_at_an_instant,

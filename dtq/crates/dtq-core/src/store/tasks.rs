@@ -70,7 +70,8 @@ pub trait TaskStore: Send + Sync {
     ///
     /// One transition performs these phases in order:
     /// 1. Promotes due `delayed`, `retrying` and `waiting` tasks to `queued` (at most [`BATCH`] of each). A promoted retry's attempt
-    ///    increases by one. Event: `Retried` for a retry, `Queued` for a delayed task.
+    ///    increases by one. Event: `Retried` for a retry, `Queued` for a delayed task. If more may be due, it begins with a further batch
+    ///    of *urgent* tasks: the delayed and retrying ones above the default priority.
     /// 2. If `Claim::owned_leases` is set, redelivers tasks of this queue that the worker owns but does not list there. They
     ///    keep their attempt and get a new lease (at most [`BATCH`]). No event, because no attempt began.
     /// 3. Reclaims running tasks whose lease has expired (at most [`BATCH`]).

@@ -46,12 +46,19 @@ END $$;
 CREATE FUNCTION fire_timers(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
+    _due bigint[];
 BEGIN
     PERFORM do_chores(_queue, chore_for_each('release', ARRAY(
         SELECT task FROM order_members WHERE queue = _queue.id AND held_until <= _now AND NOT is_set_aside(_queue, task)
         ORDER BY held_until LIMIT batch_size())));
     PERFORM do_chores(_queue, chore_for_each('promote', ARRAY(SELECT * FROM due_tasks(_queue, '{queued}', _now))));
-    PERFORM do_chores(_queue, chore_for_each('promote', ARRAY(SELECT * FROM due_tasks(_queue, '{delayed,retrying,waiting}', _now))));
+    _due := ARRAY(SELECT * FROM due_tasks(_queue, '{delayed,retrying,waiting}', _now));
+    IF cardinality(_due) >= batch_size() THEN
+        -- The urgent tasks come first.
+        _due := ARRAY(SELECT id FROM tasks WHERE queue = _queue.id AND priority > 5 AND status < 'waiting' AND due_at BETWEEN _queue.min_time AND _now
+                      AND NOT is_set_aside(_queue, id) ORDER BY due_at, id LIMIT batch_size()) || _due;
+    END IF;
+    PERFORM do_chores(_queue, chore_for_each('promote', _due));
 END $$;
 
 -- Gives new leases to the tasks that the worker owns but does not know of, because a reply was lost.

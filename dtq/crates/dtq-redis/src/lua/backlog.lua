@@ -67,6 +67,7 @@ function backlog.delay(q, task, status, time, delay)
   time = math.min(time, tasks.deadline(task) or time)
   tasks.write_delayed(q, task, status, time, delay)
   due.add_task(q, task.id, status, time)
+  if status ~= 'waiting' then due.update_urgent(q, task, time) end
   if tasks.is_started_workflow(task) then due.set_timer(q, task, time) end
 end
 
@@ -130,6 +131,7 @@ function backlog.promote_due(q, promote, others)
 
   for _, task in ipairs(found) do
     if task.status == 'waiting' then due.remove_task(q, task) end -- The expiry of a step may have given it a new due time.
+    due.update_urgent(q, task, false)
     promote(task)
   end
   due.flush(q)

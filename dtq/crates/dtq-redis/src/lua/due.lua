@@ -1,6 +1,7 @@
 -- due.lua: the times at which a claim has work. backlog.lua stores the tasks that wait for them.
 --
 --   due:<status>   sorted set, by time (ms): the ids of the delayed, retrying or waiting tasks
+--   due:urgent     sorted set: a copy of the delayed and retrying tasks above the default priority. It is only a hint.
 --   due:expiry     sorted set: the ready tasks that have a time to live, by its end
 --   due            sorted set, by time: schedules, limits and held groups, see KINDS
 --   next           the first of all these times. A claim reads only this string while nothing is due.
@@ -20,6 +21,8 @@ local UNKNOWN_TIME = 0
 
 local OTHERS = 'due'
 local EXPIRY = 'due:expiry'
+local URGENT = 'due:urgent'
+local DEFAULT_PRIORITY = 5
 local OF_STATUS = { delayed = 'due:delayed', retrying = 'due:retrying', waiting = 'due:waiting' }
 local TASK_SETS = { OF_STATUS.delayed, OF_STATUS.retrying, OF_STATUS.waiting }
 local SETS = queue.extend({ OTHERS, EXPIRY }, TASK_SETS)
@@ -107,6 +110,13 @@ function due.set(q, member, time) change(q, OTHERS, member, UNKNOWN_TIME, time) 
 -- Removes such a member.
 function due.remove(q, member) change(q, OTHERS, member, UNKNOWN_TIME, false) end
 
+-- Gives a task its time among the urgent ones if it belongs there, or removes it if `time` is false.
+function due.update_urgent(q, task, time)
+  local is_urgent = (task.options.priority or tonumber(string.sub(task.id, 1, 1))) > DEFAULT_PRIORITY
+  -- If its priority was changed, it may have been urgent.
+  if is_urgent or task.options.priority then change(q, URGENT, task.id, due.NEVER, is_urgent and time) end
+end
+
 -- Adds a task that gets a status.
 function due.add_task(q, id, status, time) change(q, OF_STATUS[status], id, due.NEVER, time) end
 
@@ -114,7 +124,10 @@ function due.add_task(q, id, status, time) change(q, OF_STATUS[status], id, due.
 function due.move_task(q, id, record) change(q, OF_STATUS[record.status], id, UNKNOWN_TIME, record.due) end
 
 -- Removes a task whose status ends.
-function due.remove_task(q, task) change(q, OF_STATUS[task.status], task.id, task.record.due, false) end
+function due.remove_task(q, task)
+  change(q, OF_STATUS[task.status], task.id, task.record.due, false)
+  due.update_urgent(q, task, false)
+end
 
 -- Removes a waiting task that has no due time.
 function due.remove_waiting(q, id) change(q, OF_STATUS.waiting, id, due.NEVER, false) end
@@ -181,6 +194,25 @@ local function due_tasks(q)
   return ids, set_of
 end
 
+-- Returns a batch of urgent tasks that are due, followed by the other `ids`. Adds their sets to `set_of`.
+local function with_urgent_first(q, ids, set_of)
+  local all = {}
+  for _, id in ipairs(read_due(q, URGENT)) do
+    local status, time = due.find(q, id)
+    if status and time <= q.now then
+      all[#all + 1] = id
+      set_of[id] = OF_STATUS[status]
+    else
+      change(q, URGENT, id, due.NEVER, false)
+    end
+  end
+  local is_urgent = queue.set_of(all)
+  for _, id in ipairs(ids) do
+    if not is_urgent[id] then all[#all + 1] = id end
+  end
+  return all
+end
+
 -- Removes a batch of the ready tasks whose expiry is due. Calls `take_task(id)` for each until it returns false.
 function due.take_expiries(q, take_task)
   for _, id in ipairs(read_due(q, EXPIRY)) do
@@ -200,6 +232,7 @@ function due.take(q, take_task, others)
   end
 
   local ids, set_of = due_tasks(q)
+  if #ids >= queue.BATCH then ids = with_urgent_first(q, ids, set_of) end
   for _, id in ipairs(ids) do
     change(q, set_of[id], id, UNKNOWN_TIME, false)
     if not take_task(id) then break end

@@ -81,6 +81,7 @@ local function rewrite(q, task)
   record.due = math.min(time, tasks.deadline(task) or math.huge)
   tasks.write(q, task.id, record, task.payload)
   due.move_task(q, task.id, record)
+  due.update_urgent(q, task, task.status ~= 'waiting' and record.due)
 end
 
 -- Gives a task the arguments and options of a call.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_core::store::{Claim, ClaimKind, ClaimReply};
+use dtq_core::store::{BATCH, Claim, ClaimKind, ClaimReply};
 use dtq_core::types::{EventKind, Status, Timestamp};
 
 use super::deliveries::Deliveries;
@@ -161,10 +161,19 @@ fn expire_ready(txn: &mut QueueTxn<'_>) -> JobResult<()> {
 /// tasks.
 fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     let mut due = Vec::new();
+    let mut may_have_more = false;
     for status in txn.queue.statuses_with_due_time() {
-        due.extend(within_budget(txn.overdue(status_code(status))?, Head::size));
+        let batch = txn.overdue(status_code(status))?;
+        may_have_more |= batch.len() == BATCH;
+        due.extend(within_budget(batch, Head::size));
     }
     due.sort_by_key(|head| head.key);
+    if may_have_more {
+        for urgent in within_budget(txn.urgent_tasks()?, Head::size) {
+            due.retain(|head| head.seq != urgent.seq);
+            promote_task(txn, &urgent)?;
+        }
+    }
     due.iter().try_for_each(|head| promote_task(txn, head))
 }
 

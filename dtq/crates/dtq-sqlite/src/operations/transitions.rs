@@ -111,6 +111,17 @@ impl QueueTxn<'_> {
         self.conn.query_all(sql, params![self.queue.id, status, self.now.as_millis(), sql_int(BATCH)], Head::read)
     }
 
+    /// Returns a batch of the due delayed and retrying tasks above the default priority.
+    pub(super) fn urgent_tasks(&self) -> JobResult<Vec<Head>> {
+        let sql = concat!(
+            "SELECT ",
+            head!(),
+            " FROM tasks INDEXED BY tasks_urgent WHERE queue = ?1 AND key <= ?2
+              AND status IN (2, 5) AND coalesce(new_priority, priority) > 5 ORDER BY key, seq LIMIT ?3"
+        );
+        self.conn.query_all(sql, params![self.queue.id, self.now.as_millis(), sql_int(BATCH)], Head::read)
+    }
+
     /// Returns the task with an id, unless its retention is over.
     pub(crate) fn find_task(&self, id: &TaskId) -> JobResult<Option<Head>> {
         let id = LocalId::of(id);

@@ -4,6 +4,7 @@
 
 local actions = require('actions')
 local backlog = require('backlog')
+local due = require('due')
 local order = require('order')
 local protocol = require('protocol')
 local tasks = require('tasks')
@@ -40,6 +41,7 @@ local function change_task(q, task, changes, time)
     order.promote(q, task)
   elseif task.status ~= 'queued' then
     tasks.write(q, task.id, task.record, task.payload)
+    due.update_urgent(q, task, task.status ~= 'waiting' and task.record.due)
   elseif has_new_options then
     backlog.withdraw(q, task)
     backlog.make_ready(q, task, tasks.ready_stream(task), tasks.ready_since(task))
