@@ -625,6 +625,7 @@ impl Description {
             waits_for,
             parent: options.step.as_ref().or(options.was_step.as_ref()).and_then(Step::workflow),
             is_ordered: options.ordered.is_some(),
+            blocked_by: None,
             is_shared: self.has_waiters,
             step_kind: options.step_kind,
             started_at: if self.worker.is_some() { instant(self.started) } else { None },

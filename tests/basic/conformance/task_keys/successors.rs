@@ -25,6 +25,7 @@ async fn calls_during_a_run_cause_one_more_run_after_it(w: &World) {
     let second = w.enqueue(call(2)).await;
     assert_eq!(w.enqueue_again(call(3)).await, existing(&second));
     assert_eq!(w.record(&second).await.waits_for.as_deref(), Some(Record::WAITS_FOR_KEY));
+    assert_eq!(w.status(&w.record(&second).await.blocked_by.unwrap()).await, Status::Running);
     let found = w.store().find_by_key(&queue("default"), "k").await.unwrap();
     assert_eq!(found.unique["sync"], [second.clone(), first.lease.task_id.clone()]);
     assert!(w.claim(10).await.is_empty());

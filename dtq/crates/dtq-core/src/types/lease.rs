@@ -58,8 +58,8 @@ pub struct Delivery {
     pub enqueued_at: Timestamp,
     /// When the time to live ends; `None` if it is unlimited. A requeue starts it again.
     pub expires_at: Option<Timestamp>,
-    /// When the task became ready: it was enqueued, became due, was requeued, or was reclaimed. A release does not
-    /// change this time.
+    /// When the task became ready: it was enqueued, became due, was requeued, or was reclaimed. Neither a release nor
+    /// a rate limit changes this time.
     pub ready_at: Timestamp,
     /// When the store granted this lease, which is the start of the attempt.
     pub claimed_at: Timestamp,

@@ -299,6 +299,8 @@ buildable!(
         pub waits_for: Option<String>,
         /// The workflow that created this task as one of its steps.
         pub parent: Option<TaskId>,
+        /// While it waits in an ordered group or for its unique key: the task whose turn it is.
+        pub blocked_by: Option<TaskId>,
         /// True if a step that did not create this task has waited for it or received its failure, because they have the same key.
         pub is_shared: bool,
         /// The part that it plays in a saga. `None` for an ordinary step or task.
@@ -356,6 +358,7 @@ impl fmt::Debug for Record {
             .field("due_at", &self.due_at)
             .field("waits_for", &self.waits_for)
             .field("parent", &self.parent)
+            .field("blocked_by", &self.blocked_by)
             .field("is_shared", &self.is_shared)
             .field("step_kind", &self.step_kind)
             .field("on_failure", &self.on_failure)
@@ -438,6 +441,7 @@ impl Record {
             due_at: None,
             waits_for: None,
             parent: None,
+            blocked_by: None,
             is_shared: false,
             step_kind: None,
             on_failure: None,

@@ -45,6 +45,8 @@ pub struct RecordJson {
     waits_for: Option<String>,
     /// The workflow that created this task as one of its steps.
     parent: Option<TaskId>,
+    /// While it waits in an ordered group or for its unique key: the task whose turn it is.
+    blocked_by: Option<TaskId>,
     /// When the running or successful attempt was claimed.
     started_at: Option<Timestamp>,
     /// The worker of that attempt.
@@ -90,6 +92,7 @@ impl RecordJson {
             due_at: record.due_at,
             waits_for: record.waits_for.clone(),
             parent: record.parent.clone(),
+            blocked_by: record.blocked_by.clone(),
             started_at: record.started_at,
             worker: record.worker.as_ref().map(ToString::to_string),
             finished_at: record.finished_at,

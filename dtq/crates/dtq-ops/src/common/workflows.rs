@@ -1,6 +1,11 @@
 //! How the front ends describe workflows.
 
+use std::collections::HashMap;
+
+use dtq_core::types::{Record, TaskId};
+use dtq_runtime::client::Client;
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventState};
+use futures_util::future::join_all;
 
 use crate::text::phrases::{count, number};
 
@@ -17,4 +22,42 @@ pub(crate) fn task_counts(event: &HistoryEvent) -> Option<String> {
         text += &format!(", {} unsuccessful", number(event.failed.into()));
     }
     Some(text)
+}
+
+/// How many tasks of a step with many are shown with the history.
+pub(crate) const SHOWN_TASKS: usize = 5;
+
+/// The records of the tasks that a page or a command names beside its own.
+pub(crate) type RelatedTasks = HashMap<TaskId, Record>;
+
+/// Reads such records. One that has expired or cannot be read is left out, because it would only add details.
+pub(crate) async fn read_related(client: &Client, ids: Vec<&TaskId>) -> RelatedTasks {
+    const CONCURRENT_READS: usize = 8;
+
+    let mut found = RelatedTasks::new();
+    for ids in ids.chunks(CONCURRENT_READS) {
+        let records = join_all(Vec::from_iter(ids.iter().map(|id| client.get(id)))).await;
+        found.extend(records.into_iter().filter_map(|read| read.ok()?).map(|task| (task.id.clone(), task)));
+    }
+    found
+}
+
+/// Describes a related task, such as `retrying, attempt 4 of 30; last error: connection refused`.
+pub(crate) fn describe_attempts(task: &Record) -> String {
+    let mut text = task.status.to_string();
+    if let Some(awaited) = task.waits_for.as_ref().filter(|awaited| !awaited.is_empty()) {
+        text += &format!(" for {awaited}");
+    } else if !task.policy.workflow && !task.attempts.is_empty() {
+        text += &format!(", attempt {}", task.attempt);
+        text.extend(task.policy.max_attempts.map(|limit| format!(" of {limit}")));
+    }
+    if let Some(attempt) = task.attempts.iter().rfind(|attempt| !attempt.failure.kind.is_cancellation()) {
+        text += &format!("; last error: {}", attempt.failure.message.lines().next().unwrap_or_default());
+    }
+    text
+}
+
+/// Returns true if the record of a step says more than its workflow's history.
+pub(crate) fn adds_to_history(task: &Record) -> bool {
+    task.attempt > 1 || !task.status.is_terminal()
 }

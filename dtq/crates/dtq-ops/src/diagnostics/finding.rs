@@ -263,15 +263,18 @@ fn remedy_for_error(error: &CommonError, program: &str) -> String {
     if error.retries.count > 0 {
         actions.push(format!("retry the tasks with {}", command("run-now", &error.retries)));
     }
-    if error.dead_letters.count > 0 {
+    if error.can_requeue() {
         actions.push(format!("requeue the dead letters with {}", command("requeue", &error.dead_letters)));
     }
     if error.failed_steps > 0 {
-        actions.push(format!("requeue any workflow that has failed as a result (see `{program} dlq list`)"));
+        actions.push(format!("see `{program} failures` for the workflows that have failed as a result"));
     }
     if error.state == ErrorState::Recovering {
         return list(&actions);
     }
     let then = if actions.is_empty() { String::new() } else { format!(", then {}", list(&actions)) };
-    format!("{}{then}; to pause them until then, run `{program} {}`", error.repair(), error.pause_command())
+    let pause = error
+        .may_need_pause()
+        .then(|| format!("; to pause them until then, run `{program} {}`", error.pause_command()));
+    format!("{}{then}{}", error.repair(), pause.unwrap_or_default())
 }

@@ -35,6 +35,10 @@ struct HistoryEventView {
     /// The step's task. For a step with several tasks: the first that failed, otherwise an unfinished one, otherwise
     /// the first.
     task_id: Option<TaskId>,
+    /// The first 160 bytes of the arguments of a call with one task. Only the `operate` role can see them.
+    arguments: Option<String>,
+    /// What a pending compensation or final step waits for.
+    waits_for: Option<String>,
     /// The number of tasks in the step.
     tasks: u32,
     /// The number of the step's tasks that have ended.
@@ -76,6 +80,8 @@ impl HistoryEventView {
             ended_at: event.ended_at,
             due_at: event.due_at,
             task_id: event.task,
+            arguments: event.arguments,
+            waits_for: event.waits_for,
             tasks: event.tasks,
             tasks_ended: event.ended,
             tasks_failed: event.failed,

@@ -23,7 +23,8 @@ DECLARE
     _has_finished_task boolean;
 BEGIN
     SELECT coalesce(json_agg(json_build_object('task', task_json(own, max_failures()), 'progress', progress, 'log', coalesce(log, '{}'),
-                                               'parent', CASE WHEN is_step THEN parent_of(id) END)), '[]'),
+                                               'parent', CASE WHEN is_step THEN parent_of(id) END,
+                                               'blocked_by', CASE WHEN status = 'waiting' THEN blocker(id) END)), '[]'),
            ARRAY(SELECT unnest(array_agg(ARRAY[payload, result, checkpoint]))),
            bool_or(finished_at IS NOT NULL)
     INTO _reply.body, _reply.attachments, _has_finished_task

@@ -21,6 +21,12 @@ BEGIN
     RETURN task FROM members_of(_queue, _key, _name, _merges) ORDER BY position LIMIT 1;
 END $$;
 
+-- Returns the first task of the group in which a task waits.
+CREATE FUNCTION blocker(_task bigint) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN public_id FROM tasks WHERE id = nullif((SELECT first_in_order(queue, key, name, merges) FROM order_members WHERE task = _task), _task);
+END $$;
+
 CREATE FUNCTION is_first(_task bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     RETURN NOT EXISTS (SELECT FROM order_members WHERE task = _task AND first_in_order(queue, key, name, merges) <> task);

@@ -53,13 +53,14 @@ BEGIN
     -- priorities. With one, it goes to the front of its lane, unless it is a started workflow, which returns as a resumption.
     IF _outcome <> 'rate_limited' THEN
         RETURN delay(_task, CASE _outcome WHEN 'retry' THEN 'retrying' ELSE 'delayed'::status END, _due_at, 'retry_scheduled');
-    ELSIF _task.group_name = '' THEN
-        RETURN make_ready(_task, 'released', _level => front_level());
-    ELSIF _task.workflow_started THEN
-        RETURN make_ready(_task, 'released');
+    END IF;
+    -- It keeps `waiting_since`, so that the queue shows its true age.
+    _task.is_reclaimed := false;
+    IF _task.group_name = '' THEN
+        RETURN set_status(_task, 'queued', 'released', _level => front_level());
     END IF;
     -- A negative position is before all tasks that have not started.
-    RETURN make_ready(_task, 'released', _position => nextval('numbers') - (1::bigint << 62));
+    RETURN set_status(_task, 'queued', 'released', _position => CASE WHEN NOT _task.workflow_started THEN nextval('numbers') - (1::bigint << 62) END);
 END $$;
 
 -- Lets a task succeed if its attempt has committed a completion. Call this after `try_lock_lease`, before a lease ends in any other way.

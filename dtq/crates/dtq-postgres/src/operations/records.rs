@@ -67,6 +67,7 @@ struct TaskWithReports {
     progress: Option<StoredProgress>,
     log: Vec<StoredLine>,
     parent: Option<Parent>,
+    blocked_by: Option<TaskId>,
 }
 
 #[derive(Deserialize)]
@@ -247,7 +248,7 @@ impl Task {
 
 impl TaskWithReports {
     fn into_record(self, attachments: &mut Attachments) -> Record {
-        let Self { task, progress, log, parent } = self;
+        let Self { task, progress, log, parent, blocked_by } = self;
         let [payload, result, checkpoint] = std::array::from_fn(|_| attachments.take());
         let has_attempt = matches!(task.status, Status::Running | Status::Succeeded);
         let requeued = task.requeue_info();
@@ -268,6 +269,7 @@ impl TaskWithReports {
             result,
             parent: parent.as_ref().and_then(|parent| parent.workflow.parse().ok()),
             is_ordered: task.ordering.is_some_and(|ordering| ordering != "merge"),
+            blocked_by,
             is_shared: task.is_shared,
             step_kind: parent.map(|parent| parent.kind).filter(|kind| *kind != StepKind::Run),
             on_failure: task.on_failure,

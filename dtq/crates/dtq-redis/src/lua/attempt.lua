@@ -163,7 +163,7 @@ local function run_again(q, task, outcome, delay)
   end
 
   if outcome == 'rate_limited' then
-    backlog.make_ready(q, task, ready.FRONT)
+    backlog.make_ready(q, task, ready.FRONT, tasks.ready_since(task))
   else
     task.is_reclaimed = task.options.suspect -- A suspect that is released remains a suspect.
     local priority = task.options.suspect and ready.SUSPECTS or tasks.ready_stream(task)

@@ -48,6 +48,12 @@ function order.is_first(q, id, name, options)
   return not first or first == id
 end
 
+-- Returns the id of the first task of the group in which a task waits, or nil.
+function order.blocker(q, task)
+  local first = task.status == 'waiting' and order.applies(task.options) and first_of(key(q, task.name, task.options))
+  if first and first ~= task.id then return first end
+end
+
 -- Returns the end of a task's group: its `key`, the next `position`, and whether it is empty.
 function order.tail(q, name, options)
   local group_key = key(q, name, options)

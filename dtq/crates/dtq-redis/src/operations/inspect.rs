@@ -24,6 +24,7 @@ pub(super) async fn get(store: &RedisStore, id: &TaskId) -> Result<Option<Record
 fn record(id: &TaskId, fields: Fields<'_>) -> Option<Record> {
     Some(build!(Record {
         payload: fields.attachment("payload")?,
+        blocked_by: fields.get("blocked_by"),
         result: fields.attachment("result"),
         checkpoint: fields.attachment("checkpoint"),
         progress: match fields.object("progress") {

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::commands::{Command, Invocation, Length, Role};
 use super::errors::StepError;
 use super::journal::{Cancellation, CommandTasks, Journal, Number, Received, Recorded};
-use super::saga::{Cleanup, CleanupRun, CleanupState};
+use super::saga::{Cleanup, CleanupRun, CleanupState, Obstacle};
 use crate::client::Client;
 
 /// What a workflow has done since it started, or since it last continued as new.
@@ -25,8 +25,7 @@ pub struct WorkflowHistory {
     /// True if it has begun to undo its steps, so that it never resumes.
     pub has_compensated: bool,
     /// Its steps, timers, signals and other events, in the order in which they began. A step that ran again after a
-    /// requeue has the outcome of its latest task. Pending compensations and final steps come last, in the order in which they
-    /// would run.
+    /// requeue has the outcome of its latest task. Pending compensations and final steps come last, the latest first.
     pub events: Vec<HistoryEvent>,
 }
 
@@ -58,6 +57,12 @@ pub struct HistoryEvent {
     /// The task of a step. For a step with many tasks, this is the first that failed, or else an unfinished one, or
     /// else the first.
     pub task: Option<TaskId>,
+    /// All known tasks of a step: first the unsuccessful ones, then the unfinished ones, then the others.
+    pub task_ids: Vec<TaskId>,
+    /// The first 160 bytes of the arguments of a call with one task, as JSON without secrets.
+    pub arguments: Option<String>,
+    /// What a pending compensation or final step waits for once it is due, such as `the step book_hotel`.
+    pub waits_for: Option<String>,
     /// The number of tasks in a step: 1, or the number of calls passed to [`Flow::run_many`](crate::Flow::run_many).
     pub tasks: u32,
     /// How many of them have ended.
@@ -166,6 +171,9 @@ impl HistoryEvent {
             ended_at: Some(at),
             due_at: None,
             task: None,
+            task_ids: Vec::new(),
+            arguments: None,
+            waits_for: None,
             tasks: 0,
             ended: 0,
             failed: 0,
@@ -196,36 +204,23 @@ impl HistoryEvent {
     #[must_use]
     #[doc(hidden)]
     pub fn without_data(self) -> Self {
-        let Self {
-            kind,
-            name,
-            undoes,
-            state,
-            started_at,
-            ended_at,
-            due_at,
-            task,
-            tasks,
-            ended,
-            failed,
-            error,
-            source,
-            value: _,
-        } = self;
         Self {
-            kind,
-            name,
-            undoes,
-            state,
-            started_at,
-            ended_at,
-            due_at,
-            task,
-            tasks,
-            ended,
-            failed,
-            error,
-            source,
+            kind: self.kind,
+            name: self.name,
+            undoes: self.undoes,
+            state: self.state,
+            started_at: self.started_at,
+            ended_at: self.ended_at,
+            due_at: self.due_at,
+            task: self.task,
+            task_ids: self.task_ids,
+            waits_for: self.waits_for,
+            tasks: self.tasks,
+            ended: self.ended,
+            failed: self.failed,
+            error: self.error,
+            source: self.source,
+            arguments: None,
             value: None,
         }
     }
@@ -268,8 +263,8 @@ struct Events<'a> {
     received: HashMap<Number, (Received, Timestamp)>,
     /// When the function dropped the future of each command, or a cancellation ended it.
     dropped: HashMap<Number, Timestamp>,
-    /// An unfinished task of each step, by the number that the store knows.
-    unfinished: HashMap<Number, TaskId>,
+    /// The unfinished tasks of each step, by the number that the store knows.
+    unfinished: HashMap<Number, Vec<TaskId>>,
     in_doubt: HashSet<Number>,
 }
 
@@ -298,8 +293,11 @@ impl<'a> Events<'a> {
             }
         }
         let in_doubt = journal.steps_in_doubt().map(|(step, _)| step.number).collect();
-        // The list is reversed so that the map keeps the first task of each step.
-        Self { journal, received, dropped, in_doubt, unfinished: unfinished.into_iter().rev().collect() }
+        let mut by_step = HashMap::<_, Vec<_>>::new();
+        for (step, task) in unfinished {
+            by_step.entry(step).or_default().push(task);
+        }
+        Self { journal, received, dropped, in_doubt, unfinished: by_step }
     }
 
     fn all(&self) -> Vec<HistoryEvent> {
@@ -375,11 +373,22 @@ impl<'a> Events<'a> {
     }
 
     fn add_unstarted_cleanups(&self, events: &mut Vec<HistoryEvent>) {
+        let plan = self.journal.cleanup_plan().into_iter();
+        let obstacles: HashMap<_, _> =
+            plan.filter_map(|(cleanup, obstacle)| Some((cleanup.declared_by.number, obstacle?))).collect();
+        let commands: HashMap<_, _> =
+            self.journal.commands().map(|recorded| (recorded.number, &recorded.command)).collect();
+        let describe = |obstacle: &Obstacle| match obstacle {
+            Obstacle::Function => None,
+            Obstacle::Step(step) => Some(format!("the step {}", commands.get(step)?.invocation()?.name())),
+            Obstacle::Cleanup(other) => self.journal.saga.cleanups.get(other).map(Cleanup::describe),
+        };
         for (cleanup, state) in self.journal.cleanups() {
             if cleanup.run.is_some() || state == CleanupState::NotNeeded {
                 continue;
             }
             let mut event = self.pending(cleanup).of_cleanup(cleanup);
+            event.waits_for = obstacles.get(&cleanup.declared_by.number).and_then(describe);
             // A cleanup with an invalid call fails without starting.
             if let CleanupState::Failed(error) = state {
                 event.state = HistoryEventState::Failed;
@@ -418,9 +427,16 @@ impl<'a> Events<'a> {
         }
     }
 
-    fn command(&self, Recorded { number, command, source, .. }: &Recorded, at: Timestamp) -> Option<HistoryEvent> {
-        let new =
-            |kind, name: &str| HistoryEvent { source: Some(source.clone()), ..HistoryEvent::instant(kind, name, at) };
+    fn command(
+        &self,
+        Recorded { number, command, source, arguments, .. }: &Recorded,
+        at: Timestamp,
+    ) -> Option<HistoryEvent> {
+        let new = |kind, name: &str| HistoryEvent {
+            source: Some(source.clone()),
+            arguments: arguments.clone(),
+            ..HistoryEvent::instant(kind, name, at)
+        };
         let received = self.received.get(number);
         let dropped = self.dropped.get(number).map(|&at| (HistoryEventState::Cancelled, at));
         let end = received.map(|&(_, at)| (HistoryEventState::Done, at)).or(dropped);
@@ -478,9 +494,13 @@ impl<'a> Events<'a> {
         {
             event.value = Some(redacted_text(json.get()));
         }
-        event.task = (event.error.as_ref().and_then(|error| error.id.clone()))
-            .or_else(|| self.unfinished.get(&tasks.store_number).cloned())
-            .or_else(|| tasks.ends.values().next()?.task.clone());
+        let ended = |has_succeeded| {
+            let ends = tasks.ends.values().filter(move |end| (end.status == Status::Succeeded) == has_succeeded);
+            ends.filter_map(|end| end.task.as_ref())
+        };
+        let unfinished = self.unfinished.get(&tasks.store_number).into_iter().flatten();
+        event.task_ids = ended(false).chain(unfinished).chain(ended(true)).cloned().collect();
+        event.task = event.task_ids.first().cloned();
 
         if tasks.is_complete() {
             let state = match event.error.as_ref().map(|error| error.status) {

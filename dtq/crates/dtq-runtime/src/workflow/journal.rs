@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use dtq_core::internal::codec;
 use dtq_core::store::{FailureStage, History, HistoryCursor, HistoryEntry, StepEnd};
-use dtq_core::types::{Delay, NewTask, Status, TaskId, Timestamp, stored_secrets};
+use dtq_core::types::{Delay, NewTask, Status, TaskId, Timestamp, cut, stored_secrets};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -22,6 +22,9 @@ use super::errors::{StepError, Stop};
 use super::futures::Issued;
 use super::saga::{Cleanup, CleanupRun, Ending, Saga};
 use crate::secret::{Secret, decoding};
+
+/// The length of [`Recorded::arguments`] in bytes.
+const MAX_ARGUMENTS: usize = 160;
 
 /// The number of a command. A workflow never uses one twice, not even after it has continued as new.
 pub(super) type Number = u32;
@@ -159,6 +162,9 @@ pub(super) struct Recorded {
     /// The fingerprints of the arguments that have secrets, as a stored secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) secrets: Option<Box<RawValue>>,
+    /// The beginning of the arguments of its only task, without secrets. It is for people, and outlasts the task's record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) arguments: Option<String>,
     /// The task of the cleanup that it declares.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) cleanup: Option<String>,
@@ -194,6 +200,9 @@ impl Recorded {
             source: issued.source_line(),
             extension: 0,
             secrets,
+            arguments: task
+                .filter(|_| issued.tasks.len() == 1)
+                .map(|task| cut(stored_secrets::redacted_text(&task.payload), MAX_ARGUMENTS)),
             cleanup: issued.cleanup.as_ref().map(|calls| calls.task_name().to_owned()),
             calls_workflow: issued.calls_workflow,
             is_delayed: task.is_some_and(|task| task.effective_delay() != Delay::None),

@@ -119,6 +119,11 @@ impl Cleanup {
         self.declared_by.command.role() == Some(Role::UndoneIfSucceeded)
     }
 
+    /// Formats `the compensation refund`.
+    pub(super) fn describe(&self) -> String {
+        format!("the {} {}", self.kind(), self.task)
+    }
+
     pub(super) fn kind(&self) -> &'static str {
         if self.is_final() { "final step" } else { "compensation" }
     }

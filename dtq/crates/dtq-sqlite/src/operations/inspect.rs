@@ -48,12 +48,22 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
     let reports = reports::of_task(view, &head)?;
     let waits_for = workflows::waits_for(view, &head)?;
+    let blocked_by = super::order::blocker(view.conn, &head)?.map(|first| first.in_queue(id.queue()));
     let parent = steps::parent(view.conn, &head)?.map(|(workflow, _)| workflow);
     let has_attempt = matches!(head.status, Status::Running | Status::Succeeded);
     let started_at = if has_attempt { Some(head.started_at) } else { None };
     let worker = if has_attempt { workers::id_of(view.conn, head.worker)? } else { None };
     let record = record(id.clone(), head, body, columns, attempts, reports);
-    Ok(Some(build!(Record { idempotency_key, unique_key, waits_for, parent, started_at, worker, ..record })))
+    Ok(Some(build!(Record {
+        idempotency_key,
+        unique_key,
+        waits_for,
+        parent,
+        blocked_by,
+        started_at,
+        worker,
+        ..record
+    })))
 }
 
 impl RecordColumns {
@@ -103,6 +113,7 @@ fn record(
         due_at,
         waits_for: None,
         parent: None,
+        blocked_by: None,
         is_ordered: head.flags.is_ordered() && !head.flags.merges_calls(),
         is_shared: head.flags.is_shared(),
         step_kind: head.flags.step_kind(),

@@ -211,3 +211,15 @@ pub(super) fn held_groups(conn: &Connection, queue: i64, name: &QueueName) -> Jo
     };
     Ok((count, conn.query_all(&sql, params![queue, sql_int(QueuedGroup::LISTED)], read)?))
 }
+
+/// Returns the first task of the group in which a task waits.
+pub(super) fn blocker(conn: &Connection, head: &Head) -> JobResult<Option<LocalId>> {
+    if !head.waits_for_group() {
+        return Ok(None);
+    }
+    let sql = format!(
+        "SELECT seq, priority, enqueued_at FROM tasks WHERE seq <> ?1
+         AND seq = (SELECT (SELECT task FROM {SAME_GROUP} ORDER BY position LIMIT 1) FROM group_order own WHERE task = ?1)"
+    );
+    conn.query_optional(&sql, [head.seq], |row| LocalId::read(row, 0))
+}

@@ -79,7 +79,7 @@ fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResu
     } else {
         // Its group has already used a turn for it, so it does not return to the lane.
         let may_park = false;
-        txn.make_ready_first(head, attempt, OPEN, may_park)?;
+        txn.make_ready_first(head, attempt, OPEN, txn.now, may_park)?;
     }
     txn.set_flags(head.seq, TaskFlags::RECLAIMED)?;
     Ok(Status::Queued)

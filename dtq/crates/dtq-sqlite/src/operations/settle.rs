@@ -104,7 +104,7 @@ fn return_to_backlog(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlemen
             txn.set_flags(head.seq, TaskFlags::HAS_FAILURES)?;
             txn.start_cooldown(head, *delay)?;
             let may_park = true;
-            txn.make_ready_first(head, head.attempt, settled, may_park)?;
+            txn.make_ready_first(head, head.attempt, settled, delivery.ready_at, may_park)?;
             txn.queue.event(EventKind::Released, head.attempt, head.id());
             Ok(Status::Queued)
         }

@@ -171,12 +171,13 @@ impl QueueTxn<'_> {
         head: &Head,
         attempt: u32,
         settled: i64,
+        since: Timestamp,
         may_park: bool,
     ) -> JobResult<()> {
         let key = self.queue.next_sequence();
         self.move_to_backlog(
             head,
-            &BacklogState { status: Status::Queued, key, attempt, settled, since: self.now, delay: None, may_park },
+            &BacklogState { status: Status::Queued, key, attempt, settled, since, delay: None, may_park },
         )
     }
 

@@ -7,7 +7,7 @@ use crate::cli::error::CliResult;
 use crate::cli::output::{ago, note, relative};
 use crate::cli::session::Session;
 use crate::common::overview::{CheckDepth, Overview};
-use crate::diagnostics::failures::{self, CommonError, ErrorState};
+use crate::diagnostics::failures::{self, CommonError};
 use crate::views::CommonErrorView;
 
 /// The errors to show.
@@ -67,13 +67,16 @@ fn print(session: &mut Session, error: &CommonError, now: Timestamp) -> CliResul
     rows.extend(error.last_failure_at.map(|at| ("last failure", ago(at, now))));
     rows.extend(error.last_due_at.map(|at| ("all due", relative(at, now))));
     rows.push(("example", format!("{program} get {}", error.example)));
-    if error.state == ErrorState::Failing {
+    if error.may_need_pause() {
         rows.push(("to pause", format!("{program} {}", error.pause_command())));
     }
-    for (label, command, tasks) in
-        [("to retry now", "run-now", &error.retries), ("to requeue", "requeue", &error.dead_letters)]
-    {
-        if tasks.count > 0 {
+    rows.extend(error.requeue_refusal.clone().map(|reason| ("no requeue", reason)));
+    for (label, command, tasks, applies) in [
+        ("to retry now", "run-now", &error.retries, error.retries.count > 0),
+        ("to requeue", "requeue", &error.dead_letters, error.can_requeue()),
+        ("to discard", "dlq discard", &error.dead_letters, error.is_undone()),
+    ] {
+        if applies {
             rows.push((label, format!("{program} {}", tasks.command(command))));
             rows.extend(tasks.describe_excess().map(|excess| ("", format!("(this {excess})"))));
         }

@@ -16,7 +16,9 @@ use crate::cli::output::{
 use crate::cli::session::Session;
 use crate::common::attempts::has_started;
 use crate::common::groups::is_in_paused_group;
-use crate::common::workflows::task_counts;
+use crate::common::workflows::{
+    RelatedTasks, SHOWN_TASKS, adds_to_history, describe_attempts, read_related, task_counts,
+};
 use crate::text::phrases::{count, group_name};
 use crate::text::times::absolute;
 use crate::views::{HistoryView, RecordView};
@@ -94,8 +96,13 @@ impl Get {
                     session.out.write("\n")?;
                 }
                 let is_group_paused = is_in_paused_group(&session.client, &record).await?;
-                show(&mut session.out, &record, history.round, is_group_paused, now)?;
-                show_history(&mut session.out, &record, &history.events, self.events.unwrap_or(SHOWN_EVENTS), now)?;
+                let limit = self.events.unwrap_or(SHOWN_EVENTS);
+                let steps =
+                    history.events.iter().rev().take(limit).flat_map(|event| event.task_ids.iter().take(SHOWN_TASKS));
+                let ids = steps.chain(&record.blocked_by).collect();
+                let related = read_related(&session.client, ids).await;
+                show(&mut session.out, &record, &related, history.round, is_group_paused, now)?;
+                show_history(&mut session.out, &record, &related, &history.events, limit, now)?;
             }
         }
         if all_succeeded { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
@@ -134,7 +141,14 @@ async fn export(session: &mut Session, record: &Record) -> CliResult<bool> {
 type Row = (&'static str, Cell);
 
 /// Prints a record. `round` is how often a workflow has continued as new.
-fn show(out: &mut Output, record: &Record, round: u32, is_group_paused: bool, now: Timestamp) -> CliResult {
+fn show(
+    out: &mut Output,
+    record: &Record,
+    related: &RelatedTasks,
+    round: u32,
+    is_group_paused: bool,
+    now: Timestamp,
+) -> CliResult {
     let text = |bytes: &[u8]| Cell::from(redacted_text(bytes));
     let at = |at: Timestamp| Cell::from(instant(at, now));
     let cancellation = if record.cancel_requested { ", cancellation requested" } else { "" };
@@ -166,6 +180,9 @@ fn show(out: &mut Output, record: &Record, round: u32, is_group_paused: bool, no
     rows.extend(record.requeued.map(|requeue| ("requeued", requeued(requeue, now))));
     let waits_for = record.waits_for.as_ref().filter(|names| !names.is_empty());
     rows.extend(waits_for.map(|names| ("waiting for", names.into())));
+    if let Some(first) = record.blocked_by.as_ref().and_then(|id| related.get(id)) {
+        rows.push(("blocked by", format!("{} ({})", first.id, describe_attempts(first)).into()));
+    }
     rows.extend(record.due_at.map(|due| ("due", at(due))));
     rows.extend(record.started_at.map(|started| ("started", at(started))));
     rows.extend(record.worker.as_ref().map(|worker| ("worker", worker.as_str().into())));
@@ -221,7 +238,14 @@ fn attempt_rows(attempt: &Attempt, now: Timestamp) -> Vec<Row> {
 }
 
 /// Prints the latest `limit` events of a workflow's history.
-fn show_history(out: &mut Output, record: &Record, events: &[HistoryEvent], limit: usize, now: Timestamp) -> CliResult {
+fn show_history(
+    out: &mut Output,
+    record: &Record,
+    related: &RelatedTasks,
+    events: &[HistoryEvent],
+    limit: usize,
+    now: Timestamp,
+) -> CliResult {
     let earlier = events.len().saturating_sub(limit);
     if earlier == events.len() {
         return Ok(());
@@ -235,6 +259,7 @@ fn show_history(out: &mut Output, record: &Record, events: &[HistoryEvent], limi
         name_column("started"),
         number_column("duration"),
         name_column("id"),
+        text_column("arguments"),
         text_column("result or error"),
     ]);
     for (number, event) in (1_usize..).zip(events).skip(earlier) {
@@ -256,11 +281,23 @@ fn show_history(out: &mut Output, record: &Record, events: &[HistoryEvent], limi
             started.into(),
             duration.into(),
             event.task.as_ref().map(ToString::to_string).unwrap_or_default().into(),
+            event.arguments.clone().unwrap_or_default().into(),
             outcome(event, now).into(),
         ]);
     }
     out.write("\n")?;
     out.table(&table, "")?;
+    let mut details: Vec<Row> = Vec::new();
+    for (number, event) in (1_usize..).zip(events).skip(earlier) {
+        let tasks = event.task_ids.iter().take(SHOWN_TASKS).filter_map(|id| related.get(id));
+        for task in tasks.filter(|task| adds_to_history(task)) {
+            details.push(("event", format!("{number}, {} {}: {}", task.task, task.id, describe_attempts(task)).into()));
+        }
+    }
+    if !details.is_empty() {
+        out.write("\n")?;
+        out.key_values(&details)?;
+    }
     if earlier > 0 {
         note(&format!(
             "showing the latest {limit} of {total} events; use --events {total} to show all",
@@ -276,6 +313,7 @@ fn outcome(event: &HistoryEvent, now: Timestamp) -> String {
     if let Some(step) = &event.undoes {
         parts.push(format!("undoes {step}"));
     }
+    parts.extend(event.waits_for.as_ref().map(|other| format!("waits for {other}")));
     parts.extend(task_counts(event));
     if let Some(error) = &event.error {
         parts.push(error.message.clone());

@@ -35,11 +35,13 @@ pub(crate) struct CommonError {
     /// Those that are waiting for the end of their backoff.
     pub(crate) retries: Selection,
     pub(crate) dead_letters: Selection,
+    /// Why a plain requeue does not apply to the latest dead letter, which is a workflow.
+    pub(crate) requeue_refusal: Option<String>,
     /// How many of the tasks are unfinished steps, whose workflows are waiting for them.
     pub(crate) steps: u64,
     /// How many of the tasks are steps that have failed permanently.
     pub(crate) failed_steps: u64,
-    /// The number of tasks that must run after these, because they have the same ordered group or unique key.
+    /// The number of tasks that must run after these, because they have the same ordered or rate-limited group, or unique key.
     pub(crate) tasks_behind: u64,
     /// True if the queue has tasks that were not read, so that all counts are lower bounds.
     pub(crate) is_partial: bool,
@@ -78,13 +80,13 @@ pub(crate) struct Selection {
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ErrorState {
-    /// Many tasks are affected, and nothing shows that the cause is gone.
+    /// Many tasks are affected, and nothing shows that the cause is gone. Or sagas have not finished their cleanups.
     Failing,
     /// The cause seems to be gone, but many tasks have not been retried or requeued yet.
     Recovering,
     /// An operator has paused the queue, the group or the task.
     Paused,
-    /// Few tasks are affected, or they have failed once and are retried soon, or they are waiting for a rate limit.
+    /// Few tasks are affected, or they have failed once and are retried soon, or they have just met a rate limit.
     Minor,
     /// The tasks have been dead letters for more than eight hours.
     Old,
@@ -100,8 +102,23 @@ pub(crate) enum PauseScope<'a> {
 
 impl CommonError {
     /// Returns a key that sorts the most urgent error first.
-    pub(crate) fn urgency(&self) -> (ErrorState, bool, Reverse<u64>) {
-        (self.state, !self.is_outage, Reverse(self.count + self.tasks_behind))
+    pub(crate) fn urgency(&self) -> (bool, ErrorState, bool, Reverse<u64>) {
+        (self.kind != ErrorKind::Cleanup, self.state, !self.is_outage, Reverse(self.count + self.tasks_behind))
+    }
+
+    /// Returns true if a pause would save attempts.
+    pub(crate) fn may_need_pause(&self) -> bool {
+        self.state == ErrorState::Failing
+            && !matches!(self.kind, ErrorKind::Cleanup | ErrorKind::RateLimited | ErrorKind::Blocked)
+    }
+
+    /// Returns true if its dead letters are sagas that owe nothing, so that they can be discarded.
+    pub(crate) fn is_undone(&self) -> bool {
+        self.dead_letters.count > 0 && self.kind == ErrorKind::Undone
+    }
+
+    pub(crate) fn can_requeue(&self) -> bool {
+        self.dead_letters.count > 0 && self.requeue_refusal.is_none()
     }
 
     /// Returns the version that probably introduced the error.
@@ -144,6 +161,9 @@ impl CommonError {
     /// Returns what a person must do before the tasks can succeed.
     pub(crate) fn repair(&self) -> String {
         match &self.suspect {
+            _ if self.kind == ErrorKind::RateLimited => {
+                "raise the quota at the service that refuses these calls".to_owned()
+            }
             Some(Suspect { last_good: Some(version), .. }) => format!("roll back to version {version} or deploy a fix"),
             Some(_) => "roll back or deploy a fix".to_owned(),
             None if self.group.is_some() => "fix the data, credentials or endpoint of this group".to_owned(),
@@ -234,7 +254,8 @@ impl CommonError {
             steps => parts.push(format!("up to {}", count(steps, "workflow"))),
         }
         if self.tasks_behind > 0 {
-            parts.push(format!("{} with the same ordered group or key", count(self.tasks_behind, "later task")));
+            let shared = if self.kind == ErrorKind::RateLimited { "group" } else { "ordered group or key" };
+            parts.push(format!("{} with the same {shared}", count(self.tasks_behind, "later task")));
         }
         list(&parts)
     }

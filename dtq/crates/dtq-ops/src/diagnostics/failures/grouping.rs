@@ -32,7 +32,7 @@ impl Alike<'_> {
             && self.pattern.as_ref().is_none_or(|pattern| *pattern == pattern_of(&failure.message))
     }
 
-    /// Separates the tasks of each group that is paused, or that fails while others succeed. The remaining tasks come last.
+    /// Separates the tasks of each group that is paused or rate-limited, or that fails while others succeed. The remaining tasks come last.
     pub(super) fn split_by_group(
         mut self,
         queue: &QueueState,
@@ -43,7 +43,9 @@ impl Alike<'_> {
         let mut separate = BTreeSet::new();
         for (&group, tasks) in &by_group {
             let is_significant = tasks.len() as u64 + sample.count_behind(tasks) >= MIN_FAILURES;
-            if is_significant && fails_alone(group, &by_group, self.tasks.len(), successes) {
+            if self.kind == ErrorKind::RateLimited
+                || is_significant && fails_alone(group, &by_group, self.tasks.len(), successes)
+            {
                 separate.insert(group);
             }
             if separate.len() > MAX_FAILING_GROUPS {

@@ -13,6 +13,7 @@ use super::grouping::{Alike, by_error};
 use super::sample::{MIN_FAILURES, RecentSuccesses, Sample, failed_at, latest_successes, names_of};
 use super::series::{INTERVAL, TaskSeries};
 use super::versions::Evidence;
+use crate::common::groups::queued_in;
 use crate::common::overview::{Overview, QueueState};
 
 /// Finding the cause of an error takes several reads, so it is only done for this many ongoing errors of a queue, and as
@@ -25,6 +26,9 @@ const LONG_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The number of failed attempts after which a single workflow is a problem. An outage of the store causes fewer.
 const MAX_WORKFLOW_FAILURES: u32 = 3;
+
+/// A service that refuses the same task for this long is a problem.
+const LONG_RATE_LIMIT: Duration = Duration::from_secs(5 * 60);
 
 /// A shorter time without failures does not show that an error is over.
 const MIN_QUIET: Duration = Duration::from_secs(30);
@@ -102,6 +106,8 @@ impl Investigation<'_> {
         let unfinished: Vec<_> = tasks.iter().copied().filter(|task| !task.status.is_terminal()).collect();
         let retrying = tasks.iter().filter(|task| task.status == Status::Retrying);
         let limit = self.queue.limits.tasks.iter().find(|limit| limit.task == latest.task);
+        let cooled_down = group.as_ref().filter(|_| *kind == ErrorKind::RateLimited);
+        let queued = cooled_down.and_then(|group| queued_in(&self.queue.limits, group)).unwrap_or(0);
         Some(CommonError {
             queue: self.queue.name.clone(),
             kind: *kind,
@@ -113,11 +119,12 @@ impl Investigation<'_> {
             stuck: unfinished.iter().filter(|task| is_stuck(task, *kind)).count() as u64,
             retries: select(Status::Retrying),
             dead_letters: select(Status::DeadLettered),
+            requeue_refusal: None,
             names,
             group,
             steps: count(|task| task.is_step && !task.status.is_terminal()),
             failed_steps: count(|task| task.is_step && task.status.is_terminal()),
-            tasks_behind: sample.count_behind(&unfinished),
+            tasks_behind: sample.count_behind(&unfinished) + queued.saturating_sub(unfinished.len() as u64),
             is_partial: sample.is_partial,
             first_failure_at: tasks.iter().filter_map(|task| failed_at(task)).min(),
             last_failure_at: failed_at(latest),
@@ -173,7 +180,10 @@ impl Investigation<'_> {
         alike: &Alike<'_>,
         successes: &[TaskSummary],
     ) -> Result<ErrorState, StoreError> {
-        let is_significant = is_significant(error, &alike.tasks);
+        if error.kind == ErrorKind::Cleanup {
+            return Ok(ErrorState::Failing);
+        }
+        let is_significant = is_significant(error, &alike.tasks) || self.stays_rate_limited(alike);
         Ok(if self.is_paused(error) && (is_significant || error.unfinished > 0) {
             ErrorState::Paused
         } else if !is_significant {
@@ -183,6 +193,13 @@ impl Investigation<'_> {
         } else {
             ErrorState::Failing
         })
+    }
+
+    /// The wait alone does not tell, because a task may have spent it in a backlog.
+    fn stays_rate_limited(&self, alike: &Alike<'_>) -> bool {
+        let since = alike.tasks.iter().filter_map(|task| task.status_since).min();
+        let waited = since.map(|since| self.overview.now().since(since));
+        alike.kind == ErrorKind::RateLimited && waited.min(self.queue.failing_for) >= Some(LONG_RATE_LIMIT)
     }
 
     fn is_paused(&self, error: &CommonError) -> bool {

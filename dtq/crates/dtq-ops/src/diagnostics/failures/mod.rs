@@ -11,6 +11,8 @@ mod sample;
 mod series;
 mod versions;
 
+use std::collections::HashSet;
+
 use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, QueueName};
 use dtq_runtime::admin::unavailable::Unavailable;
@@ -24,6 +26,9 @@ use sample::{Sample, failed_lately};
 pub(super) use series::is_broken;
 
 use crate::common::overview::{CheckDepth, Overview, QueueState, read_each};
+
+/// The number of errors on the Failures page.
+pub(crate) const MAX_SHOWN: usize = 30;
 
 /// The errors of all queues.
 #[derive(Debug, Default)]
@@ -89,6 +94,15 @@ async fn errors_of(client: &Client, overview: &Overview, queue: &QueueState) -> 
     let investigation = Investigation { client, overview, queue, horizon };
     let mut errors = investigation.recent_errors(&recent).await?;
     errors.extend(investigation.old_errors(&old));
+    errors.sort_by_key(CommonError::urgency);
+    let workflows: HashSet<_> =
+        recent.tasks.iter().chain(&old.tasks).filter(|task| task.is_workflow).map(|task| &task.id).collect();
+    let shown = if overview.depth == CheckDepth::Light { MAX_SHOWN } else { usize::MAX };
+    for error in errors.iter_mut().take(shown) {
+        if let Some(id) = error.dead_letters.latest.as_ref().filter(|id| workflows.contains(id)) {
+            error.requeue_refusal = client.requeue_refusal(id).await?.map(|refusal| refusal.to_string());
+        }
+    }
     Ok(errors)
 }
 

@@ -56,11 +56,9 @@ fn remedy(visit: &Visit, finding: &Finding) -> String {
     match &finding.error {
         // The buttons replace the commands.
         Some(error) if error.failed_steps > 0 => {
-            format!(
-                "{}, then use the Failures page to requeue any workflow that has failed as a result",
-                error.repair()
-            )
+            format!("{}, then see the Failures page for the workflows that have failed as a result", error.repair())
         }
+        Some(error) if error.retries.count == 0 && !error.can_requeue() => error.repair(),
         Some(error) => format!("{}, then run the tasks again; a pause saves their attempts until then", error.repair()),
         None => finding.remedy(visit.site.program),
     }

@@ -125,12 +125,17 @@ pub(super) fn error_buttons(visit: &Visit, error: &CommonError) -> Markup {
     let Some(queue) = visit.queue(&error.queue) else { return html! {} };
     html! {
         @match error.state {
-            ErrorState::Failing => (pause_tasks_with(visit, queue, error)),
+            ErrorState::Failing => @if error.may_need_pause() { (pause_tasks_with(visit, queue, error)) },
             ErrorState::Paused => (resume_tasks_with(visit, queue, error)),
             ErrorState::Recovering | ErrorState::Minor | ErrorState::Old => {},
         }
         @if error.retries.count > 0 { (retry_now(visit, queue, error)) }
-        @if error.dead_letters.count > 0 { (requeue_dead_letters(visit, queue, error)) }
+        @if error.can_requeue() { (requeue_dead_letters(visit, queue, error)) }
+        @if error.is_undone() {
+            @let (form, letters) = form_for(visit, error, &error.dead_letters, queue.stats.dead_letters);
+            @let discard = format!("Discard {letters}");
+            (form.ask(&discard, &format!("These sagas were undone, and owe nothing.{}", excess(&error.dead_letters)), &[("discard", &discard)]))
+        }
     }
 }
 

@@ -15,10 +15,11 @@ pub(in crate::web) const PROBLEM: Visible = Fields(&[ERROR], &[("errors", FIELD_
 
 const TASK: &str = "id task queue status attempt max_attempts priority group enqueued_at due_at waits_for finished_at \
                     cancel_requested requeues";
-const TASK_DETAILS: &str = "parent started_at discarded_at superseded_by timeout_ms ttl_ms retention_ms dead_letter";
+const TASK_DETAILS: &str =
+    "parent blocked_by started_at discarded_at superseded_by timeout_ms ttl_ms retention_ms dead_letter";
 const ATTEMPT: &str = "attempt started_at ended_at kind message";
 const HISTORY_EVENT: &str =
-    "number kind name undoes state started_at ended_at due_at task_id tasks tasks_ended tasks_failed";
+    "number kind name undoes state started_at ended_at due_at task_id waits_for tasks tasks_ended tasks_failed";
 const STEP_ERROR: Visible = scalars(&["task id status message"]);
 
 // The `submit` role.

@@ -36,6 +36,7 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
             due_at: task.due_at,
             waits_for: task.waits_for,
             parent: task.parent,
+            blocked_by: task.blocked_by,
             is_ordered: task.is_ordered,
             is_shared: task.is_shared,
             step_kind: task.step_kind,

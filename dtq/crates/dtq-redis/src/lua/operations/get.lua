@@ -1,9 +1,10 @@
 -- get.lua: returns everything about a task.
 -- Request  id
--- Reply    exists; progress and log (see ../reports.lua); attached: description (see ../tasks.lua), payload, result, checkpoint.
+-- Reply    exists; blocked_by; progress and log (see ../reports.lua); attached: description (see ../tasks.lua), payload, result, checkpoint.
 --          There is no description if the task has finished with an unknown status.
 
 local leases = require('leases')
+local order = require('order')
 local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
@@ -34,8 +35,9 @@ return protocol.operation(function(q, request)
   end
 
   local progress, log, checkpoint = reports.read(q, task)
+  local blocker = order.blocker(q, task)
   return {
-    exists = true, progress = progress, log = log,
+    exists = true, progress = progress, log = log, blocked_by = blocker and queue.full_id(q, blocker),
     description = protocol.attach(q, tasks.describe(task, task.record.failures)),
     payload = protocol.attach(q, task.payload),
     result = protocol.attach(q, task.result),

@@ -25,7 +25,7 @@ impl Execution {
             let mut awaited = Vec::new();
             for cleanup in &ready {
                 match self.start(cleanup) {
-                    Ok(()) => awaited.push(format!("the {} {}", cleanup.kind(), cleanup.task)),
+                    Ok(()) => awaited.push(cleanup.describe()),
                     Err(Stop::Failed(reason)) => self.reject_cleanup(cleanup.declared_by.number, reason),
                     Err(blocked) => return Err(blocked),
                 }

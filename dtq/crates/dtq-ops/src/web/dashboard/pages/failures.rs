@@ -1,8 +1,9 @@
 //! Failures: what is failing, what has failed permanently, and is it one cause or many?
 
+use dtq_core::types::ErrorKind;
 use maud::{Markup, html};
 
-use crate::diagnostics::failures::{CommonError, ErrorState};
+use crate::diagnostics::failures::{CommonError, ErrorState, MAX_SHOWN};
 use crate::text::phrases::{at_least, count, count_are, duration, minute};
 use crate::web::dashboard::fields::{queue_link, task_link, tasks_link};
 use crate::web::dashboard::findings::origin;
@@ -12,16 +13,13 @@ use crate::web::dashboard::parts::{Severity, fact, or_notice, sentence};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 
-/// The number of errors on the page.
-const MAX_ERRORS: usize = 30;
-
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let failures = &visit.snapshot.failures;
-    let hidden = failures.errors.len().saturating_sub(MAX_ERRORS);
+    let hidden = failures.errors.len().saturating_sub(MAX_SHOWN);
     let main = html! {
         (summary(&failures.errors))
         @for (queue, error) in &failures.unreadable { (or_notice(queue.as_str(), Err(error.clone()))) }
-        @for error in failures.errors.iter().take(MAX_ERRORS) { (section(&visit, error)) }
+        @for error in failures.errors.iter().take(MAX_SHOWN) { (section(&visit, error)) }
         @if hidden > 0 {
             p.more {
                 (count_are(hidden as u64, "rarer error")) " not shown. "
@@ -65,7 +63,10 @@ fn section(visit: &Visit, error: &CommonError) -> Markup {
                     @if let Some(at) = error.last_failure_at { " " span { "last failure " (duration(visit.now().since(at))) " ago" } }
                     @if let Some(at) = error.last_due_at { " " span { "retries due by " (minute(at, visit.now())) } }
                 }))
+                // Such an error ends with its cause, for which a pattern has no room.
+                @if error.kind == ErrorKind::Cleanup { (fact("Latest error", html! { code { (error.message) } })) }
                 (fact("Status", error.describe_outcomes()))
+                @if let Some(reason) = &error.requeue_refusal { (fact("No requeue", reason)) }
                 (origin(visit, error))
                 @if !blocked.is_empty() { (fact("Blocking", blocked)) }
             }

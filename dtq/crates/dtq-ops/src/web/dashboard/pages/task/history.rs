@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use dtq_core::types::{Record, Timestamp};
+use dtq_core::types::stored_secrets::redacted_text;
+use dtq_core::types::{Record, Status, TaskId, Timestamp};
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
 use maud::{Markup, html};
 
-use crate::common::workflows::task_counts;
+use crate::common::workflows::{RelatedTasks, SHOWN_TASKS, adds_to_history, describe_attempts, task_counts};
 use crate::text::phrases::{count, date, duration, is_near, minute, number, time_of_day};
 use crate::text::times::absolute;
 use crate::web::dashboard::charts::{Path, Row};
@@ -46,15 +47,44 @@ pub(super) fn selected(visit: &Visit, history: &WorkflowHistory) -> Result<Range
     Ok(if start < end { start..end } else { 0..total })
 }
 
-pub(super) fn waterfall(visit: &Visit, task: &Record, history: &WorkflowHistory, range: Range<usize>) -> Markup {
+/// Returns the tasks of the events that have their own rows.
+pub(super) fn shown_tasks<'a>(visit: &Visit, history: &'a WorkflowHistory, range: Range<usize>) -> Vec<&'a TaskId> {
+    let rows = fold(&history.events, range).into_iter().filter(|part| part.len() == 1);
+    rows.flat_map(|part| page_of(visit, &history.events[part.start])).collect()
+}
+
+/// Returns the positions of the tasks that are shown for a step. The field `skip` opens a longer page.
+fn task_page(visit: &Visit) -> Range<usize> {
+    match visit.fields.optional::<usize>("skip") {
+        Ok(Some(skip)) => skip..skip.saturating_add(MAX_UNFOLDED),
+        _ => 0..SHOWN_TASKS,
+    }
+}
+
+fn page_of<'a>(visit: &Visit, event: &'a HistoryEvent) -> impl Iterator<Item = &'a TaskId> + use<'a> {
+    let page = task_page(visit);
+    event.task_ids.iter().take(page.end).skip(page.start)
+}
+
+pub(super) fn waterfall(
+    visit: &Visit,
+    task: &Record,
+    related: &RelatedTasks,
+    history: &WorkflowHistory,
+    range: Range<usize>,
+) -> Markup {
     let events = &history.events;
     let now = task.finished_at.unwrap_or(visit.now());
     let Some((start, end)) = extent(&events[range.clone()], now) else { return html! {} };
     let length = end.since(start).mul_f64(1.05).max(Duration::from_millis(50));
-    let chart = Waterfall { visit, task, now, timeline: Timeline::starting(start, length, visit.now()) };
+    let chart = Waterfall { visit, task, related, now, timeline: Timeline::starting(start, length, visit.now()) };
     let rows = html! {
         @for part in fold(events, range.clone()) {
-            @if let [event] = &events[part.clone()] { (chart.event_row(event)) } @else { (chart.folded_row(events, part)) }
+            @if let [event] = &events[part.clone()] {
+                (chart.event_row(event)) (chart.details(event, part.end))
+            } @else {
+                (chart.folded_row(events, part))
+            }
         }
     };
     let heads = html! { (heads(&["Started", "Duration"])) th.note colspan="4" { "Result or error" } };
@@ -100,7 +130,7 @@ fn fold(events: &[HistoryEvent], range: Range<usize>) -> Vec<Range<usize>> {
 }
 
 fn link_to(visit: &Visit, range: &Range<usize>) -> String {
-    visit.link_with(&[("from", &(range.start + 1).to_string()), ("to", &range.end.to_string())])
+    visit.link_with(&[("from", &(range.start + 1).to_string()), ("to", &range.end.to_string()), ("skip", "")])
 }
 
 /// Formats `501–1,000`.
@@ -129,6 +159,7 @@ fn navigation(visit: &Visit, task: &Record, total: usize, range: Range<usize>) -
 struct Waterfall<'a> {
     visit: &'a Visit,
     task: &'a Record,
+    related: &'a RelatedTasks,
     /// The end of the events that are open.
     now: Timestamp,
     timeline: Timeline,
@@ -159,10 +190,43 @@ impl Waterfall<'_> {
         row(Row::PLAIN, head, self.timeline.lines(Row::PLAIN, self.bars(event, end)), cells)
     }
 
+    /// Returns a row with the arguments and the attempts of each task of an event, and with what it waits for.
+    fn details(&self, event: &HistoryEvent, position: usize) -> Markup {
+        let page = task_page(self.visit);
+        let details = html! {
+            @if let Some(arguments) = event.arguments.as_ref().filter(|json| *json != "{}") { code { (arguments) } " " }
+            @if let Some(other) = &event.waits_for { "waits for " (other) }
+            @for task in page_of(self.visit, event).filter_map(|id| self.related.get(id)) {
+                @if event.tasks > 1 {
+                    div {
+                        a href=(task_link(&task.id)) { (task.id) } " "
+                        code { (excerpt(&redacted_text(&task.payload))) } " " (describe_attempts(task))
+                    }
+                } @else if adds_to_history(task) {
+                    (describe_attempts(task))
+                }
+            }
+            @if event.task_ids.len() > page.end {
+                @let position = position.to_string();
+                a href=(self.visit.link_with(&[("from", &position), ("to", &position), ("skip", &page.end.to_string())])) {
+                    (count((event.task_ids.len() - page.end) as u64, "more task"))
+                }
+            }
+        };
+        html! { @if !details.0.is_empty() { tr.details { td colspan="8" { (details) } } } }
+    }
+
+    /// Returns true if a task of a step has failed, and will be tried again.
+    fn is_failing(&self, event: &HistoryEvent) -> bool {
+        let mut tasks = page_of(self.visit, event).filter_map(|id| self.related.get(id));
+        tasks.any(|task| !task.status.is_terminal() && (task.status == Status::Retrying || task.attempt > 1))
+    }
+
     /// Returns the class of the shape in front of an event's name.
     fn shape(&self, event: &HistoryEvent) -> &'static str {
         match event.state {
             HistoryEventState::Open if self.task.status.is_terminal() => "cancelled",
+            HistoryEventState::Open if self.is_failing(event) => "retrying",
             HistoryEventState::Open if event.kind.is_step() => "running",
             HistoryEventState::Done => "succeeded",
             HistoryEventState::Failed | HistoryEventState::InDoubt | HistoryEventState::Skipped => "failed",
@@ -179,6 +243,7 @@ impl Waterfall<'_> {
             (kind, HistoryEventState::Failed | HistoryEventState::InDoubt) if kind.is_step() => {
                 ("step failed", line(BAR_Y))
             }
+            (_, HistoryEventState::Open) if self.is_failing(event) => ("step failed", line(BAR_Y)),
             (kind, HistoryEventState::Open) if kind.is_step() => ("step task", line(BAR_Y)),
             (kind, HistoryEventState::Cancelled) if kind.is_step() => ("step wait", line(BAR_Y)),
             (_, HistoryEventState::Unread | HistoryEventState::Skipped) => ("step", line(BAR_Y)),
@@ -208,7 +273,7 @@ impl Waterfall<'_> {
                 span { (counts) @if event.state == HistoryEventState::Pending { " pending" } } " "
             } @else if !is_obvious {
                 span {
-                    (event.state_name())
+                    @if self.is_failing(event) { "retrying" } @else { (event.state_name()) }
                     @if event.state == HistoryEventState::Open {
                         @if let Some(due) = event.due_at { " until " (minute(due, self.visit.now())) }
                     }

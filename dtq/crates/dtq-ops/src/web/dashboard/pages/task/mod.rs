@@ -20,6 +20,7 @@ use maud::{Markup, html};
 
 use super::activity::describe;
 use crate::common::groups::is_in_paused_group;
+use crate::common::workflows::{RelatedTasks, describe_attempts, read_related};
 use crate::text::phrases::{count, duration, minute, number, time_of_day};
 use crate::text::times::absolute;
 use crate::web::Role;
@@ -51,19 +52,16 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         Err(error) => (WorkflowHistory::default(), or_notice("The history", Err(error))),
     };
     let events = history::selected(&visit, &history)?;
-    let parent = match &task.parent {
-        // The link works without the name of the workflow.
-        Some(id) => {
-            visit.client().get(id).await.ok().flatten().map(|parent| values::record(parent, visit.access.role()))
-        }
-        None => None,
-    };
+    let mut ids = history::shown_tasks(&visit, &history, events.clone());
+    ids.extend(task.parent.iter().chain(&task.blocked_by));
+    let related = read_related(&visit.client(), ids).await.into_iter();
+    let related: RelatedTasks = related.map(|(id, task)| (id, values::record(task, visit.access.role()))).collect();
     let actions = manual_actions(&visit, &task).await;
     let is_group_paused = is_in_paused_group(&visit.client(), &task).await?;
     let main = html! {
-        (head(&visit, &task, parent.as_ref(), &history, is_group_paused))
+        (head(&visit, &task, &related, &history, is_group_paused))
         (unreadable)
-        (history::waterfall(&visit, &task, &history, events))
+        (history::waterfall(&visit, &task, &related, &history, events))
         // The attempts of a workflow say something only if they have failed.
         @if history.events.is_empty() || task.status == Status::Retrying || task.attempts.len() > 1 {
             (attempts::table(&visit, &task))
@@ -94,7 +92,7 @@ fn stored_json(task: &Record) -> impl Iterator<Item = (&'static str, Cow<'_, [u8
 fn head(
     visit: &Visit,
     task: &Record,
-    parent: Option<&Record>,
+    related: &RelatedTasks,
     history: &WorkflowHistory,
     is_group_paused: bool,
 ) -> Markup {
@@ -109,7 +107,11 @@ fn head(
         }
         @if let Some(crashes) = describe_crashes(task) { (fact("Crashes", crashes)) }
         @if let Some(progress) = &task.progress { (fact("Progress", format!("{} {}", progress.done, progress.message))) }
+        @if let Some(first) = task.blocked_by.as_ref().and_then(|id| related.get(id)) {
+            (fact("Blocked by", html! { a href=(task_link(&first.id)) { (first.id) } " " (describe_attempts(first)) }))
+        }
         @if let Some(id) = &task.parent {
+            @let parent = related.get(id);
             (fact("Step of", html! {
                 a href=(task_link(id)) { @if let Some(parent) = parent { (parent.task) } @else { (id) } }
                 @if let Some(parent) = parent { " " (status(parent.status)) }
@@ -167,8 +169,11 @@ fn describe_status(task: &Record, is_group_paused: bool, now: Timestamp) -> Desc
         return Description { severity: Severity::Bad, state: "is blocked".into(), detail };
     }
     if task.cancel_requested && task.policy.workflow {
-        let detail = "It will end once its steps and compensations have finished, unless its pivot succeeds.";
-        return plain("is being cancelled", detail);
+        let awaited = task.waits_for.as_deref().filter(|awaited| !awaited.is_empty());
+        return plain(
+            "is being cancelled",
+            &awaited.map(|awaited| format!("It is waiting for {awaited}.")).unwrap_or_default(),
+        );
     }
     match (task.status, task.waits_for.as_deref()) {
         (Status::Delayed, _) => plain("is delayed", &format!("It starts at {due}.")),
