@@ -4,6 +4,7 @@
 mod cancel;
 mod deployments;
 mod determinism;
+mod outages;
 mod requeue;
 mod resumptions;
 mod retention;

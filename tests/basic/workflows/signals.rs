@@ -63,7 +63,7 @@ async fn an_early_signal_and_a_limit_keep_the_history(w: &World) {
 const APPROVED: Signal<String> = Signal::new("approved");
 const NUMBER: Signal<u32> = Signal::new("number");
 
-async fn a_signal_before_the_deadline_wins_although_no_worker_ran_in_time(w: &World) {
+async fn an_accepted_signal_wins_against_a_timer_that_no_worker_has_fired(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let in_time = flow_approval::enqueue().on(&fixture.client).await.unwrap();
@@ -77,8 +77,7 @@ async fn a_signal_before_the_deadline_wins_although_no_worker_ran_in_time(w: &Wo
     late.signal(APPROVED, "bob".into()).await.unwrap();
     let worker = fixture.worker().await;
     assert_eq!(in_time.result(TIMEOUT).await.unwrap(), "approved by ann");
-    assert_eq!(late.result(TIMEOUT).await.unwrap(), "too late");
-    assert_eq!(log(&late).await, ["ended with unread signals: approved"]);
+    assert_eq!(late.result(TIMEOUT).await.unwrap(), "approved by bob");
     worker.stop().await;
 }
 
@@ -230,18 +229,73 @@ async fn a_signal_by_key_reaches_the_running_workflow_before_its_successor(w: &W
     fixture.reaches(&running, Status::Waiting).await;
     let successor = flow_draft::enqueue(2).on(&fixture.client).await.unwrap();
     for (handle, version, name) in [(running, 1, "ann"), (successor, 2, "bob")] {
+        assert_eq!(flow_draft::by_key("draft").on(&fixture.client).await.unwrap().unwrap().id(), handle.id());
         flow_draft::by_key("draft").on(&fixture.client).signal(APPROVED, name.into()).await.unwrap();
         assert_eq!(handle.result(TIMEOUT).await.unwrap(), (version, name.into()));
     }
     worker.stop().await;
 }
 
+#[dtq::task]
+async fn flow_drain(flow: &Flow) -> Vec<u32> {
+    flow.finally(step_wait::enqueue());
+    let mut numbers = Vec::new();
+    while let Some(number) = flow.try_signal(NUMBER).await {
+        numbers.push(number);
+    }
+    numbers
+}
+
+async fn each_signal_is_taken_or_shown_or_refused(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = flow_drain::enqueue().on(&fixture.client).await.unwrap();
+    handle.signal(NUMBER, 1).await.unwrap();
+    handle.signal(GO, ()).await.unwrap();
+    handle.signal(NUMBER, 2).await.unwrap();
+    let worker = fixture.worker().await;
+    fixture.probe.wait_for("waits", 1).await;
+    let refusal = handle.signal(NUMBER, 3).await.unwrap_err();
+    assert!(refusal.to_string().ends_with("is ending"), "{refusal}");
+    fixture.probe.open(1);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), [1, 2]);
+    assert_eq!(log(&handle).await, ["ended with unread signals: go"]);
+    assert!(states(&fixture, &handle, HistoryEventKind::Signal).await.contains(&HistoryEventState::Unread));
+    worker.stop().await;
+
+    assert_eq!(outcome(requeue_of(&fixture, &handle).include_succeeded().force()).await, ActionOutcome::Done);
+    handle.signal(NUMBER, 4).await.unwrap();
+}
+
+async fn the_store_refuses_an_ending_that_has_missed_a_signal(w: &World) {
+    let handle = flow_drain::enqueue().on(&Client::with_store(w.store())).await.unwrap();
+    let lease = w.claim_one().await.lease;
+    handle.signal(NUMBER, 1).await.unwrap();
+    for (seen, is_applied) in [(0, false), (1, true)] {
+        let ending = dtq::store::AdvanceRequest {
+            lease: lease.clone(),
+            read: Default::default(),
+            writes: 0,
+            handled_signals: seen,
+            has_unreadable_signals: false,
+            unless_cancelled: true,
+            closes_after: Some(seen),
+            milestone: None,
+            entry: Default::default(),
+            tasks: Vec::new(),
+            replace: None,
+        };
+        assert_eq!(w.store().advance(ending).await.unwrap(), is_applied);
+    }
+}
+
 on_all_stores! {
+    each_signal_is_taken_or_shown_or_refused,
+    the_store_refuses_an_ending_that_has_missed_a_signal,
     a_signal_by_key_reaches_the_running_workflow_before_its_successor,
     a_signal_does_not_keep_a_queued_workflow_from_being_replaced,
     a_signal_or_a_time_resumes,
     an_early_signal_and_a_limit_keep_the_history,
-    a_signal_before_the_deadline_wins_although_no_worker_ran_in_time,
+    an_accepted_signal_wins_against_a_timer_that_no_worker_has_fired,
     a_workflow_with_a_key_continues_as_new,
     wrong_ways_to_continue_are_errors,
     unread_signals_survive_continue_as_new,

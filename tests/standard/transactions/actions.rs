@@ -156,3 +156,32 @@ async fn signals_reach_workflows_by_id_key_and_group() -> anyhow::Result<()> {
     assert!(matches!(late, Err(SignalError::Finished { status: Status::Succeeded, .. })), "{late:?}");
     Ok(())
 }
+
+#[dtq::task(unique)]
+async fn till(flow: &Flow) -> u32 {
+    flow.signal(PAID).await
+}
+
+#[tokio::test]
+async fn a_signal_that_commits_too_late_stays_in_the_history() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let workflow = till::enqueue().await?;
+    let mut tx = f.begin().await;
+    till::by_arguments().signal(PAID, 2).in_transaction(&mut tx).await?;
+    workflow.signal(PAID, 1).await?;
+    assert_eq!(f.drain().await.results::<till>(), [1]);
+    tx.commit().await?;
+    let late = f.client().history(workflow.id()).await?.events.pop().unwrap();
+    assert_eq!((late.state_name(), late.value.as_deref()), ("unread", Some("2")));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_thousand_signals_by_key_are_accepted() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    order::enqueue(1).await?;
+    let signal = "SELECT signal('paid', '1', task => 'order', key => 'order-1')";
+    f.sql.run(&format!("{signal} FROM generate_series(1, 1000)"));
+    assert!(format!("{:?}", f.sql.try_run(signal)).contains("1000 unread signals"));
+    Ok(())
+}

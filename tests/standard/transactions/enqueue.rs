@@ -184,3 +184,32 @@ async fn what_cannot_work_names_its_remedy() -> anyhow::Result<()> {
     assert_has(error(&server.url(), &Client::connect("sqlite::memory:")?).await, "TestApp::postgres");
     Ok(())
 }
+
+#[tokio::test]
+async fn other_arguments_for_an_idempotency_key_are_reported() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let mut connection = f.pool.acquire().await?;
+    // The key belongs to a request at first, and then to a task.
+    for _ in 0..2 {
+        for (cents, differs) in [(500, false), (700, true), (500, false)] {
+            let handle = echo::enqueue(cents).idempotency_key("order-1").in_transaction(&mut connection).await?;
+            assert_eq!(handle.payload_differs(), differs);
+        }
+        let _ = f.drain().await;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_last_committed_time_of_a_unique_task_counts() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let now = f.client().store().now().await?;
+    let mut tx = f.begin().await;
+    let mut handles = Vec::new();
+    for hours in [2, 1, 2, 3, 2] {
+        handles.push(sync::enqueue(7, 1).at(now.plus(hours * HOUR)).in_transaction(&mut tx).await?);
+    }
+    tx.commit().await?;
+    assert_eq!(handles[0].record().await?.unwrap().due_at, Some(now.plus(2 * HOUR)));
+    Ok(())
+}

@@ -137,7 +137,18 @@ async fn the_oldest_ready_task_may_have_been_skipped(w: &World) {
     assert_eq!(oldest(w).await, Some(3));
 }
 
+async fn a_rate_limit_does_not_make_a_task_younger(w: &World) {
+    w.enqueue_many(2, || task("a").group("7")).await;
+    w.advance(5 * MINUTE);
+    let failure = dtq::types::Failure::new(dtq::types::ErrorKind::RateLimited, "429");
+    for attempt in w.claim(2).await {
+        w.settle(&attempt, dtq::store::Transition::RateLimited { delay: MINUTE, failure: failure.clone() }).await;
+    }
+    assert_eq!(oldest(w).await, Some(5));
+}
+
 on_all_stores! {
+    a_rate_limit_does_not_make_a_task_younger,
     a_queue_that_never_was_counts_nothing,
     every_status_is_counted,
     counts_add_up_over_many_tasks,
