@@ -1,6 +1,6 @@
 use dtq::prelude::*;
 
-#[dtq::task(timeout = "1m", max_attempts = 3, concurrency = 2)]
+#[dtq::task(max_crashes = 2, max_attempts = 3, concurrency = 2)]
 async fn fulfill(flow: &Flow, #[state] name: &String, ctx: &Context) {
     let _ = (flow, name, ctx);
 }

@@ -1,12 +1,12 @@
-"""Checks the pages of two workflows. With a folder in DTQ_TEST_SCREENSHOTS, it stores their pictures there."""
+"""Checks the pages of three workflows. With a folder in DTQ_TEST_SCREENSHOTS, it stores their pictures there."""
 import os
 import sys
 
 from playwright.sync_api import expect
 from shop import Dashboard, chromium
 
-PORT, SHORT, LONG = sys.argv[1:]
-ROWS = ".history tbody tr"
+PORT, SHORT, LONG, TRIP = sys.argv[1:]
+ROWS = ".history tbody tr:not(.details)"
 
 
 def fits(page, name):
@@ -47,6 +47,16 @@ def any_of_10_000_steps_is_two_links_away(dashboard, width):
     fits(page, "workflow-range")
 
 
+def a_trip_in_an_outage_says_what_it_waits_for(dashboard, width):
+    page = dashboard.open(f"task?id={TRIP}", width=width)
+    expect(page.locator("h1")).to_contain_text("the result of hotel, to undo it")
+    history = page.locator(".history")
+    expect(history).to_contain_text("undoes flight: succeeded")
+    for text in ["its timeout of 3s has passed", "the hotel refuses connections", "the car cannot be returned", '{"item":"hotel"}']:
+        expect(history.get_by_text(text)).to_be_visible()
+    fits(page, "workflow-outage")
+
+
 def a_signal_is_sent_from_a_phone(dashboard):
     page = dashboard.open(f"task?id={SHORT}", width=390)
     page.locator("summary", has_text="Send signal").click()
@@ -62,5 +72,6 @@ with chromium() as browser:
     for pixels in (1440, 390):
         three_steps_show_results_errors_and_waits(served, pixels)
         any_of_10_000_steps_is_two_links_away(served, pixels)
+        a_trip_in_an_outage_says_what_it_waits_for(served, pixels)
     a_signal_is_sent_from_a_phone(served)
     assert not served.errors, served.errors

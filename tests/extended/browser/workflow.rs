@@ -52,6 +52,23 @@ async fn import(flow: &Flow) {
     }
 }
 
+#[dtq::task]
+async fn book(item: String) -> Result<String, TaskError> {
+    if item == "hotel" { Err("the hotel refuses connections".into()) } else { Ok(item) }
+}
+
+#[dtq::task]
+async fn release(item: String) -> Result<(), TaskError> {
+    if item == "car" { Err("the car cannot be returned".into()) } else { Ok(()) }
+}
+
+#[dtq::task(timeout = "3s")]
+async fn trip(flow: &Flow) -> Result<(), TaskError> {
+    let booking = |item: &str| flow.run(book::enqueue(item.to_owned())).named(item).compensate_with(release::enqueue);
+    tokio::try_join!(booking("flight"), booking("hotel"), booking("car"))?;
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_of_a_workflow_is_readable_with_3_steps_and_with_10_000() {
     let folder = temp_dir();
@@ -59,8 +76,9 @@ async fn the_page_of_a_workflow_is_readable_with_3_steps_and_with_10_000() {
     let client = Client::sqlite(folder.path().join("dtq.db"), options).unwrap();
     let mut app = App::new();
     app.only_registered().register::<reserve>().register::<charge>().register::<send_receipt>().register::<fulfill>();
-    app.register::<import_row>().register::<import>();
+    app.register::<import_row>().register::<import>().register::<book>().register::<release>().register::<trip>();
     let worker = Worker::new(client.clone(), app, WorkerConfig::new()).unwrap().start().await.unwrap();
+    let trip = trip::enqueue().on(&client).await.unwrap();
     let long = import::enqueue().on(&client).await.unwrap();
     long.result(Duration::from_secs(300)).await.unwrap();
     let short = fulfill::enqueue(17).on(&client).await.unwrap();
@@ -68,6 +86,7 @@ async fn the_page_of_a_workflow_is_readable_with_3_steps_and_with_10_000() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut script = super::script("workflow.py");
     script.args([listener.local_addr().unwrap().port().to_string(), short.id().to_string(), long.id().to_string()]);
+    script.arg(trip.id().to_string());
     let site = Site::new(client.clone(), |_| Some(Access::new("you", Role::Operate)));
     tokio::spawn(async move { axum::serve(listener, site.router()).await });
     tokio::task::spawn_blocking(move || stdout_of(&mut script)).await.unwrap();

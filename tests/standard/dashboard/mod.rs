@@ -1,6 +1,7 @@
 //! The dashboard on all stores, as a browser without a script uses it. `tests/extended/browser` has the tests in a real browser.
 
 mod actions;
+mod commands;
 mod failures;
 mod groups;
 mod large_store;

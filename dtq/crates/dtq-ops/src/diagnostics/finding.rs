@@ -1,6 +1,6 @@
 //! A problem that a check has found, and its remedy.
 
-use dtq_core::types::{QueueName, TaskId};
+use dtq_core::types::{ErrorKind, QueueName, TaskId};
 use dtq_runtime::registry::IF_RENAMED;
 
 use super::failures::{CommonError, ErrorState, Selection};
@@ -190,8 +190,7 @@ impl Finding {
             }
             Kind::FailingForLong => format!(
                 "`{program} failures --queue {queue}` shows the errors; once the cause is fixed, the tasks continue by themselves; to \
-                 skip the wait, run `{program} run-now --queue {queue} --status retrying`, or `{program} queue resume {queue}` \
-                 for rate-limited tasks"
+                 skip the wait, run `{program} run-now --queue {queue} --status retrying`"
             ),
             Kind::BlockedWorkflow => format!(
                 "deploy a version that passes `tasks --check`, then run `{program} run-now --queue {queue} --error-kind blocked`; \
@@ -246,7 +245,7 @@ impl Finding {
             Kind::Memory => {
                 format!(
                     "run `{program} queue prune`, purge dead letters, shorten the `retention` of tasks, or raise maxmemory; \
-                     `{program} queue purge` deletes a backlog that you do not need"
+                     `{program} queue purge QUEUE` deletes a backlog that you do not need"
                 )
             }
             Kind::MixedVersions => "finish the deployment, or roll it back".into(),
@@ -262,6 +261,9 @@ fn remedy_for_error(error: &CommonError, program: &str) -> String {
     let mut actions = Vec::new();
     if error.retries.count > 0 {
         actions.push(format!("retry the tasks with {}", command("run-now", &error.retries)));
+    }
+    if error.kind == ErrorKind::RateLimited {
+        actions.push(format!("end the cooldowns with `{program} queue resume {}`", error.queue));
     }
     if error.can_requeue() {
         actions.push(format!("requeue the dead letters with {}", command("requeue", &error.dead_letters)));
