@@ -114,7 +114,7 @@ pub use dtq_runtime::registry;
 /// | `priority` | 0 to 9 | 5 | the priority within the queue; 9 is claimed first |
 /// | `max_attempts` | 1 or more, or `"unlimited"` | 30 | the maximum number of attempts, including the first; the defaults last about 18 hours |
 /// | `max_crashes` | 1 or more | 5 | the task fails permanently when this many attempts have lost their worker |
-/// | `timeout` | a duration, or `"none"` | none | the timeout of one attempt |
+/// | `timeout` | a duration, or `"none"` | none | the timeout of one attempt, or of a whole [workflow](Flow#deadlines) |
 /// | `backoff` | `exponential`, `exponential(base, factor, cap, jitter)`, `linear(step, cap)`, `fixed("5s")`, or the path of a `fn(u32) -> Duration` | `exponential(base = "1s", factor = 2, cap = "1h", jitter = 0.2)` | the delay between attempts |
 /// | `permanent_if` | the path of a `fn(&E) -> bool` | none | returns true for errors that must not be retried |
 /// | `retention` | a duration | `"1h"` | how long the record and the result of a finished task are kept; `"0s"` keeps nothing |

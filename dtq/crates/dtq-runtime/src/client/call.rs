@@ -168,7 +168,7 @@ macro_rules! option_methods {
 
         /// Delays the task until the given time on the store's clock. A time in the past means no delay.
         ///
-        /// The enqueue fails if calls of the task are [merged](UniqueMode), because that could move the time.
+        /// If the call is [merged](UniqueMode) into a waiting task, it moves that task to this time.
         pub fn at(mut self, instant: impl Into<Timestamp>) -> Self {
             self.options.overrides.delay = Delay::At(instant.into());
             self
@@ -193,7 +193,7 @@ macro_rules! option_methods {
 
         /// Sets the time limit of each attempt, which must not be zero. By default there is none.
         ///
-        /// A call of a workflow is invalid with this option.
+        /// For a workflow, it is the [deadline](crate::Flow#deadlines) of the whole workflow.
         pub fn timeout(mut self, timeout: Duration) -> Self {
             self.options.overrides.timeout = Some(dtq_core::types::Limit::AtMost(timeout));
             self
