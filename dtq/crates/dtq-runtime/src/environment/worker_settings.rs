@@ -59,7 +59,7 @@ pub const SETTINGS: &[WorkerSetting] = &[
     WorkerSetting {
         name: "drain-timeout",
         help: "How long a shutdown waits for running tasks",
-        default: "30s",
+        default: "25s",
         setter: Setter::Duration(WorkerConfig::drain_timeout),
     },
     WorkerSetting {
