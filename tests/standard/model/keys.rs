@@ -41,13 +41,18 @@ impl Model {
             return self.merge(payload, new, due).map(|task| Reply::Existing { task, other_arguments: false });
         }
         let owned = self.owner(true, new.queue, new.unique?.key)?;
+        let (task, other_arguments) = (owned.task, self.payload_differs(owned.task, payload));
         if self.status_of(&owned).is_some_and(|status| !status.is_terminal()) {
-            if self.task(owned.task).cancel_requested && self.task(owned.task).dropped_by.is_none() {
+            let is_cancelled = self.task(task).cancel_requested && self.task(task).dropped_by.is_none();
+            if is_cancelled && !self.has_started(task) {
                 return None;
             }
-            self.join(owned.task, new, is_step);
+            self.join(task, new, is_step);
+            if is_cancelled {
+                return Some(Reply::InProgress { task, other_arguments });
+            }
         }
-        Some(Reply::Existing { task: owned.task, other_arguments: self.payload_differs(owned.task, payload) })
+        Some(Reply::Existing { task, other_arguments })
     }
 
     /// A call relies on the unfinished owner of its key.

@@ -31,7 +31,8 @@ pub trait TaskStore: Send + Sync {
     ///    over.
     /// 2. If it has a unique key, the [`UniqueMode`] decides:
     ///    - A *skipping* call returns the task that owns the key, and states whether its payload differs. A key whose task is
-    ///      deleted or finished is free, unless its period has not ended. So is one whose task is being cancelled.
+    ///      deleted or finished is free, unless its period has not ended. So is one whose task is being cancelled. But a started
+    ///      workflow may still undo its steps or pass its pivot, so it keeps the key, and the call is refused.
     ///    - A *merging* call changes and returns the last unfinished task with the key, unless that is running or is a started
     ///      workflow. If there is no task to change, the call creates a *successor*, which is `waiting` instead of `queued` until
     ///      the unfinished task has ended.
@@ -177,7 +178,7 @@ pub enum EnqueueOutcome {
 /// Why a task was not enqueued.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
-    /// Another task has the idempotency key, and is not finished.
+    /// An unfinished task has the idempotency key, or a workflow that is being cancelled has the unique key.
     InProgress {
         /// The id of that task.
         id: TaskId,

@@ -102,6 +102,7 @@ DECLARE
     _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.name, _now => _at);
     _has_same_idempotency_key boolean := _owner IS NOT NULL;
     _task record;
+    _is_cancelled boolean;
 BEGIN
     IF NOT _has_same_idempotency_key AND _call.ordering = 'merge' THEN
         RETURN merge_call(_queue, _call, _payload);
@@ -111,8 +112,9 @@ BEGIN
         RETURN NULL;
     END IF;
 
-    SELECT id, status, is_step, payload_hash, cancel_reason INTO _task FROM tasks WHERE id = id_of(_owner);
-    IF NOT _has_same_idempotency_key AND _task.cancel_reason IS NOT NULL AND is_being_cancelled(_task.id) THEN
+    SELECT id, status, is_step, payload_hash, cancel_reason, workflow_started INTO _task FROM tasks WHERE id = id_of(_owner);
+    _is_cancelled := _task.cancel_reason IS NOT NULL AND is_being_cancelled(_task.id);
+    IF _is_cancelled AND NOT _task.workflow_started AND NOT _has_same_idempotency_key THEN
         RETURN NULL;
     ELSIF _task.is_step AND _task.status <= 'running' AND _call.is_step IS NOT TRUE THEN
         -- From now on, this caller relies on the task too.
@@ -120,7 +122,7 @@ BEGIN
         UPDATE tasks SET dead_letter = true WHERE id = _task.id AND FOUND AND _call.dead_letter AND NOT dead_letter;
     END IF;
     RETURN json_build_object('owner', _owner, 'other_arguments', (_task.payload_hash <> _call.payload_hash) IS TRUE,
-                             'in_progress', _has_same_idempotency_key AND _task.status <= 'running');
+                             'in_progress', _is_cancelled OR _has_same_idempotency_key AND _task.status <= 'running');
 END $$;
 
 -- Returns the positions of the calls that may meet another task with their key or in their ordered group.

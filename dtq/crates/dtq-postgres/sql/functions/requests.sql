@@ -112,7 +112,7 @@ DECLARE
     _applied bigint[];  -- the numbers of `_calls`
     _folded_into bigint[];  -- for each request, one of `_applied`
     _outcomes jsonb;
-    _differing text;
+    _owners text;
 BEGIN
     FOR _own IN
         SELECT request, keys, number, first_value(number) OVER alike AS first, last_value(number) OVER alike AS last
@@ -145,7 +145,8 @@ BEGIN
     _applied := _applied[:jsonb_array_length(_outcomes)];
     IF _contested <> '{}' THEN
         WITH merged AS (
-            SELECT request.task, owner.id, owner.public_id, owner.ordering IS DISTINCT FROM 'merge' AND owner.payload_hash <> hash AS differs
+            SELECT request.task, owner.id, owner.public_id,
+                   owner.ordering IS DISTINCT FROM 'merge' AND (owner.payload_hash <> hash OR owner.cancel_reason IS NOT NULL) AS is_in_vain
             FROM jsonb_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(coalesce(value ->> 'owner', value #>> '{}'))) AS owner,
                  unnest(array_positions(_folded_into, _applied[ordinality])) AS place,
                  LATERAL (SELECT task, (body -> 'payload_hash')::bigint AS hash FROM requests WHERE number = _numbers[place] LIMIT 1) AS request
@@ -153,8 +154,9 @@ BEGIN
         ), inserted AS (
             INSERT INTO merged_calls (public_id, owner) SELECT task, id FROM merged
         )
-        SELECT string_agg(DISTINCT public_id, ', ') INTO _differing FROM merged WHERE differs;
-        PERFORM warn('enqueues in transactions found existing tasks with different arguments: ' || _differing) WHERE _differing IS NOT NULL;
+        SELECT string_agg(DISTINCT public_id, ', ') INTO _owners FROM merged WHERE is_in_vain;
+        PERFORM warn('enqueues in transactions found existing tasks that have different arguments or are cancelled: ' || _owners)
+        WHERE _owners IS NOT NULL;
     END IF;
     DELETE FROM requests WHERE number = ANY (_numbers) AND _folded_into[array_position(_numbers, number)] = ANY (_applied);
     RETURN cardinality(_applied) = cardinality(_calls);
@@ -178,6 +180,8 @@ BEGIN
     IF _request.kind = 'signal' AND _ids = '{}' AND NOT _is_for_group THEN
         -- The workflow has ended since the call, and has released its key.
         _ids := ARRAY(SELECT id FROM tasks WHERE id = (_request.body -> 'recipient')::bigint);
+        PERFORM warn(format('workflow %s was deleted before a transaction committed its signal', coalesce(_request.task, _request.unique_key)))
+        WHERE _ids = '{}';
     END IF;
     _action.delay_ms := _action.delay_ms - age_of(_request.called_at);
     FOREACH _id IN ARRAY _ids LOOP

@@ -60,9 +60,10 @@ local function conflict(q, priority, name, payload, options, how, tail)
     if not tail.is_empty then return merge(q, priority, name, payload, options, how) end
   elseif options.unique_key then
     local owner, id = keys.unique_owner(q, name, options)
-    if owner and is_being_cancelled(q, owner) then return nil end
+    local is_cancelled = owner and is_being_cancelled(q, owner)
+    if not id or (is_cancelled and not tasks.is_started_workflow(owner)) then return nil end
     if owner then workflows.join(q, owner, options) end
-    if id then return existing('existing', owner or tasks.find(q, id), payload, options, id) end
+    return existing(is_cancelled and 'in_progress' or 'existing', owner or tasks.find(q, id), payload, options, id)
   end
 end
 

@@ -107,9 +107,12 @@ pub enum EnqueueError {
         enqueued: Arc<[TaskId]>,
     },
     /// The task with this idempotency key is not finished.
+    ///
+    /// A call that would be [skipped](dtq_core::types::UniqueMode) gets this error too, if a started workflow has its unique key and
+    /// is being cancelled.
     #[error(
-        "task {task:?}: the idempotency key {key:?} is in use by task {id}, which has not finished; wait for that \
-         task, or use another key"
+        "task {task:?}: the key {key:?} is in use by task {id}, which has not finished; wait for that task, \
+         or use another key"
     )]
     #[non_exhaustive]
     InProgress {

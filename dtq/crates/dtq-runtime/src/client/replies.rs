@@ -15,18 +15,19 @@ pub(super) struct Names(Vec<Named>);
 #[derive(Clone, Default)]
 struct Named {
     task: String,
-    idempotency_key: String,
+    key: String,
 }
 
 impl Names {
-    /// Returns `None` when no task has an idempotency key, so that none can be refused for its key.
+    /// Returns `None` when no task has a key, so that none can be refused for its key.
     pub(super) fn of(tasks: &[NewTask]) -> Option<Self> {
-        if tasks.iter().all(|task| task.idempotency.is_none()) {
+        if !tasks.iter().any(NewTask::has_keys) {
             return None;
         }
-        let named = |task: &NewTask| Named {
-            task: task.task.clone(),
-            idempotency_key: task.idempotency.as_ref().map(|key| key.key.clone()).unwrap_or_default(),
+        let named = |task: &NewTask| {
+            let idempotency_key = task.idempotency.as_ref().map(|idempotency| &idempotency.key);
+            let key = idempotency_key.or(task.unique.as_ref().map(|unique| &unique.key));
+            Named { task: task.task.clone(), key: key.cloned().unwrap_or_default() }
         };
         Some(Self(tasks.iter().map(named).collect()))
     }
@@ -65,9 +66,9 @@ fn stored(reply: &EnqueueOutcome) -> Option<TaskId> {
 }
 
 fn error(refusal: Refusal, named: Named, stored: &Arc<[TaskId]>) -> EnqueueError {
-    let Named { task, idempotency_key } = named;
+    let Named { task, key } = named;
     match refusal {
-        Refusal::InProgress { id, .. } => EnqueueError::InProgress { task, key: idempotency_key, id },
+        Refusal::InProgress { id, .. } => EnqueueError::InProgress { task, key, id },
         Refusal::Full(QueueFull { queue, depth, limit }) => {
             EnqueueError::QueueFull { queue, depth, limit, enqueued: stored.clone() }
         }

@@ -128,6 +128,11 @@ fn accept(
         ) => {
             tracing::warn!(task = task.task, existing = %id, "outbox row skipped: a task with different arguments has its key");
         }
+        (Ok(task), RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::InProgress { id, .. })))
+            if task.idempotency.is_none() =>
+        {
+            tracing::warn!(task = task.task, existing = %id, "outbox row skipped: a cancelled workflow still has its key");
+        }
         _ => {}
     }
     Ok(Accepted { queue: queue.clone(), task: task.ok(), outcome })

@@ -85,7 +85,12 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
         return Ok(None);
     };
     let head = head.filter(|head| !head.status.is_terminal());
-    if head.as_ref().map_or(!owner.has_period(), is_being_cancelled) {
+    let is_cancelled = head.as_ref().is_some_and(is_being_cancelled);
+    let is_free = match &head {
+        Some(head) => is_cancelled && !head.flags.is_started_workflow(),
+        None => !owner.has_period(),
+    };
+    if is_free {
         return Ok(None);
     }
 
@@ -93,7 +98,12 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
         txn.join(head, task)?;
     }
     let id = owner.task.in_queue(&task.queue);
-    Ok(Some(EnqueueOutcome::Existing { id, other_arguments: txn.differs(owner.task, &task.payload)? }))
+    let other_arguments = txn.differs(owner.task, &task.payload)?;
+    Ok(Some(if is_cancelled {
+        EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
+    } else {
+        EnqueueOutcome::Existing { id, other_arguments }
+    }))
 }
 
 /// A dropped step does not count, because a call that joins it revives it.

@@ -18,7 +18,7 @@
 -- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has
 --                                       other arguments
---          in_progress <id>             refused: this task of its idempotency key is unfinished; or `in_progress_other`
+--          in_progress <id>             refused: this task has its key, and is unfinished; or `in_progress_other`
 --          full <depth> <limit>         refused for the depth limit of the queue
 --
 -- A sender has at most one call in progress, and numbers its calls. After a lost reply it repeats the call.
