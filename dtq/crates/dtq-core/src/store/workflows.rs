@@ -329,6 +329,7 @@ pub enum SignalOutcome {
     /// The signal is stored.
     Stored,
     /// The workflow has this status. It has ended or is [closed](AdvanceRequest::closes_after), and is not in the list of dead letters.
+    /// A dead letter refuses signals too if it has an error of the kind `cleanup` or `undone`.
     Finished(Status),
     /// The workflow has [`MAX_UNREAD_SIGNALS`] unread signals.
     TooMany,

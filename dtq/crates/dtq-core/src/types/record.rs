@@ -69,6 +69,12 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
+    /// Returns true for the errors of a saga whose function has ended, and which therefore refuses signals.
+    #[doc(hidden)]
+    pub const fn ends_saga(self) -> bool {
+        matches!(self, Self::Cleanup | Self::Undone)
+    }
+
     const ALL: [Self; 17] = [
         Self::Error,
         Self::Permanent,

@@ -96,8 +96,10 @@ BEGIN
     RETURN 'waiting';
 END $$;
 
+-- See `ErrorKind::ends_saga`.
 CREATE FUNCTION accepts_signals(_task tasks) RETURNS boolean STABLE
-RETURN _task.status <= 'running' AND (workflow_of(_task.id)).is_closed IS NOT TRUE OR is_dead_letter(_task);
+RETURN _task.status <= 'running' AND (workflow_of(_task.id)).is_closed IS NOT TRUE
+    OR is_dead_letter(_task) AND (_task.failures[cardinality(_task.failures)] ->> 'kind' IN ('cleanup', 'undone')) IS NOT TRUE;
 
 -- `_pending` counts the signals that are still in `requests`.
 CREATE FUNCTION has_too_many_signals(_workflow bigint, _pending bigint DEFAULT 0) RETURNS boolean STABLE

@@ -36,7 +36,7 @@ impl StepError {
 #[non_exhaustive]
 pub enum SignalError {
     /// The workflow has ended, or its function has and only cleanups are left. A dead letter still accepts signals, and receives
-    /// them after its requeue.
+    /// them after its requeue, unless it is a saga that was undone or could not clean up.
     #[error("the signal was not sent: workflow {id} {}", describe_end(*status))]
     #[non_exhaustive]
     Finished {

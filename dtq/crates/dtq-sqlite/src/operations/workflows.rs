@@ -166,10 +166,12 @@ pub(super) fn with_unreadable_signals(view: &View<'_>, queue: &QueueName, limit:
 pub(super) fn signal(txn: &mut Txn<'_>, workflow: &TaskId, name: &str, value: &RawValue) -> JobResult<SignalOutcome> {
     let Some(mut queue_txn) = txn.queue(workflow.queue())? else { return Ok(SignalOutcome::NotFound) };
     let Some(head) = queue_txn.find_task(workflow)? else { return Ok(SignalOutcome::NotFound) };
-    // A dead letter accepts signals, because it may be requeued.
-    let is_dead_letter = head.status == Status::DeadLettered && !head.discarded;
+    // A dead letter accepts signals if its requeue runs the function again.
+    let is_resumable_dead_letter = head.status == Status::DeadLettered
+        && !head.discarded
+        && !super::listing::last_failure(queue_txn.conn, head.seq)?.is_some_and(|failure| failure.kind.ends_saga());
     let counters = Counters::read(queue_txn.conn, head.seq)?;
-    if (head.status.is_terminal() || counters.is_closed) && !is_dead_letter {
+    if (head.status.is_terminal() || counters.is_closed) && !is_resumable_dead_letter {
         return Ok(SignalOutcome::Finished(head.status));
     }
     if counters.signals.saturating_sub(counters.handled) >= MAX_UNREAD_SIGNALS {

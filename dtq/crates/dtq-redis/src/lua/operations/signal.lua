@@ -11,11 +11,16 @@ local workflows = require('workflows')
 
 local DEDUPLICATION_TTL = 600000
 
+-- Such a task keeps its signals for a requeue. See `ErrorKind::ends_saga`.
+local function is_resumable_dead_letter(task)
+  local kind = tasks.last_failure(task)
+  return task.record.dead and kind ~= 'cleanup' and kind ~= 'undone'
+end
+
 -- Sends a signal to a task, which may be nil. `entry`: the entry for its history. Returns a `SignalOutcome`.
 local function send(q, task, entry)
   if not task then return 'not_found' end
-  -- A dead letter keeps its signals for a requeue. Its new keys get the rest of its retention below.
-  if task.ended and not task.record.dead then return { finished = task.status } end
+  if task.ended and not is_resumable_dead_letter(task) then return { finished = task.status } end
   local counters = workflows.keys(q, task.id)
   local sent, handled, closed = unpack(redis.call('HMGET', counters, 'signals', 'handled', 'closed'))
   if closed == '1' and not task.ended then return { finished = task.status } end
@@ -24,6 +29,7 @@ local function send(q, task, entry)
   workflows.mark(q, task, flags.WORKFLOW_KEYS)
   redis.call('HINCRBY', counters, 'signals', 1)
   workflows.append_and_wake(q, task.id, entry)
+  -- The new keys of a dead letter get the rest of its retention.
   if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end
   return 'stored'
 end
