@@ -61,6 +61,7 @@ async fn a_deadline_undoes_each_branch_as_soon_as_it_can(w: &World) {
 
     end_outage(&fixture).await;
     assert!(dead_letter(&fixture, &handle).await.starts_with("it still has to"));
+    assert!(handle.signal(GO, ()).await.is_err());
     fixture.probe.note("opened");
     requeue(&fixture).await;
     let record = fixture.reaches(&handle, Status::Cancelled).await;
@@ -104,6 +105,27 @@ async fn a_timeout_spans_all_rounds_and_starts_again_with_a_requeue(w: &World) {
     fixture.reaches(&handle, Status::Cancelled).await;
     assert_eq!(outcome(requeue_of(&fixture, &handle)).await, ActionOutcome::Done);
     eventually("it sleeps again", sleeps).await;
+    worker.stop().await;
+}
+
+#[dtq::task(timeout = "30m")]
+async fn saga_invoicing(flow: &Flow, has_shipped: bool) -> Result<(), TaskError> {
+    if has_shipped {
+        return Ok(drop(flow.run(note("invoice")).await?));
+    }
+    flow.run(note("ship")).pivot().await?;
+    flow.signal(GO).await;
+    flow.continue_as_new(saga_invoicing::enqueue(true)).await
+}
+
+async fn a_passed_deadline_does_not_cancel_the_round_after_a_pivot(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_invoicing::enqueue(false).on(&fixture.client).await.unwrap();
+    waits_for(&handle, "signal go").await;
+    let worker = an_hour_later(w, &fixture, worker).await;
+    handle.signal(GO, ()).await.unwrap();
+    handle.result(TIMEOUT).await.unwrap();
     worker.stop().await;
 }
 
@@ -178,7 +200,72 @@ async fn a_loser_is_undone_at_once_and_runs_again_only_with_its_race(w: &World) 
     }
 }
 
+#[dtq::task]
+async fn saga_persistent(flow: &Flow) -> Result<String, TaskError> {
+    loop {
+        dtq::select! {
+            hotel = book_hotel(flow) => return Ok(hotel?),
+            () = flow.signal(GO) => {}
+        }
+    }
+}
+
+async fn a_workflow_that_repeats_a_loser_is_undone(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_persistent::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("refused", 1).await;
+    handle.signal(GO, ()).await.unwrap();
+    waits_for(&handle, "the result of step_vendor, to undo it").await;
+    end_outage(&fixture).await;
+    assert!(dead_letter(&fixture, &handle).await.contains("repeats a call of `step_vendor` that has lost a race"));
+    assert_eq!(fixture.probe.notes(), ["refused", "back", "look up hotel", "undo hotel"]);
+    worker.stop().await;
+}
+
+#[dtq::task(timeout = "1h", unique(until = "finished"))]
+async fn saga_confirmed(flow: &Flow) -> Result<(), TaskError> {
+    book(flow, "flight").await?;
+    flow.signal(GO).await;
+    Ok(())
+}
+
+async fn a_late_worker_does_not_time_out_a_workflow_that_can_return(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_confirmed::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&handle, "signal go").await;
+    worker.stop().await;
+    handle.signal(GO, ()).await.unwrap();
+    w.advance(2 * HOUR);
+    let worker = fixture.worker().await;
+    handle.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes(), ["flight"]);
+    worker.stop().await;
+}
+
+async fn a_cancelled_saga_refuses_calls_of_its_key_until_it_is_undone(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let call = || saga_confirmed::enqueue().on(&fixture.client);
+    let worker = fixture.worker().await;
+    let handle = call().await.unwrap();
+    waits_for(&handle, "signal go").await;
+    worker.stop().await;
+    handle.cancel("").await.unwrap();
+    let refusal = call().await.unwrap_err();
+    assert!(matches!(&refusal, EnqueueError::InProgress { id, .. } if id == handle.id()), "{refusal}");
+
+    let worker = fixture.worker().await;
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert!(!call().await.unwrap().is_duplicate());
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_passed_deadline_does_not_cancel_the_round_after_a_pivot,
+    a_workflow_that_repeats_a_loser_is_undone,
+    a_late_worker_does_not_time_out_a_workflow_that_can_return,
+    a_cancelled_saga_refuses_calls_of_its_key_until_it_is_undone,
     a_deadline_undoes_each_branch_as_soon_as_it_can,
     a_saga_that_was_stopped_halfway_through_its_undoing_does_not_go_forward,
     a_timeout_spans_all_rounds_and_starts_again_with_a_requeue,

@@ -146,12 +146,18 @@ impl Attempt<'_> {
             journal = Journal::new(self.read_history().await?)?;
         }
         if let Some(timeout) = self.passed_timeout(&journal) {
+            // A worker that comes late must not undo a workflow that has everything it needs to return.
+            if let Ok((execution, next)) = self.execute_from_start(journal.clone()).await
+                && execution.has_returned()
+            {
+                return self.store_progress(execution, next).await;
+            }
             let reason = format!("its timeout of {} has passed", times::format_duration(timeout));
             self.write(&mut journal, &Entry::TimeOut(reason), None).await?;
             journal = Journal::new(self.read_history().await?)?;
         }
 
-        let (execution, next) = self.execute(Box::new(Execution::new(self.program.clone(), journal))).await?;
+        let (execution, next) = self.execute_from_start(journal).await?;
         self.store_progress(execution, next).await
     }
 
@@ -184,6 +190,10 @@ impl Attempt<'_> {
     async fn end_by_force(&self, reason: String) -> Result<AttemptOutcome, Abort> {
         self.cancel_steps(ALL_STEPS, CancelMode::Force).await?;
         Ok(AttemptOutcome::Drop(reason))
+    }
+
+    async fn execute_from_start(&self, journal: Journal) -> Result<(Box<Execution>, Next), Abort> {
+        self.execute(Box::new(Execution::new(self.program.clone(), journal))).await
     }
 
     /// Runs the function on a workflow thread until it waits or ends, and verifies the replay if necessary.
@@ -290,6 +300,13 @@ impl Attempt<'_> {
 
     /// Gives the tasks to enqueue their inherited metadata, and checks them before anything is written.
     async fn prepare_calls(&self, execution: &mut Execution) -> Result<Option<InvalidCall>, StoreError> {
+        if let Some((command, name)) = execution.repeated_loser() {
+            let reason = format!(
+                "it repeats a call of `{name}` that has lost a race, whose compensation could undo both: keep awaiting the \
+                 first call, or pass an argument that tells the calls apart"
+            );
+            return Ok(Some((command, reason)));
+        }
         for (command, tasks) in execution.tasks_to_enqueue() {
             Client::current()?.complete_metadata(tasks);
             for task in tasks {

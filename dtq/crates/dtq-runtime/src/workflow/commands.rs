@@ -215,6 +215,10 @@ impl Invocation {
         is_same && self.parts == other.parts
     }
 
+    pub(super) fn has_same_tasks_and_arguments(&self, other: &Self) -> bool {
+        self.has_same_tasks(other) && self.args == other.args && self.secret_args == other.secret_args
+    }
+
     fn is_reproduced_by(&self, issued: &Self) -> bool {
         if !self.has_same_tasks(issued) || self.role != issued.role {
             return false;
@@ -258,6 +262,13 @@ impl fmt::Display for Invocation {
 }
 
 impl Timer {
+    /// The name of the zero-length timer with which `Flow::try_signal` stops waiting.
+    pub(super) const OF_TRY_SIGNAL: &str = "try_signal";
+
+    pub(super) fn is_of_try_signal(&self) -> bool {
+        self.name.as_deref() == Some(Self::OF_TRY_SIGNAL)
+    }
+
     pub(super) fn after(duration: Duration) -> Self {
         let delay = u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
         Self { name: None, delay: Some(delay), due: 0 }

@@ -8,7 +8,7 @@ use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{Status, TaskId, Timestamp};
 use serde::Serialize;
 
-use super::commands::{Command, Invocation, Length, Role};
+use super::commands::{Command, Invocation, Role};
 use super::errors::StepError;
 use super::journal::{Cancellation, CommandTasks, Journal, Number, Received, Recorded};
 use super::saga::{Cleanup, CleanupRun, CleanupState, Obstacle};
@@ -453,8 +453,7 @@ impl<'a> Events<'a> {
                     event.state = HistoryEventState::InDoubt;
                 }
             }
-            // This is a part of `try_signal`.
-            Command::Timer(timer) if timer.length() == Length::Millis(0) => return None,
+            Command::Timer(timer) if timer.is_of_try_signal() => return None,
             Command::Timer(timer) => {
                 event = new(HistoryEventKind::Timer, timer.name.as_deref().unwrap_or_default());
                 event.due_at = Some(timer.due());

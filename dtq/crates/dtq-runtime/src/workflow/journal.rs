@@ -41,7 +41,7 @@ pub(super) enum Entry {
         next_number: Number,
         first_after_requeue: Number,
         round: u32,
-        /// See [`Journal::started_at`], in milliseconds. A restart has none.
+        /// See [`Journal::started_at`], in milliseconds. A restart has none, and neither has a round that follows a pivot.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         started_at: Option<i64>,
         /// The signals that are carried over, and that the function could not read.
@@ -586,7 +586,9 @@ impl Journal {
                 self.unreadable.extend(unreadable);
             }
             Entry::Progress(progress) => self.apply_progress(at, progress),
-            Entry::TimeOut(reason) => drop(self.cancellation.get_or_insert(Cancellation { at, reason, force: false })),
+            Entry::TimeOut(reason) => {
+                self.cancellation.get_or_insert(Cancellation { at, reason, force: false });
+            }
             Entry::Reopen(reopening) => self.reopen(at, reopening),
             Entry::ContinueEnding => self.continue_ending(),
             Entry::SkipFailed => self.skip_failed(),
@@ -852,7 +854,7 @@ impl Journal {
         if let Some(Cancellation { at, reason, force }) = self.cancellation.clone() {
             carried_over.push((at, HistoryEntry::Cancel { reason, force }));
         }
-        let started_at = self.started_at.map(Timestamp::as_millis);
+        let started_at = if self.saga.has_passed_pivot { None } else { self.started_at.map(Timestamp::as_millis) };
         (
             Entry::Begin { next_number: self.next_number, first_after_requeue, round, started_at, unreadable },
             carried_over,

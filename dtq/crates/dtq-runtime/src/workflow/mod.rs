@@ -122,7 +122,11 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 ///
 /// # Deadlines
 /// The `timeout` option of a workflow limits the whole workflow. When it has passed, the workflow is cancelled, which undoes a saga
-/// unless its pivot succeeds. It counts from the workflow's start or latest requeue, across all rounds.
+/// unless its pivot succeeds. It counts from the workflow's start or latest requeue, across all rounds. A round that follows a
+/// pivot gets the whole time again.
+///
+/// If no worker was running at that time, the function first receives the results and signals that are waiting. If it then
+/// returns, that outcome counts.
 #[derive(Clone)]
 pub struct Flow {
     id: TaskId,
@@ -187,9 +191,8 @@ impl Flow {
     ///
     /// Signals that arrive early are buffered and received in order, and before any timer that is due.
     ///
-    /// A signal that cannot be decoded as `T`, or
-    /// cannot be decrypted, is skipped and noted in the task's log. It is kept until another version of the code receives it, or
-    /// until you [drop it](crate::Client::drop_unreadable_signals).
+    /// A signal that cannot be decoded as `T`, or cannot be decrypted, is skipped and noted in the task's log. It is kept until
+    /// another version of the code receives it, or until you [drop it](crate::Client::drop_unreadable_signals).
     ///
     /// # Cancel safety
     /// This method is cancel safe. If another branch of a `select!` completes first, no signal is consumed.
@@ -222,7 +225,7 @@ impl Flow {
         &self,
         signal: Signal<T>,
     ) -> impl Future<Output = Option<T>> + Send + use<T> {
-        select(self.signal(signal), self.sleep(Duration::ZERO)).map(|first| match first {
+        select(self.signal(signal), self.sleep(Duration::ZERO).named(Timer::OF_TRY_SIGNAL)).map(|first| match first {
             Either::Left((value, _)) => Some(value),
             Either::Right(_) => None,
         })

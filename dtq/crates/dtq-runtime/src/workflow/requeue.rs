@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::commands::{Command, Length};
+use super::commands::Command;
 use super::errors::Stop;
 use super::execution::Execution;
 use super::function::Program;
@@ -110,9 +110,9 @@ fn failures(journal: &Journal) -> Vec<Failure> {
                 Some(Command::Step(_)) => {
                     open_steps.contains(&number) && !journal.tasks.get(&number).is_some_and(CommandTasks::has_succeeded)
                 }
-                // A timer was a deadline if it made the function stop waiting for something else. One without a length only polls.
+                // A timer was a deadline if it made the function stop waiting for something else.
                 Some(Command::Timer(timer)) => {
-                    timer.length() != Length::Millis(0) && activation.dropped.iter().any(is_step_or_signal)
+                    !timer.is_of_try_signal() && activation.dropped.iter().any(is_step_or_signal)
                 }
                 _ => false,
             };

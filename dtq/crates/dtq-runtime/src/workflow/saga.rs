@@ -8,6 +8,7 @@
 //! for the steps that depend on it, and for their cleanups. A cleanup without a step waits for all steps and all later cleanups.
 //!
 //! A *loser* is a step with a compensation that the function has gone on without. It is undone at once, however the workflow ends.
+//! The function cannot repeat its call, because the compensation could then undo both.
 //!
 //! A pivot, and a step whose compensation needs its result, can end without an answer. Such a step is *in doubt*, like a transaction
 //! that has lost its coordinator. The workflow does not guess: it becomes a dead letter, and after such a pivot it undoes nothing.
@@ -19,7 +20,7 @@ use dtq_core::types::{Status, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::commands::{Command, Role};
+use super::commands::{Command, Invocation, Role};
 use super::errors::StepError;
 use super::journal::{Journal, Number, Received, Recorded, result_of};
 
@@ -169,6 +170,13 @@ impl Saga {
         self.losers.contains(&cleanup.declared_by.number)
     }
 
+    /// Returns true if a loser has the task and the arguments of a call.
+    pub(super) fn has_lost(&self, call: &Invocation) -> bool {
+        let mut losers =
+            self.losers.iter().filter_map(|number| self.cleanups.get(number)?.declared_by.command.invocation());
+        losers.any(|loser| loser.has_same_tasks_and_arguments(call))
+    }
+
     /// Returns true if the function has returned a result or continues as new, and that is recorded as its ending.
     fn has_succeeded(&self) -> bool {
         matches!(self.ending, Some(Ending::Succeeded(_) | Ending::Continued(_)))
@@ -193,12 +201,11 @@ impl Journal {
     }
 
     /// Returns true if it is certain that the workflow fails or is cancelled without passing a pivot.
-    pub(super) fn is_undoing(&self) -> bool {
-        self.is_stopping() && self.running_pivots().is_empty()
+    pub(super) fn is_surely_undone(&self) -> bool {
+        self.is_undone_unless_pivot_succeeds() && self.running_pivots().is_empty()
     }
 
-    /// Returns true if the workflow is undone, unless a running pivot succeeds.
-    pub(super) fn is_stopping(&self) -> bool {
+    pub(super) fn is_undone_unless_pivot_succeeds(&self) -> bool {
         (self.is_being_cancelled() || self.saga.ending.is_some()) && !self.keeps_steps()
     }
 
@@ -251,7 +258,7 @@ impl Journal {
         let mut awaited = BTreeMap::new();
         for (number, cleanup) in &self.saga.cleanups {
             let Some(tasks) = self.tasks.get(number) else { continue };
-            let is_undone = self.is_stopping() || self.saga.undoes_loser(cleanup);
+            let is_undone = self.is_undone_unless_pivot_succeeds() || self.saga.undoes_loser(cleanup);
             if is_undone && cleanup.needs_result() && !cleanup.declared_by.calls_workflow && tasks.is_running() {
                 awaited.insert(tasks.store_number, cleanup);
             }
@@ -367,45 +374,15 @@ impl Journal {
     }
 
     /// Returns the pending and the running cleanups, the latest first, each with what it waits for.
-    ///
-    /// A compensation is *stuck* if it has failed, or waits for a stuck one or for a pivot in doubt. Final steps do not wait for those.
     pub(super) fn cleanup_plan(&self) -> Vec<(&Cleanup, Option<Obstacle>)> {
-        let is_running =
-            |number: &Number| self.tasks.get(number).is_some_and(|tasks| tasks.is_forward_step && tasks.is_running());
-        let last_running = self.tasks.keys().copied().filter(is_running).max();
-        let running_pivot = self.saga.pivots.keys().copied().find(is_running);
-        let pivot_in_doubt = self.in_doubt_among(self.saga.pivots.values()).next().map(|(pivot, _)| pivot.number);
-        let goes_forward = self.saga.ending.is_none() && !self.is_stopping();
-        let (mut last_stuck, mut last_active) = (None, None);
-
+        let mut planner = Planner::new(self);
         let mut plan = Vec::new();
         for (cleanup, state) in self.unfinished_cleanups() {
-            let number = cleanup.declared_by.number;
-            if let CleanupState::Failed(_) = state {
-                last_stuck = last_stuck.or(if cleanup.is_final() { None } else { Some(number) });
-                continue;
+            match state {
+                CleanupState::Failed(_) => planner.add_failed(cleanup),
+                CleanupState::Running => plan.push((cleanup, planner.add_active(cleanup, None))),
+                _ => plan.push((cleanup, planner.add_pending(cleanup))),
             }
-            let depends = |other: &Number| cleanup.first_dependant.is_some_and(|first| *other >= first);
-            let own_step = Some(number).filter(is_running);
-            let stuck_behind = pivot_in_doubt.map(Obstacle::Step).or(last_stuck.filter(depends).map(Obstacle::Cleanup));
-
-            let obstacle = if state == CleanupState::Running {
-                None
-            } else if self.saga.undoes_loser(cleanup) {
-                own_step.map(Obstacle::Step)
-            } else if goes_forward {
-                Some(Obstacle::Function)
-            } else if stuck_behind.is_some() && !cleanup.is_final() {
-                last_stuck.get_or_insert(number);
-                plan.push((cleanup, stuck_behind));
-                continue;
-            } else {
-                let later_step = last_running.filter(|step| cleanup.undoes().is_none() || depends(step));
-                let step = running_pivot.or(own_step).or(later_step);
-                step.map(Obstacle::Step).or(last_active.filter(depends).map(Obstacle::Cleanup))
-            };
-            last_active.get_or_insert(number);
-            plan.push((cleanup, obstacle));
         }
         plan
     }
@@ -477,6 +454,71 @@ impl Journal {
             format!("`{task}`{}", id.map(|id| format!(" ({id})")).unwrap_or_default())
         };
         format!("{} may have had an effect", list(self.steps_in_doubt().map(describe).collect()))
+    }
+}
+
+/// Finds out what each cleanup waits for. It visits the latest first, because a cleanup waits only for later ones.
+///
+/// A compensation is *stuck* if it has failed, or waits for a stuck one or for a pivot in doubt. Final steps do not wait for those.
+struct Planner<'a> {
+    journal: &'a Journal,
+    running_steps: BTreeSet<Number>,
+    running_pivot: Option<Number>,
+    pivot_in_doubt: Option<Number>,
+    /// The latest of the visited cleanups that is stuck.
+    last_stuck: Option<Number>,
+    /// The latest of the visited cleanups that is running, or will run.
+    last_active: Option<Number>,
+}
+
+impl<'a> Planner<'a> {
+    fn new(journal: &'a Journal) -> Self {
+        let running = journal.tasks.iter().filter(|(_, tasks)| tasks.is_forward_step && tasks.is_running());
+        let running_steps: BTreeSet<_> = running.map(|(&number, _)| number).collect();
+        let pivots = &journal.saga.pivots;
+        Self {
+            journal,
+            running_pivot: pivots.keys().copied().find(|pivot| running_steps.contains(pivot)),
+            running_steps,
+            pivot_in_doubt: journal.in_doubt_among(pivots.values()).next().map(|(pivot, _)| pivot.number),
+            last_stuck: None,
+            last_active: None,
+        }
+    }
+
+    fn add_failed(&mut self, cleanup: &Cleanup) {
+        if !cleanup.is_final() {
+            self.last_stuck.get_or_insert(cleanup.declared_by.number);
+        }
+    }
+
+    /// Returns what a cleanup that has not begun waits for.
+    fn add_pending(&mut self, cleanup: &Cleanup) -> Option<Obstacle> {
+        let own_step = self.running_steps.get(&cleanup.declared_by.number).copied();
+        if self.journal.saga.undoes_loser(cleanup) {
+            return self.add_active(cleanup, own_step.map(Obstacle::Step));
+        }
+        if self.journal.saga.ending.is_none() && !self.journal.is_undone_unless_pivot_succeeds() {
+            return self.add_active(cleanup, Some(Obstacle::Function));
+        }
+
+        let is_dependant = |command: &Number| cleanup.first_dependant.is_some_and(|first| *command >= first);
+        let stuck_cleanup = self.last_stuck.filter(is_dependant).map(Obstacle::Cleanup);
+        let stuck_behind = self.pivot_in_doubt.map(Obstacle::Step).or(stuck_cleanup);
+        if stuck_behind.is_some() && !cleanup.is_final() {
+            self.last_stuck.get_or_insert(cleanup.declared_by.number);
+            return stuck_behind;
+        }
+
+        let waits_for_all_steps = cleanup.undoes().is_none();
+        let other_step = self.running_steps.last().copied().filter(|step| waits_for_all_steps || is_dependant(step));
+        let step = self.running_pivot.or(own_step).or(other_step).map(Obstacle::Step);
+        self.add_active(cleanup, step.or(self.last_active.filter(is_dependant).map(Obstacle::Cleanup)))
+    }
+
+    fn add_active(&mut self, cleanup: &Cleanup, obstacle: Option<Obstacle>) -> Option<Obstacle> {
+        self.last_active.get_or_insert(cleanup.declared_by.number);
+        obstacle
     }
 }
 

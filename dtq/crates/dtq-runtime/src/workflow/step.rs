@@ -47,8 +47,8 @@ use crate::task::definition::{StepTask, TaskDef};
 /// its own step, for the steps that were called after the function had received that step's result, and for their compensations. So
 /// a sequence is undone in reverse, and parallel branches are undone independently.
 ///
-/// A step that loses a race, so that its future is dropped, is undone at once. A workflow that succeeds or
-/// [continues as new](crate::Flow::continue_as_new) undoes nothing else.
+/// A step that loses a race, so that its future is dropped, is undone at once. Repeating its call with the same arguments
+/// fails the workflow, because the compensation could undo both. A workflow that succeeds or [continues as new](crate::Flow::continue_as_new) undoes nothing else.
 /// To undo one without making a dead letter, as after an expected rejection, return [`TaskError::cancel`](crate::TaskError::cancel).
 ///
 /// Only a [forced cancellation](crate::Client::force_cancel) stops a compensation. If one fails permanently, the workflow becomes a
@@ -196,6 +196,7 @@ impl crate::context::Context {
     /// ```
     ///
     /// It reads the workflow's history. It is false for a compensation, a final step, and a task that several workflows share.
+    /// It is also false while a cancelled workflow waits for several pivots, because the success of one makes the others necessary.
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
@@ -204,7 +205,8 @@ impl crate::context::Context {
         let own = store.get(self.task_id()).await?.filter(|task| !task.is_shared);
         let Some(workflow) = own.and_then(|task| task.parent) else { return Ok(false) };
         let Some(journal) = read_journal(&*store, &workflow).await? else { return Ok(false) };
-        let mut undone = if journal.is_stopping() { journal.steps_to_cancel() } else { BTreeSet::new() };
+        let mut undone =
+            if journal.is_undone_unless_pivot_succeeds() { journal.steps_to_cancel() } else { BTreeSet::new() };
         undone.extend(journal.saga.losers.iter().filter_map(|step| Some(journal.tasks.get(step)?.store_number)));
         let steps = if undone.is_empty() { Vec::new() } else { store.unfinished_steps(&workflow).await? };
         Ok(steps.iter().any(|(number, task)| task == self.task_id() && undone.contains(number)))

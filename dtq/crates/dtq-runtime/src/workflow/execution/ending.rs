@@ -28,7 +28,7 @@ impl Execution {
 
         // A success that an earlier attempt has recorded wins against a cancellation. One that is not recorded yet
         // loses.
-        let has_succeeded = self.journal.has_concluded && self.function.returned.is_some() && !self.has_failed();
+        let has_succeeded = self.journal.has_concluded && self.has_returned() && !self.has_failed();
         let next = if self.journal.is_being_cancelled() && !has_succeeded {
             self.next_after_cancellation()
         } else {
@@ -36,7 +36,7 @@ impl Execution {
         };
         let Some(ending) = self.ending_for(&next)? else {
             // A running step holds up neither the losers nor the other branches of a cancelled workflow.
-            if self.journal.is_undoing() {
+            if self.journal.is_surely_undone() {
                 return Ok(self.start_cleanups()?.unwrap_or(next));
             } else if !self.journal.saga.losers.is_empty() {
                 self.start_cleanups()?;

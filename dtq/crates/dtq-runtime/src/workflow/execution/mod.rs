@@ -119,9 +119,7 @@ impl Execution {
 
     /// Returns true if the function is not activated again: it has returned or continues as new, or its ending is recorded.
     pub(super) fn has_ended(&self) -> bool {
-        self.function.returned.is_some()
-            || self.function.flow.shared().continuation.is_some()
-            || self.journal.saga.ending.is_some()
+        self.has_returned() || self.function.flow.shared().continuation.is_some() || self.journal.saga.ending.is_some()
     }
 
     /// Returns true if the function receives no further signal, not even in another round.
@@ -129,8 +127,12 @@ impl Execution {
         match self.journal.saga.ending {
             Some(Ending::Continued(_)) => false,
             Some(_) => true,
-            None => self.function.returned.is_some() || self.journal.is_undoing(),
+            None => self.has_returned() || self.journal.is_surely_undone(),
         }
+    }
+
+    pub(super) fn has_returned(&self) -> bool {
+        self.function.returned.is_some()
     }
 
     /// Returns true if the function has returned an error.

@@ -94,6 +94,15 @@ impl Execution {
         calls
     }
 
+    /// Returns a step to enqueue that repeats the call of a loser, and its name.
+    pub(in crate::workflow) fn repeated_loser(&self) -> Option<(Number, &str)> {
+        let mut steps = self.pending.iter().filter(|(_, pending)| self.may_start(pending.kind));
+        steps.find_map(|(&command, _)| {
+            let call = self.mailbox.get(command)?.recorded.command.invocation()?;
+            self.journal.saga.has_lost(call).then(|| (command, call.name()))
+        })
+    }
+
     /// Returns the tasks of each command that may be enqueued now.
     pub(in crate::workflow) fn tasks_to_enqueue(&mut self) -> impl Iterator<Item = (Number, &mut [NewTask])> {
         let may_start: Vec<_> = self.pending.values().map(|pending| self.may_start(pending.kind)).collect();
