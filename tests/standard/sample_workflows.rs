@@ -18,7 +18,7 @@ pub(crate) async fn sample_charge(order: u32) -> Result<String, TaskError> {
 }
 
 #[dtq::task]
-async fn sample_slow_refund() -> Result<(), TaskError> {
+pub(crate) async fn sample_slow_refund() -> Result<(), TaskError> {
     Err(TaskError::snooze(Duration::from_secs(86_400)))
 }
 
@@ -68,13 +68,17 @@ pub(crate) async fn refunded_order(w: &World) -> TaskId {
     id
 }
 
-/// Runs a worker until a workflow has this status, or waits for the signal with this name.
-pub(crate) async fn run_until(w: &World, id: &TaskId, goal: &str) {
-    // A command makes a workflow due by the machine's clock, which has moved on while that of an SQL store stood still.
+/// A command makes a task due by the machine's clock, which has moved on while that of an SQL store stood still.
+pub(crate) fn catch_up_with_commands(w: &World) {
     let lag = dtq::clock::Clock::System.now().since(w.now());
     if lag > w.slack() {
         w.advance(lag);
     }
+}
+
+/// Runs a worker until a workflow has this status, or waits for the signal with this name.
+pub(crate) async fn run_until(w: &World, id: &TaskId, goal: &str) {
+    catch_up_with_commands(w);
     let worker = WorkerFixture::new(w).worker().await;
     eventually(goal, || async {
         let record = w.get(id).await?;

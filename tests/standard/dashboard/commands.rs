@@ -4,14 +4,17 @@ use std::process::Command;
 
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Failure, OnDeadLetter, Status};
-use dtq_tests::{ProgramFixture, info, on_all_stores, stdout_of, task};
+use dtq_tests::{ProcessOutput, ProgramFixture, WorkerFixture, eventually, info, on_all_stores, stdout_of, task};
 
 use super::problems::problems;
 use super::*;
-use crate::sample_workflows::{block, order_with_unreadable_signal, refunded_order, run_until, sample_charge};
+use crate::sample_workflows::{
+    block, catch_up_with_commands, order_with_unreadable_signal, refunded_order, run_until, sample_charge,
+    sample_slow_refund, started_order,
+};
 
-/// Runs a command as a shell would, confirms it if it asks, and returns its output.
-fn run(w: &World, line: &str) -> String {
+/// Runs a command as a shell would, and confirms it if it asks.
+fn try_run(w: &World, line: &str) -> ProcessOutput {
     let words = stdout_of(Command::new("sh").args(["-c", &format!("printf '%s\\n' {line}")]));
     let mut words = Vec::from_iter(words.lines());
     let mut ended = ProgramFixture::new(w).dtq(&words);
@@ -19,6 +22,13 @@ fn run(w: &World, line: &str) -> String {
         words.push("--yes");
         ended = ProgramFixture::new(w).dtq(&words);
     }
+    catch_up_with_commands(w);
+    ended
+}
+
+/// Returns the output of a command that must succeed.
+fn run(w: &World, line: &str) -> String {
+    let ended = try_run(w, line);
     assert_eq!(ended.code, Some(0), "{line}: {ended:?}");
     ended.out
 }
@@ -109,6 +119,10 @@ async fn the_task_that_blocks_an_ordered_group_is_named_and_run(w: &World) {
     assert!(follow(w, "failures").await.contains("not yet"));
     follow(w, "run-now").await;
     assert_eq!(w.status(&ids[0]).await, Status::Queued);
+
+    w.fail(&w.claim_one().await).await;
+    follow(w, "dlq discard").await;
+    assert_eq!(w.claim_one().await.lease.task_id, ids[1]);
 }
 
 async fn a_group_that_stays_rate_limited_is_named(w: &World) {
@@ -156,7 +170,7 @@ async fn workflows_that_cannot_continue_are_repaired(w: &World) {
     assert!(!problems(w).await.concat().contains("signal"));
 }
 
-/// Fails, and is undone with a charge of this order. Those from 100 on fail too.
+/// Fails. Its compensation fails too if `refund` is 100 or more.
 #[dtq::task]
 async fn sample_trip(flow: &Flow, refund: u32) -> Result<(), TaskError> {
     flow.run(sample_charge::enqueue(1)).compensate(sample_charge::enqueue(refund)).await?;
@@ -182,9 +196,52 @@ async fn sagas_that_owe_something_come_first_and_only_they_are_requeued(w: &Worl
     for (label, result) in [("to discard", "1 discarded\n"), ("to requeue", "1 requeued\n")] {
         assert_eq!(Vec::from_iter(offered(w, label).iter().map(|command| run(w, command))), [result]);
     }
+
+    // These commands are in the reasons for a refusal, and in the error of a saga.
+    let owing_id = owing.parse().unwrap();
+    run_until(w, &owing_id, "dead_lettered").await;
+    run(w, &format!("requeue {owing} --skip-failed"));
+    run_until(w, &owing_id, "cancelled").await;
+    let undone = trip(2).await;
+    run(w, &format!("requeue {undone} --restart --force"));
+    assert_eq!(w.status(&undone.parse().unwrap()).await, Status::Queued);
+}
+
+async fn a_workflow_that_needs_force_does_not_hide_the_requeue_of_others(w: &World) {
+    started_order(w, 100).await;
+    refunded_order(w).await;
+    let listed = run(w, "failures");
+    assert!(listed.contains("some of them: ") && listed.contains("it has started `sample_refund`"), "{listed}");
+    let ended = try_run(w, &offered(w, "to requeue")[0]);
+    assert!(ended.out.contains("1 requeued"), "{ended:?}");
+}
+
+/// Fails to undo one step, while it waits a day for the compensation of another.
+#[dtq::task]
+async fn sample_journey(flow: &Flow) -> Result<(), TaskError> {
+    let car = flow.run(sample_charge::enqueue(1)).compensate(sample_charge::enqueue(100));
+    let hotel = flow.run(sample_charge::enqueue(2)).compensate(sample_slow_refund::enqueue());
+    tokio::try_join!(car, hotel)?;
+    Err("sold out".into())
+}
+
+async fn a_failed_compensation_is_reported_before_its_saga_ends(w: &World) {
+    let saga = sample_journey::enqueue().on(&w.client()).await.unwrap();
+    let worker = WorkerFixture::new(w).worker().await;
+    let waits =
+        async || saga.record().await.unwrap()?.waits_for.filter(|what| what == "the compensation sample_slow_refund");
+    eventually("only one compensation is left", waits).await;
+    worker.stop().await;
+
+    assert!(follow(w, "get").await.contains("card 100 was declined"));
+    assert_eq!(offered(w, "to pause"), [""; 0]);
+    open(w, "/failures").await.shows(&format!("the cleanup of workflow {}", saga.id()));
+    open(w, &format!("/task?id={}", saga.id())).await.shows("You can repeat it once the other steps have ended");
 }
 
 on_all_stores! {
+    a_workflow_that_needs_force_does_not_hide_the_requeue_of_others,
+    a_failed_compensation_is_reported_before_its_saga_ends,
     failing_tasks_are_paused_retried_and_resumed,
     dead_letters_are_discarded_purged_and_requeued,
     limits_that_stop_tasks_are_lifted,

@@ -257,6 +257,24 @@ async fn tasks_whose_worker_crashed_are_failing(w: &World) {
     assert_eq!(failing_series(w).await, [r#"{queue="default",suspected_version="2.0"} 6"#]);
 }
 
+async fn one_task_that_keeps_crashing_its_workers_is_a_problem(w: &World) {
+    w.enqueue(task("resize")).await;
+    for expected in [0, 0, 1] {
+        w.heartbeat(info("w1"), ALIVE).await;
+        w.drain(Claim { sweep: true, ..claim_request(1) }).await;
+        assert_eq!(failing_series(w).await.iter().filter(|series| !series.ends_with(" 0")).count(), expected);
+        w.advance(2 * LEASE);
+    }
+}
+
+async fn a_blocked_workflow_is_listed_while_its_retry_is_queued(w: &World) {
+    let id = w.enqueue(task("fulfill").workflow()).await;
+    crate::sample_workflows::block(w, HOUR).await;
+    w.client().queue("default").pause("").await.unwrap();
+    w.client().run_now(&id, "").await.unwrap();
+    open(w, "/failures").await.shows("the history has the step");
+}
+
 async fn a_rollback_names_the_version_on_which_the_task_worked(w: &World) {
     let good = deploy(w, "1.0").await;
     w.enqueue_many(10, || task("charge")).await;
@@ -376,6 +394,8 @@ on_all_stores!(
     a_repaired_group_is_no_longer_failing,
     the_remedy_requeues_only_the_dead_letters_with_its_error,
     tasks_whose_worker_crashed_are_failing,
+    one_task_that_keeps_crashing_its_workers_is_a_problem,
+    a_blocked_workflow_is_listed_while_its_retry_is_queued,
     a_bad_version_and_a_failing_tenant_are_named_and_the_buttons_end_both,
     an_error_on_both_versions_blames_neither,
     a_first_failure_with_a_short_backoff_is_listed_but_no_problem,

@@ -30,10 +30,10 @@ pub(super) fn path(id: &TaskId) -> String {
     format!("/task?id={id}")
 }
 
-/// Returns the rows of the history.
+/// Returns the rows of the history, without those that add details.
 fn rows(page: &Page) -> Vec<String> {
     let table = between(&page.html, "<div class=\"history\">", "</table>").next().expect("a history");
-    between(table, "<tr class", "</tr>").map(text).collect()
+    between(table, "<tr class", "</tr>").filter(|row| !row.contains("colspan=\"8\"")).map(text).collect()
 }
 
 async fn the_page_shows_steps_timers_and_signals(w: &World) {
@@ -43,7 +43,7 @@ async fn the_page_shows_steps_timers_and_signals(w: &World) {
     assert!(waiting[0].starts_with("sample_charge") && waiting[0].ends_with("\"receipt-7\""), "{waiting:?}");
     assert!(waiting[1].starts_with("timer") && waiting[1].contains("waiting until"), "{waiting:?}");
     assert!(waiting[2].starts_with("signal approved") && waiting.len() == 4, "{waiting:?}");
-    let step = page.follow("sample_charge").await;
+    let step = page.shows(r#"{"order":7}"#).follow("sample_charge").await;
     step.shows("sample_charge succeeded")
         .follow("sample_order")
         .await
@@ -172,7 +172,7 @@ async fn failed_steps_show_their_error_and_lead_to_their_workflows(w: &World) {
     fail_renewals(w).await;
     let page = open(w, "/queue?name=billing").await;
     page.shows("card # was declined in 6 sample_charge tasks").shows("Time share");
-    page.shows("requeue any workflow that has failed as a result");
+    page.shows("see the Failures page for the workflows that have failed as a result");
     let doctor = open(w, "/api/v1/doctor").await.html;
     assert!(doctor.contains("card # was declined") && !doctor.contains("roll "), "{doctor}");
 

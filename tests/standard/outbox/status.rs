@@ -37,6 +37,8 @@ async fn a_failing_row_is_shown_everywhere(w: &World) {
 
     let report = doctor_says(w, "1 row in the outbox cannot be applied.").await;
     assert!(report.contains(r#"did you mean "credit"?"#) && report.contains("correct or delete the rows"), "{report}");
+    let query = report.split('`').find(|part| part.starts_with("SELECT")).unwrap();
+    assert_eq!(f.db.number(&format!("SELECT count(*) FROM ({query}) AS listed")).await, 1);
     relay.logs("outbox rows cannot be applied", 1).await;
     let cli = ProgramFixture::new(w);
     let summary = "1 relay, 0 rows pending, 1 failing";

@@ -63,7 +63,7 @@ fn finding_of(error: &CommonError, now: Timestamp) -> Option<Finding> {
     let mut finding = match error.state {
         ErrorState::Failing => failing(error),
         ErrorState::Recovering if error.retries.count > 0 => awaiting_retry(error, now),
-        ErrorState::Recovering if error.can_requeue() => awaiting_requeue(error),
+        ErrorState::Recovering if error.can_requeue => awaiting_requeue(error),
         // `explain_pauses` covers the paused ones.
         ErrorState::Recovering | ErrorState::Paused | ErrorState::Minor | ErrorState::Old => return None,
     };

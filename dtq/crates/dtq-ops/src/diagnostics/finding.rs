@@ -265,10 +265,14 @@ fn remedy_for_error(error: &CommonError, program: &str) -> String {
     if error.kind == ErrorKind::RateLimited {
         actions.push(format!("end the cooldowns with `{program} queue resume {}`", error.queue));
     }
-    if error.can_requeue() {
+    if error.can_requeue {
         actions.push(format!("requeue the dead letters with {}", command("requeue", &error.dead_letters)));
     }
-    if error.failed_steps > 0 {
+    if let Some(saga) = &error.unfinished_saga {
+        actions.push(format!(
+            "requeue each saga once it is a dead letter (`{program} get {saga}` shows the steps that it still waits for)"
+        ));
+    } else if error.failed_steps > 0 {
         actions.push(format!("see `{program} failures` for the workflows that have failed as a result"));
     }
     if error.state == ErrorState::Recovering {

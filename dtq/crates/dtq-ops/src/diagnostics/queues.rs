@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{
-    AttemptCounts, AuditAction, HeldGroup, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan, Status,
-    TaskLimit, Timestamp, WorkerInfo,
+    AttemptCounts, AuditAction, ErrorKind, HeldGroup, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan,
+    Status, TaskLimit, Timestamp, WorkerInfo,
 };
 use dtq_runtime::client::Client;
 
@@ -54,6 +54,7 @@ pub(super) async fn find(
     // A backlog is only a symptom, so it is reported only if no finding above explains it.
     let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
     let explains_backlog = |finding: &Finding| match finding.kind {
+        _ if finding.error.as_ref().is_some_and(|error| error.kind == ErrorKind::RateLimited) => true,
         Kind::Failed | Kind::FailingTask | Kind::FailingGroup | Kind::AwaitingRetry => false,
         Kind::Stopped => finding.task.is_none(),
         // At least half of the sampled tasks are unknown.

@@ -70,10 +70,10 @@ fn print(session: &mut Session, error: &CommonError, now: Timestamp) -> CliResul
     if error.may_need_pause() {
         rows.push(("to pause", format!("{program} {}", error.pause_command())));
     }
-    rows.extend(error.requeue_refusal.clone().map(|reason| ("no requeue", reason)));
+    rows.extend(error.requeue_refusal.clone().map(|reason| ("cannot requeue", reason)));
     for (label, command, tasks, applies) in [
         ("to retry now", "run-now", &error.retries, error.retries.count > 0),
-        ("to requeue", "requeue", &error.dead_letters, error.can_requeue()),
+        ("to requeue", "requeue", &error.dead_letters, error.can_requeue),
         ("to discard", "dlq discard", &error.dead_letters, error.is_undone()),
     ] {
         if applies {

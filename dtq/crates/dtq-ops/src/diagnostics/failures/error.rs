@@ -35,8 +35,12 @@ pub(crate) struct CommonError {
     /// Those that are waiting for the end of their backoff.
     pub(crate) retries: Selection,
     pub(crate) dead_letters: Selection,
-    /// Why a plain requeue does not apply to the latest dead letter, which is a workflow.
+    /// Why a plain requeue does not apply to a workflow among the dead letters.
     pub(crate) requeue_refusal: Option<String>,
+    /// True if a plain requeue applies to some of the dead letters.
+    pub(crate) can_requeue: bool,
+    /// The workflow of the example, if that is a failed compensation or final step, and the workflow has not ended.
+    pub(crate) unfinished_saga: Option<TaskId>,
     /// How many of the tasks are unfinished steps, whose workflows are waiting for them.
     pub(crate) steps: u64,
     /// How many of the tasks are steps that have failed permanently.
@@ -58,6 +62,7 @@ pub(crate) struct CommonError {
     pub(super) is_outage: bool,
     /// True if an operator has set a concurrency limit for the name of the example.
     pub(super) has_limit_override: bool,
+    pub(super) has_workflows: bool,
     pub(crate) state: ErrorState,
 }
 
@@ -103,22 +108,24 @@ pub(crate) enum PauseScope<'a> {
 impl CommonError {
     /// Returns a key that sorts the most urgent error first.
     pub(crate) fn urgency(&self) -> (bool, ErrorState, bool, Reverse<u64>) {
-        (self.kind != ErrorKind::Cleanup, self.state, !self.is_outage, Reverse(self.count + self.tasks_behind))
+        (!self.is_about_cleanups(), self.state, !self.is_outage, Reverse(self.count + self.tasks_behind))
     }
 
     /// Returns true if a pause would save attempts.
     pub(crate) fn may_need_pause(&self) -> bool {
         self.state == ErrorState::Failing
-            && !matches!(self.kind, ErrorKind::Cleanup | ErrorKind::RateLimited | ErrorKind::Blocked)
+            && !self.is_about_cleanups()
+            && !matches!(self.kind, ErrorKind::RateLimited | ErrorKind::Blocked)
+    }
+
+    /// Returns true if sagas owe something because of this error.
+    pub(super) fn is_about_cleanups(&self) -> bool {
+        self.kind == ErrorKind::Cleanup || self.unfinished_saga.is_some()
     }
 
     /// Returns true if its dead letters are sagas that owe nothing, so that they can be discarded.
     pub(crate) fn is_undone(&self) -> bool {
         self.dead_letters.count > 0 && self.kind == ErrorKind::Undone
-    }
-
-    pub(crate) fn can_requeue(&self) -> bool {
-        self.dead_letters.count > 0 && self.requeue_refusal.is_none()
     }
 
     /// Returns the version that probably introduced the error.
@@ -140,6 +147,8 @@ impl CommonError {
 
     pub(crate) fn pause_scope(&self) -> PauseScope<'_> {
         match (&self.group, self.only_name()) {
+            // No limit stops a workflow that has started.
+            _ if self.has_workflows => PauseScope::Queue,
             (Some(group), _) => PauseScope::Group(group),
             // Resuming a task restores its declared limit, which would lose a limit that an operator has set.
             (None, Some(name)) if !self.has_limit_override => PauseScope::Task(name),
@@ -160,10 +169,10 @@ impl CommonError {
 
     /// Returns what a person must do before the tasks can succeed.
     pub(crate) fn repair(&self) -> String {
+        if self.kind == ErrorKind::RateLimited {
+            return "raise the quota at the service that refuses these calls".to_owned();
+        }
         match &self.suspect {
-            _ if self.kind == ErrorKind::RateLimited => {
-                "raise the quota at the service that refuses these calls".to_owned()
-            }
             Some(Suspect { last_good: Some(version), .. }) => format!("roll back to version {version} or deploy a fix"),
             Some(_) => "roll back or deploy a fix".to_owned(),
             None if self.group.is_some() => "fix the data, credentials or endpoint of this group".to_owned(),
@@ -253,6 +262,7 @@ impl CommonError {
             // Several steps may belong to the same workflow.
             steps => parts.push(format!("up to {}", count(steps, "workflow"))),
         }
+        parts.extend(self.unfinished_saga.as_ref().map(|saga| format!("the cleanup of workflow {saga}")));
         if self.tasks_behind > 0 {
             let shared = if self.kind == ErrorKind::RateLimited { "group" } else { "ordered group or key" };
             parts.push(format!("{} with the same {shared}", count(self.tasks_behind, "later task")));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, Status, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, Record, Status, StepKind, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::client::Client;
 use dtq_runtime::workflow::attempt::QUICK_RETRIES;
@@ -26,6 +26,9 @@ const LONG_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The number of failed attempts after which a single workflow is a problem. An outage of the store causes fewer.
 const MAX_WORKFLOW_FAILURES: u32 = 3;
+
+/// The attempt from which a single task that loses its worker is a problem. A deployment may kill it once.
+const CRASH_LOOP_ATTEMPT: u32 = 3;
 
 /// A service that refuses the same task for this long is a problem.
 const LONG_RATE_LIMIT: Duration = Duration::from_secs(5 * 60);
@@ -63,6 +66,7 @@ impl Investigation<'_> {
                 let Some(mut error) = self.describe(&alike, &candidates, sample) else { continue };
                 if is_investigated {
                     self.find_cause(&mut error, &alike, &successes.tasks).await?;
+                    error.unfinished_saga = self.unfinished_saga(&error).await?;
                 }
                 error.state = self.state(&error, &alike, &successes.tasks).await?;
                 errors.push(error);
@@ -120,6 +124,9 @@ impl Investigation<'_> {
             retries: select(Status::Retrying),
             dead_letters: select(Status::DeadLettered),
             requeue_refusal: None,
+            can_requeue: tasks.iter().any(|task| task.status == Status::DeadLettered),
+            has_workflows: tasks.iter().any(|task| task.is_workflow),
+            unfinished_saga: None,
             names,
             group,
             steps: count(|task| task.is_step && !task.status.is_terminal()),
@@ -174,13 +181,28 @@ impl Investigation<'_> {
         Ok(())
     }
 
+    /// A saga reports a failed cleanup only when its other steps have ended, which can take as long as their retries.
+    async fn unfinished_saga(&self, error: &CommonError) -> Result<Option<TaskId>, StoreError> {
+        if error.failed_steps == 0 {
+            return Ok(None);
+        }
+        let example = self.client.get(&error.example).await?;
+        let cleanup = example.filter(|task| task.status == Status::Failed && task.step_kind == Some(StepKind::Cleanup));
+        let Some(saga) = cleanup.and_then(|task| task.parent) else { return Ok(None) };
+        // A requeue of the saga repeats the cleanup.
+        let is_waiting = |saga: &Record| {
+            !saga.status.is_terminal() && saga.requeued.is_none_or(|requeue| Some(requeue.at) < error.last_failure_at)
+        };
+        Ok(self.client.get(&saga).await?.filter(is_waiting).map(|saga| saga.id))
+    }
+
     async fn state(
         &self,
         error: &CommonError,
         alike: &Alike<'_>,
         successes: &[TaskSummary],
     ) -> Result<ErrorState, StoreError> {
-        if error.kind == ErrorKind::Cleanup {
+        if error.is_about_cleanups() {
             return Ok(ErrorState::Failing);
         }
         let is_significant = is_significant(error, &alike.tasks) || self.stays_rate_limited(alike);
@@ -255,6 +277,7 @@ fn is_significant(error: &CommonError, tasks: &[&TaskSummary]) -> bool {
     match error.kind {
         ErrorKind::RateLimited => false,
         ErrorKind::Blocked => error.stuck > 0,
+        ErrorKind::WorkerLost if tasks.iter().any(|task| task.attempt >= CRASH_LOOP_ATTEMPT) => true,
         _ if error.is_outage || error.suspect.is_some() || tasks.iter().any(is_stuck_workflow) => true,
         // Postponements do not count as attempts.
         kind if kind.postpones() => error.unfinished >= MIN_FAILURES,

@@ -11,10 +11,8 @@ mod sample;
 mod series;
 mod versions;
 
-use std::collections::HashSet;
-
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, QueueName};
+use dtq_core::types::{ErrorKind, QueueName, TaskSummary};
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::Client;
 #[cfg(feature = "web")]
@@ -95,15 +93,31 @@ async fn errors_of(client: &Client, overview: &Overview, queue: &QueueState) -> 
     let mut errors = investigation.recent_errors(&recent).await?;
     errors.extend(investigation.old_errors(&old));
     errors.sort_by_key(CommonError::urgency);
-    let workflows: HashSet<_> =
-        recent.tasks.iter().chain(&old.tasks).filter(|task| task.is_workflow).map(|task| &task.id).collect();
     let shown = if overview.depth == CheckDepth::Light { MAX_SHOWN } else { usize::MAX };
-    for error in errors.iter_mut().take(shown) {
-        if let Some(id) = error.dead_letters.latest.as_ref().filter(|id| workflows.contains(id)) {
-            error.requeue_refusal = client.requeue_refusal(id).await?.map(|refusal| refusal.to_string());
-        }
+    for error in errors.iter_mut().take(shown).filter(|error| error.has_workflows && error.can_requeue) {
+        let is_selected = |task: &&TaskSummary| error.dead_letters.filter.matches(task, overview.now());
+        let letters = Vec::from_iter(recent.tasks.iter().chain(&old.tasks).filter(is_selected));
+        check_requeue(client, error, &letters).await?;
     }
     Ok(errors)
+}
+
+/// Finds out whether a plain requeue applies to the dead letters of an error, from the histories of a few.
+async fn check_requeue(client: &Client, error: &mut CommonError, letters: &[&TaskSummary]) -> Result<(), StoreError> {
+    const EXAMPLES: usize = 5;
+
+    let (mut refusal, mut can_requeue) = (None, false);
+    for letter in letters.iter().step_by(letters.len().div_ceil(EXAMPLES).max(1)) {
+        let own = if letter.is_workflow { client.requeue_refusal(&letter.id).await? } else { None };
+        can_requeue |= own.is_none();
+        refusal = refusal.or(own);
+    }
+    if let Some(refusal) = refusal.map(|refusal| refusal.to_string()) {
+        let reason = refusal.trim_start_matches("not requeued: ");
+        error.can_requeue = can_requeue;
+        error.requeue_refusal = Some(if can_requeue { format!("some of them: {reason}") } else { reason.to_owned() });
+    }
+    Ok(())
 }
 
 fn has_retries(queue: &QueueState) -> bool {

@@ -55,10 +55,13 @@ fn remedy(visit: &Visit, finding: &Finding) -> String {
     }
     match &finding.error {
         // The buttons replace the commands.
+        Some(error) if error.unfinished_saga.is_some() => {
+            format!("{}, then continue each saga on its page once its other steps have ended", error.repair())
+        }
         Some(error) if error.failed_steps > 0 => {
             format!("{}, then see the Failures page for the workflows that have failed as a result", error.repair())
         }
-        Some(error) if error.retries.count == 0 && !error.can_requeue() => error.repair(),
+        Some(error) if error.retries.count == 0 && !error.can_requeue => error.repair(),
         Some(error) => format!("{}, then run the tasks again; a pause saves their attempts until then", error.repair()),
         None => finding.remedy(visit.site.program),
     }

@@ -130,7 +130,7 @@ pub(super) fn error_buttons(visit: &Visit, error: &CommonError) -> Markup {
             ErrorState::Recovering | ErrorState::Minor | ErrorState::Old => {},
         }
         @if error.retries.count > 0 { (retry_now(visit, queue, error)) }
-        @if error.can_requeue() { (requeue_dead_letters(visit, queue, error)) }
+        @if error.can_requeue { (requeue_dead_letters(visit, queue, error)) }
         @if error.is_undone() {
             @let (form, letters) = form_for(visit, error, &error.dead_letters, queue.stats.dead_letters);
             @let discard = format!("Discard {letters}");

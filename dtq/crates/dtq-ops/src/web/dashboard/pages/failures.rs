@@ -63,10 +63,10 @@ fn section(visit: &Visit, error: &CommonError) -> Markup {
                     @if let Some(at) = error.last_failure_at { " " span { "last failure " (duration(visit.now().since(at))) " ago" } }
                     @if let Some(at) = error.last_due_at { " " span { "retries due by " (minute(at, visit.now())) } }
                 }))
-                // Such an error ends with its cause, for which a pattern has no room.
+                // The pattern would cut off the cause, which comes last in such an error.
                 @if error.kind == ErrorKind::Cleanup { (fact("Latest error", html! { code { (error.message) } })) }
                 (fact("Status", error.describe_outcomes()))
-                @if let Some(reason) = &error.requeue_refusal { (fact("No requeue", reason)) }
+                @if let Some(reason) = &error.requeue_refusal { (fact("Cannot requeue", reason)) }
                 (origin(visit, error))
                 @if !blocked.is_empty() { (fact("Blocking", blocked)) }
             }

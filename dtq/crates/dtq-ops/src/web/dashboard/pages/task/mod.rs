@@ -105,6 +105,7 @@ fn head(
             @let label = if task.status == Status::Cancelled { "Reason" } else { "Error" };
             (fact(label, html! { code { (failure.message) } }))
         }
+        @if !task.status.is_terminal() { (undoing(history)) }
         @if let Some(crashes) = describe_crashes(task) { (fact("Crashes", crashes)) }
         @if let Some(progress) = &task.progress { (fact("Progress", format!("{} {}", progress.done, progress.message))) }
         @if let Some(first) = task.blocked_by.as_ref().and_then(|id| related.get(id)) {
@@ -127,6 +128,22 @@ fn head(
         (next(buttons(visit, task, history)))
     };
     sentence(severity, &format!("{} {state}.", task.task), &detail, facts)
+}
+
+/// Says why an unfinished workflow is being undone, and which of its cleanups has failed.
+fn undoing(history: &WorkflowHistory) -> Markup {
+    let cancellation = history.events.iter().rfind(|event| event.kind == HistoryEventKind::Cancellation);
+    let reason = cancellation.map(|event| &event.name).filter(|reason| history.has_compensated && !reason.is_empty());
+    let failed =
+        history.events.iter().find(|event| is_unfinished_cleanup(event) && event.state == HistoryEventState::Failed);
+    html! {
+        @if let Some(reason) = reason { (fact("Reason", reason)) }
+        @if let Some(HistoryEvent { name, error: Some(error), .. }) = failed {
+            (fact("Failed", html! {
+                (name) ": " code { (error.message) } " You can repeat it once the other steps have ended."
+            }))
+        }
+    }
 }
 
 /// Says how many attempts were lost with their worker, if any were. A requeue resets the count.
@@ -219,7 +236,7 @@ fn buttons_for_unfinished(visit: &Visit, task: &Record, history: &WorkflowHistor
             (change(form(), "Change", "The task keeps its id. If it is queued, it goes to the end of its priority."))
         }
         @if is_workflow {
-            (signal_form(form(), task, history))
+            @if !history.has_compensated { (signal_form(form(), task, history)) }
             @if history.events.iter().any(|event| event.kind == HistoryEventKind::Signal && event.state == HistoryEventState::Skipped) {
                 @let effect = "No later version of the workflow will receive the signals that it could not read.";
                 (form().ask("Drop unreadable signals", effect, &[("drop-signals", "Drop signals")]))
@@ -273,7 +290,7 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
             @if is_dead_letter {
                 @let effect = "The workflow runs its pending compensations, and ends as cancelled.";
                 @if !history.has_passed_pivot { (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")])) }
-                (signal_form(form(), task, history))
+                @if !task.last_failure().is_some_and(|failure| failure.kind.ends_saga()) { (signal_form(form(), task, history)) }
             }
         }
         @if is_dead_letter && task.group.is_some() {
