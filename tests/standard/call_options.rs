@@ -112,22 +112,18 @@ async fn only_an_operator_may_lift_a_limit(w: &World) {
 #[dtq::task]
 async fn flow_with_options(_flow: &dtq::Flow) {}
 
-async fn a_call_cannot_limit_a_workflow(w: &World) {
+async fn a_call_cannot_limit_the_attempts_of_a_workflow(w: &World) {
     let call = || flow_with_options::enqueue().on(&w.client());
-    for (call, name) in [
-        (call().timeout(HOUR), "timeout"),
-        (call().max_attempts(1), "max_attempts"),
-        (call().max_crashes(1), "max_crashes"),
-    ] {
+    for (call, name) in [(call().max_attempts(1), "max_attempts"), (call().max_crashes(1), "max_crashes")] {
         let error = call.await.unwrap_err();
         assert!(matches!(error, dtq::EnqueueError::Invalid { option, .. } if option == name), "{error}");
     }
-    call().no_timeout().max_attempts(dtq::UNLIMITED_ATTEMPTS).await.unwrap();
+    call().timeout(HOUR).max_attempts(dtq::UNLIMITED_ATTEMPTS).await.unwrap();
     assert_eq!(w.stats().await.queued, 1);
 }
 
 on_all_stores! {
-    a_call_cannot_limit_a_workflow,
+    a_call_cannot_limit_the_attempts_of_a_workflow,
     only_an_operator_may_lift_a_limit,
     every_front_end_stores_the_same_task,
     no_option_is_ignored,

@@ -202,7 +202,11 @@ async fn no_branch_goes_forward_and_only_started_steps_are_undone(w: &World) {
     fixture.probe.wait_for("waits", 1).await;
     handle.cancel("").await.unwrap();
     fixture.reaches(&handle, Status::Cancelled).await;
-    assert_eq!(fixture.probe.notes()[2..], ["cancelled", "unwrap", "refund"]);
+    // The refund is in another branch, so it can come at any point.
+    let (refunds, others): (Vec<_>, Vec<_>) =
+        fixture.probe.notes().into_iter().skip(2).partition(|note| note == "refund");
+    assert_eq!(refunds.len(), 1);
+    assert_eq!(others, ["cancelled", "unwrap"]);
     worker.stop().await;
 }
 

@@ -129,13 +129,14 @@ async fn flow_refreshes_at_a_fixed_time(flow: &Flow) {
     flow.enqueue(refreshes_feed::enqueue().at(flow.now().plus(HOUR)));
 }
 
-async fn a_fixed_time_for_a_merging_task_fails_the_workflow(w: &World) {
+async fn a_workflow_moves_a_unique_task(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
-    let handle = flow_refreshes_at_a_fixed_time::enqueue().on(&fixture.client).await.unwrap();
-    let error = handle.result(TIMEOUT).await.unwrap_err();
-    assert!(error.to_string().contains("set `at` on another task"), "{error}");
-    assert_eq!(w.stats().await.delayed, 0);
+    let refresh = refreshes_feed::enqueue().delay(HOUR / 2).on(&fixture.client).await.unwrap();
+    let earliest = w.now().plus(HOUR);
+    flow_refreshes_at_a_fixed_time::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    assert!(w.record(refresh.id()).await.due_at >= Some(earliest.minus(w.slack())));
+    assert_eq!(w.stats().await.delayed, 1);
     worker.stop().await;
 }
 
@@ -165,7 +166,7 @@ async fn the_refusal_of_a_detached_task_is_in_the_history_and_the_log(w: &World)
 
 on_all_stores! {
     the_refusal_of_a_detached_task_is_in_the_history_and_the_log,
-    a_fixed_time_for_a_merging_task_fails_the_workflow,
+    a_workflow_moves_a_unique_task,
     a_step_that_another_task_has_done_ends_as_that_task_did,
     a_step_waits_for_the_owner_of_its_key_and_never_cancels_it,
     a_step_does_not_revive_a_cancelled_task,

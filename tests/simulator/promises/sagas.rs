@@ -1,4 +1,4 @@
-//! A saga undoes exactly what it has done, in reverse order, and never after its pivot.
+//! A saga undoes exactly what it has done, after what depends on it, and never after its pivot.
 //!
 //! What applies follows from the declarations of the function and the events of its tasks. No check reads a history.
 

@@ -71,7 +71,7 @@ async fn a_workflow_is_shown_with_what_it_waits_for(w: &World) {
     assert!(shown.contains("status: waiting\nattempts: 1\n"), "{shown}");
     assert!(
         shown.contains("waiting for: errand_step\n")
-            && shown.contains("1 step errand_step unfinished AT SPAN unread:ID\n"),
+            && shown.contains("1 step errand_step unfinished AT SPAN unread:ID {\""),
         "{shown}"
     );
     assert!(fixture.stdout(&["list"]).contains(" waiting for errand_step"));

@@ -11,7 +11,7 @@ async fn get_prints_the_history_and_list_prints_keys(w: &World) {
     let id = started_order(w, 7).await.id().to_string();
     let text = tidy(&fixture.stdout(&["get", &id]));
     for line in [
-        "1 step sample_charge succeeded AT SPAN default:ID \"receipt-7\"\n",
+        "1 step sample_charge succeeded AT SPAN default:ID {\"order\":7} \"receipt-7\"\n",
         "2 timer waiting AT SPAN due AT",
         "3 signal approved waiting AT SPAN\n",
         "4 compensation sample_slow_refund pending undoes sample_charge\n",
@@ -86,7 +86,8 @@ async fn a_dead_letter_accepts_a_signal(w: &World) {
     assert!(sent.code == Some(0) && sent.err.contains("after you run `dtq requeue"), "{sent:?}");
     let text = tidy(&fixture.stdout(&["get", &id]));
     assert!(
-        text.contains("failed AT SPAN default:ID card 100 was declined\n") && text.contains("approved unread"),
+        text.contains("failed AT SPAN default:ID {\"order\":100} card 100 was declined\n")
+            && text.contains("approved unread"),
         "{text}"
     );
     assert_eq!(fixture.dtq(&["signal", "send", &id, ""]).code, Some(2));

@@ -125,7 +125,7 @@ async fn each_invalid_row_gets_its_reason_and_blocks_no_other(w: &World) {
         (DEFAULT, "echo", HELLO, r#"{"delay": "10"}"#, "write 10s for seconds"),
         (DEFAULT, "echo", HELLO, r#"{"delay": "1s", "at": "2040-01-01T00:00:00Z"}"#, "both `delay` and `at`"),
         (DEFAULT, "echo", HELLO, r#"{"at": "2040-01-01T00:00:00"}"#, "end with Z or a UTC offset"),
-        (DEFAULT, "echo", HELLO, r#"{"at": "2040-01-01T00:00:00Z", "unique": "u"}"#, "set `at` on another task"),
+        (DEFAULT, "echo", HELLO, r#"{"at": "2040-01-01T00:00:00Z", "unique": "u"}"#, "a late outbox row would"),
         (DEFAULT, "echo", HELLO, r#"{"priority": 10}"#, "priorities range from 0"),
         (DEFAULT, "echo", HELLO, r#"{"resolved": {"newer_kind": 1}}"#, "unknown field `newer_kind`"),
         (DEFAULT, "explode", r#"{"charge": null}"#, "{}", "panicked"),

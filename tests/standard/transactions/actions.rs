@@ -158,7 +158,7 @@ async fn signals_reach_workflows_by_id_key_and_group() -> anyhow::Result<()> {
 }
 
 #[dtq::task(unique)]
-async fn till(flow: &Flow) -> u32 {
+async fn till(flow: &dtq::Flow) -> u32 {
     flow.signal(PAID).await
 }
 

@@ -31,7 +31,7 @@ async fn not_a_batch(_customer: u64, #[each] _event: Vec<u64>) -> String {
     String::new()
 }
 
-#[dtq::task(timeout = "1s")]
+#[dtq::task(max_attempts = 2)]
 async fn limited();
 
 #[dtq::implement(limited)]

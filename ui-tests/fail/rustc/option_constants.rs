@@ -2,7 +2,7 @@ use std::time::Duration;
 
 const LEVEL: u8 = 12;
 const TEXT: &str = "1h";
-const QUICK: dtq::TaskPolicy = dtq::policy!(timeout = "1s", dead_letter = false);
+const QUICK: dtq::TaskPolicy = dtq::policy!(max_attempts = 2, dead_letter = false);
 
 #[dtq::task(priority = LEVEL)]
 async fn out_of_range() {}

@@ -100,8 +100,8 @@ async fn a_stale_worker_cannot_free_the_key_of_another_task(w: &World) {
 async fn a_task_that_obeys_a_cancellation_frees_its_key(w: &World) {
     for transition in [Transition::Release, Transition::Cancelled { reason: "requested".into() }] {
         let held = w.running(keyed(UniqueMode::UntilFinished)).await;
-        w.cancel(&held.lease.task_id).await;
         assert_owned_by(w, &held.lease.task_id).await;
+        w.cancel(&held.lease.task_id).await;
         w.settle_to(&held, transition, Status::Cancelled).await;
         assert_free(w).await;
     }

@@ -180,7 +180,8 @@ async fn a_limited_task_cannot_leave_its_queue(w: &World) {
 async fn a_full_worker_promotes_all_due_tasks_so_that_their_priorities_count(w: &World) {
     let fixture = WorkerFixture::new(w);
     let delay = Duration::from_secs(3600);
-    narrow::enqueue_many(vec![(); 20 * BATCH]).delay(delay).on(&fixture.client).await.unwrap();
+    // Above the default priority, tasks are promoted in the order of their due times.
+    narrow::enqueue_many(vec![(); 20 * BATCH]).priority(6).delay(delay).on(&fixture.client).await.unwrap();
     let urgent = narrow::enqueue().priority(9).delay(2 * delay).on(&fixture.client).await.unwrap();
     w.advance(3 * delay);
     let worker = fixture.worker_with(sleepy().concurrency(1)).await;
