@@ -223,6 +223,41 @@ async fn a_workflow_that_repeats_a_loser_is_undone(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task]
+async fn saga_stay(flow: &Flow) -> Result<String, TaskError> {
+    Ok(book_hotel(flow).await?)
+}
+
+#[dtq::task]
+async fn flow_tries_again(flow: &Flow, continues_as_new: bool) -> Result<String, TaskError> {
+    loop {
+        dtq::select! {
+            hotel = flow.run(saga_stay::enqueue()) => return Ok(hotel?),
+            () = flow.signal(GO) => {}
+        }
+        if continues_as_new {
+            return flow.continue_as_new(flow_tries_again::enqueue(true)).await;
+        }
+    }
+}
+
+async fn a_child_that_lost_a_race_is_undone_before_it_is_called_again(w: &World) {
+    for continues_as_new in [false, true] {
+        let fixture = WorkerFixture::new(w);
+        let worker = fixture.worker().await;
+        let handle = flow_tries_again::enqueue(continues_as_new).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("refused", 1).await;
+        let child = task_of_step(&fixture, handle.id(), 0).await;
+        handle.signal(GO, ()).await.unwrap();
+        let is_undoing = async || w.record(&child).await.waits_for.filter(|what| what.ends_with("to undo it"));
+        eventually("the child is being undone", is_undoing).await;
+        end_outage(&fixture).await;
+        handle.result(TIMEOUT).await.unwrap();
+        assert_eq!(fixture.probe.notes(), ["refused", "back", "look up hotel", "undo hotel", "hotel"]);
+        worker.stop().await;
+    }
+}
+
 #[dtq::task(timeout = "1h", unique(until = "finished"))]
 async fn saga_confirmed(flow: &Flow) -> Result<(), TaskError> {
     book(flow, "flight").await?;
@@ -262,6 +297,7 @@ async fn a_cancelled_saga_refuses_calls_of_its_key_until_it_is_undone(w: &World)
 }
 
 on_all_stores! {
+    a_child_that_lost_a_race_is_undone_before_it_is_called_again,
     a_passed_deadline_does_not_cancel_the_round_after_a_pivot,
     a_workflow_that_repeats_a_loser_is_undone,
     a_late_worker_does_not_time_out_a_workflow_that_can_return,

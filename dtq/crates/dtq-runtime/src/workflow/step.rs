@@ -48,7 +48,8 @@ use crate::task::definition::{StepTask, TaskDef};
 /// a sequence is undone in reverse, and parallel branches are undone independently.
 ///
 /// A step that loses a race, so that its future is dropped, is undone at once. Repeating its call with the same arguments
-/// fails the workflow, because the compensation could undo both. A workflow that succeeds or [continues as new](crate::Flow::continue_as_new) undoes nothing else.
+/// fails the workflow, because the compensation could undo both. A child workflow undoes itself, and a repetition waits for
+/// that. A workflow that succeeds or [continues as new](crate::Flow::continue_as_new) undoes nothing else.
 /// To undo one without making a dead letter, as after an expected rejection, return [`TaskError::cancel`](crate::TaskError::cancel).
 ///
 /// Only a [forced cancellation](crate::Client::force_cancel) stops a compensation. If one fails permanently, the workflow becomes a

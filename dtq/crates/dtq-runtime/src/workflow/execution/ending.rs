@@ -87,7 +87,7 @@ impl Execution {
         let continuation = self.function.flow.shared().continuation.clone();
         if let Some(arguments) = continuation {
             for number in Vec::from_iter(self.mailbox.open().map(|open| open.recorded.number)) {
-                self.note_loser(number);
+                self.go_on_without(number);
             }
             return Ok(Next::Continue(arguments));
         }
@@ -104,18 +104,19 @@ impl Execution {
     ///
     /// An ending is needed if cleanups may have to run, or if steps have to end first. A failed workflow waits for its
     /// steps, because its parent compensates as soon as it has ended. A round waits for its pivots, because a late
-    /// success would count for the next round.
+    /// success would count for the next round, and for its children, because they could undo the work of the next round.
     fn ending_for(&self, next: &Next) -> Result<Option<Ending>, Stop> {
         if matches!(next, Next::Wait { .. }) || !self.journal.needs_ending() {
             return Ok(None);
         }
         let saga = &self.journal.saga;
         let always_cleans_up = !saga.losers.is_empty() || saga.cleanups.values().any(Cleanup::is_final);
+        let must_await_steps = !self.journal.running_pivots().is_empty() || self.stopping_children().next().is_some();
         let json = |bytes: &Bytes| codec::decode(bytes).map_err(Stop::Failed);
         Ok(match next {
             Next::Wait { .. } => None,
             Next::End(AttemptOutcome::Succeeded(_)) if !always_cleans_up => None,
-            Next::Continue(_) if !always_cleans_up && self.journal.running_pivots().is_empty() => None,
+            Next::Continue(_) if !always_cleans_up && !must_await_steps => None,
             Next::End(AttemptOutcome::Succeeded(result)) => {
                 Some(Ending::Succeeded(result.as_ref().map(json).transpose()?))
             }

@@ -23,12 +23,12 @@ use dtq_core::types::Timestamp;
 pub(super) use output::KeyedCall;
 use output::Pending;
 
-use super::commands::Command;
+use super::commands::{Command, Invocation};
 use super::determinism;
 use super::errors::Stop;
 use super::function::{self, Function, Program};
 use super::futures::{FutureId, Issued, Phase, Value};
-use super::journal::{Activation, Journal, Number, Position, Progress, Received, Recorded};
+use super::journal::{Activation, CommandTasks, Journal, Number, Position, Progress, Received, Recorded};
 use super::mailbox::Mailbox;
 use super::saga::Ending;
 use super::step::CleanupCalls;
@@ -77,6 +77,8 @@ pub(super) struct Execution {
     pending: BTreeMap<Number, Pending>,
     /// The steps whose futures were dropped.
     abandoned: BTreeSet<Number>,
+    /// The child workflows that the function has gone on without. They may still be undoing their steps.
+    dropped_children: Vec<Recorded>,
     /// The new activations that are not written yet.
     progress: Progress,
     /// The milestone that the next write reports to the store.
@@ -98,6 +100,7 @@ impl Execution {
             activations: 0,
             pending: BTreeMap::new(),
             abandoned: BTreeSet::new(),
+            dropped_children: Vec::new(),
             progress: Progress::default(),
             milestone: None,
             cancelled: BTreeSet::new(),
@@ -391,19 +394,22 @@ impl Execution {
         }
         let dropped: Vec<_> = dropped.into_iter().filter_map(|future| self.mailbox.number_of(future)).collect();
         for &number in &dropped {
+            // A function that fails drops its steps too, but a requeue may continue them.
+            if !self.has_failed() {
+                self.go_on_without(number);
+            }
             self.mailbox.remove(number, &self.journal);
             self.pending.remove(&number);
             self.abandoned.insert(number);
-            // A function that fails drops its steps too, but a requeue may continue them.
-            if !self.has_failed() {
-                self.note_loser(number);
-            }
         }
         dropped
     }
 
-    /// Records that the function has gone on without the result of a command, if that has a compensation.
-    fn note_loser(&mut self, number: Number) {
+    /// Records that the function does not wait for an open command, if that leaves something to undo.
+    fn go_on_without(&mut self, number: Number) {
+        let child = self.mailbox.get(number).map(|open| &open.recorded).filter(|recorded| recorded.calls_workflow);
+        self.dropped_children.extend(child.cloned());
+
         let saga = &mut self.journal.saga;
         if saga.ending.is_none()
             && saga.cleanups.get(&number).is_some_and(|cleanup| !cleanup.has_begun())
@@ -411,6 +417,13 @@ impl Execution {
         {
             self.progress.losers.push(number);
         }
+    }
+
+    /// Returns the calls of the dropped children that have not ended.
+    fn stopping_children(&self) -> impl Iterator<Item = &Invocation> {
+        let is_running =
+            |child: &&Recorded| self.journal.tasks.get(&child.number).is_some_and(CommandTasks::is_running);
+        self.dropped_children.iter().filter(is_running).filter_map(|child| child.command.invocation())
     }
 
     fn unreadable(&self, received: Option<Received>, error: &str) -> Stop {

@@ -134,6 +134,16 @@ impl Execution {
         }
     }
 
+    /// Returns true if a step must wait for a dropped child with the same arguments, which could otherwise undo the work of both.
+    /// A call with a key shares that child instead.
+    fn repeats_stopping_child(&self, command: Number, pending: &Pending) -> bool {
+        let Some(call) = self.mailbox.get(command).and_then(|open| open.recorded.command.invocation()) else {
+            return false;
+        };
+        self.stopping_children().any(|child| child.has_same_tasks_and_arguments(call))
+            && !pending.tasks.iter().any(NewTask::has_keys)
+    }
+
     /// Returns the next tasks to enqueue in one transition, in the order of their calls, and notes them in `progress`.
     pub(in crate::workflow) fn take_batch(
         &mut self,
@@ -146,7 +156,7 @@ impl Execution {
         let mut bytes = 0;
 
         for (&command, pending) in &self.pending {
-            if !self.may_start(pending.kind) {
+            if !self.may_start(pending.kind) || self.repeats_stopping_child(command, pending) {
                 continue;
             }
             let Some(stored) = self.journal.tasks.get_mut(&command) else { continue };
