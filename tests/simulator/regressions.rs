@@ -557,3 +557,13 @@ fn an_old_worker_leaves_a_patched_workflow_whose_commands_match_its_own() {
         ],
     ));
 }
+
+#[test]
+fn a_final_step_may_be_declared_after_another_branch_was_undone() {
+    let slow = CompensatedWith(Call(1, vec![Does(Work(3000))]), call(2));
+    let commands = [Join(vec![slow], vec![Compensated(call(2), call(2))]), Finally(call(1))];
+    check(&Scenario::new(
+        [workflow(0, commands), task(1, []), task(2, [])],
+        [Start(0, V1, vec![]), Enqueue(call(0)), Wait(700), Operate(One(Cancel, Fitting(0))), Wait(200)],
+    ));
+}

@@ -192,6 +192,9 @@ impl Saga<'_> {
         {
             return false;
         }
+        if self.is_declared_after(other, cleanup.enqueued) {
+            return false;
+        }
         let (own, others) = (cleanup.enqueued.seen, other.enqueued.seen);
         let is_unfinished = other.ends_after(cleanup.enqueued) && !self.was_requeued(own.min(others)..own.max(others));
         if !other.call.role.is_cleanup() {
@@ -211,6 +214,13 @@ impl Saga<'_> {
                     || self.is_skipped(task, cleanup.enqueued)
             });
         is_unfinished || needs_success && !may_have_succeeded
+    }
+
+    /// A cancelled function still receives results, so it can declare a cleanup while another branch is being undone.
+    fn is_declared_after(&self, cleanup: &Member<'_>, event: &Event) -> bool {
+        let follows_later_result = self.forward().any(|step| cleanup.follows(step.label) && step.ends_after(event));
+        matches!(cleanup.call.role, Role::Compensation | Role::Final)
+            && (cleanup.call.began > event.seen || follows_later_result)
     }
 
     /// Finds an attempt that knew of the undoing and of a step's end, and left the compensation of that step for later.
