@@ -52,7 +52,9 @@ async fn adjacent(order: u64, part: u64) {
 }
 
 #[dtq::task(unique)]
-async fn with_set(tags: std::collections::HashSet<u32>) {}
+async fn with_set(tags: std::collections::HashSet<u32>) {
+    let _ = tags;
+}
 
 fn main() {
     let _ = (typo::enqueue(1), field::enqueue(1), empty::enqueue(1));
