@@ -88,7 +88,7 @@ async fn a_saga_that_was_stopped_halfway_through_its_undoing_does_not_go_forward
 }
 
 #[dtq::task]
-async fn flow_rounds(flow: &Flow) {
+async fn flow_rounds(flow: &Flow) -> Result<(), TaskError> {
     flow.sleep(HOUR).await;
     flow.continue_as_new(flow_rounds::enqueue()).await
 }
@@ -111,7 +111,8 @@ async fn a_timeout_spans_all_rounds_and_starts_again_with_a_requeue(w: &World) {
 #[dtq::task(timeout = "30m")]
 async fn saga_invoicing(flow: &Flow, has_shipped: bool) -> Result<(), TaskError> {
     if has_shipped {
-        return Ok(drop(flow.run(note("invoice")).await?));
+        flow.run(note("invoice")).await?;
+        return Ok(());
     }
     flow.run(note("ship")).pivot().await?;
     flow.signal(GO).await;
@@ -160,7 +161,10 @@ async fn after_its_pivot_a_workflow_succeeds_or_becomes_a_dead_letter(w: &World)
 #[dtq::task]
 async fn saga_fallback(flow: &Flow, needs_hotel: bool) -> Result<(), TaskError> {
     dtq::select! {
-        hotel = book_hotel(flow) => return Ok(drop(hotel?)),
+        hotel = book_hotel(flow) => {
+            hotel?;
+            return Ok(());
+        }
         () = flow.sleep(HOUR) => {}
     }
     flow.signal(GO).await;
