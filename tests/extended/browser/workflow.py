@@ -14,7 +14,8 @@ def fits(page, name):
     if folder := os.environ.get("DTQ_TEST_SCREENSHOTS"):
         page.screenshot(path=f"{folder}/{name}-{width}.png", full_page=True)
     assert page.evaluate("document.documentElement.scrollWidth") <= width, (name, width)
-    assert page.evaluate("document.documentElement.scrollHeight") < 3000, (name, width)
+    # A page has at most 50 events, each with a line for its arguments.
+    assert page.evaluate("document.documentElement.scrollHeight") < 4500, (name, width)
     assert len(page.content()) < 60_000, (name, width)
 
 
