@@ -5,7 +5,9 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::types::Status;
 use dtq::types::event::EventKind;
-use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, promptly};
+use dtq_tests::{
+    Probe, SimulatedProcess, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, on_simulated_time, promptly,
+};
 
 #[dtq::task]
 async fn ends_when_let(ctx: &Context, #[state] probe: &Probe) -> u32 {
@@ -86,6 +88,24 @@ async fn an_idle_worker_stops_at_once(w: &World) {
     let worker = fixture.worker_with(config).await;
     eventually("it is listed", || async { (fixture.client.workers().await.unwrap().len() == 1).then_some(()) }).await;
     assert!(promptly("the stop", worker.stop()).await.drained);
+}
+
+/// The shutdown begins before, during and after the first claim.
+async fn the_tasks_of_a_pending_claim_are_released(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = ends_when_let::enqueue().on(&fixture.client).await.unwrap();
+    for millis in 0..30 {
+        let process = SimulatedProcess::new(w);
+        let worker = process.worker(fixture.app(), WorkerFixture::defaults().drain_timeout(Duration::ZERO)).await;
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        process.run(worker.stop()).await;
+        assert_eq!(w.status(handle.id()).await, Status::Queued, "after {millis} ms");
+    }
+    assert!(fixture.probe.count("runs") > 0);
+}
+
+on_simulated_time! {
+    the_tasks_of_a_pending_claim_are_released,
 }
 
 on_all_stores! {

@@ -360,9 +360,9 @@ impl RunningWorker {
         // Phase 2, `abort`: unfinished attempts are released. The drain may have timed out before it closed the tracker.
         worker.tracker.close();
         worker.abort.cancel();
-        self.claim.abort();
         let final_settlements = async {
-            // The settler ends when the claim loops and all attempts have dropped their senders.
+            // The settler ends when the claim loops and all attempts have dropped their senders. So the tasks of a pending claim
+            // are released too.
             worker.tracker.wait().await;
             let _ = (&mut self.settle).await;
         };
@@ -370,6 +370,7 @@ impl RunningWorker {
         if !settled {
             tracing::warn!(worker = %worker.id, "some attempts were not settled before shutdown; other workers will reclaim their tasks");
         }
+        self.claim.abort();
         self.settle.abort();
 
         // Phase 3, `leaving`: the renewal thread, the subscribers and the relays remove themselves from the store.
