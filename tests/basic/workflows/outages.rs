@@ -228,6 +228,36 @@ async fn a_workflow_that_repeats_a_loser_is_undone(w: &World) {
 }
 
 #[dtq::task]
+async fn saga_settles_for_less(flow: &Flow, fallback: String) -> Result<String, TaskError> {
+    let both = ["hotel", "car"].map(|what| step_vendor::enqueue(what.into()));
+    dtq::select! {
+        _ = flow.run_many(both).compensate_with(|what| note(&format!("undo {what}"))) => {}
+        () = flow.signal(GO) => {}
+    }
+    Ok(flow.run(step_vendor::enqueue(fallback)).await?)
+}
+
+async fn one_part_of_a_loser_cannot_be_repeated_but_another_call_can_follow(w: &World) {
+    for (fallback, expected) in [("car", Status::Failed), ("train", Status::Succeeded)] {
+        let fixture = WorkerFixture::new(w);
+        let worker = fixture.worker().await;
+        let handle = saga_settles_for_less::enqueue(fallback.into()).on(&fixture.client).await.unwrap();
+        let retrying = || fixture.client.queue("default").tasks().status(Status::Retrying);
+        let both = async || Some(retrying().page(None, 2).await.unwrap().tasks).filter(|tasks| tasks.len() == 2);
+        let steps = eventually("both parts have failed", both).await;
+        fixture.probe.note("back");
+        handle.signal(GO, ()).await.unwrap();
+        waits_for(&handle, "the result of step_vendor, to undo it").await;
+        for step in steps {
+            fixture.client.run_now(&step.id, "").await.unwrap();
+        }
+        fixture.reaches(&handle, expected).await;
+        assert_eq!(["car", "undo car", "undo hotel"].map(|what| fixture.probe.count(what)), [0, 1, 1]);
+        worker.stop().await;
+    }
+}
+
+#[dtq::task]
 async fn saga_stay(flow: &Flow) -> Result<String, TaskError> {
     Ok(book_hotel(flow).await?)
 }
@@ -304,6 +334,7 @@ on_all_stores! {
     a_child_that_lost_a_race_is_undone_before_it_is_called_again,
     a_passed_deadline_does_not_cancel_the_round_after_a_pivot,
     a_workflow_that_repeats_a_loser_is_undone,
+    one_part_of_a_loser_cannot_be_repeated_but_another_call_can_follow,
     a_late_worker_does_not_time_out_a_workflow_that_can_return,
     a_cancelled_saga_refuses_calls_of_its_key_until_it_is_undone,
     a_deadline_undoes_each_branch_as_soon_as_it_can,

@@ -215,10 +215,6 @@ impl Invocation {
         is_same && self.parts == other.parts
     }
 
-    pub(super) fn has_same_tasks_and_arguments(&self, other: &Self) -> bool {
-        self.has_same_tasks(other) && self.args == other.args && self.secret_args == other.secret_args
-    }
-
     fn is_reproduced_by(&self, issued: &Self) -> bool {
         if !self.has_same_tasks(issued) || self.role != issued.role {
             return false;
@@ -236,6 +232,14 @@ impl Invocation {
         };
         self.args.iter().chain(&self.secret_args).filter(differs).map(|(name, _)| name.as_str())
     }
+}
+
+/// Hashes the name and the arguments of a task, including its secrets. The result is never stored.
+pub(super) fn call_fingerprint(task: &NewTask) -> u64 {
+    let mut fingerprint = Fingerprint::default();
+    fingerprint.add(task.task.as_bytes());
+    fingerprint.add(&secret::reveal(&task.payload).unwrap_or(task.payload[..].into()));
+    fingerprint.finish()
 }
 
 /// Hashes the options that a call can set. If a new version of dtq formats them differently, they only count as changed.

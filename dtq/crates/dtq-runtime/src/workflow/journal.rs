@@ -336,6 +336,10 @@ impl CommandTasks {
         self.ends.range(..self.enqueued).count() < self.enqueued as usize
     }
 
+    pub(super) fn is_running_step(&self) -> bool {
+        self.is_forward_step && self.is_running()
+    }
+
     /// Returns the result or the error of each task that has ended.
     pub(super) fn results<'a>(&'a self, task: &'a str) -> impl Iterator<Item = Result<&'a RawValue, StepError>> {
         self.ends.values().map(move |end| result_of(task, end))

@@ -1,7 +1,7 @@
 //! The open commands of an execution, and which of them receives its result next.
 //!
 //! Results are received in the order in which they occurred, by the store's clock, even if no worker ran at the time. But a timer
-//! fires only when no awaited signal is waiting, because the signal's sender has been told that it was accepted.
+//! fires only when no awaited signal is waiting, because sending that signal has already succeeded.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -15,6 +15,8 @@ use super::journal::{CommandTasks, Journal, Number, Position, Received, Recorded
 pub(super) struct Open {
     pub(super) future: FutureId,
     pub(super) recorded: Recorded,
+    /// For a step that can be undone: the [fingerprints](super::commands::call_fingerprint) of its calls.
+    pub(super) calls: BTreeSet<u64>,
 }
 
 #[derive(Default)]
@@ -31,9 +33,9 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
-    pub(super) fn add(&mut self, future: FutureId, recorded: Recorded) {
-        self.by_future.insert(future, recorded.number);
-        self.open.insert(recorded.number, Open { future, recorded });
+    pub(super) fn add(&mut self, open: Open) {
+        self.by_future.insert(open.future, open.recorded.number);
+        self.open.insert(open.recorded.number, open);
     }
 
     pub(super) fn remove(&mut self, number: Number, journal: &Journal) -> Option<Open> {

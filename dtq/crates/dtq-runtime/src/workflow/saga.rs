@@ -8,7 +8,7 @@
 //! for the steps that depend on it, and for their cleanups. A cleanup without a step waits for all steps and all later cleanups.
 //!
 //! A *loser* is a step with a compensation that the function has gone on without. It is undone at once, however the workflow ends.
-//! The function cannot repeat its call, because the compensation could then undo both.
+//! The function cannot repeat any of its calls, because the compensation could then undo both.
 //!
 //! A pivot, and a step whose compensation needs its result, can end without an answer. Such a step is *in doubt*, like a transaction
 //! that has lost its coordinator. The workflow does not guess: it becomes a dead letter, and after such a pivot it undoes nothing.
@@ -20,7 +20,7 @@ use dtq_core::types::{Status, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::commands::{Command, Invocation, Role};
+use super::commands::{Command, Role};
 use super::errors::StepError;
 use super::journal::{Journal, Number, Received, Recorded, result_of};
 
@@ -170,13 +170,6 @@ impl Saga {
         self.losers.contains(&cleanup.declared_by.number)
     }
 
-    /// Returns true if a loser has the task and the arguments of a call.
-    pub(super) fn has_lost(&self, call: &Invocation) -> bool {
-        let mut losers =
-            self.losers.iter().filter_map(|number| self.cleanups.get(number)?.declared_by.command.invocation());
-        losers.any(|loser| loser.has_same_tasks_and_arguments(call))
-    }
-
     /// Returns true if the function has returned a result or continues as new, and that is recorded as its ending.
     fn has_succeeded(&self) -> bool {
         matches!(self.ending, Some(Ending::Succeeded(_) | Ending::Continued(_)))
@@ -221,11 +214,7 @@ impl Journal {
 
     /// Returns the store's numbers of the unfinished steps, including dropped ones, but without cleanups.
     pub(super) fn running_steps(&self) -> BTreeSet<Number> {
-        self.tasks
-            .values()
-            .filter(|tasks| tasks.is_forward_step && tasks.is_running())
-            .map(|tasks| tasks.store_number)
-            .collect()
+        self.tasks.values().filter(|tasks| tasks.is_running_step()).map(|tasks| tasks.store_number).collect()
     }
 
     /// Returns the store's numbers of the unfinished pivots.
@@ -473,7 +462,7 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn new(journal: &'a Journal) -> Self {
-        let running = journal.tasks.iter().filter(|(_, tasks)| tasks.is_forward_step && tasks.is_running());
+        let running = journal.tasks.iter().filter(|(_, tasks)| tasks.is_running_step());
         let running_steps: BTreeSet<_> = running.map(|(&number, _)| number).collect();
         let pivots = &journal.saga.pivots;
         Self {

@@ -111,7 +111,7 @@ impl Execution {
         }
         let saga = &self.journal.saga;
         let always_cleans_up = !saga.losers.is_empty() || saga.cleanups.values().any(Cleanup::is_final);
-        let must_await_steps = !self.journal.running_pivots().is_empty() || self.stopping_children().next().is_some();
+        let must_await_steps = !self.journal.running_pivots().is_empty() || !self.undone_calls.is_empty();
         let json = |bytes: &Bytes| codec::decode(bytes).map_err(Stop::Failed);
         Ok(match next {
             Next::Wait { .. } => None,

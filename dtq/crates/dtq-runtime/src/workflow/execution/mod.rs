@@ -23,13 +23,13 @@ use dtq_core::types::Timestamp;
 pub(super) use output::KeyedCall;
 use output::Pending;
 
-use super::commands::{Command, Invocation};
+use super::commands::{Command, call_fingerprint};
 use super::determinism;
 use super::errors::Stop;
 use super::function::{self, Function, Program};
 use super::futures::{FutureId, Issued, Phase, Value};
-use super::journal::{Activation, CommandTasks, Journal, Number, Position, Progress, Received, Recorded};
-use super::mailbox::Mailbox;
+use super::journal::{Activation, Journal, Number, Position, Progress, Received, Recorded};
+use super::mailbox::{Mailbox, Open};
 use super::saga::Ending;
 use super::step::CleanupCalls;
 use crate::task::outcome::AttemptOutcome;
@@ -77,8 +77,8 @@ pub(super) struct Execution {
     pending: BTreeMap<Number, Pending>,
     /// The steps whose futures were dropped.
     abandoned: BTreeSet<Number>,
-    /// The child workflows that the function has gone on without. They may still be undoing their steps.
-    dropped_children: Vec<Recorded>,
+    /// The losers and the unfinished child workflows that the function has dropped, each with its [`Open::calls`].
+    undone_calls: BTreeMap<Number, BTreeSet<u64>>,
     /// The new activations that are not written yet.
     progress: Progress,
     /// The milestone that the next write reports to the store.
@@ -100,7 +100,7 @@ impl Execution {
             activations: 0,
             pending: BTreeMap::new(),
             abandoned: BTreeSet::new(),
-            dropped_children: Vec::new(),
+            undone_calls: BTreeMap::new(),
             progress: Progress::default(),
             milestone: None,
             cancelled: BTreeSet::new(),
@@ -369,7 +369,9 @@ impl Execution {
             self.cleanup_calls.insert(number, calls);
         }
         if issued.has_future() {
-            self.mailbox.add(issued.id, recorded);
+            let can_be_undone = recorded.cleanup.is_some() || recorded.calls_workflow;
+            let calls = issued.tasks.iter().filter(|_| can_be_undone).map(call_fingerprint).collect();
+            self.mailbox.add(Open { future: issued.id, recorded, calls });
         }
         let Some(tasks) = self.journal.tasks.get(&number) else { return Ok(()) };
         if !tasks.are_enqueued() {
@@ -407,8 +409,9 @@ impl Execution {
 
     /// Records that the function does not wait for an open command, if that leaves something to undo.
     fn go_on_without(&mut self, number: Number) {
-        let child = self.mailbox.get(number).map(|open| &open.recorded).filter(|recorded| recorded.calls_workflow);
-        self.dropped_children.extend(child.cloned());
+        if let Some(open) = self.mailbox.get(number).filter(|open| !open.calls.is_empty()) {
+            self.undone_calls.insert(number, open.calls.clone());
+        }
 
         let saga = &mut self.journal.saga;
         if saga.ending.is_none()
@@ -417,13 +420,6 @@ impl Execution {
         {
             self.progress.losers.push(number);
         }
-    }
-
-    /// Returns the calls of the dropped children that have not ended.
-    fn stopping_children(&self) -> impl Iterator<Item = &Invocation> {
-        let is_running =
-            |child: &&Recorded| self.journal.tasks.get(&child.number).is_some_and(CommandTasks::is_running);
-        self.dropped_children.iter().filter(is_running).filter_map(|child| child.command.invocation())
     }
 
     fn unreadable(&self, received: Option<Received>, error: &str) -> Stop {

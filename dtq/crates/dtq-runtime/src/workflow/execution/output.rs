@@ -8,8 +8,9 @@ use dtq_core::store::BATCH;
 use dtq_core::types::{NewTask, Status, StepKind, Timestamp, WorkflowStep};
 
 use super::Execution;
+use crate::workflow::commands::call_fingerprint;
 use crate::workflow::futures::Issued;
-use crate::workflow::journal::{CommandTasks, Number, Progress};
+use crate::workflow::journal::{CommandTasks, Journal, Number, Progress};
 
 /// A batch of tasks to enqueue ends once their arguments have this many bytes.
 const BATCH_BYTES: usize = 512 << 10;
@@ -94,12 +95,20 @@ impl Execution {
         calls
     }
 
-    /// Returns a step to enqueue that repeats the call of a loser, and its name.
+    /// Returns the dropped steps that share a call with a pending one. Undoing them could undo the work of both.
+    fn repeated_steps(&self, pending: &Pending) -> impl Iterator<Item = &Number> {
+        let tasks = if self.undone_calls.is_empty() { &[] } else { &pending.tasks[..] };
+        let calls: BTreeSet<_> = tasks.iter().map(call_fingerprint).collect();
+        self.undone_calls.iter().filter(move |(_, undone)| !undone.is_disjoint(&calls)).map(|(step, _)| step)
+    }
+
+    /// Returns a step to enqueue that repeats a call of a loser, and its name.
     pub(in crate::workflow) fn repeated_loser(&self) -> Option<(Number, &str)> {
         let mut steps = self.pending.iter().filter(|(_, pending)| self.may_start(pending.kind));
-        steps.find_map(|(&command, _)| {
+        steps.find_map(|(&command, pending)| {
             let call = self.mailbox.get(command)?.recorded.command.invocation()?;
-            self.journal.saga.has_lost(call).then(|| (command, call.name()))
+            let is_repeated = self.repeated_steps(pending).any(|step| self.journal.saga.losers.contains(step));
+            is_repeated.then(|| (command, call.name()))
         })
     }
 
@@ -112,8 +121,11 @@ impl Execution {
             .filter_map(|((&command, pending), may_start)| may_start.then_some((command, &mut pending.tasks[..])))
     }
 
-    /// Forgets the pending tasks that the store has accepted.
+    /// Forgets the pending tasks that the store has accepted, and the dropped children that have ended.
     pub(super) fn remove_done(&mut self) {
+        let Journal { saga, tasks, .. } = &self.journal;
+        self.undone_calls
+            .retain(|step, _| saga.losers.contains(step) || tasks.get(step).is_some_and(CommandTasks::is_running));
         self.pending.retain(|number, pending| {
             let is_done = self.journal.tasks.get(number).is_none_or(CommandTasks::are_enqueued);
             if is_done && !pending.is_step() {
@@ -134,14 +146,11 @@ impl Execution {
         }
     }
 
-    /// Returns true if a step must wait for a dropped child with the same arguments, which could otherwise undo the work of both.
-    /// A call with a key shares that child instead.
+    /// Returns true if a step must wait until a dropped child has undone itself. A call with a key shares that child instead.
     fn repeats_stopping_child(&self, command: Number, pending: &Pending) -> bool {
-        let Some(call) = self.mailbox.get(command).and_then(|open| open.recorded.command.invocation()) else {
-            return false;
-        };
-        self.stopping_children().any(|child| child.has_same_tasks_and_arguments(call))
+        self.mailbox.get(command).is_some()
             && !pending.tasks.iter().any(NewTask::has_keys)
+            && self.repeated_steps(pending).next().is_some()
     }
 
     /// Returns the next tasks to enqueue in one transition, in the order of their calls, and notes them in `progress`.
