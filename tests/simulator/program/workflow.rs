@@ -263,7 +263,7 @@ impl Interpreter<'_> {
         value
     }
 
-    /// Records that the function goes on without the open steps of a branch.
+    /// Records that the function drops the open steps of a branch.
     fn lose_steps(&self, branch: &str) {
         let State { open, notes, .. } = &mut *self.state.lock().unwrap();
         for label in open.extract_if(.., |label| label.starts_with(&self.label(branch))) {

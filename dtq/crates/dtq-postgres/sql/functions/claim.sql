@@ -54,7 +54,7 @@ BEGIN
     PERFORM do_chores(_queue, chore_for_each('promote', ARRAY(SELECT * FROM due_tasks(_queue, '{queued}', _now))));
     _due := ARRAY(SELECT * FROM due_tasks(_queue, '{delayed,retrying,waiting}', _now));
     IF cardinality(_due) >= batch_size() THEN
-        -- The urgent tasks come first.
+        -- The urgent tasks come first: those above the default priority.
         _due := ARRAY(SELECT id FROM tasks WHERE queue = _queue.id AND priority > 5 AND status < 'waiting' AND due_at BETWEEN _queue.min_time AND _now
                       AND NOT is_set_aside(_queue, id) ORDER BY due_at, id LIMIT batch_size()) || _due;
     END IF;

@@ -146,7 +146,7 @@ BEGIN
     IF _contested <> '{}' THEN
         WITH merged AS (
             SELECT request.task, owner.id, owner.public_id,
-                   owner.ordering IS DISTINCT FROM 'merge' AND (owner.payload_hash <> hash OR owner.cancel_reason IS NOT NULL) AS is_in_vain
+                   owner.ordering IS DISTINCT FROM 'merge' AND (owner.payload_hash <> hash OR owner.cancel_reason IS NOT NULL) AS is_ignored
             FROM jsonb_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(coalesce(value ->> 'owner', value #>> '{}'))) AS owner,
                  unnest(array_positions(_folded_into, _applied[ordinality])) AS place,
                  LATERAL (SELECT task, (body -> 'payload_hash')::bigint AS hash FROM requests WHERE number = _numbers[place] LIMIT 1) AS request
@@ -154,7 +154,7 @@ BEGIN
         ), inserted AS (
             INSERT INTO merged_calls (public_id, owner) SELECT task, id FROM merged
         )
-        SELECT string_agg(DISTINCT public_id, ', ') INTO _owners FROM merged WHERE is_in_vain;
+        SELECT string_agg(DISTINCT public_id, ', ') INTO _owners FROM merged WHERE is_ignored;
         PERFORM warn('enqueues in transactions found existing tasks that have different arguments or are cancelled: ' || _owners)
         WHERE _owners IS NOT NULL;
     END IF;

@@ -106,7 +106,7 @@ impl KeyQuery {
     fn start_for_handle(self) -> Lookup {
         Box::pin(async move {
             let is_workflow = self.def.workflow;
-            // Only the record tells whether a declared task is a workflow.
+            // A declaration does not say whether its task is a workflow, so the record must be read.
             let must_ask = self.def.is_declaration;
             let mut found = self.start().await?;
             if let [_, earlier] = &found[..]
