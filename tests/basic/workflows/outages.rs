@@ -229,7 +229,7 @@ async fn a_workflow_that_repeats_a_loser_is_undone(w: &World) {
 
 #[dtq::task]
 async fn saga_settles_for_less(flow: &Flow, fallback: String) -> Result<String, TaskError> {
-    let both = ["hotel", "car"].map(|what| step_vendor::enqueue(what.into()));
+    let both = step_vendor::enqueue_many(["hotel", "car"].map(String::from));
     dtq::select! {
         _ = flow.run_many(both).compensate_with(|what| note(&format!("undo {what}"))) => {}
         () = flow.signal(GO) => {}
