@@ -238,7 +238,7 @@ async fn saga_settles_for_less(flow: &Flow, fallback: String) -> Result<String, 
 }
 
 async fn one_part_of_a_loser_cannot_be_repeated_but_another_call_can_follow(w: &World) {
-    for (fallback, expected) in [("car", Status::Failed), ("train", Status::Succeeded)] {
+    for (fallback, expected) in [("car", Status::DeadLettered), ("train", Status::Succeeded)] {
         let fixture = WorkerFixture::new(w);
         let worker = fixture.worker().await;
         let handle = saga_settles_for_less::enqueue(fallback.into()).on(&fixture.client).await.unwrap();
