@@ -191,7 +191,9 @@ impl Servers {
             return Ok(());
         }
         if let Some(admin) = self.postgres() {
-            while admin.try_run("ROLLBACK; BEGIN; LOCK TABLE dtq.queues, dtq.tasks, dtq.members").is_err() {}
+            // It gives up before the server looks for deadlocks, so that those in the log are dtq's own.
+            let lock = "ROLLBACK; BEGIN; SET LOCAL lock_timeout = 200; LOCK TABLE dtq.queues, dtq.tasks, dtq.members";
+            while admin.try_run(lock).is_err() {}
             sleep(time);
             return Ok(());
         }
