@@ -146,7 +146,8 @@ impl Execution {
         }
     }
 
-    /// Returns true if a step must wait until a dropped child has undone itself. A call with a key shares that child instead.
+    /// Returns true if a step must wait until a dropped child has undone itself. A call with a key shares that child
+    /// instead.
     fn repeats_stopping_child(&self, command: Number, pending: &Pending) -> bool {
         self.mailbox.get(command).is_some()
             && !pending.tasks.iter().any(NewTask::has_keys)
