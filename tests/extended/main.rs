@@ -7,6 +7,7 @@ mod fan_out;
 mod full_disk;
 mod installed;
 mod instructions;
+mod many_schedules;
 mod outbox;
 mod packaging;
 mod python_producer;

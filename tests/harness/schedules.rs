@@ -6,7 +6,8 @@ use std::time::Duration;
 use dtq::types::schedule::{Schedule, ScheduleId, ScheduleSpec, Timing};
 use dtq::types::{Actor, NewTask, TaskId, Timestamp};
 use dtq_core::store::{
-    DeclareOutcome, DueSchedule, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun,
+    DeclareOutcome, DueSchedule, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleQuery, ScheduleRequest,
+    ScheduleRun,
 };
 
 use crate::{World, claim_request, queue};
@@ -94,7 +95,12 @@ impl World {
 
     /// Starts a run.
     pub async fn run_schedule(&self, run: ScheduleRun) -> RunOutcome {
-        self.store().run_schedule(run).await.expect("run_schedule")
+        self.try_run_schedule(run).await.expect("run_schedules")
+    }
+
+    /// The same for a call that may fail.
+    pub async fn try_run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome, dtq::StoreError> {
+        Ok(self.store().run_schedules(&run.id.queue().clone(), vec![run]).await?.remove(0))
     }
 
     /// Starts a run of an unchanged schedule. Returns its tasks.
@@ -116,8 +122,8 @@ impl World {
 
     /// A schedule as it is stored.
     pub async fn schedule(&self, id: &ScheduleId) -> Option<Schedule> {
-        let all = self.store().schedules(id.queue()).await.expect("schedules").schedules;
-        all.into_iter().find(|schedule| schedule.spec.id == *id)
+        let query = ScheduleQuery::Named(id.name().to_owned());
+        self.store().schedules(id.queue(), query).await.expect("schedules").schedules.pop()
     }
 
     /// Claims all ready tasks.

@@ -227,6 +227,6 @@ const fn operation(call: StoreCall) -> &'static str {
         StoreCall::Report => "report",
         StoreCall::MayStart => "may_start",
         StoreCall::Once => "begin_once",
-        StoreCall::RunSchedule => "run_schedule",
+        StoreCall::RunSchedule => "run_schedules",
     }
 }

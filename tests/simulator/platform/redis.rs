@@ -54,11 +54,9 @@ impl Server for Redis {
             let is_stream_of_tasks = name.strip_prefix('p').is_some_and(|priority| priority.parse::<u8>().is_ok());
             if is_stream_of_tasks || name == "dead" {
                 self.server.command::<u64>(&["XLEN", key]) > 0
-            } else if name == "due" {
-                let members: Vec<String> = self.server.command(&["ZRANGE", key, "0", "-1"]);
-                members.iter().any(|member| !member.starts_with('@'))
             } else {
-                !LASTING_KEYS.split(' ').any(|lasting| name.split(':').next() == Some(lasting))
+                name != "due:schedules"
+                    && !LASTING_KEYS.split(' ').any(|lasting| name.split(':').next() == Some(lasting))
             }
         });
         keys

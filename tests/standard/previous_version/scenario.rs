@@ -220,7 +220,7 @@ async fn read(w: &World) -> String {
     }
     let rest = (
         w.dead_letters().await,
-        store.schedules(&default).await.unwrap(),
+        store.schedules(&default, dtq::store::ScheduleQuery::After(String::new())).await.unwrap(),
         store.audit(AuditQuery { queue: default, before: None, limit: 100 }).await.unwrap(),
         store.fleet().await.unwrap().workers,
         store.definitions(None).await.unwrap(),

@@ -80,11 +80,11 @@ async fn a_run_whose_worker_died_starts_once(w: &World, point: &str) {
 }
 
 async fn a_worker_that_dies_before_it_fires(w: &World) {
-    a_run_whose_worker_died_starts_once(w, "run_schedule.before:2").await;
+    a_run_whose_worker_died_starts_once(w, "run_schedules.before:2").await;
 }
 
 async fn a_worker_that_dies_with_the_answer_on_its_way(w: &World) {
-    a_run_whose_worker_died_starts_once(w, "run_schedule.applied:2").await;
+    a_run_whose_worker_died_starts_once(w, "run_schedules.applied:2").await;
 }
 
 async fn all_workers_stop_and_start_within_the_time_of_a_run(w: &World) {

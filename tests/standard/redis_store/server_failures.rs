@@ -255,8 +255,8 @@ async fn raw_keys_a_run_that_a_full_server_refused_fires_later_and_once() {
     w.planned(every(60, NIGHTLY), MINUTE).await;
     w.advance(MINUTE);
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
-    let error = w.store().run_schedule(due_run(&w.due_schedule().await, 1, MINUTE)).await.unwrap_err();
-    assert_refused(&error, "run_schedule", "OOM");
+    let error = w.try_run_schedule(due_run(&w.due_schedule().await, 1, MINUTE)).await.unwrap_err();
+    assert_refused(&error, "run_schedules", "OOM");
     assert_eq!(w.stats().await.queued, 0);
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "0"]);
     w.advance(SCHEDULE_VISIBILITY_TIMEOUT);

@@ -99,7 +99,25 @@ async fn a_schedule_is_added_changed_run_and_removed(w: &World) {
     assert_eq!(api.get("/audit").await["items"][0]["reason"], "over");
 }
 
+async fn pages_of_schedules_continue_across_queues(w: &World) {
+    let api = Api::new(w).await;
+    let queues = [("a", 101), ("b", 99), ("c", 1)];
+    let ids =
+        Vec::from_iter(queues.iter().flat_map(|&(queue, count)| (0..count).map(move |n| format!("{queue}:{n:03}"))));
+    for id in &ids {
+        w.add(dtq_tests::every(60, id)).await;
+    }
+    let mut listed = Vec::new();
+    for (query, next) in [("", json!("a:099")), ("?after=a:099", json!("b:098")), ("?after=b:098", json!(null))] {
+        let page = api.get(&format!("/schedules{query}")).await;
+        assert_eq!(page["next"], next);
+        listed.extend(page["items"].as_array().unwrap().iter().map(|item| item["id"].as_str().unwrap().to_owned()));
+    }
+    assert_eq!(listed, ids);
+}
+
 on_all_stores! {
+    pages_of_schedules_continue_across_queues,
     a_task_is_cancelled_in_the_name_of_the_visitor,
     a_signal_reaches_its_workflow_with_every_digit,
     a_queue_is_paused_and_limited,

@@ -171,8 +171,7 @@ impl Servers {
             }
             for key in server.query::<Vec<String>>(&format!("KEYS dtq:{{{queue}}}:due*"))? {
                 let due: Vec<String> = server.query(&format!("ZRANGE {key} 0 -1"))?;
-                // Only schedules stay.
-                ensure!(due.iter().all(|entry| entry.starts_with('@')), "{key} still has {due:?}");
+                ensure!(due.is_empty() || key.ends_with(":due:schedules"), "{key} still has {due:?}");
             }
         }
         Ok(())

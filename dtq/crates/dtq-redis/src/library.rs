@@ -117,7 +117,7 @@ macro_rules! operations {
 }
 
 operations! {
-    Create: enqueue relay run_schedule change_schedule;
+    Create: enqueue relay run_schedules change_schedule;
     Write:
         claim settle renew report begin_once end_once
         advance cancel_steps signal exchange due_kept_steps delete_kept_steps

@@ -152,7 +152,7 @@ SELECT queue, grp AS group_name, json -> 'paused' AS "pause:json",
 FROM group_overrides;
 
 -- name: schedules
-SELECT queue, name, spec, payload, revision, paused, since, next_at, check_at, last_at, last_task, enqueued, skipped,
+SELECT queue, name, spec, payload, revision, paused, since, planned_at, next_at, check_at, last_at, last_task, enqueued, skipped,
        iif(in_code, declared_until, NULL) AS declared_until, undeclared_at IS NOT NULL AS is_suspended
 FROM schedules;
 

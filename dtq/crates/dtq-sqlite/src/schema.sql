@@ -390,6 +390,7 @@ CREATE TABLE schedules (
     undeclared_at  INTEGER,          -- when no worker declared it any more
     declared_until INTEGER NOT NULL,
     since          INTEGER NOT NULL,
+    planned_at     INTEGER NOT NULL, -- when its times were last derived from the clock
     next_at        INTEGER,          -- the next run; NULL until it is computed
     check_at       INTEGER,          -- when a worker checks it next; NULL while it is paused
     last_at        INTEGER,          -- the latest run that enqueued a task
@@ -398,7 +399,7 @@ CREATE TABLE schedules (
     skipped        INTEGER NOT NULL
 ) STRICT;
 CREATE UNIQUE INDEX schedules_by_name ON schedules (queue, name);
-CREATE INDEX schedules_by_check ON schedules (queue, check_at) WHERE check_at IS NOT NULL;
+CREATE INDEX schedules_by_check ON schedules (queue, check_at, name) WHERE check_at IS NOT NULL;
 
 -- A row contains the events that one transaction wrote for a queue, or one worker event. The newest row of each log is always kept.
 CREATE TABLE events (

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use dtq::store::{AuditQuery, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRun};
+use dtq::store::{
+    AuditQuery, RunOutcome, SCHEDULES_PER_CLAIM, SCHEDULES_PER_PAGE, ScheduleAction, ScheduleOutcome, ScheduleQuery,
+    ScheduleRun,
+};
 use dtq::types::Actor;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy, ScheduleId, Timing};
 use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, on_all_stores, queue};
@@ -29,10 +32,10 @@ async fn a_queue_with_nothing_but_a_schedule_is_listed(w: &World) {
     w.add(every(60, "quiet:a")).await;
     w.add(every(60, "quiet:b")).await;
     assert_eq!(w.store().queues().await.unwrap(), [queue("quiet")]);
-    let names: Vec<_> = w.store().schedules(&queue("quiet")).await.unwrap().schedules;
+    let names: Vec<_> = w.store().schedules(&queue("quiet"), first_page()).await.unwrap().schedules;
     let names: Vec<_> = names.iter().map(|schedule| schedule.spec.id.name()).collect();
     assert_eq!(names, ["a", "b"]);
-    assert!(w.store().schedules(&queue("none")).await.unwrap().schedules.is_empty());
+    assert!(w.store().schedules(&queue("none"), first_page()).await.unwrap().schedules.is_empty());
 }
 
 async fn adding_the_same_again_changes_nothing_and_another_is_refused(w: &World) {
@@ -130,23 +133,62 @@ async fn what_is_not_there_cannot_be_steered(w: &World) {
     assert_eq!(w.schedule(&id).await, None);
 }
 
-async fn a_queue_holds_a_thousand_schedules(w: &World) {
-    for n in 0..dtq::store::MAX_SCHEDULES {
-        w.add(every(60, &format!("{DEFAULT}:s{n}"))).await;
+fn first_page() -> ScheduleQuery {
+    ScheduleQuery::After(String::new())
+}
+
+async fn add_many(w: &World, count: usize) -> Vec<String> {
+    let mut names = Vec::from_iter((0..count).map(|n| format!("user-{n}")));
+    for name in &names {
+        w.add(every(60, &format!("{DEFAULT}:{name}"))).await;
     }
-    let one_more = every(60, NIGHTLY);
-    assert_eq!(
-        w.change_schedule(&one_more.id.clone(), ScheduleAction::Add(one_more.clone())).await,
-        ScheduleOutcome::Full
-    );
-    w.schedule_action(&"default:s7".parse().unwrap(), ScheduleAction::Remove).await;
-    w.add(one_more).await;
+    names.sort();
+    names
+}
+
+async fn schedules_are_listed_in_pages(w: &World) {
+    let mut names = add_many(w, 2 * SCHEDULES_PER_PAGE + 2).await;
+    w.schedule_action(&names.remove(7).parse().unwrap(), ScheduleAction::Remove).await;
+    w.schedule_action(&names[0].parse().unwrap(), ScheduleAction::Pause).await;
+
+    let first = w.store().schedules(&queue(DEFAULT), first_page()).await.unwrap();
+    assert_eq!((first.schedules.len(), first.last.as_ref()), (SCHEDULES_PER_PAGE, names.get(SCHEDULES_PER_PAGE - 1)));
+    let all = w.client().queue(DEFAULT).schedules().await.unwrap();
+    assert_eq!(Vec::from_iter(all.iter().map(|info| info.schedule.spec.id.name())), names);
+}
+
+async fn the_soonest_schedules_leave_out_paused_ones(w: &World) {
+    let later = w.planned(every(60, "later"), 2 * MINUTE).await;
+    let paused = w.planned(every(60, "paused"), MINUTE).await;
+    let sooner = w.planned(every(60, "sooner"), MINUTE).await;
+    w.schedule_action(&paused, ScheduleAction::Pause).await;
+    let soonest = w.store().schedules(&queue(DEFAULT), ScheduleQuery::Soonest).await.unwrap().schedules;
+    assert_eq!(Vec::from_iter(soonest.into_iter().map(|schedule| schedule.spec.id)), [sooner, later]);
+}
+
+async fn many_due_schedules_run_once_each_and_hold_up_no_delayed_task(w: &World) {
+    let count = 2 * SCHEDULES_PER_CLAIM + 1;
+    add_many(w, count).await;
+    let delayed = w.enqueue(dtq_tests::task("a").delay(MINUTE)).await;
+    w.advance(MINUTE);
+
+    for size in [SCHEDULES_PER_CLAIM, SCHEDULES_PER_CLAIM, 1] {
+        let due = w.due_schedules_of(DEFAULT).await;
+        assert_eq!((due.len(), w.status(&delayed).await), (size, dtq::types::Status::Queued));
+        // The copy of the first run is stale.
+        let runs = due.iter().chain(due.first()).map(|due| due_run(due, 1, 60 * MINUTE)).collect();
+        let mut outcomes = w.store().run_schedules(&queue(DEFAULT), runs).await.unwrap();
+        assert_eq!(outcomes.pop(), Some(RunOutcome::Stale));
+        assert!(outcomes.iter().all(|outcome| matches!(outcome, RunOutcome::Applied(tasks) if tasks.len() == 1)));
+    }
+    assert!(w.nothing_is_due().await);
+    assert_eq!(w.stats().await.queued, count as u64 + 1);
 }
 
 async fn schedules_outlast_the_handle_that_made_them(w: &World) {
     let id = w.planned(every(2, NIGHTLY), MINUTE).await;
     let other = w.second_store().await;
-    let seen = other.schedules(id.queue()).await.unwrap().schedules;
+    let seen = other.schedules(id.queue(), first_page()).await.unwrap().schedules;
     assert_eq!(seen, [w.schedule(&id).await.unwrap()]);
 }
 
@@ -198,6 +240,8 @@ on_all_stores! {
     a_paused_schedule_fires_nothing_and_continues_from_its_end,
     a_change_of_a_paused_schedule_does_not_resume_it,
     what_is_not_there_cannot_be_steered,
-    a_queue_holds_a_thousand_schedules,
+    schedules_are_listed_in_pages,
+    the_soonest_schedules_leave_out_paused_ones,
+    many_due_schedules_run_once_each_and_hold_up_no_delayed_task,
     schedules_outlast_the_handle_that_made_them,
 }

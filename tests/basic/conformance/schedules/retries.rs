@@ -84,7 +84,7 @@ async fn runs_do_not_pile_up_behind_a_rate_limited_one(w: &World) {
     w.planned(every(60, NIGHTLY), MINUTE).await;
     w.rate_limit(&start_next_run(w).await, HOUR).await;
     w.advance(MINUTE);
-    let outcome = w.store().run_schedule(due_run(&w.due_schedule().await, 1, MINUTE)).await.unwrap();
+    let outcome = w.try_run_schedule(due_run(&w.due_schedule().await, 1, MINUTE)).await.unwrap();
     assert_eq!((outcome, w.stats().await.queued), (RunOutcome::Skipped, 1));
 }
 
@@ -95,7 +95,7 @@ async fn runs_do_not_pile_up_behind_a_concurrency_limit(w: &World) {
     start_next_run(w).await;
     for _ in 0..3 {
         w.advance(MINUTE);
-        w.store().run_schedule(due_run(&w.due_schedule().await, 1, MINUTE)).await.unwrap();
+        w.try_run_schedule(due_run(&w.due_schedule().await, 1, MINUTE)).await.unwrap();
         assert_eq!(w.stats().await.queued, 1);
     }
 }

@@ -44,10 +44,13 @@ async fn concurrent_workers_start_a_run_once(w: &World) {
     let stores = join_all((0..6).map(|_| w.second_store())).await;
     let tries = stores.iter().flat_map(|store| {
         let tick = &tick;
-        (0..4).map(move |_| store.run_schedule(due_run(tick, 1, MINUTE)))
+        (0..4).map(move |_| store.run_schedules(tick.schedule.spec.id.queue(), vec![due_run(tick, 1, MINUTE)]))
     });
     let enqueued = join_all(tries).await;
-    assert_eq!(enqueued.into_iter().filter(|enqueued| matches!(enqueued, Ok(RunOutcome::Applied(_)))).count(), 1);
+    assert_eq!(
+        enqueued.into_iter().filter(|enqueued| matches!(enqueued.as_deref(), Ok([RunOutcome::Applied(_)]))).count(),
+        1
+    );
     assert_eq!(w.ready().await.len(), 1);
 }
 

@@ -11,7 +11,7 @@
 //! | `enqueue.before` | before a client sends tasks | all stores |
 //! | `claim.before` | before a worker claims tasks | all stores |
 //! | `reclaim.applied` | after a claim that may reclaim tasks, before the worker receives the reply | all stores |
-//! | `run_schedule.before` | before a worker enqueues the tasks of a schedule | all stores |
+//! | `run_schedules.before` | before a worker enqueues the tasks of a schedule | all stores |
 //! | `settle.before` | after the handler, before the attempt is settled | all stores |
 //! | `outbox.delivered` | after the store accepted rows of an outbox, before the relay records that | all stores |
 //! | `outbox.deleted` | after a relay deleted rows, before it releases their receipts | all stores |

@@ -162,6 +162,4 @@ pub enum DeclareOutcome {
     Outdated,
     /// Rejected: a client created a schedule with this name.
     Taken,
-    /// Rejected: the queue already has [`MAX_SCHEDULES`](super::MAX_SCHEDULES).
-    Full,
 }

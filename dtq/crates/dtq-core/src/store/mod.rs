@@ -69,8 +69,8 @@ pub use manifest::{
 };
 pub use outbox::{OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome};
 pub use schedules::{
-    DueSchedule, MAX_SCHEDULES, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction, ScheduleOutcome,
-    ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, UNDECLARED_RETENTION,
+    DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, SCHEDULES_PER_CLAIM, SCHEDULES_PER_PAGE, ScheduleAction,
+    ScheduleOutcome, ScheduleQuery, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, UNDECLARED_RETENTION,
 };
 pub use schema::{
     ImportOutcome, ImportProgress, ImportSource, MigrationOutcome, RowSink, SchemaState, ServerSchema, SourceSummary,

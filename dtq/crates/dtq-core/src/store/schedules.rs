@@ -7,12 +7,14 @@ use async_trait::async_trait;
 use super::errors::Result;
 use crate::types::{Actor, AuditAction, NewTask, QueueName, Schedule, ScheduleId, ScheduleSpec, TaskId, Timestamp};
 
-/// The maximum number of schedules in one queue.
-pub const MAX_SCHEDULES: usize = 1_000;
+/// The maximum number of due schedules that one claim returns. The claim loop waits while their runs start.
+pub const SCHEDULES_PER_CLAIM: usize = 64;
+/// The maximum number of schedules in the reply to a [`ScheduleQuery`].
+pub const SCHEDULES_PER_PAGE: usize = 100;
 /// How long a schedule in code is kept after its declaration has expired, with its pause and its next run.
 pub const UNDECLARED_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// How long a due schedule is hidden from other claims after one worker received it. This only avoids duplicate work:
-/// [`super::ScheduleStore::run_schedule`] makes sure that each run applies once.
+/// [`super::ScheduleStore::run_schedules`] makes sure that each run applies once.
 pub const SCHEDULE_VISIBILITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The operations that change, run and list schedules.
@@ -22,11 +24,12 @@ pub trait ScheduleStore: Send + Sync {
     /// resumed. The audit log records each call that changed something.
     async fn change_schedule(&self, request: ScheduleRequest) -> Result<ScheduleOutcome>;
 
-    /// Enqueues the tasks of a schedule's due runs and stores its next run, in one transition. Events: `Queued`.
+    /// Enqueues the tasks of due runs and stores the next runs, in one transition. Returns an outcome for each
+    /// schedule. They are all in `queue`, and have at most [`super::BATCH`] tasks together. Events: `Queued`.
     ///
-    /// Applies only if the schedule has not changed since the next run was computed, and its queue is not paused. So
-    /// each run applies once, even if several workers compute it. With [`crate::types::OverlapPolicy::Skip`] no task is
-    /// enqueued while the previous one is unfinished. The audit log records runs that were requested by hand.
+    /// A run applies only if the schedule has not changed since the next run was computed, and its queue is not paused.
+    /// So each run applies once, even if several workers compute it. With [`crate::types::OverlapPolicy::Skip`] no task
+    /// is enqueued while the previous one is unfinished. The audit log records runs that were requested by hand.
     ///
     /// The following rules apply if both the previous task and the new one name the schedule, and
     /// the previous one is neither requeued nor a started workflow:
@@ -37,10 +40,22 @@ pub trait ScheduleStore: Send + Sync {
     ///   [`Transition::Retry`](super::Transition::Retry).
     /// - If it is `queued` behind a limit, a cooldown or a pause, the run is skipped, unless the schedule has changed
     ///   since that task was enqueued.
-    async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome>;
+    async fn run_schedules(&self, queue: &QueueName, runs: Vec<ScheduleRun>) -> Result<Vec<RunOutcome>>;
 
-    /// Returns a queue's schedules, sorted by name.
-    async fn schedules(&self, queue: &QueueName) -> Result<Schedules>;
+    /// Returns some schedules of a queue.
+    async fn schedules(&self, queue: &QueueName, query: ScheduleQuery) -> Result<Schedules>;
+}
+
+/// Selects up to [`SCHEDULES_PER_PAGE`] schedules of a queue.
+#[derive(Debug, Clone, serde::Serialize)]
+#[serde(rename_all = "snake_case", tag = "select", content = "name")]
+pub enum ScheduleQuery {
+    /// The one with this name.
+    Named(String),
+    /// Those whose names follow this one, in the order of their bytes. The empty name selects the first page.
+    After(String),
+    /// Those that a claim returns first, in that order. This leaves out paused ones.
+    Soonest,
 }
 
 /// An action on a schedule.
@@ -94,8 +109,6 @@ pub enum ScheduleOutcome {
     Exists,
     /// The schedule is declared in the code of a worker and must be changed there.
     InCode,
-    /// The queue already has [`MAX_SCHEDULES`].
-    Full,
 }
 
 /// A schedule that is due, or whose next run must be computed.
@@ -123,7 +136,7 @@ pub struct ScheduleRun {
     /// The number of earlier runs that are skipped, because no worker was running in time. It is added to
     /// [`Schedule::skipped`].
     pub missed: u32,
-    /// One task for each run. They are equal, for the schedule's queue and ready immediately; at most [`super::BATCH`].
+    /// One task for each run. They are equal, for the schedule's queue and ready immediately.
     pub tasks: Vec<NewTask>,
     /// Who requested a run by hand, and why; `None` for a scheduled run. A requested run applies even if the schedule is
     /// paused or its last task is unfinished, and does not change `next`.
@@ -141,11 +154,13 @@ pub enum RunOutcome {
     Stale,
 }
 
-/// The schedules of a queue.
+/// The reply to a [`ScheduleQuery`].
 #[derive(Debug, Clone, Default)]
 pub struct Schedules {
     /// The store's time.
     pub now: Timestamp,
-    /// The schedules, sorted by name.
+    /// The schedules that can be read.
     pub schedules: Vec<Schedule>,
+    /// If the page is full: the name of its last schedule, even if that one cannot be read.
+    pub last: Option<String>,
 }

@@ -103,8 +103,8 @@ pub trait TaskStore: Send + Sync {
     ///
     /// Phase 1 also processes schedules. A due schedule is returned in `ClaimReply::due_schedules` and hidden from other
     /// claims for [`SCHEDULE_VISIBILITY_TIMEOUT`]. The worker that receives it computes the next run and calls
-    /// [`ScheduleStore::run_schedule`]. A schedule in code that no worker has declared for [`DECLARATION_TTL`] is suspended, and
-    /// deleted after [`UNDECLARED_RETENTION`].
+    /// [`ScheduleStore::run_schedules`]. A schedule in code that no worker has declared for [`DECLARATION_TTL`] is
+    /// suspended, and deleted after [`UNDECLARED_RETENTION`].
     ///
     /// All of this describes [`ClaimKind::Tasks`]. [`ClaimKind::Resumptions`] lists the differences of the other kind.
     async fn claim(&self, claim: Claim) -> Result<ClaimReply>;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq_core::build;
 use dtq_core::internal::join_boxed;
-use dtq_core::store::{Fleet, QueueStatus, StoreError, StoreInfo};
+use dtq_core::store::{Fleet, QueueStatus, ScheduleQuery, StoreError, StoreInfo};
 use dtq_core::types::{
     AttemptCounts, Backlog, Limit, ProgramVersion, QueueLimits, QueueName, QueueStats, RelayInfo, SeriesPoint,
     SeriesSpan, TaskLimit, Timestamp, WorkerInfo,
@@ -68,6 +68,7 @@ pub(crate) struct QueueState {
     pub(crate) next_due: Option<Duration>,
     /// The last hour.
     pub(crate) minutes: Vec<SeriesPoint>,
+    /// The schedules that are due first, up to a page of them.
     pub(crate) schedules: Vec<ScheduleInfo>,
     /// The next tasks that no live worker has.
     pub(crate) unknown: Vec<UnknownTasks>,
@@ -143,8 +144,12 @@ impl Overview {
                 .await
                 .or_else(|error| if error.is_transient() { Err(error) } else { Ok(Vec::new()) })
         };
-        let (QueueStatus { stats, oldest_ready, failing_since, next_due }, limits, minutes, schedules) =
-            tokio::try_join!(client.store().queue_status(name), queue.limits(), minutes, queue.schedules())?;
+        let (QueueStatus { stats, oldest_ready, failing_since, next_due }, limits, minutes, schedules) = tokio::try_join!(
+            client.store().queue_status(name),
+            queue.limits(),
+            minutes,
+            client.store().schedules(name, ScheduleQuery::Soonest)
+        )?;
         let oldest = oldest_ready.map(|at| self.now().since(at));
         let groups = GroupBacklogs::read(&queue, &limits).await?;
         let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.sample_size).await?;
@@ -157,7 +162,7 @@ impl Overview {
             failing_for: failing_since.map(|since| self.now().since(since)),
             next_due,
             minutes,
-            schedules,
+            schedules: schedules.schedules.into_iter().map(ScheduleInfo::of).collect(),
             unknown,
         })
     }

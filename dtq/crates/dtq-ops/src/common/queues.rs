@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{AuditEntry, QueueName, QueueStats, TaskId};
+#[cfg(feature = "web")]
+use dtq_core::{store::SCHEDULES_PER_PAGE, types::ScheduleId};
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::{Client, Queue, ScheduleInfo};
 use futures_util::FutureExt;
@@ -39,6 +41,38 @@ pub(crate) async fn list_stats(
     unavailable: &mut Unavailable,
 ) -> Result<Vec<(QueueName, QueueStats)>, StoreError> {
     read_available(client, queues, unavailable, |queue| async move { queue.stats().await }).await
+}
+
+/// Returns the schedules of these queues that follow `after`, fewer than two pages of them, and the cursor of the next
+/// ones.
+#[cfg(feature = "web")]
+pub(crate) async fn schedule_page(
+    client: &Client,
+    queues: &[QueueName],
+    after: Option<&ScheduleId>,
+    unavailable: &mut Unavailable,
+) -> Result<(Vec<ScheduleInfo>, Option<ScheduleId>), StoreError> {
+    let mut queues = if queues.is_empty() { unavailable.queues(client).await? } else { queues.to_vec() };
+    queues.retain(|queue| after.is_none_or(|after| queue >= after.queue()));
+    queues.sort();
+    let mut found: Vec<ScheduleInfo> = Vec::new();
+    for name in queues {
+        if found.len() >= SCHEDULES_PER_PAGE {
+            let next = found.last().map(|info| info.schedule.spec.id.clone());
+            return Ok((found, next));
+        }
+        let after = after.filter(|after| *after.queue() == name).map(ScheduleId::name);
+        let read = |queue: Queue| async move { queue.schedule_page(after).await };
+        let Some((_, page)) = read_available(client, std::slice::from_ref(&name), unavailable, read).await?.pop()
+        else {
+            continue;
+        };
+        found.extend(page.schedules);
+        if let Some(last) = page.next {
+            return Ok((found, Some(ScheduleId::new(name, &last)?)));
+        }
+    }
+    Ok((found, None))
 }
 
 pub(crate) async fn list_schedules(

@@ -67,8 +67,8 @@ FOR _operation IN SELECT * FROM (VALUES
 
     ('change_schedule', _none, $$
         body := to_json(change_schedule(create_and_lock(_queue, _request ->> 'action' = 'add'), _request, _attachments[1])) $$),
-    ('run_schedule', _own, $$ body := run_schedule(lock_queue(_queue.id), _request, _attachments[1]) $$),
-    ('schedules', _none, $$ SELECT * INTO body, attachments FROM list_schedules(_queue.id) $$),
+    ('run_schedules', _own, $$ body := run_schedules(lock_queue(_queue.id), _request -> 'runs', _attachments) $$),
+    ('schedules', _none, $$ SELECT * INTO body, attachments FROM list_schedules(_queue.id, _request ->> 'select', _request ->> 'name') $$),
     ('relay', _own, $$
         body := relay(create_and_lock(_queue, _request @? '$[*].call'), _request, _attachments);
         PERFORM clean_up_after_enqueue(_queue, _opened._cleaned_at, _events_to_keep) $$),

@@ -11,8 +11,18 @@ RETURN convert_to(format(E'%s\n%s\n', json_build_object(
     'since', to_millis(_schedule.since), 'next', to_millis(_schedule.next_at), 'last', to_millis(_schedule.last_at),
     'last_task', _schedule.last_task, 'enqueued', _schedule.enqueued, 'skipped', _schedule.skipped), _schedule.spec), 'UTF8') || _schedule.payload;
 
-CREATE FUNCTION list_schedules(_queue int) RETURNS reply
-RETURN (json_build_object('now', to_millis(clock())), ARRAY(SELECT describe_schedule(schedules) FROM schedules WHERE queue = _queue))::reply;
+-- `_select` is the kind of a `ScheduleQuery`.
+CREATE FUNCTION list_schedules(_queue int, _select text, _name text) RETURNS reply LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    _page schedules[] := CASE _select
+        WHEN 'named' THEN ARRAY(SELECT schedules FROM schedules WHERE queue = _queue AND name = _name)
+        WHEN 'after' THEN ARRAY(SELECT schedules FROM schedules WHERE queue = _queue AND name > _name ORDER BY name LIMIT schedules_per_page())
+        ELSE ARRAY(SELECT schedules FROM schedules WHERE queue = _queue AND check_at IS NOT NULL
+                   ORDER BY check_at, name LIMIT schedules_per_page()) END;
+BEGIN
+    RETURN (json_build_object('now', to_millis(clock()), 'last', _page[schedules_per_page()].name),
+            ARRAY(SELECT describe_schedule(own) FROM unnest(_page) AS own))::reply;
+END $$;
 
 CREATE FUNCTION find_schedule(_queue int, _name text, OUT _schedule schedules) LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -22,21 +32,18 @@ END $$;
 -- Lets the next claim compute the next run from now.
 CREATE FUNCTION restart_schedule(_queue int, _name text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE schedules SET revision = nextval('numbers'), since = clock(), next_at = NULL, check_at = CASE WHEN NOT paused THEN clock() END
+    UPDATE schedules SET revision = nextval('numbers'), since = clock(), planned_at = clock(), next_at = NULL,
+                         check_at = CASE WHEN NOT paused THEN clock() END
     WHERE queue = _queue AND name = _name;
     PERFORM note_work(_queue);
 END $$;
 
--- Stores a new or changed definition. Returns false if the queue has too many schedules.
-CREATE FUNCTION store_schedule(_queue int, _name text, _spec text, _payload bytea) RETURNS boolean LANGUAGE plpgsql AS $$
+-- Stores a new or changed definition.
+CREATE FUNCTION store_schedule(_queue int, _name text, _spec text, _payload bytea) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF (SELECT count(*) FROM schedules WHERE queue = _queue AND name <> _name) >= max_schedules() THEN
-        RETURN false;
-    END IF;
-    INSERT INTO schedules (queue, name, spec, payload, since) VALUES (_queue, _name, _spec, _payload, clock())
+    INSERT INTO schedules (queue, name, spec, payload, since, planned_at) VALUES (_queue, _name, _spec, _payload, clock(), clock())
     ON CONFLICT (queue, name) DO UPDATE SET spec = _spec, payload = _payload, declared_until = NULL, is_suspended = false;
     PERFORM restart_schedule(_queue, _name);
-    RETURN true;
 END $$;
 
 -- Returns the name of a `DeclareOutcome`. manifests.sql explains `_stamp`. A schedule without `declared_until` belongs to a client.
@@ -57,8 +64,8 @@ BEGIN
         WHERE queue = _queue AND name = _name AND is_suspended;
     ELSIF _old_stamp >= _stamp THEN
         RETURN 'outdated';
-    ELSIF NOT store_schedule(_queue, _name, _spec, _payload) THEN
-        RETURN 'full';
+    ELSE
+        PERFORM store_schedule(_queue, _name, _spec, _payload);
     END IF;
     UPDATE schedules SET payload = _payload, declared_until = clock() + declaration_ttl(), stamp = greatest(_old_stamp, coalesce(_stamp, clock()))
     WHERE queue = _queue AND name = _name;
@@ -88,9 +95,7 @@ BEGIN
 
     CASE _action
         WHEN 'add', 'change' THEN
-            IF NOT store_schedule(_queue.id, _name, _spec, _payload) THEN
-                RETURN 'full';
-            END IF;
+            PERFORM store_schedule(_queue.id, _name, _spec, _payload);
             UPDATE schedules SET last_at = NULL, last_task = NULL, enqueued = 0, skipped = 0
             WHERE queue = _queue.id AND name = _name AND _action = 'add';
         WHEN 'pause' THEN
@@ -114,15 +119,18 @@ CREATE FUNCTION take_due_schedules(_queue int, OUT _due schedules[]) LANGUAGE pl
 DECLARE
     _now timestamptz := clock();
     _own schedules;
+    _bytes bigint := 0;
 BEGIN
-    FOR _own IN SELECT * FROM schedules WHERE queue = _queue AND check_at <= _now ORDER BY check_at, name LIMIT batch_size() LOOP
+    FOR _own IN SELECT * FROM schedules WHERE queue = _queue AND check_at <= _now ORDER BY check_at, name LIMIT schedules_per_claim() LOOP
         IF _own.is_suspended THEN
             DELETE FROM schedules WHERE queue = _queue AND name = _own.name;
         ELSIF _own.declared_until <= _now THEN
             UPDATE schedules SET is_suspended = true, check_at = _now + undeclared_retention() WHERE queue = _queue AND name = _own.name;
         ELSE
-            UPDATE schedules SET check_at = _now + schedule_visibility_timeout() WHERE queue = _queue AND name = _own.name;
+            UPDATE schedules SET planned_at = _now, check_at = _now + schedule_visibility_timeout() WHERE queue = _queue AND name = _own.name;
             _due := _due || _own;
+            _bytes := _bytes + octet_length(_own.payload);
+            EXIT WHEN _bytes >= batch_bytes();
         END IF;
     END LOOP;
 END $$;
@@ -193,4 +201,10 @@ BEGIN
     WHERE queue = _queue.id AND name = _own.name;
     PERFORM write_audit(_queue.id, _request -> 'audit', cardinality(_ids)), note_work(_queue.id);
     RETURN json_build_object('outcome', CASE WHEN _is_skipped THEN 'skipped' ELSE 'applied' END, 'ids', _ids);
+END $$;
+
+CREATE FUNCTION run_schedules(_queue queues, _runs jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN json_build_object('outcomes', ARRAY(
+        SELECT run_schedule(_queue, value, _payloads[(value -> 'payload')::int]) FROM jsonb_array_elements(_runs)));
 END $$;

@@ -429,6 +429,7 @@ CREATE TABLE IF NOT EXISTS schedules (
     name           text COLLATE "C",
     revision       bigint NOT NULL DEFAULT 0,
     since          timestamptz NOT NULL,
+    planned_at     timestamptz NOT NULL,  -- when `check_at` was last derived from the clock
     next_at        timestamptz,
     check_at       timestamptz,  -- when a claim must return it, or delete it if it is suspended
     last_at        timestamptz,

@@ -4,7 +4,7 @@
 -- so it begins again now. This never shortens a wait, however often and in whichever direction the clock changes.
 --
 --   clock        see queue.lua. A claim that finds it in the future restarts the waits.
---   restarting   a status and a cursor in its set (see due.lua) while claims restart the delays of tasks, a batch at a time
+--   restarting   `schedules` or a status, and a cursor in that hash or set (see due.lua), while claims restart a batch each
 
 local due = require('due')
 local limits = require('limits')
@@ -23,7 +23,7 @@ local TIMERS = { 'sweep', 'expiry', 'cleanup', 'watch', 'alerted', 'exchanged', 
 -- How many members one ZSCAN reads. It is small, because each may have a large payload.
 local SCAN_COUNT = 16
 
-local NEXT_STATUS = { delayed = 'retrying', retrying = 'waiting' }
+local NEXT_STAGE = { delayed = 'retrying', retrying = 'waiting', waiting = 'schedules' }
 
 -- Restarts the leases that began in the future. The server reports no idle time for them.
 local function restart_leases(q, priorities)
@@ -56,7 +56,7 @@ local function restart_schedule(q, name)
     schedule.since = q.now
   end
   schedules.write(q, name, schedule)
-  if not schedule.undeclared then due.hasten(q, due.schedule(name)) end
+  if not schedule.undeclared then due.set_schedule(q, name, not schedule.paused and q.now) end
 end
 
 -- Restarts the delay of a task. Returns the size of its record.
@@ -72,18 +72,27 @@ local function restart_delay(q, id)
   return #text
 end
 
--- Restarts the delays of a batch of tasks. Returns the next position, or nil after the last batch.
-local function restart_delays(q, position)
-  local status, cursor = string.match(position, '^(%l+) (%d+)$')
+-- Restarts a batch of schedules or delays. Returns the next position, or nil after the last batch.
+local function restart_batch(q, position)
+  local stage, cursor = string.match(position, '^(%l+) (%d+)$')
   local bytes = 0
   for _ = 1, queue.BATCH / SCAN_COUNT do
-    if not status or bytes >= ready.BYTES then break end
-    local page = redis.call('ZSCAN', due.key(q, status), cursor, 'COUNT', SCAN_COUNT)
+    if not stage or bytes >= ready.BYTES then break end
+    local page
+    if stage == 'schedules' then
+      page = redis.call('HSCAN', q.root .. 'schedules', cursor, 'COUNT', SCAN_COUNT)
+      for i = 1, #page[2], 2 do
+        restart_schedule(q, page[2][i])
+        bytes = bytes + #page[2][i + 1]
+      end
+    else
+      page = redis.call('ZSCAN', due.key(q, stage), cursor, 'COUNT', SCAN_COUNT)
+      for i = 1, #page[2], 2 do bytes = bytes + restart_delay(q, page[2][i]) end
+    end
     cursor = page[1]
-    for i = 1, #page[2], 2 do bytes = bytes + restart_delay(q, page[2][i]) end
-    if cursor == '0' then status = NEXT_STATUS[status] end
+    if cursor == '0' then stage = NEXT_STAGE[stage] end
   end
-  return status and status .. ' ' .. cursor
+  return stage and stage .. ' ' .. cursor
 end
 
 -- Restarts waits if the clock was set back, or continues to do so. `cursor`: the value of `restarting`. Returns whether
@@ -95,13 +104,12 @@ function clock_changes.recover(q, priorities, cursor)
     for _, name in ipairs(TIMERS) do redis.call('DEL', q.root .. name) end
     restart_leases(q, priorities)
     limits.restart_waits(q)
-    for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do restart_schedule(q, name) end
     cursor = 'delayed 0'
   end
   queue.record_time(q)
   if not cursor then return false end
 
-  cursor = restart_delays(q, cursor)
+  cursor = restart_batch(q, cursor)
   if not cursor then
     redis.call('DEL', q.root .. 'restarting')
   else

@@ -3,7 +3,8 @@
 --   due:<status>   sorted set, by time (ms): the ids of the delayed, retrying or waiting tasks
 --   due:urgent     sorted set: a copy of the delayed and retrying tasks above the default priority. It is only a hint.
 --   due:expiry     sorted set: the ready tasks that have a time to live, by its end
---   due            sorted set, by time: schedules, limits and held groups, see KINDS
+--   due:schedules  sorted set: the names of schedules, by their next check. However many are due, they delay no other member.
+--   due            sorted set, by time: limits and held groups, see KINDS
 --   next           the first of all these times. A claim reads only this string while nothing is due.
 --   timers         sorted set: the started workflows in these sets that have a time, for the claims of resumptions. The score is
 --                  0 if the workflow is due and its cancellation was requested, because a pause does not stop it.
@@ -21,17 +22,15 @@ local UNKNOWN_TIME = 0
 
 local OTHERS = 'due'
 local EXPIRY = 'due:expiry'
+local SCHEDULES = 'due:schedules'
 local URGENT = 'due:urgent'
 local DEFAULT_PRIORITY = 5
 local OF_STATUS = { delayed = 'due:delayed', retrying = 'due:retrying', waiting = 'due:waiting' }
 local TASK_SETS = { OF_STATUS.delayed, OF_STATUS.retrying, OF_STATUS.waiting }
-local SETS = queue.extend({ OTHERS, EXPIRY }, TASK_SETS)
+local SETS = queue.extend({ OTHERS, EXPIRY, SCHEDULES }, TASK_SETS)
 
 -- The kinds of members that are not tasks, by their first character.
-local KINDS = { ['@'] = 'schedule', ['~'] = 'limit', ['!'] = 'hold_end' }
-
--- Returns the member for the next check of a schedule, see schedules.lua.
-function due.schedule(name) return '@' .. name end
+local KINDS = { ['~'] = 'limit', ['!'] = 'hold_end' }
 
 -- Returns the member for a task name that waits for a time, or without a name for a queue that does. See limits/eligible.lua.
 function due.limit(name) return '~' .. (name or '') end
@@ -104,11 +103,19 @@ local function change(q, set, member, before, time)
   end
 end
 
--- Sets the time of a member from `due.schedule`, `due.limit` or `due.hold_end`.
+-- Sets the time of a member from `due.limit` or `due.hold_end`.
 function due.set(q, member, time) change(q, OTHERS, member, UNKNOWN_TIME, time) end
 
 -- Removes such a member.
 function due.remove(q, member) change(q, OTHERS, member, UNKNOWN_TIME, false) end
+
+-- Sets when a worker checks a schedule next, or never if `time` is nil.
+function due.set_schedule(q, name, time) change(q, SCHEDULES, name, UNKNOWN_TIME, time or false) end
+
+-- Returns the names of the first `count` schedules whose check is due by `time`.
+function due.schedules(q, time, count)
+  return redis.call('ZRANGEBYSCORE', q.root .. SCHEDULES, '-inf', time, 'LIMIT', '0', queue.integer(count))
+end
 
 -- Gives a task its time among the urgent ones if it belongs there, or removes it if `time` is false.
 function due.update_urgent(q, task, time)
@@ -222,13 +229,13 @@ function due.take_expiries(q, take_task)
   due.flush(q)
 end
 
--- Removes a batch of due members. Calls `take_task(id)` for each task and `others[kind](name)` for the rest, in both cases
--- until one returns false. The caller flushes the changes.
+-- Removes a batch of due members. Calls `take_task(id)` for each task until it returns false, and
+-- `others[kind](name)` for the rest. The caller flushes the changes.
 function due.take(q, take_task, others)
   for _, member in ipairs(read_due(q, OTHERS)) do
     due.remove(q, member)
     local kind = KINDS[string.sub(member, 1, 1)]
-    if kind and others[kind](string.sub(member, 2)) == false then break end
+    if kind then others[kind](string.sub(member, 2)) end
   end
 
   local ids, set_of = due_tasks(q)

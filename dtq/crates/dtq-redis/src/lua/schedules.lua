@@ -11,15 +11,16 @@
 --               only for `code`:
 --                 declared_until   when its latest declaration expires
 --                 undeclared       true once a claim has found that declaration expired
+--   schedules:names   sorted set with equal scores, for listings
 --
--- The set `due` contains the time at which a worker checks a schedule: its next run, or the end of its retention.
+-- due.lua has the time at which a worker checks a schedule: its next run, or the end of its retention.
 
 local due = require('due')
 local parse = require('parse')
 local queue = require('queue')
 local tasks = require('tasks')
 
-local schedules = { MAX = 1000, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
+local schedules = { PER_CLAIM = 64, PER_PAGE = 100, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
 
 -- Returns a schedule, and its text; nil if there is none of this name. Returns nil and the text if it is damaged, so
 -- that a declaration or an addition replaces it.
@@ -48,6 +49,7 @@ function schedules.write(q, name, schedule)
   local definition = schedule.definition
   schedule.definition = nil
   redis.call('HSET', q.root .. 'schedules', name, cjson.encode(schedule) .. '\n' .. definition)
+  redis.call('ZADD', q.root .. 'schedules:names', 0, name)
   schedule.definition = definition
 end
 
@@ -80,20 +82,8 @@ end
 
 function schedules.remove(q, name)
   redis.call('HDEL', q.root .. 'schedules', name)
-  due.remove(q, due.schedule(name))
-end
-
-function schedules.is_full(q)
-  return redis.call('HLEN', q.root .. 'schedules') >= schedules.MAX
-end
-
--- Sets when a worker checks the schedule next, or never if `time` is nil.
-function schedules.set_next_check(q, name, time)
-  if time then
-    due.set(q, due.schedule(name), time)
-  else
-    due.remove(q, due.schedule(name))
-  end
+  redis.call('ZREM', q.root .. 'schedules:names', name)
+  due.set_schedule(q, name, nil)
 end
 
 -- Returns a new schedule. Its revision was never used before, because a worker may still compute the next run of a
@@ -111,29 +101,41 @@ function schedules.restart(q, name, schedule)
   schedule.since = q.now
   schedule.next = nil
   if schedule.paused then
-    schedules.set_next_check(q, name, nil)
+    due.set_schedule(q, name, nil)
   else
-    schedules.set_next_check(q, name, q.now)
+    due.set_schedule(q, name, q.now)
   end
 end
 
--- Checks a schedule that is due. Adds its description to `found` if a worker must compute its next run.
-function schedules.claim(q, name, found)
+-- Checks a schedule that is due. Returns its description if a worker must compute its next run.
+local function check(q, name)
   local schedule, text = schedules.read(q, name)
-  if not text then return end
-  if schedule and schedule.paused and not schedule.undeclared then return end
-  if not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
-    found[#found + 1] = schedules.describe(q, name, schedule)
+  if not text or (schedule and schedule.paused and not schedule.undeclared) then
+    due.set_schedule(q, name, nil)
+  elseif not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
     -- Hidden from other workers in the meantime.
-    due.set(q, due.schedule(name), q.now + schedules.VISIBILITY_TIMEOUT)
+    due.set_schedule(q, name, q.now + schedules.VISIBILITY_TIMEOUT)
+    return schedules.describe(q, name, schedule)
   elseif not schedule.undeclared then
     -- No worker declares the schedule any more. It is deleted at its next check, unless a worker declares it before then.
     schedule.undeclared = true
     schedules.write(q, name, schedule)
-    due.set(q, due.schedule(name), q.now + schedules.UNDECLARED_RETENTION)
+    due.set_schedule(q, name, q.now + schedules.UNDECLARED_RETENTION)
   else
-    redis.call('HDEL', q.root .. 'schedules', name)
+    schedules.remove(q, name)
   end
+end
+
+-- Returns the descriptions of some due schedules, until they have `max_bytes`.
+function schedules.claim(q, max_bytes)
+  local found = {}
+  for _, name in ipairs(due.schedules(q, q.now_text, schedules.PER_CLAIM)) do
+    local description = check(q, name)
+    found[#found + 1] = description
+    max_bytes = max_bytes - #(description or '')
+    if max_bytes <= 0 then break end
+  end
+  return found
 end
 
 return schedules

@@ -55,7 +55,7 @@ pub use group::Group;
 pub use handle::Handle;
 pub use queue::Queue;
 pub(crate) use request::CallGuard;
-pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
+pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, SchedulePage, Schedules};
 use tokio::time::timeout;
 pub use validation::ClientLimits;
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dtq_core::store::{AuditQuery, PruneReport, PruneRequest, QueueChange, QueueRequest, StoreError};
+use dtq_core::store::{AuditQuery, PruneReport, PruneRequest, QueueChange, QueueRequest, ScheduleQuery, StoreError};
 use dtq_core::types::{
     AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, check_task_name,
 };
 
-use super::{Client, ScheduleInfo};
+use super::{Client, ScheduleInfo, SchedulePage};
 
 /// A handle to one queue, for reading its statistics, pausing it and changing its limits.
 ///
@@ -162,8 +162,23 @@ impl Queue {
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn schedules(&self) -> Result<Vec<ScheduleInfo>, StoreError> {
-        let found = self.client.store().schedules(self.name()?).await?;
-        Ok(found.schedules.into_iter().map(ScheduleInfo::of).collect())
+        let mut all = self.schedule_page(None).await?;
+        while let Some(after) = all.next {
+            let page = self.schedule_page(Some(&after)).await?;
+            all.schedules.extend(page.schedules);
+            all.next = page.next;
+        }
+        Ok(all.schedules)
+    }
+
+    /// Returns the schedules whose names follow `after`, or the first ones.
+    ///
+    /// # Errors
+    /// The same as for [`schedules`](Self::schedules).
+    pub async fn schedule_page(&self, after: Option<&str>) -> Result<SchedulePage, StoreError> {
+        let query = ScheduleQuery::After(after.unwrap_or_default().to_owned());
+        let found = self.client.store().schedules(self.name()?, query).await?;
+        Ok(SchedulePage { schedules: found.schedules.into_iter().map(ScheduleInfo::of).collect(), next: found.last })
     }
 
     /// Returns up to `limit` entries of the queue's audit log, newest first.

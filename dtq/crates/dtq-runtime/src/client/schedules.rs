@@ -3,7 +3,9 @@
 use std::fmt;
 
 use dtq_core::schedule::{Recurrence, RecurrenceError};
-use dtq_core::store::{RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun, StoreError};
+use dtq_core::store::{
+    RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleQuery, ScheduleRequest, ScheduleRun, StoreError,
+};
 use dtq_core::types::{
     Delay, MissedRunPolicy, NameError, NewTask, OverlapPolicy, Schedule, ScheduleId, ScheduleSpec, Timestamp,
     stored_secrets,
@@ -41,9 +43,6 @@ pub enum ScheduleError {
          attribute"
     )]
     DeclaredInCode(ScheduleId),
-    /// The queue already has the maximum of 1,000 schedules.
-    #[error("the queue of {0} already has the maximum of 1000 schedules: remove one, or use another queue")]
-    Full(ScheduleId),
     /// The schedule changed during each attempt to run or set it.
     #[error("schedule {0} kept changing during the call: try again")]
     Busy(ScheduleId),
@@ -153,8 +152,20 @@ pub struct ScheduleInfo {
     pub next: Option<Timestamp>,
 }
 
+/// Some schedules of a queue, ordered by name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SchedulePage {
+    /// Up to 100 schedules.
+    pub schedules: Vec<ScheduleInfo>,
+    /// Pass this as `after` to get the next page; `None` on the last page.
+    pub next: Option<String>,
+}
+
 impl ScheduleInfo {
-    pub(super) fn of(schedule: Schedule) -> Self {
+    /// Describes a stored schedule.
+    #[doc(hidden)]
+    pub fn of(schedule: Schedule) -> Self {
         let recurrence = Recurrence::from_timing(&schedule.spec.timing);
         let is_active = schedule.declared && !schedule.paused;
         let next = if is_active && let Ok(recurrence) = &recurrence {
@@ -215,8 +226,8 @@ impl Schedules {
     /// Adds a schedule and returns its id. This is idempotent: adding an identical schedule again changes nothing.
     ///
     /// # Errors
-    /// Returns [`ScheduleError::Exists`] if a different schedule has this name, [`ScheduleError::Full`] if the queue
-    /// has 1,000 schedules, [`ScheduleError::Enqueue`] if the call exceeds the client's limits, or
+    /// Returns [`ScheduleError::Exists`] if a different schedule has this name, [`ScheduleError::Enqueue`] if the
+    /// call exceeds the client's limits, or
     /// [`ScheduleError::Store`] if the store fails.
     pub async fn add(&self, schedule: NewSchedule) -> Result<ScheduleId, ScheduleError> {
         let id = schedule.spec.id.clone();
@@ -245,8 +256,8 @@ impl Schedules {
     /// call wins. An identical schedule keeps its next run, and a paused one stays paused.
     ///
     /// # Errors
-    /// Returns [`ScheduleError::DeclaredInCode`] if a task declares a schedule with this name, [`ScheduleError::Full`] if the
-    /// queue has 1,000 others, [`ScheduleError::Enqueue`] if the call exceeds the client's limits, [`ScheduleError::Busy`] if
+    /// Returns [`ScheduleError::DeclaredInCode`] if a task declares a schedule with this name,
+    /// [`ScheduleError::Enqueue`] if the call exceeds the client's limits, [`ScheduleError::Busy`] if
     /// other processes keep adding and removing it, or [`ScheduleError::Store`] if the store fails.
     pub async fn set(&self, schedule: NewSchedule) -> Result<ScheduleId, ScheduleError> {
         // Only the call that succeeds changes anything, so this is still one transition.
@@ -329,7 +340,8 @@ impl Schedules {
                 tasks: vec![schedule.spec.task_before(until_next_run)],
                 requested_by: Some(self.client.actor(&*self.reason)),
             };
-            if let RunOutcome::Applied(mut tasks) = self.client.store().run_schedule(run).await?
+            if let Some(RunOutcome::Applied(mut tasks)) =
+                self.client.store().run_schedules(id.queue(), vec![run]).await?.pop()
                 && let Some(id) = tasks.pop()
             {
                 return Ok(Handle::created(self.client.clone(), id));
@@ -338,7 +350,8 @@ impl Schedules {
         Err(ScheduleError::Busy(id.clone()))
     }
 
-    /// Returns all schedules, ordered by queue and name.
+    /// Returns all schedules, ordered by queue and name. For many, see
+    /// [`Queue::schedule_page`](super::Queue::schedule_page).
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
@@ -355,8 +368,8 @@ impl Schedules {
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
     pub async fn get(&self, id: &ScheduleId) -> Result<Option<ScheduleInfo>, StoreError> {
-        let all = self.client.queue(id.queue()).schedules().await?;
-        Ok(all.into_iter().find(|info| info.schedule.spec.id == *id))
+        let mut found = self.client.store().schedules(id.queue(), ScheduleQuery::Named(id.name().to_owned())).await?;
+        Ok(found.schedules.pop().map(ScheduleInfo::of))
     }
 
     async fn act(&self, id: &ScheduleId, action: ScheduleAction) -> Result<(), ScheduleError> {
@@ -366,7 +379,6 @@ impl Schedules {
             ScheduleOutcome::NotFound => Err(ScheduleError::NotFound(id.clone())),
             ScheduleOutcome::Exists => Err(ScheduleError::Exists(id.clone())),
             ScheduleOutcome::InCode => Err(ScheduleError::DeclaredInCode(id.clone())),
-            ScheduleOutcome::Full => Err(ScheduleError::Full(id.clone())),
         }
     }
 }

@@ -9,7 +9,9 @@ use tokio::time::Instant;
 
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
-use dtq_core::store::{BATCH, Claim, ClaimKind, ManifestPart, QueueManifest, Result, SettleOutcome, Settlement, Store};
+use dtq_core::store::{
+    BATCH, Claim, ClaimKind, ManifestPart, QueueManifest, Result, ScheduleQuery, SettleOutcome, Settlement, Store,
+};
 use dtq_core::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -172,7 +174,7 @@ impl ManualWorker {
 }
 
 /// The maximum number of rounds in one call of `run_due_schedules`. The next call starts the remaining runs.
-const MAX_ROUNDS: usize = 100;
+const MAX_ROUNDS: usize = 10_000;
 
 /// Declares schedules, and starts the due runs of all schedules. Returns the time until the next task or run in their queues
 /// is due.
@@ -189,7 +191,7 @@ pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSp
         .await?;
     }
     for queue in store.queues().await? {
-        if !queues.contains(&queue) && !store.schedules(&queue).await?.schedules.is_empty() {
+        if !queues.contains(&queue) && !store.schedules(&queue, ScheduleQuery::Soonest).await?.schedules.is_empty() {
             queues.push(queue);
         }
     }
@@ -206,9 +208,7 @@ pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSp
                 next_due = [next_due, claimed.next_due].into_iter().flatten().min();
                 break;
             }
-            for schedule in &claimed.due_schedules {
-                schedule_runs::start(store, schedule, &failed).await;
-            }
+            schedule_runs::start(store, &claimed.due_schedules, &failed).await;
         }
     }
     Ok(next_due)

@@ -53,12 +53,14 @@ fn restart_delays(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     Ok(())
 }
 
-/// Makes a worker compute the next run of each active schedule again. The new revision rejects a run that was computed
-/// before the clock was set back.
+/// Makes a worker compute the next run again for each schedule that was planned in the future. The new revision rejects
+/// a run that was computed before the clock was set back.
 fn restart_schedules(txn: &mut QueueTxn<'_>) -> JobResult<()> {
-    let sql = "UPDATE schedules SET revision = revision + 1, declared_until = min(declared_until, ?2 + ?3),
+    let sql = "UPDATE schedules SET revision = revision + 1, planned_at = ?2,
                    check_at = CASE WHEN undeclared_at IS NULL AND check_at > ?2 THEN ?2 ELSE check_at END
-               WHERE queue = ?1";
+               WHERE queue = ?1 AND planned_at > ?2";
+    txn.conn.execute(sql, [txn.queue.id, txn.now.as_millis()])?;
+    let sql = "UPDATE schedules SET declared_until = ?2 + ?3 WHERE queue = ?1 AND declared_until > ?2 + ?3";
     txn.conn.execute(sql, params![txn.queue.id, txn.now.as_millis(), millis(DECLARATION_TTL)])?;
 
     // A suspended schedule gets its next run when a worker declares it again.

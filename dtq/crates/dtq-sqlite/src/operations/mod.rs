@@ -58,10 +58,10 @@ use dtq_core::store::{
     DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor,
     KeptStep, KeyMatches, ListedTasks, LogStore, Measurement, OncePage, OnceState, OutboxRow, OutboxStore,
     OverrideQuery, PruneReply, PruneRequest, QueueChange, QueueRequest, QueueStatus, RelayOutcome, RenewOutcome,
-    Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
-    SearchRange, SearchStore, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome,
-    SignalRequest, StepStore, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskSearch,
-    TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
+    Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleQuery, ScheduleRequest, ScheduleRun, ScheduleStore,
+    Schedules, SearchRange, SearchStore, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement,
+    SignalOutcome, SignalRequest, StepStore, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery,
+    TaskSearch, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
 use dtq_core::types::{
     AuditEntry, Delivery, EventPage, GroupOverride, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
@@ -265,13 +265,14 @@ impl ScheduleStore for SqliteStore {
         self.write("change_schedule", move |txn| schedule_changes::change(txn, &request)).await
     }
 
-    async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome> {
-        self.write("run_schedule", move |txn| schedule_runs::run_schedule(txn, &run)).await
+    async fn run_schedules(&self, _: &QueueName, runs: Vec<ScheduleRun>) -> Result<Vec<RunOutcome>> {
+        self.write("run_schedules", move |txn| runs.iter().map(|run| schedule_runs::run_schedule(txn, run)).collect())
+            .await
     }
 
-    async fn schedules(&self, queue: &QueueName) -> Result<Schedules> {
+    async fn schedules(&self, queue: &QueueName, query: ScheduleQuery) -> Result<Schedules> {
         let queue = queue.clone();
-        self.read("schedules", move |view| schedules::list(view, &queue)).await
+        self.read("schedules", move |view| schedules::list(view, &queue, &query)).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! Declares, creates and changes schedules.
 
 use dtq_core::store::{
-    DECLARATION_TTL, DeclareOutcome, MAX_SCHEDULES, ScheduleAction, ScheduleOutcome, ScheduleRequest, schedule_text,
+    DECLARATION_TTL, DeclareOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, schedule_text,
 };
 use dtq_core::types::ScheduleSpec;
 
@@ -14,10 +14,6 @@ use crate::transaction::{QueueTxn, Txn};
 pub(super) fn declare(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec) -> JobResult<DeclareOutcome> {
     let now = txn.now;
     let known = txn.stored_schedule(spec.id.name())?;
-    let is_new = known.is_none();
-    if is_new && is_full(txn)? {
-        return Ok(DeclareOutcome::Full);
-    }
     let mut stored =
         known.unwrap_or_else(|| StoredSchedule { in_code: true, ..StoredSchedule::new(spec.id.name(), now) });
     if !stored.in_code {
@@ -100,7 +96,6 @@ fn add(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, request: &ScheduleRequest) -
     match &known {
         Some(stored) if !stored.in_code && has_same_spec(stored, spec) => return Ok(ScheduleOutcome::Done),
         Some(stored) if !stored.in_code || stored.declared(txn.now) => return Ok(ScheduleOutcome::Exists),
-        None if is_full(txn)? => return Ok(ScheduleOutcome::Full),
         _ => {}
     }
     let mut stored = StoredSchedule::new(id.name(), txn.now);
@@ -117,8 +112,4 @@ fn add(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, request: &ScheduleRequest) -
 /// Returns true if a client created the schedule with the same definition.
 fn has_same_spec(stored: &StoredSchedule, spec: &ScheduleSpec) -> bool {
     !stored.in_code && stored.spec == schedule_text::write(spec)
-}
-
-fn is_full(txn: &QueueTxn<'_>) -> JobResult<bool> {
-    Ok(usize::try_from(txn.count_schedules()?).unwrap_or(usize::MAX) >= MAX_SCHEDULES)
 }

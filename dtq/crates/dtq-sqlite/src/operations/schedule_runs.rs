@@ -1,7 +1,8 @@
-//! Finds due schedules, and `run_schedule`.
+//! Finds due schedules, and starts their runs.
 
 use dtq_core::store::{
-    BATCH, DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleRun, UNDECLARED_RETENTION, schedule_text,
+    DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, SCHEDULES_PER_CLAIM, ScheduleRun, UNDECLARED_RETENTION,
+    schedule_text,
 };
 use dtq_core::types::{AuditAction, OverlapPolicy, QueueName, Status, TaskId, Timestamp};
 use rusqlite::params;
@@ -20,7 +21,7 @@ pub(super) fn due(txn: &mut QueueTxn<'_>, queue: &QueueName) -> JobResult<Vec<Du
         return Ok(Vec::new());
     }
     let mut due_schedules = Vec::new();
-    for mut stored in txn.due_schedules(i64::try_from(BATCH).unwrap_or(i64::MAX))? {
+    for mut stored in txn.due_schedules(i64::try_from(SCHEDULES_PER_CLAIM).unwrap_or(i64::MAX))? {
         if stored.in_code && !stored.declared(txn.now) {
             if stored.undeclared_at.is_some() {
                 txn.delete_schedule(&stored)?;
@@ -31,6 +32,7 @@ pub(super) fn due(txn: &mut QueueTxn<'_>, queue: &QueueName) -> JobResult<Vec<Du
         } else {
             due_schedules
                 .extend(stored.schedule(queue, txn.now).map(|schedule| DueSchedule { schedule, now: txn.now }));
+            stored.planned_at = now;
             stored.check_at = Some(now.saturating_add(millis(SCHEDULE_VISIBILITY_TIMEOUT)));
         }
         txn.save_schedule(&stored)?;

@@ -2,18 +2,18 @@
 
 use bytes::Bytes;
 use dtq_core::build;
-use dtq_core::store::{Schedules, schedule_text};
+use dtq_core::store::{SCHEDULES_PER_PAGE, ScheduleQuery, Schedules, schedule_text};
 use dtq_core::types::{QueueName, Schedule, ScheduleId, ScheduleOrigin, TaskId, Timestamp};
-use rusqlite::params;
+use rusqlite::{params, params_from_iter};
 
 use crate::database::columns::insert_row;
-use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::JobResult;
 use crate::transaction::{QueueTxn, View};
 
 /// The columns that [`StoredSchedule::read`] reads.
-const COLUMNS: &str = "name, spec, payload, in_code, revision, paused, undeclared_at, declared_until, since, next_at,
+const COLUMNS: &str =
+    "name, spec, payload, in_code, revision, paused, undeclared_at, declared_until, since, planned_at, next_at,
     check_at, last_at, last_task, enqueued, skipped";
 
 /// The row of a schedule. Instants are milliseconds.
@@ -28,6 +28,7 @@ pub(super) struct StoredSchedule {
     pub(super) undeclared_at: Option<i64>,
     pub(super) declared_until: i64,
     pub(super) since: i64,
+    pub(super) planned_at: i64,
     pub(super) next_at: Option<i64>,
     pub(super) check_at: Option<i64>,
     pub(super) last_at: Option<i64>,
@@ -50,6 +51,7 @@ impl StoredSchedule {
             undeclared_at: None,
             declared_until: 0,
             since: 0,
+            planned_at: 0,
             next_at: None,
             check_at: None,
             last_at: None,
@@ -71,6 +73,7 @@ impl StoredSchedule {
             undeclared_at: row.get("undeclared_at")?,
             declared_until: row.get("declared_until")?,
             since: row.get("since")?,
+            planned_at: row.get("planned_at")?,
             next_at: row.get("next_at")?,
             check_at: row.get("check_at")?,
             last_at: row.get("last_at")?,
@@ -89,6 +92,7 @@ impl StoredSchedule {
     pub(super) fn restart(&mut self, now: Timestamp) {
         self.revision += 1;
         self.since = now.as_millis();
+        self.planned_at = self.since;
         self.next_at = None;
         self.check_at = if self.paused { None } else { Some(self.since) };
     }
@@ -133,11 +137,6 @@ impl QueueTxn<'_> {
         due.into_iter().map(|seq| self.conn.query_one(&sql, [seq], StoredSchedule::read)).collect()
     }
 
-    /// Returns the number of schedules in the queue.
-    pub(super) fn count_schedules(&self) -> JobResult<i64> {
-        self.conn.query_one("SELECT count(*) FROM schedules WHERE queue = ?1", [self.queue.id], |row| row.get(0))
-    }
-
     /// Inserts or updates a schedule.
     pub(super) fn save_schedule(&mut self, stored: &StoredSchedule) -> JobResult<()> {
         insert_row!(self.conn, "REPLACE INTO schedules", {
@@ -151,6 +150,7 @@ impl QueueTxn<'_> {
             undeclared_at: stored.undeclared_at,
             declared_until: stored.declared_until,
             since: stored.since,
+            planned_at: stored.planned_at,
             next_at: stored.next_at,
             check_at: stored.check_at,
             last_at: stored.last_at,
@@ -182,15 +182,19 @@ impl QueueTxn<'_> {
     }
 }
 
-/// Returns the schedules of a queue.
-pub(super) fn list(view: &View<'_>, queue: &QueueName) -> JobResult<Schedules> {
-    let schedules =
-        stored_schedules(view.conn, queue)?.iter().filter_map(|stored| stored.schedule(queue, view.now)).collect();
-    Ok(Schedules { now: view.now, schedules })
-}
-
-fn stored_schedules(conn: &Connection, queue: &QueueName) -> JobResult<Vec<StoredSchedule>> {
-    let sql =
-        format!("SELECT {COLUMNS} FROM schedules WHERE queue = (SELECT id FROM queues WHERE name = ?1) ORDER BY name");
-    conn.query_all(&sql, [queue.as_str()], StoredSchedule::read)
+/// Returns some schedules of a queue.
+pub(super) fn list(view: &View<'_>, queue: &QueueName, query: &ScheduleQuery) -> JobResult<Schedules> {
+    let (selection, name) = match query {
+        ScheduleQuery::Named(name) => ("name = ?2", Some(name.as_str())),
+        ScheduleQuery::After(name) => ("name > ?2 ORDER BY name", Some(name.as_str())),
+        ScheduleQuery::Soonest => ("check_at IS NOT NULL ORDER BY check_at, name", None),
+    };
+    let sql = format!(
+        "SELECT {COLUMNS} FROM schedules WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND {selection}
+         LIMIT {SCHEDULES_PER_PAGE}"
+    );
+    let rows =
+        view.conn.query_all(&sql, params_from_iter([queue.as_str()].into_iter().chain(name)), StoredSchedule::read)?;
+    let schedules = rows.iter().filter_map(|stored| stored.schedule(queue, view.now)).collect();
+    Ok(Schedules { now: view.now, schedules, last: rows.get(SCHEDULES_PER_PAGE - 1).map(|last| last.name.clone()) })
 }

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::{Fields, Request, Transport, audit, instant};
 use crate::store::{
-    Result, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
-    schedule_text,
+    Result, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleQuery, ScheduleRequest, ScheduleRun, ScheduleStore,
+    Schedules, schedule_text,
 };
 use crate::types::{AuditAction, OverlapPolicy, QueueName, Schedule, ScheduleId, ScheduleOrigin, ScheduleSpec};
 
@@ -17,21 +17,30 @@ impl<T: Transport> ScheduleStore for T {
         self.send(change_request(&request)).await?.read("the outcome", Fields::parse)
     }
 
-    async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome> {
-        self.send(run_request(self, &run)).await?.read("the outcome", |reply| match reply.text("outcome")? {
-            "applied" => reply.list("ids").map(Fields::parse).collect::<Option<_>>().map(RunOutcome::Applied),
-            "skipped" => Some(RunOutcome::Skipped),
-            "stale" => Some(RunOutcome::Stale),
-            _ => None,
+    async fn run_schedules(&self, queue: &QueueName, runs: Vec<ScheduleRun>) -> Result<Vec<RunOutcome>> {
+        let mut request = Request::in_queue("run_schedules", queue);
+        let objects = Vec::from_iter(runs.iter().map(|run| attach_run(self, &mut request, run)));
+        let reply = self.send(request.with(json!({ "runs": objects }))).await?;
+        reply.read("the outcomes", |reply| {
+            let outcomes: Vec<_> = reply.list("outcomes").map(read_outcome).collect::<Option<_>>()?;
+            (outcomes.len() == runs.len()).then_some(outcomes)
         })
     }
 
-    async fn schedules(&self, queue: &QueueName) -> Result<Schedules> {
-        let reply = self.send(Request::in_queue("schedules", queue)).await?;
+    async fn schedules(&self, queue: &QueueName, query: ScheduleQuery) -> Result<Schedules> {
+        let reply = self.send(Request::in_queue("schedules", queue).with(json!(query))).await?;
+        let schedules = reply.attachments.iter().filter_map(|text| read_schedule(queue, text)).collect();
         let now = reply.read("the time", |reply| reply.time("now"))?;
-        let mut schedules = Vec::from_iter(reply.attachments.iter().filter_map(|text| read_schedule(queue, text)));
-        schedules.sort_by(|one, other| one.spec.id.cmp(&other.spec.id));
-        Ok(Schedules { now, schedules })
+        Ok(Schedules { now, schedules, last: reply.fields().get("last") })
+    }
+}
+
+fn read_outcome(reply: Fields<'_>) -> Option<RunOutcome> {
+    match reply.text("outcome")? {
+        "applied" => reply.list("ids").map(Fields::parse).collect::<Option<_>>().map(RunOutcome::Applied),
+        "skipped" => Some(RunOutcome::Skipped),
+        "stale" => Some(RunOutcome::Stale),
+        _ => None,
     }
 }
 
@@ -59,12 +68,12 @@ pub(super) fn attach(request: &mut Request, spec: &ScheduleSpec) -> Value {
     })
 }
 
-fn run_request(store: &dyn Transport, run: &ScheduleRun) -> Request {
-    let mut request = Request::in_queue("run_schedule", run.id.queue());
+/// Attaches the payload of a run, and returns its object.
+fn attach_run(store: &dyn Transport, request: &mut Request, run: &ScheduleRun) -> Value {
     // The tasks of all runs are equal, so only one is sent.
     let task = run.tasks.first();
     let payload = task.map(|task| request.attach(task.payload.clone()));
-    request.with(json!({
+    json!({
         "name": run.id.name(),
         "revision": run.revision,
         "from": run.from.map(instant),
@@ -75,7 +84,7 @@ fn run_request(store: &dyn Transport, run: &ScheduleRun) -> Request {
         "task": task.map(|task| store.encode_run(task)),
         "payload": payload,
         "audit": run.requested_by.as_ref().map(|actor| audit(AuditAction::RunSchedule, &run.id.to_string(), actor)),
-    }))
+    })
 }
 
 /// Parses a schedule: its state as JSON, its [definition](schedule_text) and its payload, separated by line breaks. Logs a schedule

@@ -18,10 +18,10 @@ use super::calls::{CallFields, ScheduleOptionFields};
 use super::fields::{Fields, invalid, parse_field};
 use super::lists::{Page, selected_queues};
 use super::request::{Reason, request_body};
-use crate::common::queues::list_schedules;
+use crate::common::queues::schedule_page;
 use crate::views::{RemovedScheduleView, ScheduleRunView, ScheduleView};
 use crate::web::errors::HttpError;
-use crate::web::extract::{HandlerResult, PathParams, SiteState};
+use crate::web::extract::{HandlerResult, PathParams, SiteState, parse_param};
 use crate::web::{Access, Site};
 
 #[derive(Deserialize, IntoParams)]
@@ -44,6 +44,8 @@ struct ListParams {
     /// Only this queue. Defaults to all queues.
     #[param(value_type = Option<QueueName>)]
     queue: Option<String>,
+    /// The `next` of the previous page.
+    after: Option<String>,
 }
 
 request_body! {
@@ -84,7 +86,7 @@ struct TimingFields {
     overlap: Option<String>,
 }
 
-/// Lists schedules.
+/// Lists schedules, ordered by queue and name.
 #[utoipa::path(
     get,
     path = "/schedules",
@@ -93,10 +95,14 @@ struct TimingFields {
     responses((status = 200, body = Page<ScheduleView>))
 )]
 pub(super) async fn list(State(site): SiteState, params: Fields) -> HandlerResult {
-    let ListParams { queue } = params.into_request()?;
+    let ListParams { queue, after } = params.into_request()?;
+    let after =
+        parse_param("after", after.as_ref(), |text| text.parse::<ScheduleId>().map_err(|error| error.to_string()))?;
     let mut unavailable = Unavailable::default();
-    let schedules = list_schedules(&site.client, &selected_queues(queue.as_ref())?, &mut unavailable).await?;
-    Ok(Page::new(schedules.iter().map(ScheduleView::new)).without(&unavailable).into_response())
+    let (schedules, next) =
+        schedule_page(&site.client, &selected_queues(queue.as_ref())?, after.as_ref(), &mut unavailable).await?;
+    let page = Page::new(schedules.iter().map(ScheduleView::new)).followed_by(next.map(|id| id.to_string()));
+    Ok(page.without(&unavailable).into_response())
 }
 
 /// Returns a schedule.

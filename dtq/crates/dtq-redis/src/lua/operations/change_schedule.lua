@@ -1,7 +1,8 @@
 -- change_schedule.lua: adds, changes, pauses, resumes or removes a schedule.
 -- Request  action, name, audit; to add or change: schedule (see declare.lua)
--- Reply    `done`, `not_found`, `exists`, `in_code` (declared by workers), or `full`
+-- Reply    `done`, `not_found`, `exists`, or `in_code` (declared by workers)
 
+local due = require('due')
 local protocol = require('protocol')
 local queue = require('queue')
 local schedules = require('schedules')
@@ -18,7 +19,6 @@ function actions.add(q, name, schedule, in_code, skips_overlaps, definition)
     return is_same(schedule, skips_overlaps, definition) and 'unchanged' or 'exists'
   end
   if in_code then return 'exists' end
-  if not schedule and schedules.is_full(q) then return 'full' end
   local new = schedules.new(q, 'client', skips_overlaps, definition)
   new.paused = schedule ~= nil and schedule.paused
   schedules.restart(q, name, new)
@@ -40,7 +40,7 @@ function actions.pause(q, name, schedule)
   if schedule.paused then return 'unchanged' end
   schedule.paused = true
   schedule.revision = schedule.revision + 1
-  if not schedule.undeclared then schedules.set_next_check(q, name, nil) end
+  if not schedule.undeclared then due.set_schedule(q, name, nil) end
   schedules.write(q, name, schedule)
 end
 

@@ -146,14 +146,8 @@ local function promote_and_reclaim(q, claim, state)
   local is_due = state.next_due and state.next_due <= q.now
   if is_due then
     backlog.expire_ready(q, attempt.expire)
-    claim.schedules = {}
-    local bytes = 0
+    claim.schedules = schedules.claim(q, ready.BYTES)
     backlog.promote_due(q, function(task) promote(q, task) end, {
-      schedule = function(name)
-        bytes = bytes + redis.call('HSTRLEN', q.root .. 'schedules', name)
-        schedules.claim(q, name, claim.schedules)
-        return bytes < ready.BYTES
-      end,
       limit = function(name) limits.name_due(q, name) end,
       hold_end = function(id) order.release(q, id) end,
     })

@@ -12,6 +12,7 @@
 --   definitions   hash, by task name
 
 local declared_limits = require('declared_limits')
+local due = require('due')
 local manifest = require('manifest')
 local protocol = require('protocol')
 local queue = require('queue')
@@ -30,7 +31,6 @@ end
 -- Returns the outcome, and whether the schedule is new.
 local function declare_schedule(q, name, skips_overlaps, definition)
   local schedule = schedules.read(q, name)
-  if not schedule and schedules.is_full(q) then return 'full' end
   if schedule and schedule.origin ~= 'code' then return 'taken' end
   local differs = schedule and not schedules.is_defined_as(schedule, skips_overlaps, definition)
   local is_new = not schedule
@@ -43,7 +43,7 @@ local function declare_schedule(q, name, skips_overlaps, definition)
     -- A worker declares the schedule again. Its stored next run stays, so that the runs since then count as missed.
     local next_check
     if not schedule.paused then next_check = schedule.next or q.now end
-    schedules.set_next_check(q, name, next_check)
+    due.set_schedule(q, name, next_check)
   end
   schedule.skips_overlaps = skips_overlaps
   schedule.definition = definition -- This also repairs a damaged payload.

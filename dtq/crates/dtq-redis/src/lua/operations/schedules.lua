@@ -1,12 +1,24 @@
--- schedules.lua: returns the schedules of a queue.
--- Reply    now. The attachments are the descriptions, see ../schedules.lua.
+-- schedules.lua: returns some schedules of a queue.
+-- Request  select (`named`, `after` or `soonest`) and name. See `ScheduleQuery`.
+-- Reply    now, and last if the page is full. The attachments are the descriptions, see ../schedules.lua.
 
+local due = require('due')
 local protocol = require('protocol')
+local queue = require('queue')
 local schedules = require('schedules')
 
-return protocol.operation(function(q)
-  for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do
-    protocol.attach(q, schedules.describe(q, name, schedules.read(q, name)))
+local function select_names(q, request)
+  if request.select == 'named' then return { request.name } end
+  if request.select == 'soonest' then return due.schedules(q, '+inf', schedules.PER_PAGE) end
+  local count = queue.integer(schedules.PER_PAGE)
+  return redis.call('ZRANGEBYLEX', q.root .. 'schedules:names', '(' .. request.name, '+', 'LIMIT', '0', count)
+end
+
+return protocol.operation(function(q, request)
+  local names = select_names(q, request)
+  for _, name in ipairs(names) do
+    local schedule, text = schedules.read(q, name)
+    if text then protocol.attach(q, schedules.describe(q, name, schedule)) end
   end
-  return { now = q.now }
+  return { now = q.now, last = names[schedules.PER_PAGE] }
 end)

@@ -64,9 +64,9 @@ impl ClaimLoop {
     /// Starts the runs of due schedules.
     pub(super) async fn start_runs(&self, due: &[DueSchedule]) {
         let worker = self.worker();
-        for schedule in due {
+        if !due.is_empty() {
             let _pending = worker.liveness.call("start scheduled runs");
-            schedule_runs::start(worker.store(), schedule, &self.failed_runs).await;
+            schedule_runs::start(worker.store(), due, &self.failed_runs).await;
         }
     }
 }

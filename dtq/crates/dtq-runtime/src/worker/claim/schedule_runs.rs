@@ -1,6 +1,7 @@
 //! Starts the runs of schedules that are due, and computes the next run.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::fmt::Display;
 use std::sync::Mutex;
 
 use dtq_core::internal::{failpoint, join_boxed, lock};
@@ -14,27 +15,53 @@ const MAX_CHECKED_STEPS: usize = 1024;
 /// Schedules whose last run failed to start. The failure is logged once.
 pub(crate) type FailedRuns = Mutex<HashSet<ScheduleId>>;
 
-/// Starts the due runs of a schedule, and logs a failure. The next claim of any worker then returns the schedule again.
-pub(crate) async fn start(store: &dyn Store, due: &DueSchedule, failed: &FailedRuns) {
-    let id = &due.schedule.spec.id;
-    let Err(error) = try_start(store, due).await else {
-        lock(failed).remove(id);
-        return;
-    };
-    let is_first_failure = lock(failed).insert(id.clone());
-    if is_first_failure {
-        tracing::warn!(schedule = %id, error, "scheduled run could not be started; retrying");
+/// Starts the due runs of the schedules that a claim has returned, and logs failures. A later claim of any worker
+/// returns those schedules again.
+pub(crate) async fn start(store: &dyn Store, all: &[DueSchedule], failed: &FailedRuns) {
+    let mut batches: Vec<Vec<(&DueSchedule, ScheduleRun)>> = Vec::new();
+    for due in all {
+        match (compute(due), batches.last_mut()) {
+            (Ok(run), Some(batch)) if count_tasks(batch) + run.tasks.len() <= BATCH => batch.push((due, run)),
+            (Ok(run), _) => batches.push(vec![(due, run)]),
+            // This worker may be older than the worker that declared the schedule, or lack the `time-zones` feature.
+            (Err(error), _) => log_failure(due, &error, failed),
+        }
+    }
+    while let Some(batch) = batches.pop() {
+        failpoint::reach("run_schedules", "before");
+        let runs = batch.iter().map(|(_, run)| run.clone()).collect();
+        match store.run_schedules(batch[0].1.id.queue(), runs).await {
+            Ok(outcomes) => {
+                let mut follow_ups = Vec::new();
+                for ((due, run), outcome) in batch.iter().zip(outcomes) {
+                    lock(failed).remove(&run.id);
+                    follow_ups.push(follow_up(store, due, run.missed, outcome));
+                }
+                join_boxed(follow_ups).await;
+            }
+            // One schedule that the store rejects must not stop the others.
+            Err(error) if batch.len() > 1 && !error.is_transient() => {
+                batches.extend(batch.into_iter().map(|one| vec![one]));
+            }
+            Err(error) => batch.iter().for_each(|(due, _)| log_failure(due, &error, failed)),
+        }
     }
 }
 
-async fn try_start(store: &dyn Store, due: &DueSchedule) -> Result<(), String> {
-    let id = &due.schedule.spec.id;
-    // This worker may be older than the worker that declared the schedule, or lack the `time-zones` feature.
-    let run = compute(due).map_err(|error| error.to_string())?;
-    failpoint::reach("run_schedule", "before");
-    let missed = run.missed;
-    let outcome = store.run_schedule(run).await.map_err(|error| error.to_string())?;
+fn count_tasks(batch: &[(&DueSchedule, ScheduleRun)]) -> usize {
+    batch.iter().map(|(_, run)| run.tasks.len()).sum()
+}
 
+fn log_failure(due: &DueSchedule, error: &dyn Display, failed: &FailedRuns) {
+    let id = &due.schedule.spec.id;
+    let is_first_failure = lock(failed).insert(id.clone());
+    if is_first_failure {
+        tracing::warn!(schedule = %id, error = error.to_string(), "scheduled run could not be started; retrying");
+    }
+}
+
+async fn follow_up(store: &dyn Store, due: &DueSchedule, missed: u32, outcome: RunOutcome) {
+    let id = &due.schedule.spec.id;
     if missed > 0 && outcome != RunOutcome::Stale {
         tracing::warn!(schedule = %id, missed, "scheduled runs missed: no worker could start them in time");
     }
@@ -52,7 +79,6 @@ async fn try_start(store: &dyn Store, due: &DueSchedule) -> Result<(), String> {
         }
         RunOutcome::Applied(_) | RunOutcome::Stale => {}
     }
-    Ok(())
 }
 
 /// Ends the backoff of a workflow's steps, and of those of its children. Their retries stand in for the run that was skipped, so

@@ -181,7 +181,6 @@ impl Part {
             }
             DeclareOutcome::Outdated => "a worker that started later declares another schedule with this name",
             DeclareOutcome::Taken => "a client added a schedule with this name; remove it, or rename the task",
-            DeclareOutcome::Full => "the queue has reached its limit of schedules",
         };
         if rejected.insert(id.clone()) {
             tracing::warn!(schedule = %id, why, "schedule declaration rejected");

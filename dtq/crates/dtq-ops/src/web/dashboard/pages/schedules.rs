@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use dtq_core::schedule::Recurrence;
-use dtq_core::store::StoreError;
+use dtq_core::store::{SCHEDULES_PER_PAGE, StoreError};
 use dtq_core::types::{MissedRunPolicy, Schedule, ScheduleId, ScheduleOrigin, Status, Timestamp, Timing};
+use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::ScheduleInfo;
 use maud::{Markup, html};
 
 use crate::common::overview::read_each;
+use crate::common::queues::schedule_page;
 use crate::diagnostics::finding::Kind;
 use crate::text::phrases::{count, count_are, duration, minute, number};
 use crate::web::dashboard::charts::Row;
@@ -27,22 +29,14 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Runs that are closer to each other share a mark.
 const MIN_MARK_DISTANCE: Duration = Duration::from_secs(10 * 60 - 1);
 
-const ROWS: usize = 100;
-
-fn all(visit: &Visit) -> impl Iterator<Item = &ScheduleInfo> {
-    visit.overview().queues.iter().flat_map(|queue| &queue.schedules)
-}
-
 pub(in crate::web::dashboard) async fn show_all(visit: Visit) -> Result<Page, HttpError> {
-    let mut schedules: Vec<_> = all(&visit).collect();
-    schedules.sort_by_key(|info| &info.schedule.spec.id);
-    let first = visit.fields.optional::<usize>("after")?.unwrap_or(0).min(schedules.len());
-    let end = schedules.len().min(first + ROWS);
-    let table = table(&visit, &schedules[first..end]).await;
+    let after = visit.fields.optional::<ScheduleId>("after")?;
+    let (schedules, next) = schedule_page(&visit.client(), &[], after.as_ref(), &mut Unavailable::default()).await?;
+    let table = table(&visit, &Vec::from_iter(&schedules)).await;
     let main = html! {
         (head(&visit))
         @if !schedules.is_empty() { (table) }
-        @if end < schedules.len() { p.more { a href=(visit.link_with(&[("after", &end.to_string())])) { "Next " (ROWS) } } }
+        @if let Some(next) = next { p.more { a href=(visit.link_with(&[("after", &next.to_string())])) { "Next page" } } }
     };
     Ok(Page::new("Schedules", "Schedules", main))
 }
@@ -51,13 +45,16 @@ fn head(visit: &Visit) -> Markup {
     if let Some(late) = visit.snapshot.findings.iter().find(|finding| finding.kind == Kind::LateSchedule) {
         return findings::headline(visit, late, html! {});
     }
-    let running = all(visit).filter(|info| pause(visit, &info.schedule).is_none());
+    let soonest = visit.overview().queues.iter().flat_map(|queue| &queue.schedules);
+    let running = soonest.filter(|info| pause(visit, &info.schedule).is_none());
     let runs: Vec<_> = running.filter_map(|info| Some((info.next?, info.schedule.spec.id.name()))).collect();
     let Some((at, name)) = runs.iter().min() else {
         let example = fact("In Rust", html! { code { r#"#[dtq::task(cron = "30 2 * * *")]"# } });
         return sentence(Severity::Plain, "No upcoming runs.", "", example);
     };
-    let headline = format!("{} on time.", count_are(runs.len() as u64, "schedule"));
+    let is_counted = visit.overview().queues.iter().all(|queue| queue.schedules.len() < SCHEDULES_PER_PAGE);
+    let subject = if is_counted { count_are(runs.len() as u64, "schedule") } else { "All schedules are".to_owned() };
+    let headline = format!("{subject} on time.");
     sentence(Severity::Plain, &headline, &format!("The next run is {name} at {}.", minute(*at, visit.now())), html! {})
 }
 
@@ -77,7 +74,7 @@ fn pause(visit: &Visit, schedule: &Schedule) -> Option<&'static str> {
 
 pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, HttpError> {
     let id: ScheduleId = visit.fields.required("id")?;
-    let info = all(&visit).find(|info| info.schedule.spec.id == id);
+    let info = visit.client().schedules().get(&id).await?;
     let info = info.ok_or_else(|| HttpError::not_found(format!("there is no schedule {id}")))?;
     let schedule = &info.schedule;
     let name = id.name();
@@ -86,7 +83,7 @@ pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Ht
         None => (Severity::Plain, format!("{name} runs {}.", info.description), info.next),
     };
     let detail = next_run.map(|at| format!("The next run is at {} UTC.", minute(at, visit.now()))).unwrap_or_default();
-    let table = table(&visit, &[info]).await;
+    let table = table(&visit, &[&info]).await;
     let facts = html! {
         (fact("Task", html! { (schedule.spec.task) " in " a href=(queue_link(id.queue())) { (id.queue()) } }))
         (fact("So far", format!("{}, {} skipped", count(schedule.enqueued, "run"), number(schedule.skipped))))

@@ -1,12 +1,13 @@
--- run_schedule.lua: enqueues the tasks of a schedule's due runs, and stores the time of its next run. See `ScheduleRun`.
--- Request  name, revision, from, next, latest, missed, count (of tasks), task, payload (attached),
---          audit (if a person asked for the run)
--- Reply    outcome: `applied` with the ids of the tasks, `skipped` (the last task is unfinished), or `stale`
+-- run_schedules.lua: enqueues the tasks of due runs, and stores the times of the next ones. See `ScheduleRun`.
+-- Request  runs, each with name, revision, from, next, latest, missed, count (of tasks), task, payload (attached),
+--          and audit (if a person asked for the run)
+-- Reply    outcomes: for each run `applied` with the ids of its tasks, `skipped` (the last task is unfinished), or `stale`
 
 local attempt = require('attempt')
 local backlog = require('backlog')
 local config = require('limits/config')
 local create = require('create')
+local due = require('due')
 local limits = require('limits')
 local protocol = require('protocol')
 local queue = require('queue')
@@ -45,7 +46,7 @@ local function enqueue(q, schedule, task, payload, count, retrying)
   return ids
 end
 
-return protocol.operation(function(q, request, attachments)
+local function run(q, request, attachments)
   local name = request.name
   local is_manual = request.audit ~= nil
   local schedule = schedules.read(q, name)
@@ -79,9 +80,15 @@ return protocol.operation(function(q, request, attachments)
     queue.audit(q, request.audit, request.count)
   else
     schedule.next = request.next
-    schedules.set_next_check(q, name, schedule.next)
+    due.set_schedule(q, name, schedule.next)
   end
   schedules.write(q, name, schedule)
-  queue.close(q)
   return reply
+end
+
+return protocol.operation(function(q, request, attachments)
+  local outcomes = {}
+  for i, one in ipairs(request.runs) do outcomes[i] = run(q, one, attachments) end
+  queue.close(q)
+  return { outcomes = outcomes }
 end)
