@@ -8,6 +8,7 @@
 //! | [`#[dtq::task]`](macro@task) | a task that clients enqueue and workers run |
 //! | [`#[dtq::implement]`](macro@implement) | the implementation of a task that is declared without a body |
 //! | [`#[dtq::subscriber]`](macro@subscriber) | a handler for a Redis stream, list or channel |
+//! | [`#[dtq::config]`](macro@config) | the configuration that replaces options when the program starts |
 //! | [`#[dtq::main]`](macro@main) | a worker program with logging, configuration and a command line |
 //! | [`#[dtq::test]`](macro@test) | a test with an in-memory store and a manual clock |
 //!
@@ -21,6 +22,7 @@
 
 mod awaits;
 mod backoff;
+mod config_attr;
 mod conflicts;
 mod determinism;
 mod entries;
@@ -63,6 +65,12 @@ pub fn subscriber(args: TokenStream, item: TokenStream) -> TokenStream {
         return syn::Error::new(proc_macro2::Span::call_site(), message).into_compile_error().into();
     }
     subscriber::subscriber(args.into(), item.into()).into()
+}
+
+/// The `config` attribute is implemented in `dtq-macros` and documented as `dtq::config`.
+#[proc_macro_attribute]
+pub fn config(args: TokenStream, item: TokenStream) -> TokenStream {
+    config_attr::config(args.into(), item.into()).into()
 }
 
 /// The `main` attribute is implemented in `dtq-macros` and documented as `dtq::main`.

@@ -69,7 +69,7 @@ pub(crate) fn queue(args: TokenStream) -> TokenStream {
     // Workers must find the limits even if only calls name the queue.
     quote!({
         const __DTQ_QUEUE: #private::QueueDef = #queue;
-        #private::register! { QUEUES: __DTQ_QUEUE }
+        #private::register! { QUEUES: QueueDef = __DTQ_QUEUE }
         __DTQ_QUEUE
     })
 }

@@ -8,6 +8,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use dtq_syntax::duration::{CENTURY, parse_millis};
 use dtq_syntax::suggest;
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
@@ -151,8 +152,6 @@ pub(crate) fn number(
 /// A duration of at least `min` milliseconds: a string literal, or a constant.
 pub(crate) fn duration(expr: &Expr, min: u64, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
     const WANTED: &str = "a duration such as \"30s\", \"5m\" or \"1h30m\"";
-    /// A longer duration is a typing error, and instants could overflow.
-    const CENTURY: u64 = 36_525 * 86_400_000;
 
     if is_constant(expr) {
         let min = u128::from(min);
@@ -166,7 +165,7 @@ pub(crate) fn duration(expr: &Expr, min: u64, private: &TokenStream, errors: &mu
         ));
     }
     let text = string(expr, WANTED, errors)?;
-    match parse_millis(&text.value()).filter(|millis| *millis <= CENTURY) {
+    match parse_millis(&text.value()) {
         Some(millis) if millis >= min => return Some(quote!(#private::millis(#millis))),
         Some(_) => errors.at(text, format!("the duration is too short: write \"{min}ms\" or more")),
         None => errors.at(text, format!("write {WANTED}, up to a century; the units are d, h, m, s and ms")),
@@ -177,21 +176,6 @@ pub(crate) fn duration(expr: &Expr, min: u64, private: &TokenStream, errors: &mu
 /// Returns the milliseconds of a duration, if it is a literal.
 pub(crate) fn literal_millis(expr: &Expr) -> Option<u64> {
     if let Lit::Str(text) = literal(expr)? { parse_millis(&text.value()) } else { None }
-}
-
-/// Parses numbers with their units.
-fn parse_millis(text: &str) -> Option<u64> {
-    const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-    let mut total = 0_u64;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let (count, behind) = rest.split_at(rest.find(|char: char| !char.is_ascii_digit())?);
-        let (unit, next) = behind.split_at(behind.find(|char: char| char.is_ascii_digit()).unwrap_or(behind.len()));
-        let (_, length) = UNITS.iter().find(|(name, _)| *name == unit.trim())?;
-        total = total.checked_add(count.parse::<u64>().ok()?.checked_mul(*length)?)?;
-        rest = next;
-    }
-    Some(total)
 }
 
 /// The name of a task or a queue (`what`). The library checks the same rule at run time.

@@ -187,6 +187,35 @@ pub use dtq_macros::policy;
 ///
 pub use dtq_macros::queue;
 
+/// Marks the function that replaces options of tasks and queues when the program starts.
+///
+/// The function takes a [`Config`], and returns `()` or a `Result`. It runs once, before the first client or worker is
+/// created, in every program and test that links it. A program can have only one, and it must not create a client
+/// itself.
+///
+/// ```standalone_crate
+/// #[dtq::task(max_attempts = 5)]
+/// async fn deliver(url: String) {}
+///
+/// #[dtq::config]
+/// fn configure(config: &mut dtq::Config) -> Result<(), dtq::BoxError> {
+///     if let Ok(attempts) = std::env::var("DELIVERY_ATTEMPTS") {
+///         config.task::<deliver>().max_attempts(attempts.parse()?);
+///     }
+///     config.queue("default").concurrency(Some(100));
+///     Ok(())
+/// }
+/// # fn main() { dtq::Client::connect("sqlite::memory:").unwrap(); }
+/// ```
+///
+/// The tables `[tasks.NAME]` and `[queue-limits.NAME]` in `dtq.toml` take precedence over this function, and the
+/// options of a call over both. An error or an invalid option makes [`Client::connect`] or [`Worker::new`] fail.
+///
+/// A stored task keeps the options with which it was enqueued. The backoff, limits and schedules are those of the
+/// workers.
+///
+pub use dtq_macros::config;
+
 /// Makes a function the implementation of a task that is declared without a body.
 ///
 /// A program that only enqueues the task can then depend on the crate with the declaration, without any of the worker's

@@ -189,6 +189,10 @@ async fn listed_debounce(_user: u64) {}
 #[dtq::task(batch = 20)]
 async fn listed_batch(#[each] _users: Vec<u64>) {}
 
+/// Only a settings file gives it a schedule.
+#[dtq::task]
+async fn chore() {}
+
 #[dtq::main]
 async fn main() -> Result<(), TaskError> {
     if let Ok(words) = std::env::var("E2E_SET_UP") {

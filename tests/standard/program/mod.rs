@@ -1,5 +1,6 @@
 //! Whole programs: processes that tests start, signal and kill.
 
+mod config;
 mod crashes;
 mod enqueue;
 mod groups;

@@ -4,7 +4,7 @@ use dtq_tests::{ProcessOutput, Program, eventually, example, run, temp_dir};
 use tempfile::TempDir;
 
 /// A folder with this dtq.toml.
-fn folder(toml: &str) -> TempDir {
+pub(super) fn folder(toml: &str) -> TempDir {
     let dir = temp_dir();
     std::fs::write(dir.path().join("dtq.toml"), toml).unwrap();
     dir
@@ -74,7 +74,7 @@ async fn a_producer_uses_the_store_of_the_named_settings_file() {
     eventually("the named store is used", || async { file.exists().then_some(()) }).await;
 }
 
-fn refused(toml: &str, variables: &[(&str, &str)], arguments: &[&str]) -> ProcessOutput {
+pub(super) fn refused(toml: &str, variables: &[(&str, &str)], arguments: &[&str]) -> ProcessOutput {
     let dir = folder(toml);
     let ended = run(Program::command(arguments).envs(variables.iter().copied()).current_dir(dir.path()));
     assert_eq!(ended.code, Some(2), "{ended:?}");

@@ -305,7 +305,21 @@ async fn a_repeated_batch_takes_no_round_trip_for_each_task() {
     assert!(round_trips < 250, "{round_trips} round trips");
 }
 
+#[dtq::task(max_attempts = 2)]
+async fn web_configured() {}
+
+#[dtq::config]
+fn configure(config: &mut dtq::Config) {
+    config.task::<web_configured>().max_attempts(8);
+}
+
+async fn a_task_has_the_configured_options_without_a_worker(w: &World) {
+    let reply = Api::new(w).await.expect(202, POST, json!({ "task": "web_configured" })).await;
+    assert_eq!(w.record(&id_of(&reply)).await.policy.max_attempts, Some(8));
+}
+
 on_all_stores! {
+    a_task_has_the_configured_options_without_a_worker,
     the_highest_number_of_attempts_does_not_make_a_task_look_like_a_workflow,
     a_task_has_the_options_of_its_definition_or_of_the_request,
     a_declaration_gives_the_group_the_order_the_failure_handler_and_the_secrets,

@@ -26,6 +26,9 @@ pub use crate::registry::signature::Signature;
 #[cfg(feature = "subscribers")]
 pub use crate::subscriber::generated::*;
 pub use crate::task::arguments::{Argument, Fallback, Fields, Movable, Payload};
+#[cfg(feature = "linkme")]
+pub use crate::task::config::CONFIGS;
+pub use crate::task::config::{Config, ConfigFunction, ConfigReturn};
 pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
 pub use crate::task::failed_task::{FailedTask, HandlesFailure, on_failure_conflict};
 pub use crate::task::generated::*;

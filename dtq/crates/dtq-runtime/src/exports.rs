@@ -31,6 +31,7 @@ pub use crate::subscriber::publisher as publish;
 pub use crate::subscriber::{
     AckError, Fields, FromJson, FromMessage, Json, Message, Outcome, Subscriber, SubscriberError, SubscriberOutput,
 };
+pub use crate::task::config::{Config, QueueConfig, TaskConfig};
 pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
 pub use crate::task::failed_task::FailedTask;
 pub use crate::task::implementation::Implementation;

@@ -24,7 +24,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
-pub use dtq_syntax::suggest;
+pub use dtq_syntax::{duration, suggest};
 pub use futures::{boxed, boxed_local, join_boxed};
 use futures_util::FutureExt;
 

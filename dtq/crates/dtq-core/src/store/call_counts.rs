@@ -50,7 +50,10 @@ fn kind(error: &StoreError) -> &'static str {
         StoreError::Unreachable { .. } => "unreachable",
         StoreError::Timeout { .. } => "timeout",
         StoreError::Refused { .. } => "refused",
-        StoreError::Unusable { .. } | StoreError::InvalidKeyRing(_) | StoreError::NoCurrentClient(_) => "unusable",
+        StoreError::Unusable { .. }
+        | StoreError::InvalidKeyRing(_)
+        | StoreError::InvalidConfig(_)
+        | StoreError::NoCurrentClient(_) => "unusable",
         StoreError::Rejected { .. }
         | StoreError::Name(_)
         | StoreError::InvalidGroup { .. }

@@ -32,6 +32,9 @@ pub enum StoreError {
     /// A client could not be created, because `DTQ_ENCRYPTION_KEYS` is invalid. The message contains no key.
     #[error("{0}")]
     InvalidKeyRing(String),
+    /// The program's `#[dtq::config]` function has failed, or it or the settings file has an invalid option.
+    #[error("{0}")]
+    InvalidConfig(String),
     /// The call names no client, and the [current client] is ambiguous. Nothing was sent.
     ///
     /// [current client]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.current

@@ -1,6 +1,7 @@
 //! Plain data types. `dtq::types` exports the public ones.
 
 mod audit;
+mod backoff;
 pub mod binary;
 pub mod const_text;
 mod counts;
@@ -37,6 +38,7 @@ pub mod worker;
 mod workflow;
 
 pub use audit::{Actor, AuditAction, AuditEntry};
+pub use backoff::Backoff;
 pub use event::*;
 pub use fields::{Buildable, Fields, buildable};
 pub use id::{ParseTaskIdError, TaskId};
@@ -49,7 +51,7 @@ pub use metadata::Metadata;
 pub use metrics::*;
 pub use name::{NameError, Priority, PriorityError, QueueName, check_task_name};
 pub use on_failure::FailureHandler;
-pub use options::{Backoff, Delay, NewTask, OnDeadLetter};
+pub use options::{Delay, NewTask, OnDeadLetter};
 pub use outbox::*;
 pub use policy::{Policy, UNLIMITED_ATTEMPTS, attempt_limit};
 pub use progress::{Fraction, LogLine, Progress};

@@ -151,6 +151,7 @@ fn run_program(program: Program<'_>, args: ProgramArgs, set_up: SetUpFn<'_>) -> 
         Command::Tasks(tasks) => {
             let store = store?;
             with_app(&store, set_up, tasks.set_up, |registry| {
+                registry.check_configured_names().map_err(CliError::usage)?;
                 if tasks.check {
                     store.check_exists()?;
                     with_session(program, &store, None, async |session| {

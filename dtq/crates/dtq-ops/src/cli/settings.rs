@@ -9,6 +9,7 @@ use dtq_runtime::client::Client;
 use dtq_runtime::environment::config_file::ConfigFile;
 use dtq_runtime::environment::connect::{default_url, named_config_file};
 use dtq_runtime::environment::worker_settings::{SETTINGS, WorkerSetting};
+use dtq_runtime::task::config;
 use dtq_runtime::worker::WorkerConfig;
 use dtq_runtime::{has_task_log_layer, task_log_layer};
 use tracing::level_filters::LevelFilter;
@@ -41,6 +42,9 @@ impl Sources {
     /// Reads the settings file.
     pub(super) fn read(args: &StoreArgs) -> Result<Self, String> {
         let (file, path) = ConfigFile::read(args.config.clone().or_else(named_config_file).as_deref())?;
+        if args.config.is_some() {
+            config::use_file(&file)?;
+        }
         Ok(Self { file, path })
     }
 

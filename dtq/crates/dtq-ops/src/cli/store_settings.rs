@@ -1,6 +1,6 @@
 //! Finds the store that a command uses, and connects to it.
 
-use dtq_core::store::{SchemaState, ServerSchema};
+use dtq_core::store::{SchemaState, ServerSchema, StoreError};
 use dtq_runtime::client::Client;
 use dtq_runtime::environment::connect;
 
@@ -66,6 +66,9 @@ impl StoreSettings {
             return Ok(client);
         }
         let source = &self.url.source;
-        (self.connect)(&self.url.value).map_err(|error| CliError::usage(format!("url (from {source}): {error}")))
+        (self.connect)(&self.url.value).map_err(|error| match error {
+            StoreError::InvalidConfig(problem) => CliError::usage(problem),
+            error => CliError::usage(format!("url (from {source}): {error}")),
+        })
     }
 }

@@ -18,6 +18,7 @@ use super::request::{Reply, Request, enqueue, handles, into_handle, into_handles
 use super::{Client, Encoder, EnqueueError, Handle, current};
 use crate::context::Context;
 use crate::task::arguments::Fields;
+use crate::task::config::Config;
 use crate::task::definition::{Task, TaskDef};
 use crate::task::erased::{ArgumentList, Arguments};
 use crate::task::keys::Keys;
@@ -78,7 +79,8 @@ impl Options {
 
     /// Returns the task without its arguments and the keys derived from them.
     fn template(&self) -> Result<NewTask, EnqueueError> {
-        let mut task = self.overrides.resolve(self.def.defaults())?;
+        let defaults = Config::get().and_then(|config| config.defaults(self.def));
+        let mut task = self.overrides.resolve(defaults.map_err(EnqueueError::InvalidConfig)?)?;
         if let Some(deadline) = self.deadline {
             let time_left = deadline.saturating_duration_since(Instant::now());
             if time_left.is_zero() {

@@ -13,6 +13,7 @@ use tokio::runtime::{Handle, Id};
 use super::Client;
 use crate::environment::connect;
 use crate::secret::KeyRing;
+use crate::task::config::Config;
 
 static DEFAULTS: Mutex<Defaults> = Mutex::new(Defaults::NONE);
 
@@ -141,6 +142,8 @@ pub(super) enum Purpose {
 
 /// Returns the client of the current runtime, or else that of the process, which the first call creates.
 pub(super) fn get(purpose: Purpose) -> Result<Client, StoreError> {
+    // The program's `#[dtq::config]` function must not run under the lock, because it might call this by mistake.
+    Config::get().map_err(StoreError::InvalidConfig)?;
     // Locked while the client is created, so that concurrent first uses share one client. This does no network I/O.
     let mut defaults = lock(&DEFAULTS);
     if let Some(client) = defaults.of_runtime(current_runtime())? {

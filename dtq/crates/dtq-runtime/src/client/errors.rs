@@ -28,6 +28,9 @@ pub enum EnqueueError {
         /// The rule that the value breaks.
         rule: &'static str,
     },
+    /// The program's [configuration](crate::Config) is invalid, or does not fit this task.
+    #[error("{0}")]
+    InvalidConfig(String),
     /// The encoded arguments are too large.
     #[error(
         "task {task:?}: its arguments exceed the limit of {limit} bytes; store large data elsewhere and pass a \

@@ -67,6 +67,7 @@ use crate::environment::connect::RedisOptions;
 #[cfg(feature = "sqlite")]
 use crate::environment::connect::SqliteOptions;
 use crate::secret::KeyRing;
+use crate::task::config::Config;
 
 /// A connection to a store, for enqueuing, inspecting and managing tasks.
 ///
@@ -145,8 +146,8 @@ impl Client {
     /// client reads its [`KeyRing`] from the `DTQ_ENCRYPTION_KEYS` environment variable, if that is set.
     ///
     /// # Errors
-    /// Returns a [`StoreError`] if the URL or `DTQ_ENCRYPTION_KEYS` is invalid, the store's Cargo feature is disabled,
-    /// or the SQLite file cannot be opened.
+    /// Returns a [`StoreError`] if the URL, `DTQ_ENCRYPTION_KEYS` or the [configuration](Config) is invalid, the
+    /// store's Cargo feature is disabled, or the SQLite file cannot be opened.
     pub fn connect(url: &str) -> Result<Self, StoreError> {
         Self::opened(url, connect::open(url)?)
     }
@@ -182,6 +183,7 @@ impl Client {
 
     fn opened(url: &str, store: Arc<dyn Store>) -> Result<Self, StoreError> {
         let key_ring = KeyRing::from_env().map_err(StoreError::InvalidKeyRing)?;
+        Config::get().map_err(StoreError::InvalidConfig)?;
         let client = Self::with_store(store).with_key_ring(key_ring);
         client.inner.url.get_or_init(|| url.to_owned());
         Ok(client)

@@ -79,6 +79,21 @@ pub(crate) fn url_from_file() -> Result<Option<String>, StoreError> {
     Ok(None)
 }
 
+/// Without the `cli` feature, the program must not ignore the tables of the settings file, which have the options of
+/// tasks.
+#[cfg(not(feature = "cli"))]
+pub(crate) fn reject_file_with_options() -> Result<(), String> {
+    let path = named_config_file().unwrap_or_else(|| "dtq.toml".into());
+    let is_table = |line: &str| ["[", "tasks", "queue-limits"].iter().any(|start| line.trim_start().starts_with(start));
+    if std::fs::read_to_string(&path).is_ok_and(|text| text.lines().any(is_table)) {
+        return Err(format!(
+            "{} has options of tasks: enable the `cli` feature of dtq, which reads them",
+            path.display()
+        ));
+    }
+    Ok(())
+}
+
 /// Opens the store at a URL.
 ///
 /// # Errors

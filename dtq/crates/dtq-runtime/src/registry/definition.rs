@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use dtq_core::internal::boxed;
 use dtq_core::store::StoreError;
-use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, UniqueMode, millis};
+use dtq_core::types::{FailureHandler, OnDeadLetter, Policy, UniqueMode, millis};
 use futures_util::future::BoxFuture;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::Registry;
 use super::signature::Signature;
 use crate::client::Client;
+use crate::task::config::describe_backoff;
 use crate::task::definition::{Defaults, TaskDef};
 
 /// The options and arguments of a task function.
@@ -240,21 +241,8 @@ impl Definition {
 }
 
 /// Formats the backoff of a task. A workflow has none.
-#[deny(clippy::wildcard_enum_match_arm)]
 pub fn backoff(def: &TaskDef) -> Option<String> {
-    if def.workflow {
-        return None;
-    }
-    let show = humantime::format_duration;
-    Some(match &def.backoff {
-        Backoff::Exponential { base, factor, cap, jitter, .. } => {
-            format!("exponential {} x{factor} to {} ±{:.0}%", show(*base), show(*cap), jitter * 100.0)
-        }
-        Backoff::Linear { step, cap, .. } => format!("linear {} to {}", show(*step), show(*cap)),
-        Backoff::Fixed(delay) => format!("fixed {}", show(*delay)),
-        Backoff::Custom(_) => "custom function".into(),
-        other => format!("{other:?}"),
-    })
+    if def.workflow { None } else { Some(describe_backoff(&def.backoff)) }
 }
 
 /// Formats the schedule of a task.

@@ -53,7 +53,7 @@ pub(crate) fn tasks() -> impl Iterator<Item = Registration> {
     TASKS.iter().copied()
 }
 
-/// Registers a task, a declaration, a queue or a subscriber in its slice.
+/// Registers a task, a declaration, a queue, a configuration or a subscriber in its slice.
 #[cfg(not(feature = "linkme"))]
 #[doc(hidden)]
 #[macro_export]
@@ -64,12 +64,12 @@ macro_rules! register {
             $crate::__private::inventory::submit!($crate::__private::$registration::of::<$type>());
         };
     };
-    (QUEUES: $queue:ident) => {
-        $crate::__private::inventory::submit!($queue);
+    ($slice:ident: $type:ident = $constant:ident) => {
+        $crate::__private::inventory::submit!($constant);
     };
 }
 
-/// Registers a task, a declaration, a queue or a subscriber in its slice.
+/// Registers a task, a declaration, a queue, a configuration or a subscriber in its slice.
 #[cfg(feature = "linkme")]
 #[doc(hidden)]
 #[macro_export]
@@ -82,11 +82,11 @@ macro_rules! register {
             static ITEM: $crate::__private::$registration = $crate::__private::$registration::of::<$type>();
         };
     };
-    (QUEUES: $queue:ident) => {
+    ($slice:ident: $type:ident = $constant:ident) => {
         const _: () = {
-            #[$crate::__private::linkme::distributed_slice($crate::__private::QUEUES)]
+            #[$crate::__private::linkme::distributed_slice($crate::__private::$slice)]
             #[linkme(crate = $crate::__private::linkme)]
-            static ITEM: $crate::__private::QueueDef = $queue;
+            static ITEM: $crate::__private::$type = $constant;
         };
     };
 }

@@ -28,8 +28,10 @@ use crate::client::overrides::Overrides;
 pub use crate::context::shared_state::StateType;
 use crate::context::shared_state::States;
 pub use crate::handler::{ExecutionCall, HandlerFuture};
+use crate::task::config::Config;
 use crate::task::definition::TaskDef;
 pub use crate::task::keys::Keys;
+use crate::task::shared_options::QueueDef;
 
 /// The remedy for a stored task whose name no function has.
 pub const IF_RENAMED: &str =
@@ -45,6 +47,9 @@ pub enum RegistryError {
          with App::register (a library crate is linked only if the program refers to it: `use` one of its items)"
     )]
     Empty,
+    /// The [configuration](crate::Config) is invalid, or names a task or a queue that the program does not have.
+    #[error("{0}")]
+    Config(String),
     /// Two tasks declare the same queue with different limits.
     #[error(
         "the tasks at {first} and {second} declare different limits for the queue {queue:?}: let both use one constant"
@@ -138,17 +143,20 @@ pub struct Registry {
     tasks: BTreeMap<&'static str, Registration>,
     /// The names in `tasks` by alias.
     aliases: BTreeMap<&'static str, &'static str>,
+    /// The limits of the queues that the configuration changes.
+    configured_queues: BTreeMap<&'static str, DeclaredQueueLimits>,
     middleware: Arc<Middleware>,
     redaction: ErrorRedaction,
 }
 
 impl Registry {
-    /// Collects all linked tasks and the `explicit` ones. A task that is registered twice is kept once.
+    /// Collects all linked tasks and the `explicit` ones, with their configured options. A task that is registered
+    /// twice is kept once.
     ///
     /// # Errors
     /// See [`Registry::of`].
     pub fn with_linked(explicit: impl IntoIterator<Item = Registration>) -> Result<Self, RegistryError> {
-        Self::of(linked::tasks().chain(explicit))
+        Self::of(linked::tasks().chain(explicit))?.configured().map_err(RegistryError::Config)
     }
 
     /// Creates a registry without tasks, for programs that only subscribe, and for tests.
@@ -156,6 +164,7 @@ impl Registry {
         Self {
             tasks: BTreeMap::new(),
             aliases: BTreeMap::new(),
+            configured_queues: BTreeMap::new(),
             middleware: Arc::default(),
             redaction: ErrorRedaction::default(),
         }
@@ -188,6 +197,39 @@ impl Registry {
         check_queues(&tasks)?;
         let aliases = aliases(&tasks)?;
         Ok(Self { tasks, aliases, ..Self::empty() })
+    }
+
+    /// Applies the program's configuration.
+    pub(crate) fn configured(mut self) -> Result<Self, String> {
+        let config = Config::get()?;
+        let declared = self.queue_limits();
+        for name in config.queue_names() {
+            let DeclaredQueueLimits { max_depth, concurrency, rate, .. } =
+                declared.get(name).copied().unwrap_or_default();
+            let burst = linked::queues().find(|queue| queue.name == name).and_then(|queue| queue.burst);
+            let queue = config.apply_to_queue(QueueDef { name, max_depth, concurrency, rate, burst })?;
+            self.configured_queues.insert(name, queue.limits());
+        }
+        for Registration { def, .. } in self.tasks.values_mut() {
+            *def = config.apply(def);
+            def.queue_limits = self.configured_queues.get(def.queue).copied().or(def.queue_limits);
+            config.check(def)?;
+        }
+        linked::declarations().try_for_each(|declared| config.check(&config.apply(&declared.def)))?;
+        Ok(self)
+    }
+
+    /// Checks that the program has each task and each queue that its configuration names. Only workers do so, because a
+    /// producer or a test may share their settings file, and link just some of their tasks.
+    ///
+    /// # Errors
+    /// Returns [`RegistryError::Config`] for an unknown name.
+    pub fn check_configured_names(&self) -> Result<(), RegistryError> {
+        let linked = linked::tasks().map(|task| task.def).chain(linked::declarations().map(|declared| declared.def));
+        let (tasks, mut queues): (Vec<_>, Vec<_>) =
+            self.iter().map(|task| task.def).chain(linked).map(|def| (def.name, def.queue)).unzip();
+        queues.extend(linked::queues().map(|queue| queue.name));
+        Config::get().and_then(|config| config.check_names(&tasks, &queues)).map_err(RegistryError::Config)
     }
 
     pub(crate) fn with_hooks(self, middleware: &Middleware, redaction: &ErrorRedaction) -> Self {
@@ -263,6 +305,7 @@ impl Registry {
         for (name, limits) in of_tasks.chain(linked::queues().map(|queue| (queue.name, queue.limits()))) {
             all.entry(name).and_modify(|other| *other = limits.strictest(*other)).or_insert(limits);
         }
+        all.extend(&self.configured_queues);
         all
     }
 

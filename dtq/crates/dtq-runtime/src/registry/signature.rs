@@ -6,6 +6,7 @@ use dtq_core::internal::decode_errors::without_values;
 use super::linked;
 use crate::client::Client;
 use crate::secret::decoding::Observer;
+use crate::task::config::Config;
 use crate::task::definition::{Task, TaskDef};
 use crate::task::erased::{self, Decoder};
 use crate::task::keys::Keys;
@@ -42,7 +43,9 @@ impl Signature {
 
     /// Finds a linked declaration by its name or an alias.
     pub fn declared(name: &str) -> Option<Self> {
-        linked::declarations().find(|declared| declared.def.has_name(name)).copied()
+        let declared = linked::declarations().find(|declared| declared.def.has_name(name))?;
+        // No client or worker can be created with an invalid configuration.
+        Some(Self { def: Config::get().map_or(declared.def, |config| config.apply(&declared.def)), ..*declared })
     }
 
     /// Returns arguments that were written as JSON in their stored form. The client encrypts the secrets among them.

@@ -1,6 +1,7 @@
 //! What `#[dtq::task]` describes: the definition of a task, its arguments, its keys, and what its function may return.
 
 pub(crate) mod arguments;
+pub mod config;
 pub mod definition;
 pub(crate) mod erased;
 pub(crate) mod failed_task;

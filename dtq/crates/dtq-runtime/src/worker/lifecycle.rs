@@ -89,8 +89,8 @@ impl Worker {
     /// Creates a worker and validates its tasks, state and settings. This does not contact the store.
     ///
     /// # Errors
-    /// - [`WorkerError::Registry`] if there is nothing to run, two tasks have the same name, a schedule is invalid, or
-    ///   a task needs state that `app` lacks.
+    /// - [`WorkerError::Registry`] if there is nothing to run, two tasks have the same name, a schedule or the
+    ///   [configuration](crate::Config) is invalid, or a task needs state that `app` lacks.
     /// - [`WorkerError::Config`] if a setting is out of range.
     /// - `WorkerError::Subscriber` if a subscriber is invalid or has no server to read from.
     /// - [`WorkerError::Store`] if the [URL for subscribers](WorkerConfig::subscribe_url) is invalid.
@@ -102,6 +102,7 @@ impl Worker {
             config = config.weighted_queues(registry.queues().into_iter().map(|queue| (queue, 1)));
         }
         config.check().map_err(WorkerError::Config)?;
+        registry.check_configured_names()?;
         let subscriptions = Subscriptions::new(subscribers, &states, &client, &config)?;
         Ok(Self { client, registry, subscriptions, outboxes, services, states, config })
     }
@@ -361,8 +362,8 @@ impl RunningWorker {
         worker.tracker.close();
         worker.abort.cancel();
         let final_settlements = async {
-            // The settler ends when the claim loops and all attempts have dropped their senders. So the tasks of a pending claim
-            // are released too.
+            // The settler ends when the claim loops and all attempts have dropped their senders. So the tasks of a
+            // pending claim are released too.
             worker.tracker.wait().await;
             let _ = (&mut self.settle).await;
         };

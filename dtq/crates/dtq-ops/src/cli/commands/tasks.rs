@@ -8,7 +8,9 @@ use dtq_core::types::{OnDeadLetter, QueueName, UniqueMode};
 use dtq_runtime::__private::ALL_ARGUMENTS;
 use dtq_runtime::registry::Registry;
 use dtq_runtime::registry::definition::{self, Definition};
+use dtq_runtime::task::config::{self, ConfiguredOption};
 use dtq_runtime::task::definition::TaskDef;
+use serde::Serialize;
 
 use super::check;
 use crate::cli::error::CliResult;
@@ -44,8 +46,14 @@ impl Tasks {
     }
 
     pub(in crate::cli) fn list(&self, registry: &Registry, out: &mut Output) -> CliResult {
+        let configured = config::configured_options();
         if self.json {
-            return registry.iter().try_for_each(|task| out.json(&Definition::of(task.signature())));
+            let of = |owner| Vec::from_iter(configured.iter().filter(|one| (one.0, one.1) == owner).map(|one| one.2));
+            return registry.iter().try_for_each(|task| {
+                let definition = Definition::of(task.signature());
+                let configured_for_queue = of(("queue", task.def.queue));
+                out.json(&Listed { definition, configured: of(("task", task.def.name)), configured_for_queue })
+            });
         }
         let headings = [
             name_column("task"),
@@ -68,8 +76,32 @@ impl Tasks {
                 details(def).into(),
             ]);
         }
-        out.table(&table, "no tasks are registered")
+        out.table(&table, "no tasks are registered")?;
+        list_configured(&configured, out)
     }
+}
+
+/// A line of `tasks --json`.
+#[derive(Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    definition: Definition,
+    configured: Vec<&'static ConfiguredOption>,
+    configured_for_queue: Vec<&'static ConfiguredOption>,
+}
+
+/// Lists the options that do not come from the attributes, if there are any.
+fn list_configured(configured: &[(&str, &str, &ConfiguredOption)], out: &mut Output) -> CliResult {
+    if configured.is_empty() {
+        return Ok(());
+    }
+    let headings = [name_column("configured"), name_column("option"), name_column("value"), text_column("source")];
+    let mut table = Table::new(&headings);
+    for (kind, name, ConfiguredOption { option, value, source }) in configured {
+        table.row([format!("{kind} {name}").into(), (*option).into(), value.into(), source.into()]);
+    }
+    out.line("")?;
+    out.table(&table, "")
 }
 
 /// Formats the attempts of a task and the sum of their delays, such as `30 attempts over 18 h`.

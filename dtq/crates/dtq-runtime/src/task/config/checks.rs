@@ -1,0 +1,100 @@
+//! The rules for configured options. The macros apply the same ones to an attribute, where they can point at the
+//! mistake.
+//!
+//! Each function takes the name of a configured option, and the definition with all of them applied.
+
+use std::time::Duration;
+
+use dtq_core::internal::duration;
+use dtq_core::types::{MissedRunPolicy, OnDeadLetter, OverlapPolicy};
+
+use crate::task::definition::TaskDef;
+use crate::task::shared_options::QueueDef;
+
+const CENTURY: Duration = Duration::from_millis(duration::CENTURY);
+const NOT_ZERO: &str = "write 1 or more";
+const NEEDS_RATE: &str = "it requires a rate limit: add `rate`";
+
+/// Returns why the value of an option is invalid for any task.
+pub(super) fn invalid_value(option: &str, def: &TaskDef) -> Option<String> {
+    let is_invalid = |time: Option<Duration>| time.is_some_and(|time| time.as_millis() == 0 || time > CENTURY);
+    let problem = match option {
+        "priority" if def.priority > 9 => "write a priority from 0 (lowest) to 9 (highest)",
+        "max_attempts" if def.policy.max_attempts == Some(0) => NOT_ZERO,
+        "max_crashes" if def.policy.max_crashes == 0 => NOT_ZERO,
+        "concurrency" if def.concurrency == Some(0) => NOT_ZERO,
+        "group_concurrency" if def.group_concurrency == Some(0) => NOT_ZERO,
+        "burst" if def.burst == Some(0) => NOT_ZERO,
+        "timeout" if is_invalid(def.policy.timeout) => "write a duration from 1 ms to a century",
+        "ttl" if is_invalid(def.policy.ttl) => "write a duration from 1 ms to a century",
+        "retention" if def.policy.retention > CENTURY => "write a duration of up to a century",
+        "backoff" => def.backoff.problem()?,
+        "cron" if def.cron.is_some() && def.every.is_some() => "a task has only one schedule: remove `cron` or `every`",
+        "cron" => return TaskDef { tz: "UTC", ..*def }.recurrence().err().map(|error| error.to_string()),
+        "every" => return def.recurrence().err().map(|error| error.to_string()),
+        "tz" => return TaskDef { cron: Some("* * * * *"), ..*def }.recurrence().err().map(|error| error.to_string()),
+        _ => return None,
+    };
+    Some(problem.to_owned())
+}
+
+/// Returns why an option does not fit the other options or the arguments of a task.
+pub(super) fn conflict(option: &str, def: &TaskDef) -> Option<String> {
+    let is_limit = matches!(option, "concurrency" | "rate" | "group_concurrency" | "group_rate");
+    let problem = match option {
+        "cron" | "every" if def.cron.is_none() && def.every.is_none() => return None,
+        "cron" | "every" | "tz" | "missed" | "overlap" => schedule_conflict(option, def)?,
+        "max_attempts" | "max_crashes" | "concurrency" | "rate" if def.workflow => {
+            "it does not apply to a workflow: set it on the tasks that the workflow runs as steps"
+        }
+        _ if is_limit && !def.aliases.is_empty() => ONE_NAME,
+        "concurrency" | "group_concurrency" if def.batch.is_some() => {
+            "it counts tasks, not batches: write `concurrency` inside the attribute's `batch(..)`"
+        }
+        "group_concurrency" | "group_rate" if def.group.is_none() => "it requires a `group` in the attribute",
+        "group_concurrency" if def.ordered.is_some() => "an ordered group runs one task at a time: remove this option",
+        "burst" if def.rate.is_none() && def.group_rate.is_none() => NEEDS_RATE,
+        "dead_letter" if def.ordered == Some(OnDeadLetter::Hold) && !def.policy.dead_letter => {
+            "only a dead letter can hold an ordered group: remove this option"
+        }
+        _ => return None,
+    };
+    Some(problem.to_owned())
+}
+
+const ONE_NAME: &str =
+    "it applies to one stored name, so the task cannot have aliases: give the attribute its old `name` instead";
+
+fn schedule_conflict(option: &str, def: &TaskDef) -> Option<&'static str> {
+    let skips = def.overlap == OverlapPolicy::Skip;
+    let every_run_counts = def.missed == MissedRunPolicy::All;
+    Some(if def.cron.is_none() && (def.every.is_none() || option == "tz") {
+        "it requires a schedule: add `cron`"
+    } else if !def.aliases.is_empty() {
+        ONE_NAME
+    } else if def.unique.or(def.idempotency_key).or(def.group).is_some() {
+        "a scheduled task can have no keys and no group: add the schedule at run time instead"
+    } else if def.argument_types.iter().any(|&(_, _, has_default)| !has_default) {
+        "a schedule calls the task without arguments: give each of them `#[arg(default)]`"
+    } else if every_run_counts && skips {
+        "`missed = \"all\"` says that no run may be skipped, so `overlap` cannot be \"skip\""
+    } else if def.workflow && !every_run_counts && !skips {
+        "the runs of a workflow would pile up while a step fails: set `overlap = \"skip\"`, or `missed = \"all\"`"
+    } else {
+        return None;
+    })
+}
+
+pub(super) fn invalid_queue_value(option: &str, queue: &QueueDef) -> Option<String> {
+    let limit = match option {
+        "concurrency" => queue.concurrency,
+        "burst" => queue.burst,
+        "max_depth" => queue.max_depth,
+        _ => None,
+    };
+    (limit == Some(0)).then(|| NOT_ZERO.to_owned())
+}
+
+pub(super) fn queue_conflict(option: &str, queue: &QueueDef) -> Option<String> {
+    (option == "burst" && queue.rate.is_none()).then(|| NEEDS_RATE.to_owned())
+}

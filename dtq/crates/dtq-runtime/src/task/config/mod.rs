@@ -1,0 +1,237 @@
+//! Options from configuration: the program's `#[dtq::config]` function and its settings file replace those in the
+//! attributes.
+//!
+//! Like an attribute, the configuration belongs to the program. It is read once, and every client and worker applies
+//! it.
+
+mod checks;
+#[cfg(feature = "cli")]
+mod file;
+mod options;
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::fmt;
+use std::panic::Location;
+use std::sync::OnceLock;
+
+use dtq_core::internal::suggest;
+use dtq_core::types::task_error::with_causes;
+#[cfg(feature = "cli")]
+pub use file::use_file;
+use options::Settings;
+pub use options::{QueueConfig, TaskConfig, describe_backoff};
+
+use super::definition::{Defaults, Task, TaskDef};
+use super::shared_options::{QueueDef, queue_def};
+
+static CONFIG: OnceLock<Result<Config, String>> = OnceLock::new();
+
+tokio::task_local! {
+    /// Set while the program's function runs.
+    static IS_READING: ();
+}
+
+/// Replaces options of tasks and queues when the program starts. A
+/// [`#[dtq::config]`](https://docs.rs/dtq/latest/dtq/attr.config.html) function receives it.
+#[derive(Default)]
+pub struct Config {
+    tasks: BTreeMap<String, TaskConfig>,
+    queues: BTreeMap<String, QueueConfig>,
+    /// What it has read from the settings file.
+    #[cfg(feature = "cli")]
+    file: Vec<crate::environment::config_file::FileOption>,
+}
+
+/// An option that the configuration sets.
+#[derive(Debug, Clone, serde::Serialize)]
+pub struct ConfiguredOption {
+    /// The name, as in the attribute.
+    pub option: &'static str,
+    /// The value, for people.
+    pub value: String,
+    /// The file and the line that set it.
+    pub source: String,
+}
+
+impl Config {
+    /// Returns the options of a task, to replace some of them.
+    pub fn task<T: Task>(&mut self) -> &mut TaskConfig {
+        self.tasks.entry(T::DEF.name.to_owned()).or_default()
+    }
+
+    /// Returns the limits of a queue, to replace some of them. Pass its name or its [`QueueDef`].
+    pub fn queue(&mut self, queue: impl AsRef<str>) -> &mut QueueConfig {
+        self.queues.entry(queue.as_ref().to_owned()).or_default()
+    }
+
+    /// Returns the program's configuration, which the first call reads.
+    pub(crate) fn get() -> Result<&'static Self, String> {
+        Self::get_or_read(Self::with_default_file)
+    }
+
+    fn get_or_read(add_file: impl FnOnce(Self) -> Result<Self, String>) -> Result<&'static Self, String> {
+        // A nested call would wait for itself.
+        if CONFIG.get().is_none() && IS_READING.try_with(|()| ()).is_ok() {
+            return Err("a `#[dtq::config]` function cannot create a client or enqueue a task".to_owned());
+        }
+        let read = || add_file(IS_READING.sync_scope((), Self::from_function)?)?.checked();
+        CONFIG.get_or_init(read).as_ref().map_err(String::clone)
+    }
+
+    fn from_function() -> Result<Self, String> {
+        let mut config = Self::default();
+        match Vec::from_iter(functions())[..] {
+            [] => {}
+            [function] => (function.run)(&mut config)
+                .map_err(|error| format!("the configuration at {} failed: {error}", function.location))?,
+            [first, second, ..] => {
+                return Err(format!(
+                    "the program has `#[dtq::config]` at {} and at {}: keep one, and let it call the other function",
+                    first.location, second.location
+                ));
+            }
+        }
+        Ok(config)
+    }
+
+    #[cfg(not(feature = "cli"))]
+    fn with_default_file(self) -> Result<Self, String> {
+        crate::environment::connect::reject_file_with_options().map(|()| self)
+    }
+
+    /// Checks each value on its own.
+    fn checked(self) -> Result<Self, String> {
+        for (name, task) in &self.tasks {
+            task.settings.check(name, &task.apply(&TaskDef::new("")), checks::invalid_value)?;
+        }
+        for (name, queue) in &self.queues {
+            queue.0.check(name, &queue.0.apply(queue_def("")), checks::invalid_queue_value)?;
+        }
+        Ok(self)
+    }
+
+    /// Returns a task with its configured options.
+    pub(crate) fn apply(&self, def: &TaskDef) -> TaskDef {
+        let own = self.tasks.get(def.name).map_or(*def, |task| task.apply(def));
+        let on_failure =
+            def.on_failure.map(|handler| self.tasks.get(handler.name).map_or(handler, |task| task.as_handler(handler)));
+        TaskDef { on_failure, ..own }
+    }
+
+    /// Returns an error if the configured options of a task do not fit its others. `def` must be
+    /// [applied](Self::apply).
+    pub(crate) fn check(&self, def: &TaskDef) -> Result<(), String> {
+        self.tasks.get(def.name).map_or(Ok(()), |task| task.settings.check(def.name, def, checks::conflict))
+    }
+
+    /// Returns what a call of a task starts from.
+    pub(crate) fn defaults(&self, def: &TaskDef) -> Result<Defaults<'static>, String> {
+        if self.tasks.is_empty() {
+            return Ok(def.defaults());
+        }
+        let def = self.apply(def);
+        self.check(&def).map(|()| def.defaults())
+    }
+
+    /// Returns a queue with its configured limits.
+    pub(crate) fn apply_to_queue(&self, queue: QueueDef) -> Result<QueueDef, String> {
+        let Some(QueueConfig(settings)) = self.queues.get(queue.name) else { return Ok(queue) };
+        let queue = settings.apply(queue);
+        settings.check(queue.name, &queue, checks::queue_conflict)?;
+        Ok(queue)
+    }
+
+    /// Returns the names of the configured queues.
+    pub(crate) fn queue_names(&self) -> impl Iterator<Item = &str> {
+        self.queues.keys().map(String::as_str)
+    }
+
+    /// Returns an error if it names a task or a queue that is not among these.
+    pub(crate) fn check_names(&self, tasks: &[&str], queues: &[&str]) -> Result<(), String> {
+        self.tasks.iter().try_for_each(|(name, task)| check_name("task", name, &task.settings, tasks))?;
+        self.queues.iter().try_for_each(|(name, queue)| check_name("queue", name, &queue.0, queues))
+    }
+}
+
+fn check_name<D: Copy>(what: &str, name: &str, settings: &Settings<D>, known: &[&str]) -> Result<(), String> {
+    let Some(ConfiguredOption { source, .. }) = settings.list().next().filter(|_| !known.contains(&name)) else {
+        return Ok(());
+    };
+    let remedy = match suggest::nearest(name, known) {
+        Some(nearest) => format!("did you mean `{nearest}`?"),
+        None => "define it in the code, or give this program its own settings file with DTQ_CONFIG".to_owned(),
+    };
+    Err(format!("{source}: this program has no {what} named `{name}`: {remedy}"))
+}
+
+impl fmt::Debug for Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Config").field("tasks", &self.tasks).field("queues", &self.queues).finish_non_exhaustive()
+    }
+}
+
+/// Returns all configured options, each with `task` or `queue`, and the name.
+pub fn configured_options() -> Vec<(&'static str, &'static str, &'static ConfiguredOption)> {
+    let Ok(config) = Config::get() else { return Vec::new() };
+    let mut all = Vec::new();
+    for (name, task) in &config.tasks {
+        all.extend(task.settings.list().map(|option| ("task", name.as_str(), option)));
+    }
+    for (name, queue) in &config.queues {
+        all.extend(queue.0.list().map(|option| ("queue", name.as_str(), option)));
+    }
+    all
+}
+
+/// A function with `#[dtq::config]`.
+#[derive(Debug)]
+pub struct ConfigFunction {
+    run: fn(&mut Config) -> Result<(), String>,
+    location: &'static Location<'static>,
+}
+
+impl ConfigFunction {
+    /// Wraps a function that is defined at the caller's location.
+    #[track_caller]
+    pub const fn new(run: fn(&mut Config) -> Result<(), String>) -> Self {
+        Self { run, location: Location::caller() }
+    }
+}
+
+#[cfg(not(feature = "linkme"))]
+inventory::collect!(ConfigFunction);
+
+/// All linked functions with `#[dtq::config]`.
+#[cfg(feature = "linkme")]
+#[linkme::distributed_slice]
+pub static CONFIGS: [ConfigFunction];
+
+fn functions() -> impl Iterator<Item = &'static ConfigFunction> {
+    #[cfg(not(feature = "linkme"))]
+    return inventory::iter::<ConfigFunction>();
+    #[cfg(feature = "linkme")]
+    CONFIGS.iter()
+}
+
+/// Types that a function with `#[dtq::config]` may return.
+#[diagnostic::on_unimplemented(
+    message = "a `#[dtq::config]` function cannot return `{Self}`",
+    label = "return `()` or `Result<(), E>`, where `E` is an error"
+)]
+pub trait ConfigReturn {
+    /// Returns the message of the error, if there is one.
+    fn into_result(self) -> Result<(), String>;
+}
+
+impl ConfigReturn for () {
+    fn into_result(self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+impl<E: Into<Box<dyn Error>>> ConfigReturn for Result<(), E> {
+    fn into_result(self) -> Result<(), String> {
+        self.map_err(|error| with_causes(&*error.into()))
+    }
+}

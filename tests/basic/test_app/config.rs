@@ -1,0 +1,76 @@
+//! A `#[dtq::config]` function applies to the calls, the workers and the schedules of a test.
+
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::types::{Backoff, Status};
+
+const PROVIDER: dtq::QueueDef = dtq::queue!(name = "configured", max_depth = 100);
+
+#[dtq::task(queue = PROVIDER, max_attempts = 2, priority = 7, on_failure = report_delivery)]
+async fn deliver() -> Result<(), TaskError> {
+    Err("refused".into())
+}
+
+#[dtq::task(queue = PROVIDER)]
+async fn report_delivery(_failed: FailedTask<deliver>) -> Result<(), TaskError> {
+    Err("refused".into())
+}
+
+#[dtq::task]
+async fn delivers_as_a_step(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(deliver::enqueue()).await?)
+}
+
+#[dtq::config]
+fn configure(config: &mut dtq::Config) -> Result<(), String> {
+    config.task::<deliver>().max_attempts(3).backoff(r#"linear(step = "10m")"#.parse()?);
+    config.task::<report_delivery>().max_attempts(1);
+    config.queue(PROVIDER).max_depth(Some(2));
+    Ok(())
+}
+
+#[dtq::test]
+async fn configured_options_replace_only_their_own(t: &TestApp) {
+    let handle = deliver::enqueue().await.unwrap();
+    t.drain().await.assert_ran::<deliver>(1);
+    let record = t.client().get(handle.id()).await.unwrap().unwrap();
+    assert_eq!((record.status, record.priority.level()), (Status::Retrying, 7));
+    assert_eq!(record.due_at.unwrap().since(t.now()), Duration::from_secs(600));
+    t.run_to_end().await.assert_ran::<deliver>(2).assert_ran::<report_delivery>(1);
+}
+
+#[dtq::test]
+async fn a_step_is_configured_and_a_call_has_the_last_word(t: &TestApp) {
+    delivers_as_a_step::enqueue().await.unwrap();
+    t.run_to_end().await.assert_ran::<deliver>(3);
+    deliver::enqueue().max_attempts(1).await.unwrap();
+    t.run_to_end().await.assert_ran::<deliver>(1);
+}
+
+#[dtq::test]
+async fn a_queue_has_its_configured_limits(_: &TestApp) {
+    deliver::enqueue_many([(), ()]).await.unwrap();
+    assert!(matches!(deliver::enqueue().await, Err(EnqueueError::QueueFull { .. })));
+}
+
+#[test]
+fn a_parsed_backoff_equals_that_of_the_attribute() {
+    macro_rules! assert_same {
+        ($($backoff:expr),*) => {$({
+            #[dtq::task(name = "never_linked", backoff = $backoff)]
+            async fn declared();
+            let parsed: Backoff = stringify!($backoff).parse().unwrap();
+            assert_eq!(format!("{parsed:?}"), format!("{:?}", <declared as dtq::Task>::DEF.backoff));
+        })*};
+    }
+    assert_same!(exponential, exponential(base = "2h"), exponential(jitter = 0.5, factor = 3, cap = "1h30m"));
+    assert_same!(linear(), linear(step = "5s", cap = "1m"), fixed("0s"));
+
+    let wrong =
+        ["fixed", "fixed(5)", "linear(base = \"1s\")", "linear(cap = \"1m\", cap = \"2m\")", "constant(\"1s\")"];
+    let out_of_range = ["exponential(factor = 0)", "exponential(jitter = NaN)", "linear(step = \"2m\", cap = \"1m\")"];
+    for text in wrong.into_iter().chain(out_of_range) {
+        assert!(text.parse::<Backoff>().is_err(), "{text}");
+    }
+}
