@@ -10,13 +10,11 @@ mod file;
 mod options;
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::fmt;
 use std::panic::Location;
 use std::sync::OnceLock;
 
 use dtq_core::internal::suggest;
-use dtq_core::types::task_error::with_causes;
 #[cfg(feature = "cli")]
 pub use file::use_file;
 use options::Settings;
@@ -230,8 +228,9 @@ impl ConfigReturn for () {
     }
 }
 
-impl<E: Into<Box<dyn Error>>> ConfigReturn for Result<(), E> {
+impl<E: fmt::Display> ConfigReturn for Result<(), E> {
     fn into_result(self) -> Result<(), String> {
-        self.map_err(|error| with_causes(&*error.into()))
+        // In this form, `anyhow` adds the causes.
+        self.map_err(|error| format!("{error:#}"))
     }
 }
