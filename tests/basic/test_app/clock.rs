@@ -138,6 +138,13 @@ async fn schedules_follow_once_they_are_started(t: &TestApp) {
     t.drain().await.assert_ran::<sweeps>(288);
 }
 
+#[dtq::test]
+#[should_panic(expected = "never ends: call t.advance(..) and t.drain() instead")]
+async fn a_schedule_cannot_be_run_to_its_end(t: &TestApp) {
+    t.start_schedules().await;
+    let _ = t.run_to_end().await;
+}
+
 #[dtq::task(queue = "testing_added_schedules")]
 async fn polls() {}
 

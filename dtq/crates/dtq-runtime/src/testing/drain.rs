@@ -86,8 +86,8 @@ impl TestApp {
     /// left. The report contains every attempt.
     ///
     /// # Panics
-    /// See [`TestApp::drain`]. Also panics if a workflow is blocked, or if tasks remain after the clock has been
-    /// advanced 1,000 times.
+    /// See [`TestApp::drain`]. Also panics if a workflow is blocked, if a started schedule has further runs, or if
+    /// tasks remain after the clock has been advanced 1,000 times.
     #[track_caller]
     pub fn run_to_end(&self) -> impl Future<Output = DrainReport> + '_ {
         let caller = Location::caller();
@@ -101,6 +101,13 @@ impl TestApp {
                     panic!("{caller}: the workflow `{task}` is blocked: {}", failure.message);
                 }
                 let Some(next) = all.next_due() else { return all };
+                if self.schedules.are_started()
+                    && let Some(info) =
+                        ok(self.client.schedules().list().await, caller).iter().find(|info| info.next.is_some())
+                {
+                    let id = &info.schedule.spec.id;
+                    panic!("{caller}: the schedule {id} never ends: call t.advance(..) and t.drain() instead");
+                }
                 self.advance(next).await;
                 let more = self.run_tasks(Amount::All, DRAIN_TIMEOUT, caller).await;
                 all.ran.extend(more.ran);

@@ -12,6 +12,7 @@ use dtq_core::types::{ErrorKind, EventKind, Failure, Record, Status, TaskId};
 use serde::de::DeserializeOwned;
 
 use super::format_duration;
+use crate::task::config::Config;
 use crate::task::definition::Task;
 
 /// One attempt and how it ended, or a task that ended without an attempt.
@@ -193,7 +194,7 @@ impl DrainReport {
     pub fn assert_ran<T: Task>(&self, times: usize) -> &Self {
         let ran = self.attempts_of::<T>().iter().filter(|ran| ran.attempt > 0).count();
         if ran != times {
-            let hint = match T::DEF.recurrence() {
+            let hint = match Config::get().map_or(T::DEF, |config| config.apply(&T::DEF)).recurrence() {
                 Ok(Some(_)) if ran < times => {
                     "\n  its schedule runs only after t.start_schedules().await, when t.advance(..) reaches the next run; with \
                      overlap = \"skip\", only after the previous run has ended"

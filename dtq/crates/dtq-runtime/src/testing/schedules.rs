@@ -23,6 +23,10 @@ pub(super) struct Schedules {
 }
 
 impl Schedules {
+    pub(super) fn are_started(&self) -> bool {
+        lock(&self.specs).is_some()
+    }
+
     /// Advances the clock from one run to the next.
     #[allow(clippy::panic, reason = "a test fails by panicking")]
     pub(super) async fn advance(&self, store: &dyn Store, clock: &ManualClock, by: Duration, caller: &Location<'_>) {
