@@ -117,14 +117,15 @@ fn parse(text: &str) -> Option<Backoff> {
             return None;
         }
     }
-    let first = duration(fields.remove(first_name).unwrap_or("1s"))?;
+    let Backoff::Exponential { base, factor, cap, jitter } = Backoff::DEFAULT else { return None };
+    let first = fields.remove(first_name).map_or(Some(base), duration)?;
     // A first delay above the default cap replaces it.
-    let cap = fields.remove("cap").map_or(Some(first.max(Duration::from_secs(3600))), duration)?;
+    let cap = fields.remove("cap").map_or(Some(first.max(cap)), duration)?;
     let backoff = if first_name == "step" {
         Backoff::linear(first, cap)
     } else {
-        let factor = fields.remove("factor").unwrap_or("2").parse().ok()?;
-        Backoff::exponential(first, factor, cap, fields.remove("jitter").unwrap_or("0.2").parse().ok()?)
+        let mut number = |name, default| fields.remove(name).map_or(Some(default), |text| text.parse().ok());
+        Backoff::exponential(first, number("factor", factor)?, cap, number("jitter", jitter)?)
     };
     fields.is_empty().then_some(backoff)
 }
