@@ -52,24 +52,26 @@ pub(crate) async fn schedule_page(
     after: Option<&ScheduleId>,
     unavailable: &mut Unavailable,
 ) -> Result<(Vec<ScheduleInfo>, Option<ScheduleId>), StoreError> {
+    const QUEUES_PER_READ: usize = 16;
     let mut queues = if queues.is_empty() { unavailable.queues(client).await? } else { queues.to_vec() };
     queues.retain(|queue| after.is_none_or(|after| queue >= after.queue()));
     queues.sort();
     let mut found: Vec<ScheduleInfo> = Vec::new();
-    for name in queues {
-        if found.len() >= SCHEDULES_PER_PAGE {
-            let next = found.last().map(|info| info.schedule.spec.id.clone());
-            return Ok((found, next));
-        }
-        let after = after.filter(|after| *after.queue() == name).map(ScheduleId::name);
-        let read = |queue: Queue| async move { queue.schedule_page(after).await };
-        let Some((_, page)) = read_available(client, std::slice::from_ref(&name), unavailable, read).await?.pop()
-        else {
-            continue;
+    // Most queues have no schedules, so several are read at once.
+    for some in queues.chunks(QUEUES_PER_READ) {
+        let read = |queue: Queue| async move {
+            let after = after.filter(|after| queue.name().is_ok_and(|name| name == after.queue()));
+            queue.schedule_page(after.map(ScheduleId::name)).await
         };
-        found.extend(page.schedules);
-        if let Some(last) = page.next {
-            return Ok((found, Some(ScheduleId::new(name, &last)?)));
+        for (name, page) in read_available(client, some, unavailable, read).await? {
+            if found.len() >= SCHEDULES_PER_PAGE {
+                let next = found.last().map(|info| info.schedule.spec.id.clone());
+                return Ok((found, next));
+            }
+            found.extend(page.schedules);
+            if let Some(last) = page.next {
+                return Ok((found, Some(ScheduleId::new(name, &last)?)));
+            }
         }
     }
     Ok((found, None))

@@ -50,7 +50,9 @@ impl Client {
 }
 
 impl Queue {
-    pub(crate) fn name(&self) -> Result<&QueueName, StoreError> {
+    /// Returns the name, if it is valid.
+    #[doc(hidden)]
+    pub fn name(&self) -> Result<&QueueName, StoreError> {
         self.name.as_ref().map_err(|error| error.clone().into())
     }
 
