@@ -135,7 +135,14 @@ pub(crate) fn check_batch_function(params: &[Param], errors: &mut Errors) {
     }
 }
 
-pub(crate) fn check_limits(settings: &[Entry], errors: &mut Errors) {
+pub(crate) fn check_burst(settings: &[Entry], errors: &mut Errors) {
+    let has_rate = find_all(settings, &["rate", "group_rate"]).next().is_some();
+    if !has_rate && let Some(burst) = find(settings, "burst") {
+        errors.at(&burst.key, "`burst` requires a rate limit: add `rate = \"100/m\"`");
+    }
+}
+
+fn check_limits(settings: &[Entry], errors: &mut Errors) {
     let find = |name| find(settings, name);
     if let Some(unique) = find("unique")
         && find("debounce").is_some()
@@ -145,10 +152,7 @@ pub(crate) fn check_limits(settings: &[Entry], errors: &mut Errors) {
             "`debounce` already makes the task unique: keep only one of the two options, with your `key`",
         );
     }
-    let has_rate = find("rate").is_some() || find("group_rate").is_some();
-    if !has_rate && let Some(burst) = find("burst") {
-        errors.at(&burst.key, "`burst` requires a rate limit: add `rate = \"100/m\"`");
-    }
+    check_burst(settings, errors);
     if find("group").is_none() {
         for entry in find_all(settings, &["group_concurrency", "group_rate", "ordered"]) {
             errors.at(&entry.key, format!("`{}` requires a group: add `group = \"{{tenant}}\"`", entry.name()));

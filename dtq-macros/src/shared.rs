@@ -29,6 +29,8 @@ const QUEUE: &OptionTable = &[
     ("name queue", "name = \"index\""),
     ("concurrency workers limit", "concurrency = 1"),
     ("rate rate_limit", "rate = \"100/m\""),
+    ("group_concurrency", "group_concurrency = 3"),
+    ("group_rate", "group_rate = \"5/s\""),
     ("burst", "burst = 10"),
     ("max_depth depth", "max_depth = 10000"),
     ("crate", "crate = \"path::to::dtq\""),
@@ -42,7 +44,7 @@ pub(crate) fn policy(args: TokenStream) -> TokenStream {
     for entry in policy_first(&settings) {
         match &*entry.name() {
             name if OPTIONS.contains(&name) => statements.extend(assign(entry, &private, &mut errors)),
-            "concurrency" | "rate" | "burst" => errors.at(
+            "concurrency" | "rate" | "group_concurrency" | "group_rate" | "burst" => errors.at(
                 &entry.key,
                 "a policy has no limits: move this option to each task, or to a `dtq::queue!` that they share",
             ),
@@ -64,7 +66,7 @@ pub(crate) fn queue(args: TokenStream) -> TokenStream {
         .and_then(|entry| options::value("queue", entry.require_value(&mut errors)?, &private, &mut errors));
     let name = name.unwrap_or(quote!(""));
     let statements = limits.iter().filter_map(|entry| options::assign(entry, &private, &mut errors)).collect();
-    conflicts::check_limits(&limits, &mut errors);
+    conflicts::check_burst(&limits, &mut errors);
     let queue = constant(errors, &quote!(#private::queue_def(#name)), &statements, &quote!(def));
     // Workers must find the limits even if only calls name the queue.
     quote!({

@@ -13,7 +13,9 @@ SELECT id, queues.name, 1 AS revision,
        iif(paused_at IS NULL, NULL, json_object('since', paused_at, 'actor', paused_by, 'reason', paused_reason)) AS "pause:json",
        0 + depths.declared AS "declared.max_depth", iif(depths.overridden, coalesce(max_depth, -1), NULL) AS "overrides.max_depth",
        0 + permits.declared AS "declared.concurrency", iif(permits.overridden, coalesce(concurrency, -1), NULL) AS "overrides.concurrency",
-       rates.declared AS "declared.rate:rate", iif(rates.overridden, coalesce(rate, '-1'), NULL) AS "overrides.rate:rate"
+       rates.declared AS "declared.rate:rate", iif(rates.overridden, coalesce(rate, '-1'), NULL) AS "overrides.rate:rate",
+       nullif(CAST(group_limits AS INTEGER), 0) AS "declared.group_concurrency",
+       nullif(substr(group_limits, instr(group_limits, ' ') + 1), '0 0 0') AS "declared.group_rate:rate"
 FROM queues
 LEFT JOIN queue_limits AS depths ON (depths.queue, depths.name) = (id, 'max_depth')
 LEFT JOIN queue_limits AS permits ON (permits.queue, permits.name) = (id, 'concurrency')
@@ -143,8 +145,8 @@ SELECT queue, name, tat / 1000 AS rate_used_to, rate_used_at, rate_interval,
 FROM limits;
 
 -- name: group_states
-SELECT queue, grp AS group_name, name, tat / 1000 AS rate_used_to, rate_used_at, rate_interval, cooldown_until, cooldown_ms AS cooldown_length
-FROM group_rates FULL JOIN group_cooldowns USING (queue, grp, name);
+SELECT queue, grp AS group_name, scope, tat / 1000 AS rate_used_to, rate_used_at, rate_interval, cooldown_until, cooldown_ms AS cooldown_length
+FROM group_rates FULL JOIN group_cooldowns USING (queue, grp, scope);
 
 -- name: group_overrides
 SELECT queue, grp AS group_name, json -> 'paused' AS "pause:json",

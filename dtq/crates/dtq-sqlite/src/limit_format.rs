@@ -29,9 +29,9 @@ pub(crate) fn rate_at(row: &Row<'_>, column: impl Column) -> JobResult<Option<Ra
     Ok(row.get::<Option<String>>(column)?.as_deref().and_then(read_rate))
 }
 
-/// Parses the stored limits of groups.
-pub(crate) fn read_groups(text: &str) -> Option<GroupLimits> {
-    numbers(text).map(GroupLimits::read)
+/// Reads a column with the limits of groups.
+pub(crate) fn groups_at(row: &Row<'_>, column: impl Column) -> JobResult<Option<GroupLimits>> {
+    Ok(row.get::<Option<String>>(column)?.as_deref().and_then(numbers).map(GroupLimits::read))
 }
 
 /// Parses the column `setting`. Returns `None` if there is no override.
@@ -39,8 +39,8 @@ pub(crate) fn manual_limit(setting: Option<i64>) -> Option<Limit> {
     setting.map(|setting| u32::try_from(setting).map_or(Limit::Unlimited, Limit::AtMost))
 }
 
-/// The maximum depth, the concurrency limit and the rate.
-type StoredQueue = (Option<u32>, Option<u32>, Option<[u32; 3]>);
+/// The fields of [`DeclaredQueueLimits`].
+type StoredQueue = (Option<u32>, Option<u32>, Option<[u32; 3]>, [u32; 4]);
 
 /// The name, and the fields of [`DeclaredLimits`].
 type StoredTask = (String, Option<u32>, Option<[u32; 3]>, Option<[u32; 4]>, Option<u32>);
@@ -48,7 +48,7 @@ type StoredTask = (String, Option<u32>, Option<[u32; 3]>, Option<[u32; 4]>, Opti
 /// Encodes the limits of a manifest as JSON.
 pub(crate) fn write_declared(manifest: &QueueManifest) -> String {
     let queue: Option<StoredQueue> =
-        manifest.queue_limits.map(|own| (own.max_depth, own.concurrency, own.rate.map(Rate::parts)));
+        manifest.queue_limits.map(|own| (own.max_depth, own.concurrency, own.rate.map(Rate::parts), own.groups.parts()));
     let tasks = manifest.limits.iter().cloned().map(|(name, own)| -> StoredTask {
         (name, own.concurrency, own.rate.map(Rate::parts), own.groups.map(GroupLimits::parts), own.batch_size)
     });
@@ -58,8 +58,9 @@ pub(crate) fn write_declared(manifest: &QueueManifest) -> String {
 /// Decodes the JSON of [`write_declared`].
 pub(crate) fn read_declared(name: &QueueName, json: &str) -> Option<QueueManifest> {
     let (queue, tasks): (Option<StoredQueue>, Vec<StoredTask>) = serde_json::from_str(json).ok()?;
-    let queue_limits = queue.map(|(max_depth, concurrency, rate)| {
-        build!(DeclaredQueueLimits { max_depth, concurrency, rate: rate.map(Rate::of_parts) })
+    let queue_limits = queue.map(|(max_depth, concurrency, rate, groups)| {
+        let groups = GroupLimits::read(groups);
+        build!(DeclaredQueueLimits { max_depth, concurrency, rate: rate.map(Rate::of_parts), groups })
     });
     let limits = tasks.into_iter().map(|(name, concurrency, rate, groups, batch_size)| {
         let rate = rate.map(Rate::of_parts);

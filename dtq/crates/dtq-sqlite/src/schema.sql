@@ -12,7 +12,8 @@ CREATE TABLE queues (
     paused_reason TEXT    NOT NULL DEFAULT '',
     max_depth     INTEGER,                    -- NULL: no limit
     concurrency   INTEGER,                    -- NULL: no limit
-    rate          TEXT                        -- how often tasks may start: starts, seconds and burst; NULL: no limit
+    rate          TEXT,                       -- how often tasks may start: starts, seconds and burst; NULL: no limit
+    group_limits  TEXT                        -- like `limits.groups`, but shared by all task names; NULL: none
 ) STRICT;
 
 -- One row for each queue, which most transactions update.
@@ -347,12 +348,12 @@ CREATE INDEX round_robin_open ON round_robin (queue, name, priority, turn_worker
 -- The groups whose recent starts still count towards their rate.
 CREATE TABLE group_rates (
     queue         INTEGER NOT NULL, -- queues.id
-    name          TEXT    NOT NULL,
+    scope         TEXT    NOT NULL, -- the task name, or '' if the queue has group limits
     grp           TEXT    NOT NULL,
     tat           INTEGER NOT NULL, -- these three: as in `queue_states`
     rate_used_at  INTEGER NOT NULL,
     rate_interval INTEGER NOT NULL,
-    PRIMARY KEY (queue, name, grp)
+    PRIMARY KEY (queue, scope, grp)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX group_rates_by_tat ON group_rates (queue, tat);
 
@@ -360,10 +361,10 @@ CREATE INDEX group_rates_by_tat ON group_rates (queue, tat);
 CREATE TABLE group_cooldowns (
     queue          INTEGER NOT NULL, -- queues.id
     grp            TEXT    NOT NULL,
-    name           TEXT    NOT NULL,
+    scope          TEXT    NOT NULL, -- as in `group_rates`
     cooldown_until INTEGER NOT NULL,
     cooldown_ms    INTEGER NOT NULL, -- the length of the cooldown
-    PRIMARY KEY (queue, grp, name)
+    PRIMARY KEY (queue, grp, scope)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX group_cooldowns_by_end ON group_cooldowns (queue, cooldown_until);
 

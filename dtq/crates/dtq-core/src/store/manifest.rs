@@ -56,9 +56,7 @@ impl QueueManifest {
     /// Returns true if it limits the queue, a task or its groups.
     pub fn has_limits(&self) -> bool {
         let has_own_limit = |task: &DeclaredLimits| {
-            task.concurrency.is_some()
-                || task.rate.is_some()
-                || task.groups.unwrap_or_default() != GroupLimits::default()
+            task.concurrency.is_some() || task.rate.is_some() || task.groups.is_some_and(GroupLimits::has_any)
         };
         self.queue_limits.unwrap_or_default() != DeclaredQueueLimits::default()
             || self.limits.iter().any(|(_, task)| has_own_limit(task))
@@ -124,7 +122,7 @@ impl Strictest for DeclaredQueueLimits {
             max_depth: self.max_depth.strictest(other.max_depth),
             concurrency: self.concurrency.strictest(other.concurrency),
             rate: self.rate.strictest(other.rate),
-            ..self
+            groups: self.groups.strictest(other.groups),
         }
     }
 }

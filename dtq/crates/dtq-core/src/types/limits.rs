@@ -245,7 +245,7 @@ impl fmt::Display for LimitChanges {
 }
 
 buildable!(
-    /// The limits of each group of a task; `None` means no limit.
+    /// The limits of each group of a task or a queue; `None` means no limit.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
     #[non_exhaustive]
     pub struct GroupLimits {
@@ -260,6 +260,11 @@ impl GroupLimits {
     /// Creates the limits of each group.
     pub const fn new(concurrency: Option<u32>, rate: Option<Rate>) -> Self {
         Self { concurrency, rate }
+    }
+
+    /// Returns true if there is a concurrency limit or a rate.
+    pub const fn has_any(self) -> bool {
+        self.concurrency.is_some() || self.rate.is_some()
     }
 
     /// Formats the limits for a store.
@@ -293,9 +298,9 @@ buildable!(
         pub group: String,
         /// Set while the group is paused.
         pub paused: Option<PauseInfo>,
-        /// Replaces the `group_concurrency` of every task. Each task name is counted separately.
+        /// Replaces the `group_concurrency` of the queue, or else of each task.
         pub concurrency: Option<Limit>,
-        /// Replaces the `group_rate` of every task. Each task name is counted separately.
+        /// Replaces the `group_rate` of the queue, or else of each task.
         pub rate: Option<Limit<Rate>>,
         /// The concurrency limits of single tasks, by name. They take precedence.
         pub task_concurrency: BTreeMap<String, Limit>,
@@ -386,7 +391,7 @@ buildable!(
         pub declared_rate: Option<Rate>,
         /// The rate limit that was set at run time. It takes precedence.
         pub rate_override: Option<Limit<Rate>>,
-        /// The limits of each of its groups, if it has any.
+        /// The limits that it declares for each of its groups, if it has any. See [`QueueLimits::of_groups`].
         pub groups: Option<GroupLimits>,
         /// The number of its groups with queued tasks. A group counts once for each priority of these tasks. The SQL stores
         /// stop counting at 100,000.
@@ -454,6 +459,14 @@ buildable!(
 );
 
 impl QueueLimits {
+    /// Returns the declared limits of each group of a task: those of the queue if it has any, and otherwise the task's own.
+    pub fn of_groups(&self, task: &str) -> GroupLimits {
+        if self.declared.groups.has_any() {
+            return self.declared.groups;
+        }
+        self.tasks.iter().find(|own| own.task == task).and_then(|own| own.groups).unwrap_or_default()
+    }
+
     /// Returns how many ready tasks are known to wait for something other than a worker: the sum of [`TaskLimit::throttled`],
     /// and the tasks of [`paused_groups`](Self::paused_groups).
     pub fn throttled(&self) -> u64 {
@@ -473,6 +486,9 @@ buildable!(
         pub concurrency: Option<u32>,
         /// How often tasks may start.
         pub rate: Option<Rate>,
+        /// The limits of each group. If there are any, all tasks of a group share them and its cooldown, whatever
+        /// their names are.
+        pub groups: GroupLimits,
     }
 );
 
@@ -481,8 +497,9 @@ pub const fn declared_queue_limits(
     max_depth: Option<u32>,
     concurrency: Option<u32>,
     rate: Option<Rate>,
+    groups: GroupLimits,
 ) -> DeclaredQueueLimits {
-    DeclaredQueueLimits { max_depth, concurrency, rate }
+    DeclaredQueueLimits { max_depth, concurrency, rate, groups }
 }
 
 #[cfg(test)]

@@ -128,18 +128,17 @@ impl GroupBacklogs {
         let overrides = read_each(&handles, Group::overrides).await;
         for ((task, listed), own) in groups.into_iter().zip(overrides) {
             let Some(own) = own? else { continue };
-            backlogs.add(own, task, listed.queued);
+            backlogs.add(own, task, listed.queued, limits.of_groups(&task.task));
         }
         Ok(backlogs)
     }
 
-    fn add(&mut self, own: GroupOverride, task: &TaskLimit, queued: u64) {
+    fn add(&mut self, own: GroupOverride, task: &TaskLimit, queued: u64, declared: GroupLimits) {
         if let Some(paused) = self.paused.iter_mut().find(|paused| paused.group == own.group) {
             paused.queued += queued;
         } else if let Some(pause) = own.paused {
             self.paused.push(build!(PausedGroup { group: own.group, pause, queued }));
         } else {
-            let declared = task.groups.unwrap_or_default();
             self.limited.push(LimitedGroup { own, task: task.task.clone(), queued, declared });
         }
     }

@@ -34,6 +34,8 @@ pub(crate) fn list(items: &[String]) -> String {
 pub(crate) fn declared_limits(limits: &DeclaredQueueLimits) -> Option<String> {
     let mut parts = Vec::from_iter(limits.concurrency.map(|max| format!("concurrency {max}")));
     parts.extend(limits.rate.map(|rate| format!("rate {rate}")));
+    parts.extend(limits.groups.concurrency.map(|max| format!("group concurrency {max}")));
+    parts.extend(limits.groups.rate.map(|rate| format!("group rate {rate}")));
     parts.extend(limits.max_depth.map(|max| format!("depth {max}")));
     if parts.is_empty() { None } else { Some(parts.join(", ")) }
 }

@@ -160,6 +160,10 @@ struct DeclaredView {
     max_depth: Option<u32>,
     concurrency: Option<u32>,
     rate: Option<String>,
+    /// The concurrency limit of each group, which all task names share.
+    group_concurrency: Option<u32>,
+    /// The rate limit of each group, which all task names share.
+    group_rate: Option<String>,
 }
 
 impl LimitsView {
@@ -173,6 +177,8 @@ impl LimitsView {
                 max_depth: limits.declared.max_depth,
                 concurrency: limits.declared.concurrency,
                 rate: limits.declared.rate.map(|rate| rate.to_string()),
+                group_concurrency: limits.declared.groups.concurrency,
+                group_rate: limits.declared.groups.rate.map(|rate| rate.to_string()),
             },
             running: limits.running,
             concurrency: limits.concurrency,

@@ -63,7 +63,9 @@ BEGIN
         _gate.rate_used_to := _now + interval_of_micros(div(_used * _new_interval, _interval));
         _gate.capacity := least(_gate.capacity, div(_size - _used, _interval));
         IF _used + _interval > _size THEN
-            _gate.start_at := greatest(_gate.start_at, _now + ceil((_used + _interval - _size) / 1000) * interval '1 ms');
+            -- Rounded up to a whole millisecond, so that the turns which wait for the same start have the same time.
+            _gate.start_at := greatest(_gate.start_at,
+                                       date_trunc('milliseconds', _now + interval_of_micros(_used + _interval - _size + 999)));
         END IF;
     END IF;
     IF _gate.start_at > _now THEN
@@ -108,10 +110,16 @@ BEGIN
                    _limits.cooldown_until);
 END $$;
 
+-- Returns the scope in which the groups of a task name are counted: the name, or '' if the queue has group limits.
+CREATE FUNCTION group_scope(_queue queues, _name text) RETURNS text IMMUTABLE
+RETURN CASE WHEN _queue.declared ?| '{group_concurrency,group_rate}' THEN '' ELSE _name END;
+
 CREATE FUNCTION group_gate(_queue queues, _limits limits, _group text) RETURNS gate LANGUAGE plpgsql AS $$
 DECLARE
-    _concurrency bigint := _limits.declared ->> 'group_concurrency';
-    _rate jsonb := _limits.declared -> 'group_rate';
+    _scope text := group_scope(_queue, _limits.name);
+    _declared jsonb := CASE _scope WHEN '' THEN _queue.declared ELSE _limits.declared END;
+    _concurrency bigint := _declared ->> 'group_concurrency';
+    _rate jsonb := _declared -> 'group_rate';
     _own group_overrides;
     _state group_states;
     _running bigint;
@@ -123,21 +131,23 @@ BEGIN
         -- An override replaces the declared limit, and -1 lifts it. The empty name stands for all tasks.
         _concurrency := nullif(coalesce(_own.concurrency -> _limits.name, _own.concurrency -> '', to_jsonb(_concurrency)), '-1');
         -- An operator's limit counts whole batches. A task with batches cannot declare `group_concurrency`.
-        _concurrency := _concurrency * coalesce((_limits.declared ->> 'batch_size')::bigint, 1);
+        _concurrency := _concurrency * coalesce((_declared ->> 'batch_size')::bigint, 1);
         _rate := nullif(coalesce(_own.rates -> _limits.name, _own.rates -> '', _rate), '-1');
     END IF;
 
     IF _concurrency IS NOT NULL THEN
         SELECT count(*) INTO _running FROM tasks
-        WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group AND name = _limits.name
-          AND coalesce(lease_until, 'infinity') >= _queue.min_time;
+        WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group
+          AND _scope IN ('', name) AND coalesce(lease_until, 'infinity') >= _queue.min_time;
     END IF;
-    SELECT * INTO _state FROM group_states WHERE (queue, group_name, name) = (_limits.queue, _group, _limits.name);
+    SELECT * INTO _state FROM group_states WHERE (queue, group_name, scope) = (_limits.queue, _group, _scope);
     RETURN gate_of(_concurrency, _running, _rate, _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _state.cooldown_until);
 END $$;
 
 -- Lets no task of the same group start for a while, or none with the same name if the task has no group.
 CREATE FUNCTION start_cooldown(_task tasks, _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _scope text := group_scope(read_queue(_task.queue), _task.name);
 BEGIN
     IF _task.group_name = '' THEN
         INSERT INTO limits AS old (queue, name, cooldown_until, cooldown_length) VALUES (_task.queue, _task.name, _until, _until - clock())
@@ -145,10 +155,10 @@ BEGIN
         WHERE (old.cooldown_until < _until) IS NOT FALSE;
         PERFORM rules_changed(_task.queue);
     ELSIF NOT EXISTS (SELECT FROM group_states WHERE queue = _task.queue AND group_name = _task.group_name
-                                                 AND name = _task.name AND cooldown_until >= _until) THEN
-        INSERT INTO group_states (queue, group_name, name, cooldown_until, cooldown_length)
-        VALUES (_task.queue, _task.group_name, _task.name, _until, _until - clock())
-        ON CONFLICT (queue, group_name, name) DO UPDATE SET cooldown_until = _until, cooldown_length = excluded.cooldown_length;
+                                                 AND scope = _scope AND cooldown_until >= _until) THEN
+        INSERT INTO group_states (queue, group_name, scope, cooldown_until, cooldown_length)
+        VALUES (_task.queue, _task.group_name, _scope, _until, _until - clock())
+        ON CONFLICT (queue, group_name, scope) DO UPDATE SET cooldown_until = _until, cooldown_length = excluded.cooldown_length;
         PERFORM recheck_turns(_task.queue, _task.group_name);
     END IF;
 END $$;

@@ -193,7 +193,7 @@ BEGIN
             'busiest_groups', ARRAY(
                 SELECT json_build_object('group', group_name, 'queued', queued, 'rate_limited_until', (
                     SELECT CASE WHEN cooldown_until > _now THEN to_millis(cooldown_until) END FROM group_states
-                    WHERE (queue, group_name, name) = (_limits.queue, busiest.group_name, _limits.name)))
+                    WHERE (queue, group_name, scope) = (_limits.queue, busiest.group_name, group_scope(_queue, _limits.name))))
                 FROM (SELECT * FROM groups ORDER BY queued DESC, group_name DESC LIMIT max_listed_groups()) AS busiest)));
 END $$;
 

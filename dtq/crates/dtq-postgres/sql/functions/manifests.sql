@@ -34,16 +34,20 @@ DECLARE
     _of_queue jsonb := (SELECT strictest(queue_limits ORDER BY hash) FROM manifests WHERE queue = _name);
     _of_tasks jsonb := (SELECT jsonb_object_agg(name, declared) FROM declared_task_limits(_name));
     _queue int := (create_and_lock(queue_named(_name), _creates_queue OR _of_queue <> '{}' OR _of_tasks @? '$.*.*')).id;
+    _has_changed boolean;
 BEGIN
-    UPDATE queues SET declared = _of_queue WHERE id = _queue AND declared <> _of_queue;
-    IF FOUND THEN
-        PERFORM rules_changed(_queue);
+    IF _of_queue ?| '{group_concurrency,group_rate}' THEN
+        -- Another version may give the tasks group limits of their own.
+        _of_queue := stricter(_of_queue, coalesce(strictest(value - '{concurrency,rate,has_groups,batch_size}'::text[]), '{}'))
+        FROM jsonb_each(_of_tasks);
     END IF;
+    UPDATE queues SET declared = _of_queue WHERE id = _queue AND declared <> _of_queue;
+    _has_changed := FOUND;
 
     INSERT INTO limits (queue, name, declared)
     SELECT _queue, key, value FROM jsonb_each(_of_tasks) WHERE value <> coalesce((limits_of(_queue, key)).declared, '{}')
     ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared;
-    IF FOUND THEN
+    IF FOUND OR _has_changed THEN
         PERFORM rules_changed(_queue);
         -- Claims then recheck all groups, see `continue_recheck`.
         UPDATE queues SET recheck_after = '' WHERE id = _queue AND EXISTS (SELECT FROM turns_of(queues));

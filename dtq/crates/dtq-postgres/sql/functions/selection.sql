@@ -17,7 +17,7 @@ CREATE TYPE claim AS (
     -- Set by the store:
     queue int, is_for_resumptions boolean, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
     has_requests_left boolean,
-    skips_left int,     -- bounds the work that starts nothing: expiring a task, or moving a group to the back
+    skips_left int,     -- bounds the work that starts nothing: expiring a task, or deferring a turn
     restricted text[],  -- the names that have a limit or a cooldown, or that it may have to skip
     capacities jsonb,   -- see `measure_capacities`
     counted text[],     -- the name of each task that it has started after measuring those
@@ -181,9 +181,10 @@ BEGIN
     IF _gate.rate IS NULL THEN
         RETURN clock();
     END IF;
-    INSERT INTO group_states (queue, group_name, name, rate_used_at, rate_used_to, rate_interval)
-    VALUES (_limits.queue, _group, _limits.name, clock(), rate_used_after(_gate, _starts), micros_per_start(_gate.rate))
-    ON CONFLICT (queue, group_name, name) DO UPDATE
+    INSERT INTO group_states (queue, group_name, scope, rate_used_at, rate_used_to, rate_interval)
+    VALUES (_limits.queue, _group, group_scope(_queue, _limits.name), clock(), rate_used_after(_gate, _starts),
+            micros_per_start(_gate.rate))
+    ON CONFLICT (queue, group_name, scope) DO UPDATE
     SET rate_used_at = excluded.rate_used_at, rate_used_to = excluded.rate_used_to, rate_interval = excluded.rate_interval;
     RETURN (group_gate(_queue, _limits, _group)).start_at;
 END $$;
@@ -231,7 +232,7 @@ BEGIN
         EXIT WHEN cardinality(_names) >= _count OR _claim.bytes_left <= 0 OR _claim.skips_left <= 0;
         CONTINUE WHEN _next.name = ANY (skipped_names(_claim))
             OR occurrences(_names, _next.name) >= _next.name_capacity
-            OR occurrences(_groups, _next.name || ' ' || _next.group_name) >= _next.group_capacity;
+            OR occurrences(_groups, group_scope(_queue, _next.name) || ' ' || _next.group_name) >= _next.group_capacity;
 
         SELECT status, timer_at, length(payload) AS bytes INTO _task FROM tasks WHERE id = _next.id FOR NO KEY UPDATE;
         IF _task.status <> 'queued' THEN
@@ -244,7 +245,7 @@ BEGIN
             _chosen := _chosen || _next;
             _ids := _ids || _next.id;
             _names := _names || _next.name;
-            _groups := _groups || (_next.name || ' ' || _next.group_name);
+            _groups := _groups || (group_scope(_queue, _next.name) || ' ' || _next.group_name);
             _claim.bytes_left := _claim.bytes_left - _task.bytes;
             IF _next.name = ANY (_claim.quota_names) THEN
                 _claim.quota := _claim.quota - 1;
@@ -331,7 +332,7 @@ BEGIN
     FOREACH _turn IN ARRAY _turns LOOP
         _has_batches := _has_batches OR _turn.batch_capacity IS NOT NULL;
         IF _turn.group_capacity = 0 THEN
-            PERFORM move_to_back(_queue, _turn.name, _turn.group_name, _level);
+            PERFORM recheck_turns(_queue.id, _turn.group_name);
             _claim.skips_left := _claim.skips_left - 1;
         END IF;
     END LOOP;

@@ -2,7 +2,8 @@
 --
 -- The groups of one level and task name form a *rotation*, in the order of `start_at` and `position`. A group that joins or has
 -- started a task moves to the back: its `start_at` becomes the current time, or a later one if its rate or a cooldown requires that.
--- That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits.
+-- That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. A turn that
+-- is deferred keeps its position, so that it precedes the one that has used up the rate.
 
 -- Where a queued task of a group waits.
 CREATE TYPE lane AS (name text COLLATE "C", group_name text COLLATE "C", level int, position bigint);

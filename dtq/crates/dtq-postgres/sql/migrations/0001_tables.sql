@@ -371,14 +371,14 @@ CREATE TABLE IF NOT EXISTS limits (
 CREATE TABLE IF NOT EXISTS group_states (
     queue           int,
     group_name      text COLLATE "C",
-    name            text COLLATE "C",
+    scope           text COLLATE "C",  -- see `group_scope`
     rate_used_to    timestamptz,
     rate_used_at    timestamptz,
     rate_interval   bigint,
     cooldown_until  timestamptz,
     cooldown_length interval,
     expires_at      timestamptz GENERATED ALWAYS AS (greatest(rate_used_to, cooldown_until, '-infinity')) STORED,
-    PRIMARY KEY (queue, group_name, name)
+    PRIMARY KEY (queue, group_name, scope)
 );
 CREATE INDEX IF NOT EXISTS group_states_by_expiry ON group_states (queue, expires_at) WHERE expires_at IS NOT NULL;
 CREATE INDEX IF NOT EXISTS group_states_in_cooldown ON group_states (queue, cooldown_until) WHERE cooldown_until IS NOT NULL;

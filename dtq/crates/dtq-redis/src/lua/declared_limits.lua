@@ -2,7 +2,7 @@
 --
 --   declared_limits   hash, by the hash of a manifest: JSON with
 --                       time         when it was last declared
---                       queue        the `max_depth`, `concurrency` and `rate` of the queue, if the manifest mentions them
+--                       queue        the fields of `OF_QUEUE`, if the manifest mentions them
 --                       tasks        by task name, the fields of `OF_TASK`
 --                       has_limits   true if claims with this manifest need its declaration
 --
@@ -38,7 +38,8 @@ end
 local function either(one, other) return one or other end
 
 -- How each field is combined.
-local OF_QUEUE = { max_depth = lower, concurrency = lower, rate = slower }
+local OF_GROUPS = { group_concurrency = lower, group_rate = slower }
+local OF_QUEUE = { max_depth = lower, concurrency = lower, rate = slower, group_concurrency = lower, group_rate = slower }
 local OF_TASK = {
   concurrency = lower, rate = slower, has_groups = either, group_concurrency = lower, group_rate = slower, batch_size = lower,
 }
@@ -59,6 +60,10 @@ local function changes_for(declarations)
   for _, declared in pairs(declarations) do
     if declared.queue then of_queue = merge(OF_QUEUE, of_queue, declared.queue) end
     for name, own in pairs(declared.tasks) do of_tasks[name] = merge(OF_TASK, of_tasks[name], own) end
+  end
+  if of_queue and (of_queue.group_concurrency or of_queue.group_rate) then
+    -- Another version may give the tasks group limits of their own.
+    for _, own in pairs(of_tasks) do merge(OF_GROUPS, of_queue, own) end
   end
 
   local changes = {}

@@ -13,6 +13,9 @@ local permits = require('limits/permits')
 local queue = require('queue')
 local round_robin = require('limits/round_robin')
 
+-- The limits of a queue that apply to each of its groups. They also decide the scope, see limits/config.lua.
+local SHARED = { group_concurrency = true, group_rate = true }
+
 local limit_changes = {}
 
 -- Stores a limit in a table. Returns whether it differs from the former one.
@@ -50,7 +53,7 @@ local function set_for_queue(q, change)
 
   local is_new = limit and not all[field]
   if assign(all, field, limit) then has_changed = true end
-  return has_changed, field == 'concurrency' and is_new
+  return has_changed, field == 'concurrency' and is_new or SHARED[field] and has_changed
 end
 
 -- Like `set_for_queue`, for a limit of a task name.
@@ -76,6 +79,7 @@ local function write(q, changes)
     local name = change.task
     if name and not config.concurrency_of(q, name) and parked.count(q, name) > 0 then all.has_parked = true end
     if change.field == 'groups' then round_robin.begin_rescoring(q, name) end
+    for other in pairs(SHARED[change.field] and all.priorities or {}) do round_robin.begin_rescoring(q, other) end
   end
   config.write(q)
   limits.catch_up(q)

@@ -99,7 +99,7 @@ function limits.start(q, task)
   local group = task.options.group
   if rules.rate then rate.count_starts(q, task.name, rules.rate, 1) end
   local group_rate = group and select(2, overrides.limits_of(q, task.name, group))
-  if group_rate then rate.count_starts(q, config.lane(task.name, group), group_rate, 1) end
+  if group_rate then rate.count_starts(q, config.counted_in(q, task.name, group), group_rate, 1) end
   permits.acquire(q, task)
 end
 

@@ -1,7 +1,7 @@
 //! One group of a queue: its pause and its own limits.
 
 use dtq_core::store::{BATCH, OverrideQuery, QueueChange, StoreError};
-use dtq_core::types::{GroupOverride, LimitChanges};
+use dtq_core::types::{GroupOverride, LimitChanges, LimitOverrides};
 
 use super::Queue;
 use super::validation::has_valid_key_length;
@@ -87,14 +87,21 @@ impl Group {
     /// Changes the limits of the group, with immediate effect on all workers.
     ///
     /// [`concurrency`](LimitChanges::concurrency) and [`rate`](LimitChanges::rate) replace the `group_concurrency` and the
-    /// `group_rate` of every task, and each task name is counted separately. [`task_concurrency`](LimitChanges::task_concurrency)
-    /// and [`task_rate`](LimitChanges::task_rate) do so for one task. The limits of task names and of the queue still apply.
+    /// `group_rate` of the queue. If it has neither, they replace those of every task, and each task name is counted
+    /// separately. [`task_concurrency`](LimitChanges::task_concurrency) and [`task_rate`](LimitChanges::task_rate) do so for
+    /// one task. The limits of task names and of the whole queue still apply.
     ///
     /// # Errors
-    /// See [`Group::pause`]. A depth limit is refused with [`StoreError::InvalidGroup`].
+    /// See [`Group::pause`]. [`StoreError::InvalidGroup`] refuses a depth limit, and a limit for one task if the queue has
+    /// group limits.
     pub async fn set_limits(&self, changes: LimitChanges, reason: impl Into<String>) -> Result<(), StoreError> {
         if changes.overrides().depth.is_some() {
             return Err(self.invalid("a group has no depth limit; set it for the whole queue"));
+        }
+        let LimitOverrides { tasks, rates, .. } = changes.overrides();
+        let limits_one_task = tasks.values().any(Option::is_some) || rates.values().any(Option::is_some);
+        if limits_one_task && self.queue.limits().await?.declared.groups.has_any() {
+            return Err(self.invalid("in this queue, all tasks of a group share its limits; leave out the task's name"));
         }
         self.queue.change(Some(self.name()?), QueueChange::Limits(changes), reason.into()).await.map(drop)
     }

@@ -6,6 +6,7 @@
 
 use super::registration::Registration;
 use super::signature::Signature;
+use crate::task::definition::TaskDef;
 use crate::task::shared_options::QueueDef;
 
 #[cfg(not(feature = "linkme"))]
@@ -51,6 +52,11 @@ pub(crate) fn tasks() -> impl Iterator<Item = Registration> {
     return inventory::iter::<Registration>().copied();
     #[cfg(feature = "linkme")]
     TASKS.iter().copied()
+}
+
+/// Returns the definitions of all tasks and declarations, as they are in the attributes.
+pub(crate) fn definitions() -> impl Iterator<Item = TaskDef> {
+    tasks().map(|task| task.def).chain(declarations().map(|declared| declared.def))
 }
 
 /// Registers a task, a declaration, a queue, a configuration or a subscriber in its slice.

@@ -8,7 +8,7 @@ pub(crate) mod redaction;
 mod registration;
 pub mod signature;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::panic::Location;
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub use crate::handler::{ExecutionCall, HandlerFuture};
 use crate::task::config::Config;
 use crate::task::definition::TaskDef;
 pub use crate::task::keys::Keys;
-use crate::task::shared_options::QueueDef;
+use crate::task::shared_options::{constant_conflict, queue_def};
 
 /// The remedy for a stored task whose name no function has.
 pub const IF_RENAMED: &str =
@@ -47,7 +47,8 @@ pub enum RegistryError {
          with App::register (a library crate is linked only if the program refers to it: `use` one of its items)"
     )]
     Empty,
-    /// The [configuration](crate::Config) is invalid, or names a task or a queue that the program does not have.
+    /// The [configuration](crate::Config) is invalid or names something that the program does not have, or a task's
+    /// options conflict with the limits of its queue.
     #[error("{0}")]
     Config(String),
     /// Two tasks declare the same queue with different limits.
@@ -143,20 +144,19 @@ pub struct Registry {
     tasks: BTreeMap<&'static str, Registration>,
     /// The names in `tasks` by alias.
     aliases: BTreeMap<&'static str, &'static str>,
-    /// The limits of the queues that the configuration changes.
-    configured_queues: BTreeMap<&'static str, DeclaredQueueLimits>,
+    /// The limits of the queues that the program declares or configures.
+    queue_limits: BTreeMap<&'static str, DeclaredQueueLimits>,
     middleware: Arc<Middleware>,
     redaction: ErrorRedaction,
 }
 
 impl Registry {
-    /// Collects all linked tasks and the `explicit` ones, with their configured options. A task that is registered
-    /// twice is kept once.
+    /// Collects all linked tasks and the `explicit` ones.
     ///
     /// # Errors
     /// See [`Registry::of`].
     pub fn with_linked(explicit: impl IntoIterator<Item = Registration>) -> Result<Self, RegistryError> {
-        Self::of(linked::tasks().chain(explicit))?.configured().map_err(RegistryError::Config)
+        Self::of(linked::tasks().chain(explicit))
     }
 
     /// Creates a registry without tasks, for programs that only subscribe, and for tests.
@@ -164,13 +164,13 @@ impl Registry {
         Self {
             tasks: BTreeMap::new(),
             aliases: BTreeMap::new(),
-            configured_queues: BTreeMap::new(),
+            queue_limits: BTreeMap::new(),
             middleware: Arc::default(),
             redaction: ErrorRedaction::default(),
         }
     }
 
-    /// Creates a registry of these tasks only. A task that is registered twice is kept once.
+    /// Creates a registry of these tasks only, with their configured options. A task that is registered twice is kept once.
     ///
     /// # Errors
     /// Returns an error when there are no tasks, when two have the same name, or when a name or an option is invalid.
@@ -196,24 +196,27 @@ impl Registry {
         }
         check_queues(&tasks)?;
         let aliases = aliases(&tasks)?;
-        Ok(Self { tasks, aliases, ..Self::empty() })
+        Self { tasks, aliases, ..Self::empty() }.configured().map_err(RegistryError::Config)
     }
 
     /// Applies the program's configuration.
-    pub(crate) fn configured(mut self) -> Result<Self, String> {
+    fn configured(mut self) -> Result<Self, String> {
         let config = Config::get()?;
-        let declared = self.queue_limits();
-        for name in config.queue_names() {
-            let DeclaredQueueLimits { max_depth, concurrency, rate, .. } =
-                declared.get(name).copied().unwrap_or_default();
-            let burst = linked::queues().find(|queue| queue.name == name).and_then(|queue| queue.burst);
-            let queue = config.apply_to_queue(QueueDef { name, max_depth, concurrency, rate, burst })?;
-            self.configured_queues.insert(name, queue.limits());
+        let undeclared = config.queue_names().filter(|name| linked::queues().all(|queue| queue.name != *name));
+        for queue in linked::queues().copied().chain(undeclared.map(queue_def)) {
+            // If two constants disagree, the strictest limits apply.
+            let limits = self.queue_limits.entry(queue.name).or_default();
+            *limits = limits.strictest(config.apply_to_queue(queue)?.limits());
         }
         for Registration { def, .. } in self.tasks.values_mut() {
-            *def = config.apply(def);
-            def.queue_limits = self.configured_queues.get(def.queue).copied().or(def.queue_limits);
+            if let Some(limits) = def.queue_limits {
+                self.queue_limits.entry(def.queue).or_insert(limits);
+            }
+            *def = TaskDef { queue_limits: self.queue_limits.get(def.queue).copied(), ..config.apply(def) };
             config.check(def)?;
+            if let Some(conflict) = constant_conflict(def) {
+                return Err(format!("the task at {}: {conflict}", def.location));
+            }
         }
         linked::declarations().try_for_each(|declared| config.check(&config.apply(&declared.def)))?;
         Ok(self)
@@ -225,9 +228,8 @@ impl Registry {
     /// # Errors
     /// Returns [`RegistryError::Config`] for an unknown name.
     pub fn check_configured_names(&self) -> Result<(), RegistryError> {
-        let linked = linked::tasks().map(|task| task.def).chain(linked::declarations().map(|declared| declared.def));
         let (tasks, mut queues): (Vec<_>, Vec<_>) =
-            self.iter().map(|task| task.def).chain(linked).map(|def| (def.name, def.queue)).unzip();
+            self.iter().map(|task| task.def).chain(linked::definitions()).map(|def| (def.name, def.queue)).unzip();
         queues.extend(linked::queues().map(|queue| queue.name));
         Config::get().and_then(|config| config.check_names(&tasks, &queues)).map_err(RegistryError::Config)
     }
@@ -290,23 +292,20 @@ impl Registry {
         }
     }
 
-    /// Returns the queues of the tasks, sorted.
+    /// Returns the queues of the tasks, and the declared queues that only calls can choose, sorted.
     pub fn queues(&self) -> Vec<QueueName> {
-        let mut queues: Vec<_> = self.iter().filter_map(|task| QueueName::new(task.def.queue).ok()).collect();
+        let named = BTreeSet::from_iter(linked::definitions().map(|def| def.queue));
+        let only_for_calls = self.queue_limits.keys().copied().filter(|name| !named.contains(name));
+        let names = self.iter().map(|task| task.def.queue).chain(only_for_calls);
+        let mut queues: Vec<_> = names.filter_map(|name| QueueName::new(name).ok()).collect();
         queues.sort();
         queues.dedup();
         queues
     }
 
-    /// Returns the limits of the queues that the program declares, by name. If two constants disagree, the strictest limits apply.
-    pub(crate) fn queue_limits(&self) -> BTreeMap<&'static str, DeclaredQueueLimits> {
-        let of_tasks = self.iter().filter_map(|task| Some((task.def.queue, task.def.queue_limits?)));
-        let mut all = BTreeMap::new();
-        for (name, limits) in of_tasks.chain(linked::queues().map(|queue| (queue.name, queue.limits()))) {
-            all.entry(name).and_modify(|other| *other = limits.strictest(*other)).or_insert(limits);
-        }
-        all.extend(&self.configured_queues);
-        all
+    /// Returns the limits of the queues that the program declares, by name.
+    pub(crate) fn queue_limits(&self) -> &BTreeMap<&'static str, DeclaredQueueLimits> {
+        &self.queue_limits
     }
 
     /// Returns true if one of the tasks is a workflow.

@@ -1,7 +1,7 @@
 //! Options that many tasks share: policies and declared queues.
 
 use dtq_core::types::const_text::is_same_text;
-use dtq_core::types::{DeclaredQueueLimits, OnDeadLetter, Policy, Rate, declared_queue_limits};
+use dtq_core::types::{DeclaredQueueLimits, GroupLimits, OnDeadLetter, Policy, Rate, declared_queue_limits};
 
 use super::definition::TaskDef;
 
@@ -33,21 +33,29 @@ pub struct QueueDef {
     pub concurrency: Option<u32>,
     /// How often tasks may start, across all workers.
     pub rate: Option<Rate>,
-    /// The burst size, see [`Rate::burst`].
+    /// How many tasks of one group may run at once, whatever their names are.
+    pub group_concurrency: Option<u32>,
+    /// How often tasks of one group may start, whatever their names are.
+    pub group_rate: Option<Rate>,
+    /// The burst size of both rates, see [`Rate::burst`].
     pub burst: Option<u32>,
 }
 
 /// Creates a queue without limits.
 pub const fn queue_def(name: &'static str) -> QueueDef {
-    QueueDef { name, max_depth: None, concurrency: None, rate: None, burst: None }
+    QueueDef { name, max_depth: None, concurrency: None, rate: None, group_concurrency: None, group_rate: None, burst: None }
 }
 
 impl QueueDef {
     pub(crate) const fn limits(self) -> DeclaredQueueLimits {
-        let Self { max_depth, concurrency, rate, burst, .. } = self;
-        let rate = if let (Some(rate), Some(burst)) = (rate, burst) { Some(rate.burst(burst)) } else { rate };
-        declared_queue_limits(max_depth, concurrency, rate)
+        let groups = GroupLimits::new(self.group_concurrency, with_burst(self.group_rate, self.burst));
+        declared_queue_limits(self.max_depth, self.concurrency, with_burst(self.rate, self.burst), groups)
     }
+}
+
+/// Applies the `burst` option to a rate.
+pub(crate) const fn with_burst(rate: Option<Rate>, burst: Option<u32>) -> Option<Rate> {
+    if let (Some(rate), Some(burst)) = (rate, burst) { Some(rate.burst(burst)) } else { rate }
 }
 
 impl AsRef<str> for QueueDef {
@@ -105,12 +113,18 @@ pub(super) const fn limits_attempts(def: &TaskDef) -> bool {
     !has_default_attempts || def.policy.max_crashes != Policy::DEFAULT.max_crashes
 }
 
-/// Returns a conflict between options that the macro cannot see, because they come from constants. The compiler reports it.
+/// Returns a conflict between options that the macro cannot see, because they come from constants or from the
+/// configuration. The compiler reports the former, and the registry the latter.
 pub const fn constant_conflict(def: &TaskDef) -> Option<&'static str> {
+    let of_queue = if let Some(limits) = def.queue_limits { limits.groups } else { GroupLimits::new(None, None) };
     if def.workflow && limits_attempts(def) {
         Some("a workflow cannot use a `policy` with `max_attempts` or `max_crashes`: move `policy` to its steps")
     } else if matches!(def.ordered, Some(OnDeadLetter::Hold)) && !def.policy.dead_letter {
         Some("only a dead letter can hold an ordered group: write `dead_letter = true`")
+    } else if of_queue.has_any() && (def.group_concurrency.is_some() || def.group_rate.is_some()) {
+        Some("the queue already limits each group: remove `group_concurrency` and `group_rate` from the task")
+    } else if of_queue.concurrency.is_some() && def.batch.is_some() && def.group.is_some() {
+        Some("the queue's `group_concurrency` counts tasks, so it would keep batches small: use another queue")
     } else {
         None
     }

@@ -255,7 +255,7 @@ impl App {
             }
             registry => registry?,
         };
-        Ok(registry.configured().map_err(RegistryError::Config)?.with_hooks(&self.middleware, &self.redaction))
+        Ok(registry.with_hooks(&self.middleware, &self.redaction))
     }
 
     /// Returns the configured outboxes.

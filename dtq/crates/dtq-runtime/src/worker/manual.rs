@@ -46,9 +46,8 @@ pub(crate) async fn declare_for_producers(client: &Client, registry: &Registry) 
     if client.store().transactions().is_some() {
         Part::new("test", ManifestPart::Definitions(registry.definitions())).declare(&**client.store()).await?;
     }
-    let mut bounded = registry.queue_limits();
-    bounded.retain(|_, limits| limits.max_depth.is_some());
-    for queue in bounded.into_keys().filter_map(|name| name.parse().ok()).collect::<BTreeSet<QueueName>>() {
+    let bounded = registry.queue_limits().iter().filter(|(_, limits)| limits.max_depth.is_some());
+    for queue in bounded.filter_map(|(name, _)| name.parse().ok()).collect::<BTreeSet<QueueName>>() {
         Part::for_tests(registry, &queue).declare(&**client.store()).await?;
     }
     Ok(())

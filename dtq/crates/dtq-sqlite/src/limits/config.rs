@@ -1,17 +1,19 @@
 //! The configured limits of task names, in the table `limits`. Those of the whole queue are in its row.
 //!
-//! `queue_states.by_name` is set while any name has a limit, a cooldown or parked tasks. Otherwise claims do not read this table.
+//! `queue_states.by_name` is set while the queue has group limits, or any name has a limit, a cooldown or parked tasks.
+//! Otherwise claims do not read this table.
 
 use std::sync::LazyLock;
 
 use dtq_core::types::{GroupLimits, Priority, Rate, Timestamp};
 use rusqlite::{ToSql, params};
 
+use super::{group_scope, lane};
 use crate::database::columns::position_in;
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::limit_format::{effective_limit, rate_at, read_groups};
+use crate::limit_format::{effective_limit, groups_at, rate_at};
 use crate::transaction::QueueTxn;
 
 /// The effective limits of one task name.
@@ -21,8 +23,10 @@ pub(super) struct Rules {
     pub(super) concurrency: Option<u32>,
     pub(super) rate: Option<Rate>,
     pub(super) cooldown_until: Timestamp,
-    /// The declared limits of each group.
+    /// The limits that the task declares for each group.
     pub(super) groups: Option<GroupLimits>,
+    /// The group limits of the queue. They replace `groups`.
+    pub(super) shared: Option<GroupLimits>,
     pub(super) batch_size: Option<u32>,
     /// A bit for each priority at which it may have groups with parked tasks.
     pub(super) priorities: i64,
@@ -42,27 +46,43 @@ impl Rules {
     /// The number of [`Self::COLUMNS`].
     pub(super) const COLUMN_COUNT: usize = col!("priorities") + 1;
 
-    pub(super) fn read(row: &Row<'_>) -> JobResult<Self> {
+    pub(super) fn read(row: &Row<'_>, shared: Option<GroupLimits>) -> JobResult<Self> {
         Ok(Self {
             name: row.get(col!("name"))?,
             concurrency: effective_limit(row.get(col!("declared"))?, row.get(col!("setting"))?),
             rate: rate_at(row, col!("effective_rate"))?,
             cooldown_until: Timestamp::from_millis(row.get(col!("cooldown_until"))?),
-            groups: row.get::<Option<String>>(col!("groups"))?.as_deref().and_then(read_groups),
+            groups: groups_at(row, col!("groups"))?,
+            shared,
             batch_size: row.get(col!("batch_size"))?,
             priorities: row.get(col!("priorities"))?,
         })
     }
 
-    pub(super) fn load(conn: &Connection, queue: i64, name: &str) -> JobResult<Self> {
+    pub(super) fn load(conn: &Connection, queue: i64, name: &str, shared: Option<GroupLimits>) -> JobResult<Self> {
         static SQL: LazyLock<String> =
             LazyLock::new(|| format!("SELECT {} FROM limits WHERE queue = ?1 AND name = ?2", Rules::COLUMNS));
-        Ok(conn.query_optional(&SQL, params![queue, name], Self::read)?.unwrap_or_else(|| Self::none(name)))
+        let found = conn.query_optional(&SQL, params![queue, name], |row| Self::read(row, shared))?;
+        Ok(found.unwrap_or_else(|| Self::none(name, shared)))
     }
 
     /// Returns the rules of a name that has no row.
-    pub(super) fn none(name: &str) -> Self {
-        Self { name: name.to_owned(), ..Self::default() }
+    pub(super) fn none(name: &str, shared: Option<GroupLimits>) -> Self {
+        Self { name: name.to_owned(), shared, ..Self::default() }
+    }
+
+    /// Returns the declared limits of each group.
+    pub(super) fn group_limits(&self) -> GroupLimits {
+        self.shared.or(self.groups).unwrap_or_default()
+    }
+
+    pub(super) fn scope(&self) -> &str {
+        group_scope(self.shared, &self.name)
+    }
+
+    /// Returns the lane in which the permits and the starts of a group are counted.
+    pub(super) fn counted_in(&self, group: &str) -> String {
+        lane(self.scope(), group)
     }
 
     /// Returns true if the name itself is restricted. The limits of its groups do not count.
@@ -102,7 +122,7 @@ impl QueueTxn<'_> {
     }
 
     pub(super) fn rules(&self, name: &str) -> JobResult<Rules> {
-        Rules::load(self.conn, self.queue.id, name)
+        Rules::load(self.conn, self.queue.id, name, self.queue.group_limits)
     }
 
     /// Returns true if a task name has a row.
@@ -113,7 +133,7 @@ impl QueueTxn<'_> {
     /// Returns the rules of the names that may have groups with parked tasks.
     pub(super) fn rules_with_groups(&self) -> JobResult<Vec<Rules>> {
         let sql = format!("SELECT {} FROM limits WHERE queue = ?1 AND priorities <> 0", Rules::COLUMNS);
-        self.conn.query_all(&sql, [self.queue.id], Rules::read)
+        self.conn.query_all(&sql, [self.queue.id], |row| Rules::read(row, self.queue.group_limits))
     }
 
     /// Computes `by_name` again after limits have changed, and notifies the workers, because parked tasks may start now.
@@ -125,7 +145,8 @@ impl QueueTxn<'_> {
                                AND (coalesce(setting, declared, -1) >= 0 OR coalesce(rate, declared_rate, '-1') <> '-1'
                                     OR cooldown_until > ?2 OR groups IS NOT NULL OR priorities <> 0))
                        OR EXISTS (SELECT 1 FROM parked WHERE queue = ?1)";
-        self.queue.state.by_name = self.conn.query_one(sql, [self.queue.id, self.now.as_millis()], |row| row.get(0))?;
+        let by_name: bool = self.conn.query_one(sql, [self.queue.id, self.now.as_millis()], |row| row.get(0))?;
+        self.queue.state.by_name = by_name || self.queue.group_limits.is_some();
         Ok(())
     }
 

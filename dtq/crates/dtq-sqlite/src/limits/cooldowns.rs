@@ -27,10 +27,10 @@ impl QueueTxn<'_> {
             return Ok(());
         }
 
-        let sql = "INSERT INTO group_cooldowns (queue, name, grp, cooldown_until, cooldown_ms) VALUES (?1, ?2, ?3, ?4, ?5)
-                   ON CONFLICT (queue, grp, name) DO UPDATE SET cooldown_until = excluded.cooldown_until, cooldown_ms = excluded.cooldown_ms";
-        self.conn.execute(sql, params![self.queue.id, name, group, until.as_millis(), millis(delay)])?;
-        self.rescore(&rules, &group)
+        let sql = "INSERT INTO group_cooldowns (queue, scope, grp, cooldown_until, cooldown_ms) VALUES (?1, ?2, ?3, ?4, ?5)
+                   ON CONFLICT (queue, grp, scope) DO UPDATE SET cooldown_until = excluded.cooldown_until, cooldown_ms = excluded.cooldown_ms";
+        self.conn.execute(sql, params![self.queue.id, rules.scope(), group, until.as_millis(), millis(delay)])?;
+        self.rescore_group(&group)
     }
 
     /// Lets no task with a name start for `delay`. This never shortens a current cooldown.
@@ -51,14 +51,14 @@ impl QueueTxn<'_> {
 
     /// Ends the cooldowns of up to [`BATCH`] groups, and returns their number.
     pub(crate) fn end_group_cooldowns(&mut self) -> JobResult<usize> {
-        let sql = "SELECT name, grp FROM group_cooldowns WHERE queue = ?1 AND cooldown_until > ?2 LIMIT ?3";
+        let sql = "SELECT scope, grp FROM group_cooldowns WHERE queue = ?1 AND cooldown_until > ?2 LIMIT ?3";
         let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?));
         let groups: Vec<(String, String)> =
             self.conn.query_all(sql, params![self.queue.id, self.now.as_millis(), sql_int(BATCH)], read)?;
-        for (name, group) in &groups {
-            let sql = "DELETE FROM group_cooldowns WHERE queue = ?1 AND name = ?2 AND grp = ?3";
-            self.conn.execute(sql, params![self.queue.id, name, group])?;
-            self.rescore(&self.rules(name)?, group)?;
+        for (scope, group) in &groups {
+            let sql = "DELETE FROM group_cooldowns WHERE queue = ?1 AND scope = ?2 AND grp = ?3";
+            self.conn.execute(sql, params![self.queue.id, scope, group])?;
+            self.rescore_group(group)?;
             self.queue.wakes.all();
         }
         Ok(groups.len())
@@ -72,16 +72,16 @@ impl QueueTxn<'_> {
     }
 
     /// Restarts the cooldown of a group if it began in the future, which means that the clock was set back.
-    pub(super) fn restart_group_cooldown(&self, name: &str, group: &str) -> JobResult<()> {
+    pub(super) fn restart_group_cooldown(&self, scope: &str, group: &str) -> JobResult<()> {
         let sql = "UPDATE group_cooldowns SET cooldown_until = ?4 + cooldown_ms
-                   WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND cooldown_until - ?4 > cooldown_ms";
-        self.conn.execute(sql, params![self.queue.id, name, group, self.now.as_millis()])
+                   WHERE queue = ?1 AND scope = ?2 AND grp = ?3 AND cooldown_until - ?4 > cooldown_ms";
+        self.conn.execute(sql, params![self.queue.id, scope, group, self.now.as_millis()])
     }
 
     /// Restarts the cooldowns of task names, and begins to compute again when each group may start a task.
     pub(crate) fn restart_cooldowns(&self) -> JobResult<()> {
         let sql = "UPDATE limits SET cooldown_until = ?2 + cooldown_ms WHERE queue = ?1 AND cooldown_until - ?2 > cooldown_ms";
         self.conn.execute(sql, [self.queue.id, self.now.as_millis()])?;
-        self.rules_with_groups()?.iter().try_for_each(|rules| self.begin_rescoring(&rules.name))
+        self.begin_rescoring()
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use dtq_core::types::{Priority, RateUsage, Timestamp, WorkerId};
+use dtq_core::types::{GroupLimits, Priority, RateUsage, Timestamp, WorkerId};
 
 use super::config::{Rules, priorities};
 use super::lane;
@@ -17,6 +17,7 @@ use super::round_robin::{GroupState, Rotation, Turn};
 use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::JobResult;
+use crate::limit_format::groups_at;
 use crate::task_format::{Body, Head, SEQUENCE_MASK, head_and_body, place};
 use crate::transaction::QueueTxn;
 use crate::transaction::queue_row::Queue;
@@ -59,6 +60,8 @@ pub(crate) struct Round {
 pub(crate) struct TaskLimits {
     queue: i64,
     now: Timestamp,
+    /// The group limits of the queue.
+    shared: Option<GroupLimits>,
     names: Vec<NameState>,
     permits: Permits,
     /// The rate usage of all names, and of the groups that this claim has served, by lane.
@@ -80,12 +83,12 @@ impl TaskLimits {
         let read = |row: &Row<'_>| {
             let first = Rules::COLUMN_COUNT;
             let state =
-                NameState { rules: Rules::read(row)?, has_parked: row.get(first)?, rescore_after: row.get(first + 1)? };
+                NameState { rules: Rules::read(row, queue.group_limits)?, has_parked: row.get(first)?, rescore_after: row.get(first + 1)? };
             let usage = usage_at(row, first + 2)?;
             Ok(NameRow { state, usage, queue_has_overrides: row.get(first + 5)? })
         };
         // Counting permits reads all running tasks, so it is skipped unless a concurrency limit may apply.
-        let mut needs_permits = false;
+        let mut needs_permits = queue.group_limits.is_some();
         for NameRow { state, usage, queue_has_overrides } in conn.query_all(&sql, [queue.id], read)? {
             let Rules { name, concurrency, groups, .. } = &state.rules;
             needs_permits |=
@@ -101,7 +104,7 @@ impl TaskLimits {
 
     /// Returns the limits of a queue in which no name has any.
     pub(crate) fn without_names(now: Timestamp, queue: &Queue) -> Self {
-        Self { queue: queue.id, now, ..Self::default() }
+        Self { queue: queue.id, now, shared: queue.group_limits, ..Self::default() }
     }
 
     /// Continues the rescoring of groups. Returns false if there was none.
@@ -167,19 +170,19 @@ impl TaskLimits {
             Some(turn) => turn.state,
             None => GroupState::load(conn, self.queue, rules, group)?,
         };
-        let usage = self.usages.get(&lane(&rules.name, group)).copied().unwrap_or(state.usage);
+        let usage = self.usages.get(&rules.counted_in(group)).copied().unwrap_or(state.usage);
         Ok(GroupState { usage, ..state })
     }
 
     fn has_permit(&self, rules: &Rules, group: &str, state: &GroupState) -> bool {
-        self.permits.is_available(&lane(&rules.name, group), state.limits.concurrency)
+        self.permits.is_available(&rules.counted_in(group), state.limits.concurrency)
     }
 
     /// Returns when a task may start by the limits of its name and its group; `None` if it needs a permit first.
     pub(crate) fn start_time(&self, conn: &Connection, task: &Body) -> JobResult<Option<Timestamp>> {
         let rules = match (self.rules(&task.name), &task.group) {
             (Some(rules), _) => rules,
-            (None, Some(_)) => &Rules::none(&task.name),
+            (None, Some(_)) => &Rules::none(&task.name, self.shared),
             (None, None) => return Ok(Some(self.now)),
         };
         let Some(by_name) = self.name_start_time(rules) else { return Ok(None) };
@@ -229,7 +232,7 @@ impl TaskLimits {
     /// Returns the first `count` groups of a rotation that have a free permit.
     fn first_turns(&self, conn: &Connection, rotation: Rotation<'_>, count: usize) -> JobResult<Vec<Turn>> {
         // This skips few groups: each group at its limit has a running task.
-        let mut wanted = count + self.permits.lanes_at(rotation.rules.groups.unwrap_or_default().concurrency);
+        let mut wanted = count + self.permits.lanes_at(rotation.rules.group_limits().concurrency);
         loop {
             let mut turns = rotation.first_turns(conn, wanted)?;
             let is_complete = turns.len() < wanted;
@@ -293,9 +296,8 @@ impl TaskLimits {
         let mut deferred = 0;
         let mut slots_left = slots;
         for (rotation, turn) in turns {
-            let start_time = turn.state.start_time(self.now);
-            if start_time > self.now {
-                txn.move_to_back(rotation, &turn.group, start_time, None)?;
+            if turn.state.start_time(self.now) > self.now {
+                txn.rescore(rotation.rules, &turn.group)?;
                 deferred += 1;
             } else if !has_batches {
                 let share = at_most(even_share, turn.state.limits.concurrency.map(u64::from));
@@ -342,11 +344,12 @@ impl TaskLimits {
         Ok(times.into_iter().min())
     }
 
-    /// Returns true if no name has a limit, a cooldown or parked tasks.
+    /// Returns true if the queue has no group limits, and no name has a limit, a cooldown or parked tasks.
     pub(crate) fn are_unused(&self) -> bool {
-        self.names.iter().all(|NameState { rules, has_parked, .. }| {
+        let is_unused = |NameState { rules, has_parked, .. }: &NameState| {
             !rules.has_limit_or_cooldown(self.now) && rules.groups.is_none() && rules.priorities == 0 && !has_parked
-        })
+        };
+        self.shared.is_none() && self.names.iter().all(is_unused)
     }
 
     /// Moves the group of a task to the back, although it has started none.
@@ -367,10 +370,10 @@ impl TaskLimits {
     ) -> JobResult<()> {
         let rules = match (self.names.iter().find(|state| state.rules.name == task.name), &task.group) {
             (Some(state), _) => &state.rules,
-            (None, Some(_)) => &Rules::none(&task.name),
+            (None, Some(_)) => &Rules::none(&task.name, self.shared),
             (None, None) => return Ok(()),
         };
-        self.permits.acquire(&rules.name, task.group.as_deref(), 1);
+        self.permits.acquire(&rules.name, task.group.as_deref().map(|group| rules.counted_in(group)), 1);
         if let Some(rate) = rules.rate {
             let usage = txn.count_name_start(rules, rate, self.usage(rules))?;
             self.usages.insert(rules.name.clone(), usage);
@@ -381,7 +384,7 @@ impl TaskLimits {
         if let Some(rate) = state.limits.rate {
             state.usage = rate.start(state.usage, self.now, 1);
             txn.set_group_usage(rules, group, state.usage)?;
-            self.usages.insert(lane(&rules.name, group), state.usage);
+            self.usages.insert(rules.counted_in(group), state.usage);
         }
 
         let next_start = state.start_time(self.now);
@@ -399,10 +402,10 @@ impl TaskLimits {
 
 /// Returns true if the name or the group of a task is in a cooldown, paused or limited to zero.
 pub(crate) fn is_stopped(conn: &Connection, now: Timestamp, head: &Head) -> JobResult<bool> {
-    let sql = "SELECT queue, name, grp FROM tasks WHERE seq = ?1";
-    let (queue, name, group): (i64, String, Option<String>) =
-        conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
-    let rules = Rules::load(conn, queue, &name)?;
+    let sql = "SELECT queue, name, grp, (SELECT group_limits FROM queues WHERE id = queue) FROM tasks WHERE seq = ?1";
+    let (queue, name, group, shared): (i64, String, Option<String>, _) =
+        conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?, groups_at(row, 3)?)))?;
+    let rules = Rules::load(conn, queue, &name, shared)?;
     if rules.concurrency == Some(0) || rules.cooldown_until > now {
         return Ok(true);
     }

@@ -13,7 +13,15 @@ mod permits;
 pub(super) mod rate;
 mod round_robin;
 
-/// Returns the lane of a group.
+use dtq_core::types::GroupLimits;
+
+/// Returns the scope in which the groups of a task name are counted: the name, or an empty text if the queue has group
+/// limits.
+pub(crate) fn group_scope(of_queue: Option<GroupLimits>, name: &str) -> &str {
+    if of_queue.is_some() { "" } else { name }
+}
+
+/// Returns the lane of a group in a task name or a scope.
 fn lane(name: &str, group: &str) -> String {
     format!("{name} {group}")
 }

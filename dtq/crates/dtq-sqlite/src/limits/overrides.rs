@@ -90,9 +90,7 @@ impl QueueTxn<'_> {
             let paused_at = own.paused.as_ref().map(|pause| pause.since.as_millis());
             self.conn.execute(sql, params![self.queue.id, group, override_text::write(&own), paused_at])?;
         }
-        for rules in self.rules_with_groups()? {
-            self.rescore(&rules, group)?;
-        }
+        self.rescore_group(group)?;
         self.queue.wakes.all();
         Ok(true)
     }

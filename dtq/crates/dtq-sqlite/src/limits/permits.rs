@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use dtq_core::types::Status;
 
-use super::lane;
+use super::{group_scope, lane};
 use crate::database::connection::Connection;
 use crate::errors::JobResult;
 use crate::task_format::{TaskFlags, status_code};
@@ -25,7 +25,8 @@ impl Permits {
 
         let mut permits = Self::default();
         for (name, group, count) in lanes {
-            permits.acquire(&name, group.as_deref(), count);
+            let of_group = group.map(|group| lane(group_scope(queue.group_limits, &name), &group));
+            permits.acquire(&name, of_group, count);
         }
         Ok(permits)
     }
@@ -50,11 +51,11 @@ impl Permits {
         limit.map_or(0, |limit| self.0.values().filter(|&&count| count >= limit.into()).count())
     }
 
-    /// Counts further running tasks.
-    pub(super) fn acquire(&mut self, name: &str, group: Option<&str>, count: u64) {
+    /// Counts further running tasks for their name, and in the lane of their group.
+    pub(super) fn acquire(&mut self, name: &str, of_group: Option<String>, count: u64) {
         *self.0.entry(name.to_owned()).or_default() += count;
-        if let Some(group) = group {
-            *self.0.entry(lane(name, group)).or_default() += count;
+        if let Some(lane) = of_group {
+            *self.0.entry(lane).or_default() += count;
         }
     }
 }

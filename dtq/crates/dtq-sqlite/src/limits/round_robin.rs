@@ -4,8 +4,9 @@
 //! free permit is served next. A group that joins or has started a task moves to the back: its `next_start` becomes the current
 //! time, or a later one if its rate or a cooldown requires that.
 //!
-//! That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. If times
-//! may be too late, claims compute them again in batches, which is called *rescoring*.
+//! That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. A turn
+//! that is deferred keeps its `sequence`, so that it precedes the one that has used up the rate. If times may be too late,
+//! claims compute them again in batches, which is called *rescoring*.
 
 use dtq_core::store::{BATCH, override_text};
 use dtq_core::types::{GroupLimits, Priority, RateUsage, Timestamp, WorkerId};
@@ -27,12 +28,12 @@ macro_rules! state_columns {
     };
 }
 
-/// Adds `state_columns!` to rows that have a queue, a name and a group.
+/// Adds `state_columns!` to rows that have a queue, a scope and a group.
 macro_rules! state_joins {
     () => {
         " LEFT JOIN group_overrides USING (queue, grp)
-          LEFT JOIN group_rates USING (queue, name, grp)
-          LEFT JOIN group_cooldowns USING (queue, name, grp)"
+          LEFT JOIN group_rates USING (queue, scope, grp)
+          LEFT JOIN group_cooldowns USING (queue, scope, grp)"
     };
 }
 
@@ -50,13 +51,13 @@ macro_rules! col {
     };
 }
 
-/// Selects each [`Turn`] of the priority `?3` whose time is before `?4`.
+/// Selects each [`Turn`] of the priority `?3` whose time is before `?4`. The scope is `?5`.
 macro_rules! turns {
     () => {
         concat!(
             "SELECT ",
             turn_columns!(),
-            " FROM round_robin",
+            " FROM (SELECT *, ?5 AS scope FROM round_robin)",
             state_joins!(),
             " WHERE queue = ?1 AND name = ?2 AND priority = ?3 AND next_start < ?4"
         )
@@ -74,18 +75,19 @@ pub(super) struct GroupState {
 impl GroupState {
     pub(super) fn load(conn: &Connection, queue: i64, rules: &Rules, group: &str) -> JobResult<Self> {
         let sql =
-            concat!("SELECT ", state_columns!(), " FROM (SELECT ?1 AS queue, ?2 AS name, ?3 AS grp)", state_joins!());
-        conn.query_one(sql, params![queue, rules.name, group], |row| Self::read(row, rules))
+            concat!("SELECT ", state_columns!(), " FROM (SELECT ?1 AS queue, ?2 AS scope, ?3 AS grp)", state_joins!());
+        conn.query_one(sql, params![queue, rules.scope(), group], |row| Self::read(row, rules))
     }
 
     fn read(row: &Row<'_>, rules: &Rules) -> JobResult<Self> {
-        let declared = rules.groups.unwrap_or_default();
+        let declared = rules.group_limits();
         let own = row.get::<Option<String>>(col!("json"))?.map(|json| override_text::read(String::new(), &json));
         Ok(Self {
             limits: own.map_or(declared, |own| {
                 let GroupLimits { concurrency, rate, .. } = own.limits_of(&rules.name, declared);
-                // An operator's limit counts whole batches.
-                GroupLimits::new(concurrency.map(|max| max.saturating_mul(rules.batch_size.unwrap_or(1))), rate)
+                // An operator's limit counts whole batches, unless other tasks share it.
+                let batch_size = rules.batch_size.filter(|_| rules.shared.is_none()).unwrap_or(1);
+                GroupLimits::new(concurrency.map(|max| max.saturating_mul(batch_size)), rate)
             }),
             usage: usage_at(row, col!("tat"))?,
             cooldown_until: Timestamp::from_millis(row.get::<Option<i64>>(col!("cooldown_until"))?.unwrap_or(0)),
@@ -137,16 +139,17 @@ impl Rotation<'_> {
     /// Returns the first groups that are not paused.
     pub(super) fn first_turns(self, conn: &Connection, count: usize) -> JobResult<Vec<Turn>> {
         let Self { queue, rules, priority } = self;
-        let sql = concat!(turns!(), " ORDER BY next_start, sequence LIMIT ?5");
-        let params = params![queue, rules.name, priority.level(), Timestamp::NEVER.as_millis(), sql_int(count)];
+        let sql = concat!(turns!(), " ORDER BY next_start, sequence LIMIT ?6");
+        let never = Timestamp::NEVER.as_millis();
+        let params = params![queue, rules.name, priority.level(), never, rules.scope(), sql_int(count)];
         conn.query_all(sql, params, |row| Turn::read(row, rules))
     }
 
     /// Returns the rest of a turn that a worker had too few slots for.
     pub(super) fn open_turn(self, conn: &Connection, worker: &WorkerId, now: Timestamp) -> JobResult<Option<Turn>> {
         let Self { queue, rules, priority } = self;
-        let sql = concat!(turns!(), " AND turn_worker = ?5 LIMIT 1");
-        let params = params![queue, rules.name, priority.level(), now.as_millis() + 1, worker.as_str()];
+        let sql = concat!(turns!(), " AND turn_worker = ?6 LIMIT 1");
+        let params = params![queue, rules.name, priority.level(), now.as_millis() + 1, rules.scope(), worker.as_str()];
         conn.query_optional(sql, params, |row| {
             Ok(Turn { size: Some(row.get::<u32>(col!("turn_left"))?.max(1)), ..Turn::read(row, rules)? })
         })
@@ -185,10 +188,14 @@ impl QueueTxn<'_> {
         self.conn.execute(sql, params![self.queue.id, rules.name, group, next_start.as_millis(), self.now.as_millis()])
     }
 
-    /// Lets claims [rescore](Self::rescore) all groups of a name. The empty cursor sorts before every group.
-    pub(crate) fn begin_rescoring(&self, name: &str) -> JobResult<()> {
-        let sql = "UPDATE limits SET rescore_after = '' WHERE queue = ?1 AND name = ?2 AND priorities <> 0";
-        self.conn.execute(sql, params![self.queue.id, name])
+    /// [Rescores](Self::rescore) a group for every task name.
+    pub(super) fn rescore_group(&self, group: &str) -> JobResult<()> {
+        self.rules_with_groups()?.iter().try_for_each(|rules| self.rescore(rules, group))
+    }
+
+    /// Lets claims [rescore](Self::rescore) all groups. The empty cursor sorts before every group.
+    pub(crate) fn begin_rescoring(&self) -> JobResult<()> {
+        self.conn.execute("UPDATE limits SET rescore_after = '' WHERE queue = ?1 AND priorities <> 0", [self.queue.id])
     }
 
     /// Rescores up to [`BATCH`] groups. After a partial batch the cursor becomes NULL, which ends the rescoring.
@@ -197,7 +204,7 @@ impl QueueTxn<'_> {
         let groups: Vec<String> =
             self.conn.query_all(sql, params![self.queue.id, rules.name, after, sql_int(BATCH)], |row| row.get(0))?;
         for group in &groups {
-            self.restart_group_cooldown(&rules.name, group)?;
+            self.restart_group_cooldown(rules.scope(), group)?;
             self.rescore(rules, group)?;
         }
         self.set_limit(&rules.name, "rescore_after", &groups.get(BATCH - 1).cloned()).map(drop)

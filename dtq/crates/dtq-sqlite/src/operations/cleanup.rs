@@ -27,8 +27,8 @@ const EXPIRING: [(&str, &str, &str); 6] = [
     ("keys", "seq", "orphaned = 1 AND queue = ?1 AND expires_at <= ?2"),
     ("latest_calls", "queue, name, grp", "is_open = 0 AND queue = ?1 AND expires_at <= ?2"),
     // `tat` is in microseconds.
-    ("group_rates", "queue, name, grp", "queue = ?1 AND tat <= ?2 * 1000"),
-    ("group_cooldowns", "queue, grp, name", "queue = ?1 AND cooldown_until <= ?2"),
+    ("group_rates", "queue, scope, grp", "queue = ?1 AND tat <= ?2 * 1000"),
+    ("group_cooldowns", "queue, grp, scope", "queue = ?1 AND cooldown_until <= ?2"),
 ];
 
 impl QueueTxn<'_> {

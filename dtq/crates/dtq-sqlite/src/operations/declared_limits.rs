@@ -9,7 +9,7 @@ use rusqlite::params;
 use crate::database::columns::insert_row;
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::limit_format::{rate_at, read_declared, read_groups, write_declared};
+use crate::limit_format::{groups_at, rate_at, read_declared, write_declared};
 use crate::task_format::millis;
 use crate::transaction::{QueueTxn, Txn};
 
@@ -54,6 +54,10 @@ fn apply_strictest(txn: &mut Txn<'_>, queue: &QueueName) -> JobResult<()> {
             *merged = std::mem::take(merged).strictest(limits);
         }
     }
+    if let Some(of_queue) = of_queue.as_mut().filter(|limits| limits.groups.has_any()) {
+        // Another version may give the tasks group limits of their own.
+        of_queue.groups = tasks.values().filter_map(|task| task.groups).fold(of_queue.groups, Strictest::strictest);
+    }
 
     // A declaration without limits does not create the queue.
     let declares_any_limit = of_queue.unwrap_or_default() != DeclaredQueueLimits::default()
@@ -89,7 +93,7 @@ fn apply(
         }, "ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared, declared_rate = excluded.declared_rate,
                 groups = excluded.groups, batch_size = excluded.batch_size")?;
         if new.groups.unwrap_or_default().rate != old.groups.unwrap_or_default().rate {
-            txn.begin_rescoring(name)?;
+            txn.begin_rescoring()?;
         }
         changed = true;
     }
@@ -101,7 +105,7 @@ fn read(row: &Row<'_>) -> JobResult<DeclaredLimits> {
     Ok(DeclaredLimits {
         concurrency: row.get("declared")?,
         rate: rate_at(row, "declared_rate")?,
-        groups: row.get::<Option<String>>("groups")?.as_deref().and_then(read_groups),
+        groups: groups_at(row, "groups")?,
         batch_size: row.get("batch_size")?,
     })
 }

@@ -1,7 +1,7 @@
 //! The limits of a whole queue. Workers declare them, and an operator can override each.
 
 use dtq_core::build;
-use dtq_core::types::{DeclaredQueueLimits, Limit, LimitChanges, Rate};
+use dtq_core::types::{DeclaredQueueLimits, GroupLimits, Limit, LimitChanges, Rate};
 use rusqlite::params;
 
 use crate::database::connection::Connection;
@@ -9,6 +9,7 @@ use crate::database::row::Row;
 use crate::errors::JobResult;
 use crate::limit_format::{rate_at, read_rate};
 use crate::transaction::QueueTxn;
+use crate::transaction::queue_row::Queue;
 
 /// The origin of one limit.
 #[derive(Default, PartialEq)]
@@ -23,11 +24,12 @@ fn origin(conn: &Connection, queue: i64, column: &str) -> JobResult<Origin> {
     Ok(conn.query_optional(sql, params![queue, column], read)?.unwrap_or_default())
 }
 
-pub(super) fn declared(conn: &Connection, queue: i64) -> JobResult<DeclaredQueueLimits> {
+pub(super) fn declared(conn: &Connection, queue: &Queue) -> JobResult<DeclaredQueueLimits> {
     Ok(build!(DeclaredQueueLimits {
-        max_depth: origin(conn, queue, "max_depth")?.declared.and_then(|text| text.parse().ok()),
-        concurrency: origin(conn, queue, "concurrency")?.declared.and_then(|text| text.parse().ok()),
-        rate: origin(conn, queue, "rate")?.declared.as_deref().and_then(read_rate),
+        max_depth: origin(conn, queue.id, "max_depth")?.declared.and_then(|text| text.parse().ok()),
+        concurrency: origin(conn, queue.id, "concurrency")?.declared.and_then(|text| text.parse().ok()),
+        rate: origin(conn, queue.id, "rate")?.declared.as_deref().and_then(read_rate),
+        groups: queue.group_limits.unwrap_or_default(),
     }))
 }
 
@@ -46,7 +48,20 @@ impl QueueTxn<'_> {
             }
             changed |= self.set_origin(column, &old, &Origin { declared, ..old })?;
         }
-        Ok(changed)
+        Ok(changed | self.declare_group_limits(limits.groups)?)
+    }
+
+    /// Returns true if the limits have changed. An operator can override them only for single groups.
+    fn declare_group_limits(&mut self, limits: GroupLimits) -> JobResult<bool> {
+        let limits = if limits.has_any() { Some(limits) } else { None };
+        if limits == self.queue.group_limits {
+            return Ok(false);
+        }
+        let sql = "UPDATE queues SET group_limits = ?2 WHERE id = ?1";
+        self.conn.execute(sql, params![self.queue.id, limits.map(GroupLimits::write)])?;
+        self.queue.group_limits = limits;
+        self.begin_rescoring()?;
+        Ok(true)
     }
 
     /// Applies the changes of an operator. Returns true if any limit has changed.

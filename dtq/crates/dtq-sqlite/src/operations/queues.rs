@@ -11,9 +11,9 @@ use rusqlite::params;
 use super::{order, queue_limits};
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::limit_format::{UNLIMITED, effective_limit, manual_limit, rate_at, read_groups, read_rate};
+use crate::limit_format::{UNLIMITED, effective_limit, groups_at, manual_limit, rate_at, read_rate};
 use crate::limits::eligible::TaskLimits;
-use crate::limits::overrides;
+use crate::limits::{group_scope, overrides};
 use crate::task_format::sql_int;
 use crate::transaction::queue_row::Queue;
 use crate::transaction::{QueueTxn, Txn, View};
@@ -94,14 +94,14 @@ pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimit
     let stats = row.state.counts;
     limits.depth = stats.backlog();
     limits.running = stats.running;
-    limits.declared = queue_limits::declared(view.conn, id)?;
-    limits.tasks = tasks(view, id, &TaskLimits::load(view.conn, view.now, &row)?)?;
+    limits.declared = queue_limits::declared(view.conn, &row)?;
+    limits.tasks = tasks(view, &row, &TaskLimits::load(view.conn, view.now, &row)?)?;
     overrides::summarize(view.conn, id, &mut limits)?;
     (limits.held_group_count, limits.held_groups) = order::held_groups(view.conn, id, queue)?;
     Ok(limits)
 }
 
-fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<TaskLimit>> {
+fn tasks(view: &View<'_>, queue: &Queue, in_use: &TaskLimits) -> JobResult<Vec<TaskLimit>> {
     let sql = "SELECT name, declared, setting, declared_rate, rate,
                       (SELECT count(*) FROM parked WHERE queue = limits.queue AND lane = limits.name) AS parked_count,
                       cooldown_until, groups, priorities <> 0 AS has_parked_groups
@@ -119,7 +119,7 @@ fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<Task
         let declared_rate = rate_at(row, "declared_rate")?;
         let concurrency_override = manual_limit(setting);
         let cooldown_until = Some(Timestamp::from_millis(row.get("cooldown_until")?)).filter(|time| *time > view.now);
-        let mut groups = row.get::<Option<String>>("groups")?.as_deref().and_then(read_groups);
+        let mut groups = groups_at(row, "groups")?;
         if groups.is_none() && row.get::<bool>("has_parked_groups")? {
             groups = Some(GroupLimits::default());
         }
@@ -148,18 +148,18 @@ fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<Task
             throttled,
         })))
     };
-    Ok(view.conn.query_all(sql, [queue], read)?.into_iter().flatten().collect())
+    Ok(view.conn.query_all(sql, [queue.id], read)?.into_iter().flatten().collect())
 }
 
 /// Returns the number of groups with queued tasks, and those of them with the most.
-fn queued_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec<QueuedGroup>)> {
+fn queued_groups(view: &View<'_>, queue: &Queue, name: &str) -> JobResult<(u64, Vec<QueuedGroup>)> {
     const MAX_COUNTED: u32 = 100_000;
     let sql = "SELECT count(*) FROM (SELECT 1 FROM round_robin WHERE queue = ?1 AND name = ?2 LIMIT ?3)";
-    let count = view.conn.query_one(sql, params![queue, name, MAX_COUNTED], |row| row.get(0))?;
+    let count = view.conn.query_one(sql, params![queue.id, name, MAX_COUNTED], |row| row.get(0))?;
     // A group has up to ten rows, one for each priority.
     let sql = "SELECT DISTINCT grp,
             (SELECT sum(parked) FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp = largest.grp) AS total,
-            coalesce((SELECT cooldown_until FROM group_cooldowns WHERE queue = ?1 AND name = ?2 AND grp = largest.grp), 0)
+            coalesce((SELECT cooldown_until FROM group_cooldowns WHERE queue = ?1 AND scope = ?4 AND grp = largest.grp), 0)
         FROM (SELECT grp FROM round_robin WHERE queue = ?1 AND name = ?2
               ORDER BY parked DESC, grp DESC LIMIT 10 * ?3) AS largest
         ORDER BY total DESC, grp DESC LIMIT ?3";
@@ -167,5 +167,6 @@ fn queued_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec
         let cooldown_until = Some(Timestamp::from_millis(row.get(2)?)).filter(|time| *time > view.now);
         Ok(build!(QueuedGroup { group: row.get(0)?, queued: row.get(1)?, rate_limited_until: cooldown_until }))
     };
-    Ok((count, view.conn.query_all(sql, params![queue, name, sql_int(QueuedGroup::LISTED)], read)?))
+    let params = params![queue.id, name, sql_int(QueuedGroup::LISTED), group_scope(queue.group_limits, name)];
+    Ok((count, view.conn.query_all(sql, params, read)?))
 }

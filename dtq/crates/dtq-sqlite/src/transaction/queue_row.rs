@@ -4,7 +4,7 @@ use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use dtq_core::build;
-use dtq_core::types::{EventKind, QueueName, QueueStats, Rate, RateUsage, Status, Timestamp};
+use dtq_core::types::{EventKind, GroupLimits, QueueName, QueueStats, Rate, RateUsage, Status, Timestamp};
 use rusqlite::params;
 
 use super::notifications::Notifications;
@@ -13,7 +13,7 @@ use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::{JobError, JobResult};
 use crate::event_log;
-use crate::limit_format::rate_at;
+use crate::limit_format::{groups_at, rate_at};
 use crate::limits::rate::usage_at;
 use crate::task_format::{LocalId, sql_int, status_code};
 use crate::waiters::Wake;
@@ -52,7 +52,7 @@ macro_rules! queue_columns {
         "sequence, last_dead, events, resuming, by_name, groups_first, schedules_at, retained, prune_from, written_at,
          tat, rate_used_at, rate_interval,
          delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired, retries, dead_letters,
-         suspects_from, restart_after, id, paused_at IS NOT NULL AS paused, max_depth, concurrency, rate"
+         suspects_from, restart_after, id, paused_at IS NOT NULL AS paused, max_depth, concurrency, rate, group_limits"
     };
 }
 
@@ -138,6 +138,8 @@ pub(crate) struct Queue {
     pub(crate) max_depth: Option<u32>,
     pub(crate) concurrency: Option<u32>,
     pub(crate) rate: Option<Rate>,
+    /// The limits that all task names share in each group.
+    pub(crate) group_limits: Option<GroupLimits>,
     pub(crate) state: QueueState,
     /// The state in the database.
     saved: QueueState,
@@ -159,6 +161,7 @@ impl Queue {
                 max_depth: row.get(col!("max_depth"))?,
                 concurrency: row.get(col!("concurrency"))?,
                 rate: rate_at(row, col!("rate"))?,
+                group_limits: groups_at(row, col!("group_limits"))?,
                 saved: state.clone(),
                 state,
                 batch: Vec::new(),

@@ -14,8 +14,14 @@ const UNLIMITED: i64 = -1;
 
 pub(super) fn write_declared(manifest: &QueueManifest) -> Value {
     let of_queue = |limits: DeclaredQueueLimits| {
-        let DeclaredQueueLimits { max_depth, concurrency, rate } = limits;
-        json!({ "max_depth": max_depth, "concurrency": concurrency, "rate": rate.map(Rate::parts) })
+        let DeclaredQueueLimits { max_depth, concurrency, rate, groups } = limits;
+        json!({
+            "max_depth": max_depth,
+            "concurrency": concurrency,
+            "rate": rate.map(Rate::parts),
+            "group_concurrency": groups.concurrency,
+            "group_rate": groups.rate.map(Rate::parts),
+        })
     };
     let of_task = |DeclaredLimits { concurrency, rate, groups, batch_size }: &DeclaredLimits| {
         json!({
@@ -69,6 +75,7 @@ pub(super) fn read(fields: Fields<'_>) -> Option<QueueLimits> {
             max_depth: declared.get("max_depth"),
             concurrency: declared.get("concurrency"),
             rate: read_rate(declared, "rate"),
+            groups: GroupLimits::new(declared.get("group_concurrency"), read_rate(declared, "group_rate")),
         },
         depth: count("depth"),
         running: count("running"),

@@ -8,7 +8,7 @@ use dtq_core::types::{OnDeadLetter, QueueName, UniqueMode};
 use dtq_runtime::__private::ALL_ARGUMENTS;
 use dtq_runtime::registry::Registry;
 use dtq_runtime::registry::definition::{self, Definition};
-use dtq_runtime::task::config::{self, ConfiguredOption};
+use dtq_runtime::task::config::{self, ConfiguredOption, ConfiguredOptions};
 use dtq_runtime::task::definition::TaskDef;
 use serde::Serialize;
 
@@ -48,11 +48,12 @@ impl Tasks {
     pub(in crate::cli) fn list(&self, registry: &Registry, out: &mut Output) -> CliResult {
         let configured = config::configured_options();
         if self.json {
-            let of = |owner| Vec::from_iter(configured.iter().filter(|one| (one.0, one.1) == owner).map(|one| one.2));
             return registry.iter().try_for_each(|task| {
-                let definition = Definition::of(task.signature());
-                let configured_for_queue = of(("queue", task.def.queue));
-                out.json(&Listed { definition, configured: of(("task", task.def.name)), configured_for_queue })
+                out.json(&Listed {
+                    definition: Definition::of(task.signature()),
+                    configured: configured.tasks.get(task.def.name).cloned().unwrap_or_default(),
+                    configured_for_queue: configured.queues.get(task.def.queue).cloned().unwrap_or_default(),
+                })
             });
         }
         let headings = [
@@ -91,14 +92,18 @@ struct Listed {
 }
 
 /// Lists the options that do not come from the attributes, if there are any.
-fn list_configured(configured: &[(&str, &str, &ConfiguredOption)], out: &mut Output) -> CliResult {
-    if configured.is_empty() {
+fn list_configured(ConfiguredOptions { tasks, queues }: &ConfiguredOptions, out: &mut Output) -> CliResult {
+    if tasks.is_empty() && queues.is_empty() {
         return Ok(());
     }
     let headings = [name_column("configured"), name_column("option"), name_column("value"), text_column("source")];
     let mut table = Table::new(&headings);
-    for (kind, name, ConfiguredOption { option, value, source }) in configured {
-        table.row([format!("{kind} {name}").into(), (*option).into(), value.into(), source.into()]);
+    let of_tasks = tasks.iter().map(|(name, options)| (format!("task {name}"), options));
+    let of_queues = queues.iter().map(|(name, options)| (format!("queue {name}"), options));
+    for (owner, options) in of_tasks.chain(of_queues) {
+        for ConfiguredOption { option, value, source } in options {
+            table.row([(&owner).into(), (*option).into(), value.into(), source.into()]);
+        }
     }
     out.line("")?;
     out.table(&table, "")

@@ -211,11 +211,9 @@ fn is_failing(task: &TaskSummary, queue: &QueueState, now: Timestamp) -> bool {
 /// Returns true if a task that was postponed is due so late that it must have found its worker, and snoozed since.
 fn has_snoozed(task: &TaskSummary, queue: &QueueState, now: Timestamp) -> bool {
     // Under a rate limit, a postponement can be of any length.
-    let has_rate = |limit: &TaskLimit| {
-        limit.rate() != Limit::Unlimited || limit.groups.is_some_and(|groups| groups.rate.is_some())
-    };
-    if queue.limits.rate.is_some() || queue.limits.tasks.iter().any(|limit| limit.task == task.task && has_rate(limit))
-    {
+    let limits = &queue.limits;
+    let has_rate = |limit: &TaskLimit| limit.task == task.task && limit.rate() != Limit::Unlimited;
+    if limits.rate.or(limits.of_groups(&task.task).rate).is_some() || limits.tasks.iter().any(has_rate) {
         return false;
     }
     task.due_at.is_some_and(|due| due.since(task.status_since.unwrap_or(now)) > LONGEST_POSTPONEMENT)

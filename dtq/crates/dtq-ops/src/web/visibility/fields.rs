@@ -82,7 +82,7 @@ const LIMITS: Visible = Fields(
     &["queue depth max_depth running concurrency rate held_group_count overridden_group_count paused_group_count"],
     &[
         ("paused", PAUSE),
-        ("declared", scalars(&["max_depth concurrency rate"])),
+        ("declared", scalars(&["max_depth concurrency rate group_concurrency group_rate"])),
         ("tasks", TASK_LIMITS),
         ("held_groups", scalars(&["task group dead_letter since waiting"])),
         ("paused_groups", Fields(&["group queued"], &[("paused", PAUSE)])),

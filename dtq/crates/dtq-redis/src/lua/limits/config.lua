@@ -4,7 +4,9 @@
 --              paused                    `since`, `actor` and `reason`
 --              max_depth, concurrency,   of the queue. A rate is `[starts, seconds, burst]`.
 --              rate
---              queue_declared            these three limits as the code of workers declares them
+--              group_concurrency,        of each group, for all task names together. See `config.scope`.
+--              group_rate
+--              queue_declared            these five limits as the code of workers declares them
 --              queue_overridden          the set of those that an operator has overridden
 --              declared_concurrency,     by task name: the limits in the code of workers
 --              declared_rate
@@ -91,6 +93,27 @@ function config.concurrency_of(q, name)
   return effective(all.concurrency_override, all.declared_concurrency, name)
 end
 
+-- Returns the scope in which the groups of a task name are counted: the name, or an empty text if the queue has group limits.
+function config.scope(q, name)
+  local all = config.read(q)
+  return (all.group_concurrency or all.group_rate) and '' or name
+end
+
+-- Returns the task names with groups in the same scope as a name, in the order in which they follow it. It is the last itself.
+function config.peers(q, name)
+  if config.scope(q, name) == name then return { name } end
+  local peers = {}
+  for other in pairs(q.config.priorities or {}) do
+    if other ~= name then peers[#peers + 1] = other end
+  end
+  table.sort(peers, function(one, other)
+    if (one > name) ~= (other > name) then return one > name end
+    return one < other
+  end)
+  peers[#peers + 1] = name
+  return peers
+end
+
 -- Returns the effective limits of a task name and of each of its groups. They are cached until the configuration is written.
 -- `rotations` lists the rotations of the name, see round_robin.lua.
 function config.rules(q, name)
@@ -107,7 +130,9 @@ function config.rules(q, name)
     rotations = {},
     group_concurrency = concurrency > 0 and concurrency,
     group_rate = starts > 0 and { starts, seconds, burst },
+    scope = config.scope(q, name),
   }
+  if rules.scope ~= name then rules.group_concurrency, rules.group_rate = all.group_concurrency, all.group_rate end
   for i = 1, #rules.priorities do rules.rotations[i] = name .. ' ' .. string.sub(rules.priorities, i, i) end
   -- Whether a start is counted: towards these limits, or towards the concurrency limit of the queue.
   rules.counts_starts = rules.concurrency or rules.rate or rules.group_concurrency or rules.group_rate or all.concurrency
@@ -132,6 +157,11 @@ end
 -- Returns the lane of a group in a task name or in one of its rotations. Without a group, returns that of the name.
 function config.lane(name, group)
   return group and name .. ' ' .. group or name
+end
+
+-- Returns the lane in which the permits, the starts and the cooldown of a group are counted.
+function config.counted_in(q, name, group)
+  return config.scope(q, name) .. ' ' .. group
 end
 
 -- Returns the task name of a lane, and its group if it has one.

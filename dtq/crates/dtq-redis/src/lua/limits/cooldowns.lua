@@ -1,7 +1,7 @@
 -- limits/cooldowns.lua: after a task has returned `rate_limited`, no task of its lane starts for a while.
 -- Of several cooldowns, the latest end applies.
 --
---   cooldowns:<name>   sorted set: the groups of a task name, by the end of their cooldown
+--   cooldowns:<scope>  sorted set: the groups of a scope (see config.lua), by the end of their cooldown
 --   cooldown:<lane>    string: the length of a cooldown in ms, for ../clock_changes.lua. It expires with the cooldown.
 --
 -- The end of a task name's cooldown is in the `cooldown_until` field of the configuration, and in `due` as `~<name>`. A call
@@ -13,7 +13,7 @@ local queue = require('queue')
 
 local cooldowns = {}
 
-local function groups_key(q, name) return q.root .. 'cooldowns:' .. name end
+local function groups_key(q, name) return q.root .. 'cooldowns:' .. config.scope(q, name) end
 local function length_key(q, lane) return q.root .. 'cooldown:' .. lane end
 
 -- Returns the end of a task name's cooldown, or 0.
@@ -42,7 +42,7 @@ end
 function cooldowns.restart_group(q, name, group)
   local stored = cooldowns.group_until(q, name, group)
   if stored <= q.now then return stored end
-  local time = restarted(q, config.lane(name, group), stored)
+  local time = restarted(q, config.counted_in(q, name, group), stored)
   if time < stored then redis.call('ZADD', groups_key(q, name), time, group) end
   return time
 end
@@ -73,7 +73,7 @@ end
 -- Starts a cooldown of `delay` ms for a group. Returns false if its current one lasts at least as long.
 function cooldowns.start_for_group(q, name, group, delay)
   if q.now + delay <= cooldowns.group_until(q, name, group) then return false end
-  write_length(q, config.lane(name, group), delay)
+  write_length(q, config.counted_in(q, name, group), delay)
   redis.call('ZREMRANGEBYSCORE', groups_key(q, name), '-inf', q.now)
   redis.call('ZADD', groups_key(q, name), q.now + delay, group)
   expire_groups(q, name)

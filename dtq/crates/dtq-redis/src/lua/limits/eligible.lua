@@ -80,7 +80,10 @@ end
 function eligible.flush_lanes(q)
   round_robin.flush(q, q.stale_names)
   if not q.released then return end
-  for name, groups in pairs(q.released) do round_robin.rejoin(q, name, groups) end
+  for name, groups in pairs(q.released) do
+    round_robin.rejoin(q, name, groups)
+    for _, peer in ipairs(config.peers(q, name)) do q.stale_names[peer] = true end
+  end
   q.released = nil
 end
 

@@ -37,7 +37,7 @@ local function effective(by_task, name, declared)
 end
 
 -- Returns the concurrency limit and the rate of a task name in one group. A pause is a concurrency limit of zero. An operator's
--- limit counts whole batches.
+-- limit counts whole batches, unless other tasks share it.
 function overrides.limits_of(q, name, group)
   local rules = config.rules(q, name)
   local own = q.config.has_overrides and overrides.get(q, group)
@@ -46,7 +46,7 @@ function overrides.limits_of(q, name, group)
   local concurrency = 0
   if not own.paused then concurrency = effective(own.concurrency, name, rules.group_concurrency) end
   -- A batch task cannot declare `group_concurrency`, so this multiplies only an operator's limit.
-  local batch_size = q.config.batch_size and q.config.batch_size[name]
+  local batch_size = q.config.batch_size and q.config.batch_size[rules.scope]
   if concurrency and batch_size then concurrency = concurrency * batch_size end
   return concurrency, effective(own.rate, name, rules.group_rate)
 end

@@ -1,6 +1,6 @@
 -- limits/permits.lua: concurrency limits of task names and groups. A running task has a permit of each limit that applies.
 --
---   permits:<lane>   set: the entries of the running tasks of a limited task name or group
+--   permits:<lane>   set: the entries of the running tasks of a limited task name, or of a group in its scope
 --
 -- The record of a running task has a `permit` if its end may let another task start. It is the lane, or an empty text if only
 -- the queue has a limit. The queue needs no set, because its running tasks are the pending entries of its streams.
@@ -48,7 +48,7 @@ function permits.acquire(q, task)
   local lane = config.lane(task.name, group)
   local is_group_limited = group and overrides.limits_of(q, task.name, group)
   if rules.concurrency then redis.call('SADD', key(q, task.name), task.entry) end
-  if is_group_limited then redis.call('SADD', key(q, lane), task.entry) end
+  if is_group_limited then redis.call('SADD', key(q, config.counted_in(q, task.name, group)), task.entry) end
 
   local is_lane_limited = rules.concurrency or is_group_limited
   if not is_lane_limited and not config.read(q).concurrency then return end
@@ -60,7 +60,10 @@ end
 -- Releases the permits of an entry. Returns whether it had one of the group.
 function permits.release(q, entry, name, group)
   redis.call('SREM', key(q, name), entry)
-  return group and redis.call('SREM', key(q, config.lane(name, group)), entry) == 1
+  if not group then return false end
+  -- The scope may have changed since the task started.
+  local of_name = redis.call('SREM', key(q, config.lane(name, group)), entry)
+  return of_name + redis.call('SREM', key(q, config.lane('', group)), entry) > 0
 end
 
 -- Deletes the permits of a task name that has no concurrency limit any more.

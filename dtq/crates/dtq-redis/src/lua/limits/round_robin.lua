@@ -16,6 +16,9 @@
 -- may be too late, claims compute them again in batches. Meanwhile the `rescoring` field of the configuration has a cursor for
 -- each such rotation.
 --
+-- Task names that share the limits of a group are *peers*. Whenever the group has to wait, they join at the back in a cyclic order
+-- that ends with the one that ran last, so that none of them starves.
+--
 -- A claim serves a *round* at a time: a list of turns of different groups. `new_turn` describes a turn.
 --
 -- State of a call: `q.fraction`, the last fraction that it has used.
@@ -50,14 +53,14 @@ function round_robin.start_time(q, name, group, cooldown_until)
   local concurrency, limit = overrides.limits_of(q, name, group)
   if concurrency == 0 then return nil end
   if not limit then return cooldown_until end
-  return math.max(cooldown_until, math.ceil(rate.next_start(q, config.lane(name, group), limit)))
+  return math.max(cooldown_until, math.ceil(rate.next_start(q, config.counted_in(q, name, group), limit)))
 end
 
 -- Returns the number of free permits of a group.
 function round_robin.free_permits(q, name, group)
   local concurrency = overrides.limits_of(q, name, group)
   if not concurrency then return math.huge end
-  return permits.available(q, config.lane(name, group), concurrency)
+  return permits.available(q, config.counted_in(q, name, group), concurrency)
 end
 
 -- Reserves `count` fractions that sort after all others of this ms. Returns a base: fraction `i` is
@@ -99,6 +102,20 @@ local function move_to_back(q, name, rotation, groups, condition, fractions)
     end
   end
   if #scores > 0 then redis.call('ZADD', rotation_key(q, rotation), condition, unpack(scores)) end
+end
+
+-- Moves groups to the back of each rotation in which a name or its peers have parked tasks of them.
+local function move_queued(q, name, groups, condition)
+  for _, peer in ipairs(config.peers(q, name)) do
+    for _, rotation in ipairs(config.rules(q, peer).rotations) do
+      local sizes = redis.call('ZMSCORE', sizes_key(q, rotation), unpack(groups))
+      local queued = {}
+      for i, group in ipairs(groups) do
+        if sizes[i] then queued[#queued + 1] = group end
+      end
+      move_to_back(q, peer, rotation, queued, condition)
+    end
+  end
 end
 
 -- Returns the items of a list that have a group, in one list for each rotation.
@@ -201,6 +218,18 @@ local function new_turn(name, rotation, group, size)
   }
 end
 
+-- Returns a round with only the first turn of each group. Turns are checked before any of them starts, so two with the same limits
+-- could exceed them together.
+local function without_peers(round)
+  local first = {}
+  local is_listed = {}
+  for _, turn in ipairs(round) do
+    if not is_listed[turn.group] then first[#first + 1] = turn end
+    is_listed[turn.group] = true
+  end
+  return first
+end
+
 -- Returns turns for the first `slots` groups, and for each name the number of its groups that were read.
 local function first_groups(q, allowances, priority, slots)
   local has_several = next(allowances, (next(allowances))) ~= nil
@@ -220,6 +249,7 @@ local function first_groups(q, allowances, priority, slots)
     end
   end
   if has_several then table.sort(round, function(one, other) return one.score < other.score end) end
+  if has_several and config.scope(q, next(allowances)) == '' then round = without_peers(round) end
   for i = #round, slots + 1, -1 do round[i] = nil end
   return round, counts
 end
@@ -237,7 +267,7 @@ end
 local function take(q, turn, count)
   local concurrency, limit = overrides.limits_of(q, turn.name, turn.group)
   if concurrency or limit then
-    local lane = config.lane(turn.name, turn.group)
+    local lane = config.counted_in(q, turn.name, turn.group)
     local by_rate = limit and rate.available(q, lane, limit) or math.huge
     turn.permits = permits.available(q, lane, concurrency)
     turn.moves = by_rate == 0
@@ -325,17 +355,11 @@ function round_robin.end_round(q, round, worker, moves_all)
     move_to_back(q, turns[1].name, rotation, served, 'XX', fractions)
     if #blocked > 0 then redis.call('ZREM', rotation_key(q, rotation), unpack(blocked)) end
   end
-end
 
--- Moves groups to the back of each rotation in which they have parked tasks.
-local function move_queued(q, name, groups, condition)
-  for _, rotation in ipairs(config.rules(q, name).rotations) do
-    local sizes = redis.call('ZMSCORE', sizes_key(q, rotation), unpack(groups))
-    local queued = {}
-    for i, group in ipairs(groups) do
-      if sizes[i] then queued[#queued + 1] = group end
-    end
-    move_to_back(q, name, rotation, queued, condition)
+  for _, turn in ipairs(round) do
+    local has_used_shared_rate = turn.growth < 0 and config.scope(q, turn.name) == ''
+      and (round_robin.start_time(q, turn.name, turn.group, 0) or 0) > q.now
+    if has_used_shared_rate then move_queued(q, turn.name, { turn.group }, 'XX') end
   end
 end
 

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use dtq_core::internal::duration;
-use dtq_core::types::{MissedRunPolicy, OnDeadLetter, OverlapPolicy};
+use dtq_core::types::{MissedRunPolicy, OverlapPolicy};
 
 use crate::task::definition::TaskDef;
-use crate::task::shared_options::QueueDef;
+use crate::task::shared_options::{QueueDef, constant_conflict};
 
 const CENTURY: Duration = Duration::from_millis(duration::CENTURY);
 const NOT_ZERO: &str = "write 1 or more";
@@ -54,9 +54,7 @@ pub(super) fn conflict(option: &str, def: &TaskDef) -> Option<String> {
         "group_concurrency" | "group_rate" if def.group.is_none() => "it requires a `group` in the attribute",
         "group_concurrency" if def.ordered.is_some() => "an ordered group runs one task at a time: remove this option",
         "burst" if def.rate.is_none() && def.group_rate.is_none() => NEEDS_RATE,
-        "dead_letter" if def.ordered == Some(OnDeadLetter::Hold) && !def.policy.dead_letter => {
-            "only a dead letter can hold an ordered group: remove this option"
-        }
+        "dead_letter" | "group_concurrency" | "group_rate" => constant_conflict(def)?,
         _ => return None,
     };
     Some(problem.to_owned())
@@ -88,6 +86,7 @@ fn schedule_conflict(option: &str, def: &TaskDef) -> Option<&'static str> {
 pub(super) fn invalid_queue_value(option: &str, queue: &QueueDef) -> Option<String> {
     let limit = match option {
         "concurrency" => queue.concurrency,
+        "group_concurrency" => queue.group_concurrency,
         "burst" => queue.burst,
         "max_depth" => queue.max_depth,
         _ => None,
@@ -96,5 +95,5 @@ pub(super) fn invalid_queue_value(option: &str, queue: &QueueDef) -> Option<Stri
 }
 
 pub(super) fn queue_conflict(option: &str, queue: &QueueDef) -> Option<String> {
-    (option == "burst" && queue.rate.is_none()).then(|| NEEDS_RATE.to_owned())
+    (option == "burst" && queue.rate.or(queue.group_rate).is_none()).then(|| NEEDS_RATE.to_owned())
 }

@@ -7,6 +7,7 @@ use dtq_core::internal::suggest;
 use dtq_core::types::{MissedRunPolicy, OverlapPolicy, Rate, UNLIMITED_ATTEMPTS};
 use toml::Value;
 
+use super::options::describe_problem;
 use super::{Config, QueueConfig, TaskConfig};
 use crate::environment::config_file::{ConfigFile, FileOption, Table};
 use crate::environment::connect::named_config_file;
@@ -38,6 +39,8 @@ const OF_TASK: &[Setter<TaskConfig>] = &[
 const OF_QUEUE: &[Setter<QueueConfig>] = &[
     ("concurrency", |queue, value| Ok(queue.concurrency(or_none(value, number)?))),
     ("rate", |queue, value| Ok(queue.rate(or_none(value, rate)?))),
+    ("group_concurrency", |queue, value| Ok(queue.group_concurrency(or_none(value, number)?))),
+    ("group_rate", |queue, value| Ok(queue.group_rate(or_none(value, rate)?))),
     ("burst", |queue, value| Ok(queue.burst(number(value)?))),
     ("max_depth", |queue, value| Ok(queue.max_depth(or_none(value, number)?))),
 ];
@@ -79,7 +82,7 @@ impl Config {
                     set(OF_QUEUE, queue, option, value)
                 }
             };
-            result.map_err(|problem| format!("{source}: `{option}` of `{name}`: {problem}"))?;
+            result.map_err(|problem| describe_problem(source, option, name, &problem))?;
         }
         self.file.clone_from(&file.options);
         Ok(self)

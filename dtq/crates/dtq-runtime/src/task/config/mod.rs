@@ -125,10 +125,12 @@ impl Config {
 
     /// Returns what a call of a task starts from.
     pub(crate) fn defaults(&self, def: &TaskDef) -> Result<Defaults<'static>, String> {
-        if self.tasks.is_empty() {
+        let mut involved = [def].into_iter().chain(def.on_failure);
+        if !involved.any(|def| self.tasks.contains_key(def.name)) {
             return Ok(def.defaults());
         }
-        let def = self.apply(def);
+        // Only the registry knows the configured limits of the queue, so only it checks the task against them.
+        let def = TaskDef { queue_limits: None, ..self.apply(def) };
         self.check(&def).map(|()| def.defaults())
     }
 
@@ -169,17 +171,22 @@ impl fmt::Debug for Config {
     }
 }
 
-/// Returns all configured options, each with `task` or `queue`, and the name.
-pub fn configured_options() -> Vec<(&'static str, &'static str, &'static ConfiguredOption)> {
-    let Ok(config) = Config::get() else { return Vec::new() };
-    let mut all = Vec::new();
-    for (name, task) in &config.tasks {
-        all.extend(task.settings.list().map(|option| ("task", name.as_str(), option)));
+/// The configured options of each task and each queue, by name.
+#[derive(Debug, Default)]
+pub struct ConfiguredOptions {
+    /// Those of tasks.
+    pub tasks: BTreeMap<&'static str, Vec<&'static ConfiguredOption>>,
+    /// Those of queues.
+    pub queues: BTreeMap<&'static str, Vec<&'static ConfiguredOption>>,
+}
+
+/// Returns all configured options.
+pub fn configured_options() -> ConfiguredOptions {
+    let Ok(config) = Config::get() else { return ConfiguredOptions::default() };
+    ConfiguredOptions {
+        tasks: config.tasks.iter().map(|(name, task)| (name.as_str(), task.settings.list().collect())).collect(),
+        queues: config.queues.iter().map(|(name, queue)| (name.as_str(), queue.0.list().collect())).collect(),
     }
-    for (name, queue) in &config.queues {
-        all.extend(queue.0.list().map(|option| ("queue", name.as_str(), option)));
-    }
-    all
 }
 
 /// A function with `#[dtq::config]`.

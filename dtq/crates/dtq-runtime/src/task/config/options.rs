@@ -46,7 +46,7 @@ impl<D: Copy> Settings<D> {
     /// Returns the first problem that `find` has with one of the options.
     pub(super) fn check(&self, name: &str, def: &D, find: fn(&str, &D) -> Option<String>) -> Result<(), String> {
         self.list().try_for_each(|ConfiguredOption { option, source, .. }| match find(option, def) {
-            Some(problem) => Err(format!("{source}: `{option}` of `{name}`: {problem}")),
+            Some(problem) => Err(describe_problem(source, option, name, &problem)),
             None => Ok(()),
         })
     }
@@ -233,7 +233,21 @@ impl QueueConfig {
         self
     }
 
-    /// Sets the burst size of `rate`.
+    /// Sets how many tasks of each group may run at once, whatever their names are.
+    #[track_caller]
+    pub fn group_concurrency(&mut self, limit: Option<u32>) -> &mut Self {
+        self.0.set("group_concurrency", or_none(limit), move |queue| queue.group_concurrency = limit);
+        self
+    }
+
+    /// Sets how often the tasks of each group may start, whatever their names are.
+    #[track_caller]
+    pub fn group_rate(&mut self, rate: Option<Rate>) -> &mut Self {
+        self.0.set("group_rate", or_none(rate), move |queue| queue.group_rate = rate);
+        self
+    }
+
+    /// Sets the burst size of `rate` and `group_rate`.
     #[track_caller]
     pub fn burst(&mut self, tasks: u32) -> &mut Self {
         self.0.set("burst", tasks.to_string(), move |queue| queue.burst = Some(tasks));
@@ -246,6 +260,11 @@ impl QueueConfig {
         self.0.set("max_depth", or_none(limit), move |queue| queue.max_depth = limit);
         self
     }
+}
+
+/// Formats a problem with an option of the task or the queue `name`.
+pub(super) fn describe_problem(source: &str, option: &str, name: &str, problem: &str) -> String {
+    format!("{source}: `{option}` of `{name}`: {problem}")
 }
 
 fn or_none(value: Option<impl Display>) -> String {

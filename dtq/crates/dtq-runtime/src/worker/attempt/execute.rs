@@ -11,7 +11,7 @@
 //!
 //! Rare paths are awaited through `boxed`, to keep the future of an ordinary attempt small.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, StoreError, Transition};
 use dtq_core::types::{
-    Backoff, Delivery, ErrorKind, Failure, GroupLimits, Lease, Metadata, Record, Status, StepKind, TaskId,
+    Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, Record, Status, StepKind, TaskId,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -499,14 +499,15 @@ impl Executor {
     /// Returns true if any of the tasks has a concurrency limit of 1 or a unique key.
     async fn is_exclusive_in_store(&self, ids: &[&TaskId], def: &TaskDef) -> Result<bool, StoreError> {
         let store = self.worker.store();
-        let queues: BTreeSet<_> = ids.iter().map(|id| id.queue()).collect();
-        for queue in queues {
+        let mut by_queue = BTreeMap::new();
+        for queue in BTreeSet::from_iter(ids.iter().map(|id| id.queue())) {
             let limits = store.limits(queue).await?;
             if limits.concurrency == Some(1)
                 || limits.tasks.iter().any(|limit| def.has_name(&limit.task) && limit.concurrency().bound() == Some(1))
             {
                 return Ok(true);
             }
+            by_queue.insert(queue, limits);
         }
         for id in ids {
             let Some(record) = store.get(id).await? else { continue };
@@ -514,10 +515,10 @@ impl Executor {
                 return Ok(true);
             }
             let Some(group) = record.group else { continue };
-            let Some(mut own) = self.worker.client.queue(id.queue()).group(group).overrides().await? else { continue };
+            let mut own = self.worker.client.queue(id.queue()).group(group).overrides().await?.unwrap_or_default();
             // A pause would hide the limit, and may end while the function still runs.
             own.paused = None;
-            if own.limits_of(&record.task, GroupLimits::default()).concurrency == Some(1) {
+            if own.limits_of(&record.task, by_queue[id.queue()].of_groups(&record.task)).concurrency == Some(1) {
                 return Ok(true);
             }
         }

@@ -12,17 +12,17 @@ use std::hash::Hasher;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 
-use dtq_core::build;
 use dtq_core::internal::{join_boxed, lock};
 use dtq_core::store::{
     ClaimReply, Declaration, DeclareOutcome, DeclaredLimits, ManifestPart, QueueManifest, Result, Settlement, Store,
     Transition,
 };
-use dtq_core::types::{Delivery, GroupLimits, QueueName, Rate, ScheduleId, Timestamp};
+use dtq_core::types::{Delivery, GroupLimits, QueueName, ScheduleId, Timestamp};
 use fnv::FnvHasher;
 
 use crate::registry::Registry;
 use crate::task::definition::TaskDef;
+use crate::task::shared_options::with_burst;
 
 #[derive(Debug)]
 pub(crate) struct Manifest {
@@ -192,7 +192,7 @@ impl Part {
 fn limits_in(registry: &Registry, queue: &QueueName) -> QueueManifest {
     let tasks = registry.iter().map(|task| &task.def).filter(|def| def.queue == queue.as_str());
     QueueManifest {
-        queue_limits: Some(registry.queue_limits().remove(queue.as_str()).unwrap_or_default()),
+        queue_limits: Some(registry.queue_limits().get(queue.as_str()).copied().unwrap_or_default()),
         limits: limits_by_name(tasks),
         ..QueueManifest::new(queue.clone())
     }
@@ -208,15 +208,14 @@ fn limits_by_name<'a>(tasks: impl Iterator<Item = &'a TaskDef>) -> Vec<(String, 
 }
 
 fn limits_of(def: &TaskDef) -> DeclaredLimits {
-    let with_burst = |rate: Rate| def.burst.map_or(rate, |burst| rate.burst(burst));
     let has_groups = def.group.is_some();
-    let group_limits = build!(GroupLimits { concurrency: def.group_concurrency, rate: def.group_rate.map(with_burst) });
+    let group_limits = GroupLimits::new(def.group_concurrency, with_burst(def.group_rate, def.burst));
     // Workers limit the running batches themselves (`attempt/batch_permits.rs`). The store limits the claimed tasks to
     // those batches and one more, which is being collected.
     let in_batches = def.batch.and_then(|batch| Some(batch.concurrency?.saturating_add(1).saturating_mul(batch.size)));
     DeclaredLimits {
         concurrency: def.concurrency.or(in_batches),
-        rate: def.rate.map(with_burst),
+        rate: with_burst(def.rate, def.burst),
         groups: if has_groups { Some(group_limits) } else { None },
         batch_size: if has_groups { def.batch.map(|batch| batch.size) } else { None },
     }

@@ -24,7 +24,7 @@ const MIN_DELAY: Duration = Duration::from_secs(1);
 /// The longest time between two offers of an undecodable task, unless it has a rate limit.
 pub const MAX_UNDECODABLE_DELAY: Duration = Duration::from_secs(300);
 
-/// What a rate limit applies to: a queue, a task name in it, or a group of that name.
+/// What a rate limit applies to: a queue, a task name in it, or a group in either of them.
 type Lane = (QueueName, Option<String>, Option<String>);
 
 #[derive(Debug, Default)]
@@ -104,7 +104,7 @@ impl WorkerState {
         let queue = task.id.queue();
         let limits = self.store().limits(queue).await?;
         let own = limits.tasks.iter().find(|own| own.task == task.task);
-        let mut of_group = own.and_then(|own| own.groups).unwrap_or_default();
+        let mut of_group = limits.of_groups(&task.task);
         if let Some(group) = &task.group
             && let Some(overrides) = self.client.queue(queue).group(group).overrides().await?
         {
@@ -112,10 +112,11 @@ impl WorkerState {
         }
 
         let name = Some(task.task.clone());
+        let scope = if limits.declared.groups.has_any() { None } else { name.clone() };
         let rates = [
             (None, None, limits.rate),
-            (name.clone(), None, own.and_then(|own| own.rate().bound())),
-            (name, task.group.clone(), of_group.rate),
+            (name, None, own.and_then(|own| own.rate().bound())),
+            (scope, task.group.clone(), task.group.as_ref().and(of_group.rate)),
         ];
         Ok(rates.into_iter().filter_map(|(name, group, rate)| Some(((queue.clone(), name, group), rate?))).collect())
     }

@@ -211,8 +211,11 @@ fn show_tasks_of_group(session: &mut Session, own: &GroupOverride, limits: &Queu
         name_column("rate limited for"),
     ]);
     let mut notes = Vec::new();
+    if limits.declared.groups.has_any() {
+        notes.push("All tasks of the group share these limits.".to_owned());
+    }
     for task in limits.tasks.iter().filter(|task| task.groups.is_some() || task.queued_groups > 0) {
-        let declared = task.groups.unwrap_or_default();
+        let declared = limits.of_groups(&task.task);
         let effective = own.limits_of(&task.task, declared);
         let listed = task.busiest_groups.iter().find(|listed| listed.group == own.group);
         let cooldown_until = listed.and_then(|listed| listed.rate_limited_until).max(task.rate_limited_until);
@@ -283,7 +286,7 @@ fn show_task_limits(session: &mut Session, queue: &QueueName, limits: &QueueLimi
     session.out.write("\n")?;
     session.out.table(&table, "")?;
     for task in &limits.tasks {
-        let Some(groups) = task.groups else { continue };
+        let Some(groups) = task.groups.filter(|_| !limits.declared.groups.has_any()) else { continue };
         let concurrency = groups.concurrency.map(|max| format!("concurrency {max}"));
         let bounds: Vec<_> = concurrency.into_iter().chain(groups.rate.map(|rate| format!("rate {rate}"))).collect();
         if !bounds.is_empty() {
