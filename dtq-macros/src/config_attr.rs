@@ -22,7 +22,7 @@ pub(crate) fn config(args: TokenStream, item: TokenStream) -> TokenStream {
         let ident = &sig.ident;
         // At the user's types, so that errors are reported there.
         let call = quote_spanned!(function::at(sig.inputs.span())=> #ident(__config));
-        let result = quote_spanned!(function::at(sig.output.span())=> ConfigReturn::into_result(__returned));
+        let result = quote_spanned!(function::at(sig.output.span())=> setup_result(__returned));
         let run = quote!(|__config: &mut #private::Config| { let __returned = #call; #private::#result });
         let new = function::respan_as_user_code(quote!(#private::ConfigFunction::new(#run)), ident.span());
         let function = function::stripped(&function);

@@ -20,7 +20,7 @@ pub use dtq_runtime::{allow_nondeterminism, database, driver, select};
 #[doc(hidden)]
 pub mod __private {
     #[cfg(feature = "cli")]
-    pub use dtq_ops::cli::{Connect, DEFAULT_CONNECT, NoFlags, SetUp, main, setup_result, tool};
+    pub use dtq_ops::cli::{Connect, DEFAULT_CONNECT, NoFlags, SetUp, main, tool};
     pub use dtq_runtime::__private::*;
 }
 
@@ -172,7 +172,9 @@ pub use dtq_macros::policy;
 /// |---|---|---|
 /// | `name` | required | the name of the queue |
 /// | `concurrency` | no limit | how many of its tasks may run at once, across all workers |
-/// | `rate`, `burst` | no limit | how often its tasks may start, such as `"100/m"` |
+/// | `rate` | no limit | how often its tasks may start, such as `"100/m"` |
+/// | `group_concurrency`, `group_rate` | no limit | the same for each group, counted for all its tasks together; those with a group then cannot have limits of their own |
+/// | `burst` | as for a task | the burst size of both rates |
 /// | `max_depth` | no limit | how many tasks may wait before an enqueue fails with [`EnqueueError::QueueFull`] |
 ///
 /// Use the constant as the `queue` of a task or of a call. The workers of that queue store the limits, and restore them if the store

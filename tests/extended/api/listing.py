@@ -19,7 +19,7 @@ from pathlib import Path
 CLOSED_TYPES = {"Body", "Bytes", "Json", "Limit", "NoError", "PriorityError", "Status"}
 CLOSED_VARIANTS = {"Timing::Cron", "ActionOutcome::Superseded"}
 # Sealed traits, which appear in bounds although users cannot name them.
-UNNAMEABLE = {"dtq_ops::cli::set_up::SetUpResult", "dtq_runtime::testing::harness::TestReturn"}
+UNNAMEABLE = {"dtq_runtime::task::set_up_result::SetUpResult", "dtq_runtime::testing::harness::TestReturn"}
 HEADER = """\
 # The public API with all features. To update it, run `UPDATE_EXPECT=1 ./test.sh extended api`.
 # Types are Send and Sync unless a line says otherwise. Paths that start with `dtq_` cannot be named by users."""

@@ -28,13 +28,14 @@ pub use crate::subscriber::generated::*;
 pub use crate::task::arguments::{Argument, Fallback, Fields, Movable, Payload};
 #[cfg(feature = "linkme")]
 pub use crate::task::config::CONFIGS;
-pub use crate::task::config::{Config, ConfigFunction, ConfigReturn};
+pub use crate::task::config::{Config, ConfigFunction};
 pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
 pub use crate::task::failed_task::{FailedTask, HandlesFailure, on_failure_conflict};
 pub use crate::task::generated::*;
 pub use crate::task::implementation::{Declaration, Implementation, ResultOf, argument, implementation_conflict};
 pub use crate::task::keys::{ALL_ARGUMENTS, key, key_of_arguments};
 pub use crate::task::outcome::{AttemptOutcome, Storable, TaskReturn, permanent_if, settled};
+pub use crate::task::set_up_result::setup_result;
 pub use crate::task::shared_options::{
     QueueDef, QueueOption, TaskPolicy, apply_policy, constant_conflict, queue_def, task_policy,
 };

@@ -8,11 +8,12 @@ use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use dtq_runtime::client::Client;
+use dtq_runtime::task::set_up_result::SetUpResult;
 use dtq_runtime::worker::app::App;
 
 use super::args::{ProgramArgs, command_line};
 use super::error::CliError;
-use super::set_up::{SetUpFn, SetUpResult};
+use super::set_up::SetUpFn;
 use super::{DEFAULT_CONNECT, Program, collisions, finish, help, run_program};
 
 /// The argument that collects everything after the subcommand, for dtq to parse later.

@@ -1,12 +1,11 @@
 //! The set-up function under `#[dtq::main]`.
 
-use std::any::Any;
-use std::error::Error;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use dtq_core::types::task_error::{BoxError, IntoTaskError, TaskError, with_causes};
+use dtq_core::types::task_error::BoxError;
+use dtq_runtime::task::set_up_result::SetUpValue;
 use dtq_runtime::worker::app::App;
 use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, dispatcher};
@@ -19,9 +18,6 @@ pub type SetUp<'a> = Pin<Box<dyn Future<Output = Result<SetUpValue, BoxError>> +
 /// The set-up function. It is boxed, because each program would otherwise compile its own copy of the command line and the
 /// worker.
 pub(super) type SetUpFn<'f> = Box<dyn for<'a> FnOnce(&'a mut App) -> SetUp<'a> + 'f>;
-
-/// The value that a set-up function returned. It is dropped when the program ends.
-pub(crate) type SetUpValue = Box<dyn Any>;
 
 /// How long the set-up function may run before a warning is logged.
 const SLOW_SET_UP: Duration = Duration::from_secs(5);
@@ -51,50 +47,4 @@ async fn warn_if_long(mut set_up: SetUp<'_>) -> Result<SetUpValue, BoxError> {
          use `App::service` for long-running work"
     );
     set_up.await
-}
-
-/// Converts the return value of a set-up function.
-///
-/// # Errors
-/// Returns the error of the set-up function.
-pub fn setup_result<R: SetUpResult<M>, M>(returned: R) -> Result<SetUpValue, BoxError> {
-    returned.into_result()
-}
-
-/// Types that a set-up function may return.
-#[diagnostic::on_unimplemented(
-    message = "a set-up function cannot return `{Self}`",
-    label = "not a valid return type for a set-up function",
-    note = "return `()` or `Result<T, E>`, where `E` is an error such as `Box<dyn std::error::Error>` or `anyhow::Error`"
-)]
-pub trait SetUpResult<M> {
-    /// Converts the value into a `Result` with boxed types.
-    ///
-    /// # Errors
-    /// Returns the error of the set-up function.
-    fn into_result(self) -> Result<SetUpValue, BoxError>;
-}
-
-/// Marker for a set-up function that cannot fail.
-#[derive(Debug)]
-pub struct Infallible;
-
-impl SetUpResult<Infallible> for () {
-    fn into_result(self) -> Result<SetUpValue, BoxError> {
-        Ok(Box::new(()))
-    }
-}
-
-#[diagnostic::do_not_recommend]
-impl<T: 'static, E: IntoTaskError> SetUpResult<TaskError> for Result<T, E> {
-    fn into_result(self) -> Result<SetUpValue, BoxError> {
-        Ok(Box::new(self.map_err(|error| error.into_task_error().to_string())?))
-    }
-}
-
-#[diagnostic::do_not_recommend]
-impl<T: 'static> SetUpResult<BoxError> for Result<T, Box<dyn Error>> {
-    fn into_result(self) -> Result<SetUpValue, BoxError> {
-        Ok(Box::new(self.map_err(|error| with_causes(&*error))?))
-    }
 }

@@ -9,4 +9,5 @@ pub(crate) mod generated;
 pub(crate) mod implementation;
 pub(crate) mod keys;
 pub(crate) mod outcome;
+pub mod set_up_result;
 pub(crate) mod shared_options;

@@ -15,12 +15,14 @@ use std::panic::Location;
 use std::sync::OnceLock;
 
 use dtq_core::internal::suggest;
+use dtq_core::types::task_error::BoxError;
 #[cfg(feature = "cli")]
 pub use file::use_file;
 use options::Settings;
 pub use options::{QueueConfig, TaskConfig, describe_backoff};
 
 use super::definition::{Defaults, Task, TaskDef};
+use super::set_up_result::SetUpValue;
 use super::shared_options::{QueueDef, queue_def};
 
 static CONFIG: OnceLock<Result<Config, String>> = OnceLock::new();
@@ -82,6 +84,7 @@ impl Config {
         match Vec::from_iter(functions())[..] {
             [] => {}
             [function] => (function.run)(&mut config)
+                .map(drop)
                 .map_err(|error| format!("the configuration at {} failed: {error}", function.location))?,
             [first, second, ..] => {
                 return Err(format!(
@@ -192,14 +195,14 @@ pub fn configured_options() -> ConfiguredOptions {
 /// A function with `#[dtq::config]`.
 #[derive(Debug)]
 pub struct ConfigFunction {
-    run: fn(&mut Config) -> Result<(), String>,
+    run: fn(&mut Config) -> Result<SetUpValue, BoxError>,
     location: &'static Location<'static>,
 }
 
 impl ConfigFunction {
     /// Wraps a function that is defined at the caller's location.
     #[track_caller]
-    pub const fn new(run: fn(&mut Config) -> Result<(), String>) -> Self {
+    pub const fn new(run: fn(&mut Config) -> Result<SetUpValue, BoxError>) -> Self {
         Self { run, location: Location::caller() }
     }
 }
@@ -217,27 +220,4 @@ fn functions() -> impl Iterator<Item = &'static ConfigFunction> {
     return inventory::iter::<ConfigFunction>();
     #[cfg(feature = "linkme")]
     CONFIGS.iter()
-}
-
-/// Types that a function with `#[dtq::config]` may return.
-#[diagnostic::on_unimplemented(
-    message = "a `#[dtq::config]` function cannot return `{Self}`",
-    label = "return `()` or `Result<(), E>`, where `E` is an error"
-)]
-pub trait ConfigReturn {
-    /// Returns the message of the error, if there is one.
-    fn into_result(self) -> Result<(), String>;
-}
-
-impl ConfigReturn for () {
-    fn into_result(self) -> Result<(), String> {
-        Ok(())
-    }
-}
-
-impl<E: fmt::Display> ConfigReturn for Result<(), E> {
-    fn into_result(self) -> Result<(), String> {
-        // In this form, `anyhow` adds the causes.
-        self.map_err(|error| format!("{error:#}"))
-    }
 }
