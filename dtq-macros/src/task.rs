@@ -320,13 +320,15 @@ impl Task {
     /// Lets the compiler find the conflicts of options whose values are constants.
     fn check_constants(&self, settings: &[Entry]) -> Option<TokenStream> {
         let private = &self.private;
-        // Only these two options can cause such a conflict. The entry is where the error points.
+        // Only these options can cause such a conflict. The entry is where the error points.
+        let constant_queue = find(settings, "queue")
+            .filter(|queue| matches!(&queue.value, Value::Set(value) if values::is_constant(value)));
         let entry = if self.effects.holds_group
             && let Some(dead_letter) = find(settings, "dead_letter")
         {
             dead_letter
         } else {
-            find(settings, "policy")?
+            find(settings, "policy").or(find(settings, "group").and(constant_queue))?
         };
         let ident = function::without_lints(&self.function.sig.ident);
         let attributes = function::inherited_attributes(&self.function.attrs);

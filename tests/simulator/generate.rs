@@ -119,6 +119,25 @@ impl Generator {
             );
             self.add_function(id, kind);
         }
+        if self.rng.u8(..6) == 0 {
+            self.share_groups();
+        }
+    }
+
+    /// Gives a queue group limits, and as many functions as possible a group.
+    fn share_groups(&mut self) {
+        let last = self.scenario.functions.len() - 1;
+        let groups = (0..=last).map(|index| (index, Grouped));
+        for (index, option) in [(last, self.shared_limits())].into_iter().chain(groups) {
+            self.scenario.functions[index].options.push(option);
+            if !self.scenario.is_valid() {
+                self.scenario.functions[index].options.pop();
+            }
+        }
+    }
+
+    fn shared_limits(&mut self) -> TaskOption {
+        self.pick(&[SharesGroups(Some(1), None), SharesGroups(Some(2), Some(60)), SharesGroups(None, Some(1))])
     }
 
     fn add_sagas(&mut self) {
@@ -181,6 +200,7 @@ impl Generator {
             10 => Unique(self.pick(&[Latest, Latest, Latest, Finished, Finished, Period(5)])),
             1 => MaxCrashes(self.pick(&[1, 2])),
             1 => DeclaresQueue,
+            1 => self.shared_limits(),
             4 => SingleBatch,
             2 => Debounce(self.pick(&[1, 10])),
             2 => Scheduled(self.schedule()),

@@ -72,6 +72,17 @@ fn a_workflow_without_retention_leaves_no_failed_attempts() {
 }
 
 #[test]
+fn the_functions_of_a_queue_share_the_limits_of_a_group() {
+    let three = |function| Enqueue(Call(function, vec![Many(3), Does(Work(500)), Group(1)]));
+    for limits in [SharesGroups(Some(1), None), SharesGroups(None, Some(60))] {
+        let script = [Start(0, V1, vec![]), three(0), three(1), Wait(700), Start(1, V2, vec![]), three(0), three(1)];
+        let scenario = Scenario::new([task(0, [Grouped, limits]), task(1, [Grouped])], script);
+        check(&scenario);
+        check(&scenario.with(NewOptions(0, vec![Grouped, GroupConcurrency(2)])));
+    }
+}
+
+#[test]
 fn groups_are_deleted_after_a_deployment_has_removed_them() {
     let script = [Start(0, V1, vec![]), Enqueue(call(0)), Wait(200), Start(0, V2, vec![])];
     check(&Scenario::new([task(0, [Grouped, GroupRatePerMinute(1)])], script).with(NewOptions(0, vec![])));

@@ -97,6 +97,8 @@ parts! {
         MaxCrashes(u32),
         /// Its queue is declared with a concurrency limit of one, and a depth limit of six.
         DeclaresQueue,
+        /// Its queue is declared with a concurrency limit and a rate per minute for each group.
+        SharesGroups(Option<u32>, Option<u32>),
         /// One batch runs at a time.
         SingleBatch,
         Debounce(u64),
@@ -447,6 +449,12 @@ impl Function {
         !self.merges_calls() && self.ordered() != Some(true)
     }
 
+    /// Returns true if a queue with group limits refuses it.
+    fn cannot_share_limits(&self) -> bool {
+        self.options.contains(&TaskOption::Grouped)
+            && (self.kind == Kind::Batch || self.options.iter().any(TaskOption::is_limit))
+    }
+
     /// Returns true if none of its options applies to one stored name.
     fn can_have_aliases(&self) -> bool {
         let has_limits = self.options.iter().any(TaskOption::is_limit);
@@ -573,6 +581,13 @@ impl Scenario {
         functions
     }
 
+    /// Returns the group limits of a queue in a version: its concurrency limit and its rate per minute.
+    pub(crate) fn shared_limits(&self, version: Version, queue: Queue) -> Option<(Option<u32>, Option<u32>)> {
+        let functions = self.functions_of(version);
+        let mut in_queue = functions.iter().filter(|function| function.queue() == queue);
+        in_queue.find_map(|function| find!(function.options, TaskOption::SharesGroups(max, rate) => (max, rate)))
+    }
+
     /// Returns true if version 2 has another name for a function. Each name then has its own keys and limits.
     pub(crate) fn renames(&self, id: Option<FunctionId>) -> bool {
         self.changes.iter().any(|change| matches!(change, Change::Rename { function, .. } if Some(*function) == id))
@@ -658,6 +673,9 @@ impl Scenario {
 
             !functions.is_empty()
                 && scheduled.count() <= 1
+                && functions.iter().all(|function| {
+                    !function.cannot_share_limits() || self.shared_limits(version, function.queue()).is_none()
+                })
                 && functions.iter().filter(has_alias).all(Function::can_have_aliases)
                 && functions.iter().all(|function| {
                     function.is_permitted() && can_take_argument(function) && function.commands().iter().all(is_valid)

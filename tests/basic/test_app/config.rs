@@ -1,4 +1,4 @@
-//! A `#[dtq::config]` function applies to the calls, the workers and the schedules of a test.
+//! A `#[dtq::config]` function applies to the calls and the workers of a test.
 
 use std::time::Duration;
 

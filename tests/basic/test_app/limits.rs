@@ -15,6 +15,19 @@ async fn rated_by_group(customer: u32) -> u32 {
     customer
 }
 
+const FREE_PLAN: dtq::QueueDef = dtq::queue!(name = "free-plan", group_rate = "1/m");
+const PAID_PLAN: dtq::QueueDef = dtq::queue!(name = "paid-plan", group_rate = "1/m", burst = 3);
+
+#[dtq::task(queue = FREE_PLAN, group = "{tenant}")]
+async fn summarize(tenant: u32) -> u32 {
+    tenant
+}
+
+#[dtq::task(queue = "free-plan", group = "{tenant}")]
+async fn translate(tenant: u32) -> u32 {
+    tenant
+}
+
 #[dtq::task(rate = "1/m")]
 async fn rated() {}
 
@@ -58,6 +71,15 @@ async fn rates_follow_the_clock_of_the_test(t: &TestApp) {
     t.drain().await.assert_nothing_ran();
     t.run_to_end().await.assert_all_succeeded().assert_ran::<rated>(2).assert_ran::<rated_by_group>(1);
     assert_eq!(t.now().since(began), Duration::from_secs(120));
+}
+
+#[dtq::test]
+async fn a_call_chooses_the_limits_that_its_group_shares(t: &TestApp) {
+    for (tenant, plan) in [(7, FREE_PLAN), (8, PAID_PLAN)] {
+        summarize::enqueue_many([tenant; 2]).queue(plan).await.unwrap();
+        translate::enqueue_many([tenant; 2]).queue(plan).await.unwrap();
+    }
+    assert_eq!(t.drain().await.attempts().len(), 1 + 3);
 }
 
 #[dtq::test]

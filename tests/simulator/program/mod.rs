@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use dtq::types::limits::Rate;
+use dtq::types::limits::{DeclaredQueueLimits, GroupLimits, Rate};
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
 use dtq::types::{Backoff, OnDeadLetter, TaskId, UniqueMode};
 use dtq::{App, Task, TaskDef};
@@ -169,6 +169,7 @@ impl Program {
 
         let define = |function: Function| {
             let mut def = definition(&function, failure_handlers[function.queue() as usize], speed);
+            def.queue_limits = Some(queue_limits(scenario, version, function.queue()));
             for change in changes {
                 if let Change::Rename { function: id, with_alias } = *change
                     && id == function.id
@@ -199,6 +200,20 @@ impl Program {
 pub(crate) fn function_named(name: &str) -> Option<FunctionId> {
     let position = |names: [&str; 4]| names.iter().position(|known| *known == name);
     position(NAMES).or(position(NEW_NAMES))?.try_into().ok()
+}
+
+/// Returns the limits that the functions of a version declare for their queue.
+fn queue_limits(scenario: &Scenario, version: Version, queue: Queue) -> DeclaredQueueLimits {
+    let mut limits = DeclaredQueueLimits::default();
+    let declares =
+        |function: &Function| function.queue() == queue && function.options.contains(&TaskOption::DeclaresQueue);
+    if scenario.functions_of(version).iter().any(declares) {
+        (limits.concurrency, limits.max_depth) = (Some(1), Some(6));
+    }
+    if let Some((concurrency, rate)) = scenario.shared_limits(version, queue) {
+        limits.groups = GroupLimits::new(concurrency, rate.map(Rate::per_minute));
+    }
+    limits
 }
 
 /// Calls refer to their definition for as long as they like, as they would to a constant.
@@ -249,10 +264,7 @@ fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32
             TaskOption::Unique(Mode::Period(period)) => def.unique_mode = UniqueMode::Period(seconds(period)),
             TaskOption::Debounce(wait) => def.unique_mode = UniqueMode::debounce(seconds(wait)),
             TaskOption::MaxCrashes(crashes) => def.policy.max_crashes = crashes,
-            TaskOption::DeclaresQueue => {
-                let limits = def.queue_limits.get_or_insert_default();
-                (limits.concurrency, limits.max_depth) = (Some(1), Some(6));
-            }
+            TaskOption::DeclaresQueue | TaskOption::SharesGroups(..) => {}
             TaskOption::SingleBatch => def.batch = def.batch.map(|batch| batch.concurrency(1)),
             TaskOption::Scheduled(schedule) => {
                 def.every = schedule.every.map(seconds);

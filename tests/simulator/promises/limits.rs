@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dtq::types::TaskId;
 use dtq::types::event::EventKind;
-use dtq::types::limits::Rate;
+use dtq::types::limits::{GroupLimits, Rate};
 
 use super::{Promise, Violation};
 use crate::ledger::{Event, Ledger};
 use crate::program::{Run, function_named};
 use crate::scenario::{Function, FunctionId, Queue, Version};
 
-/// The tasks that share a limit: those of a queue, of a function in it, or of one of that function's groups.
+/// The tasks that share a limit: those of a queue or of a function in it, or of one group of either.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Scope {
     pub(crate) queue: Queue,
@@ -133,6 +133,10 @@ impl LimitMonitor {
             let is_stray = scope.function.is_some() && task.is_some_and(|task| task.def.queue != scope.queue.name());
             declared.extend(own.filter(|_| !is_stray).map(|bounds| Bounds { depth: None, ..bounds }));
         }
+        // An operator's limit for a group counts all functions together only while the queue has group limits.
+        if scope.function.is_none() && scope.group.is_some() && declared.is_empty() {
+            return Vec::new();
+        }
         let mut set = Vec::new();
         let mut replace = |bounds: &Bounds, applies: bool| {
             for declared in &mut declared {
@@ -154,7 +158,14 @@ impl LimitMonitor {
             let concurrency = bounds.concurrency.map(|limit| limit * batch_size);
             replace(&Bounds { concurrency, ..*bounds }, !run.scenario.renames(scope.function));
         }
-        [declared, set].concat()
+        let mut all = [declared, set].concat();
+        let [is_shared, will_be_shared] =
+            [Version::V1, Version::V2].map(|version| run.scenario.shared_limits(version, scope.queue).is_some());
+        if scope.function.is_some() && scope.group.is_some() && is_shared != will_be_shared {
+            // The queue's rate and a function's rate are different limits, and each has its own burst.
+            all.iter_mut().for_each(|bounds| bounds.rate = None);
+        }
+        all
     }
 }
 
@@ -170,7 +181,9 @@ fn scopes_of(run: &Run, ledger: &Ledger, id: &TaskId) -> Vec<Scope> {
     let mut scopes = vec![Scope { queue, function: None, group: None }];
     if function.is_some() {
         scopes.push(Scope { queue, function, group: None });
-        scopes.extend(run.fixed_group_of(ledger, id).map(|group| Scope { queue, function, group: Some(group) }));
+        if let group @ Some(_) = run.fixed_group_of(ledger, id) {
+            scopes.extend([Scope { queue, function, group }, Scope { queue, function: None, group }]);
+        }
     }
     scopes
 }
@@ -184,10 +197,22 @@ fn declared(run: &Run, (version, queue, name): &Witness, scope: &Scope) -> Optio
     let Some(function) = scope.function else {
         let mut in_queue = program.tasks.iter().filter(|task| task.function.queue() == *queue);
         let limits = in_queue.find_map(|task| task.def.queue_limits)?;
+        if scope.group.is_some() {
+            let GroupLimits { concurrency, rate, .. } = limits.groups;
+            return limits.groups.has_any().then_some(Bounds { concurrency, rate, depth: None });
+        }
         return Some(Bounds { concurrency: limits.concurrency, rate: limits.rate, depth: limits.max_depth });
     };
     let def = program.task(function)?.def;
     if run.scenario.renames(Some(function)) || def.queue != queue.name() && function_named(name) != Some(function) {
+        return None;
+    }
+    // A stray gets the group limits of the queue that it is in.
+    let has_group_limits = |version| run.scenario.shared_limits(version, *queue).is_some();
+    if scope.group.is_some()
+        && def.queue != queue.name()
+        && [Version::V1, Version::V2].into_iter().any(has_group_limits)
+    {
         return None;
     }
     let (concurrency, rate) =

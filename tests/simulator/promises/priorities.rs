@@ -6,7 +6,7 @@ use dtq::types::{ErrorKind, Status, TaskId, TaskSummary};
 use super::{LimitMonitor, Promise};
 use crate::ledger::{Event, Ledger};
 use crate::program::{Run, function_named};
-use crate::scenario::{Function, Kind, TaskOption, Version};
+use crate::scenario::{Function, Kind, Queue, TaskOption, Version};
 
 /// Checks the starts of the tasks that were ready in a listing. `events` are those since then.
 pub(crate) fn check_priorities(run: &Run, limits: &LimitMonitor, listing: &[TaskSummary], events: &[(TaskId, Event)]) {
@@ -46,7 +46,11 @@ fn is_unlimited(run: &Run, ledger: &Ledger, limits: &LimitMonitor, task: &TaskSu
     let function = function_named(&task.task);
     let may_be_overridden = limits.named_overrides.keys().any(|(_, name)| function_named(name) == function)
         || task.group.is_some() && (!limits.paused_groups.is_empty() || !limits.overrides.is_empty());
-    [Version::V1, Version::V2].into_iter().all(|version| run.program(version).knows(&task.task))
+    let has_shared_limits =
+        |version| task.group.is_some() && run.scenario.shared_limits(version, Queue::of(&task.id)).is_some();
+    [Version::V1, Version::V2]
+        .into_iter()
+        .all(|version| run.program(version).knows(&task.task) && !has_shared_limits(version))
         && !versions(run, task)
             .any(|function| function.kind == Kind::Plain || function.options.iter().any(TaskOption::is_limit))
         && !may_be_overridden

@@ -81,7 +81,7 @@ fn an_unknown_name_or_a_bad_value_stops_the_start() {
         ("tasks.rapid", "priority = 1", "no task named `rapid`"),
         ("queue-limits.mail", "concurrency = 1", "no queue named `mail`: define it in the code"),
         ("tasks.keyed", "max_atempts = 1", "did you mean `max_attempts`?"),
-        ("tasks.keyed", "queue = \"high\"", "`queue` of `keyed`: the settings file cannot set this option"),
+        ("tasks.keyed", "queue = \"high\"", "`queue` of `keyed`: the settings file has no such option"),
         ("tasks.keyed", "max_attempts = 0", "write 1 or more"),
         ("tasks.keyed", "max_attempts = \"8\"", "write the number of attempts"),
         ("tasks.keyed", "priority = 300", "from 0 (lowest) to 9"),
@@ -109,6 +109,8 @@ fn an_unknown_name_or_a_bad_value_stops_the_start() {
             assert!(ended.err.contains("dtq.toml:2: ") && ended.err.contains(words), "{line}: {}", ended.err);
         }
     }
+    let limited_twice = "[queue-limits.default]\ngroup_rate = \"1/s\"\n[tasks.for_shop]\ngroup_concurrency = 2";
+    assert!(refused(limited_twice, &[], &[]).err.contains("cannot have its own limits"));
     assert!(refused("[queues.default]\nconcurrency = 1", &[], &[]).err.contains("`[queue-limits.NAME]`"));
 }
 

@@ -19,4 +19,12 @@ async fn workflow(_flow: &dtq::Flow) {}
 #[dtq::task(policy = QUICK, group = "all", ordered(on_dead_letter = "hold"))]
 async fn holds() {}
 
+const LLM: dtq::QueueDef = dtq::queue!(name = "llm", group_concurrency = 3);
+
+#[dtq::task(queue = LLM, group = "all", rate = "1/s")]
+async fn has_its_own_limit() {}
+
+#[dtq::task(queue = LLM, group = "all", batch(size = 10, wait = "1s"))]
+async fn collects(#[each] _texts: Vec<String>) {}
+
 fn main() {}

@@ -47,8 +47,9 @@ type StoredTask = (String, Option<u32>, Option<[u32; 3]>, Option<[u32; 4]>, Opti
 
 /// Encodes the limits of a manifest as JSON.
 pub(crate) fn write_declared(manifest: &QueueManifest) -> String {
-    let queue: Option<StoredQueue> =
-        manifest.queue_limits.map(|own| (own.max_depth, own.concurrency, own.rate.map(Rate::parts), own.groups.parts()));
+    let queue: Option<StoredQueue> = manifest
+        .queue_limits
+        .map(|own| (own.max_depth, own.concurrency, own.rate.map(Rate::parts), own.groups.parts()));
     let tasks = manifest.limits.iter().cloned().map(|(name, own)| -> StoredTask {
         (name, own.concurrency, own.rate.map(Rate::parts), own.groups.map(GroupLimits::parts), own.batch_size)
     });

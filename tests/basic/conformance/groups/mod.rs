@@ -4,3 +4,4 @@ mod model;
 pub(crate) mod ordered_groups;
 mod overrides;
 mod round_robin;
+mod shared;

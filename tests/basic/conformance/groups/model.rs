@@ -1,5 +1,6 @@
 //! Random calls, compared with a model of the limits and turns of groups.
 
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use dtq::store::{Claim, DeclaredLimits};
@@ -20,6 +21,8 @@ struct Limits {
     of_group: Option<u32>,
     /// The burst, if groups have a rate.
     burst: Option<u32>,
+    /// The queue has the limits of the groups, and the tasks have several names.
+    is_shared: bool,
 }
 
 #[derive(Debug, Default)]
@@ -35,12 +38,15 @@ struct Group {
     turn: u32,
     /// The last step at which it may have lost its place. A store need not keep the place of a group that cannot start.
     latest_turn: u32,
+    /// For each name with queued tasks: in how many claims only other names of the group have started.
+    passed_over: HashMap<&'static str, u32>,
 }
 
 #[derive(Debug, Default)]
 struct Model {
     limits: Limits,
     groups: [Group; GROUPS],
+    names: HashMap<TaskId, &'static str>,
     now: u32,
     step: u32,
 }
@@ -74,7 +80,8 @@ impl Model {
         }
     }
 
-    fn enqueue(&mut self, n: usize, ids: Vec<TaskId>) {
+    fn enqueue(&mut self, n: usize, name: &'static str, ids: Vec<TaskId>) {
+        self.names.extend(ids.iter().map(|id| (id.clone(), name)));
         let group = &mut self.groups[n];
         if group.refused.is_empty() && group.queued.is_empty() {
             group.turn = self.step;
@@ -85,13 +92,16 @@ impl Model {
     /// Checks that a task may start next, and returns its group.
     fn start(&mut self, id: &TaskId) -> usize {
         self.next_step();
-        let is_first =
-            |group: &Group| group.refused.contains(id) || group.refused.is_empty() && group.queued.first() == Some(id);
+        let has_name = |other: &&TaskId| self.names[*other] == self.names[id];
+        let is_first = |group: &Group| {
+            group.refused.contains(id) || group.refused.iter().chain(&group.queued).find(has_name) == Some(id)
+        };
         let n = self.groups.iter().position(is_first).unwrap_or_else(|| panic!("{id} is first in no group: {self:?}"));
         let permitted = self.permitted();
         assert!(permitted.contains(&n), "group {n} exceeds a limit: {self:?}");
         let earlier = permitted.iter().find(|&&other| self.groups[other].latest_turn < self.groups[n].turn);
-        assert_eq!(earlier, None, "group {n} starts before its turn: {self:?}");
+        // A group has a turn for each of its names, which this model does not follow.
+        assert!(earlier.is_none() || self.limits.is_shared, "group {n} starts before its turn: {self:?}");
         let group = &mut self.groups[n];
         group.refused.retain(|other| other != id);
         group.queued.retain(|other| other != id);
@@ -100,6 +110,20 @@ impl Model {
         group.turn = self.step;
         group.latest_turn = self.step;
         n
+    }
+
+    /// Checks that no name of a group starves. `started` has the groups and the tasks of one claim.
+    fn end_claim(&mut self, started: &[(usize, Delivery)]) {
+        for (n, group) in self.groups.iter_mut().enumerate() {
+            let served = Vec::from_iter(started.iter().filter(|(of, _)| *of == n).map(|(_, one)| one.task.as_str()));
+            let queued = HashSet::<_>::from_iter(group.refused.iter().chain(&group.queued).map(|id| self.names[id]));
+            group.passed_over.retain(|name, _| queued.contains(name) && !served.contains(name));
+            for name in queued.into_iter().filter(|name| !served.is_empty() && !served.contains(name)) {
+                let claims = group.passed_over.entry(name).or_default();
+                *claims += 1;
+                assert!(*claims <= 4, "{name} starves in group {n}");
+            }
+        }
     }
 
     fn refuse(&mut self, n: usize, id: TaskId, ticks: u32) {
@@ -112,8 +136,14 @@ impl Model {
 
 async fn compare(w: &World, seed: u64, limits: Limits) {
     let rate = limits.burst.map(|burst| Rate::per_hour(6 / INTERVAL).burst(burst));
-    let groups = Some(GroupLimits::new(limits.of_group, rate));
-    w.declare_limits("a", DeclaredLimits { concurrency: limits.of_name, groups, ..DeclaredLimits::default() }).await;
+    let names: &[&str] = if limits.is_shared {
+        super::shared::declare(w, limits.of_group, rate).await;
+        &["a", "b", "c"]
+    } else {
+        let groups = Some(GroupLimits::new(limits.of_group, rate));
+        w.declare_limits("a", DeclaredLimits { concurrency: limits.of_name, groups, ..Default::default() }).await;
+        &["a"]
+    };
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut model = Model { limits, ..Model::default() };
     let mut running: Vec<(usize, Delivery)> = Vec::new();
@@ -127,12 +157,17 @@ async fn compare(w: &World, seed: u64, limits: Limits) {
                 w.advance(TICK);
                 model.now += 1;
             }
-            1 | 2 => model.enqueue(n, w.enqueue_many(rng.usize(1..6), || task("a").group(n.to_string())).await),
+            1 | 2 => {
+                let name = names[rng.usize(..names.len())];
+                model.enqueue(n, name, w.enqueue_many(rng.usize(1..6), || task(name).group(n.to_string())).await);
+            }
             3..=5 => {
                 let slots = rng.usize(1..8);
                 let started = w.claim_with(Claim { lease: DAY, ..claim_request(slots) }).await.deliveries;
                 let is_full = started.len() == slots;
-                running.extend(started.into_iter().map(|one| (model.start(&one.lease.task_id), one)));
+                let started = Vec::from_iter(started.into_iter().map(|one| (model.start(&one.lease.task_id), one)));
+                model.end_claim(&started);
+                running.extend(started);
                 assert!(is_full || model.permitted().is_empty(), "another task may start: {model:?}");
             }
             6 => {
@@ -163,7 +198,7 @@ async fn without_limits(w: &World) {
 }
 
 async fn with_concurrency_limits(w: &World) {
-    compare(w, 2, Limits { of_name: Some(6), of_group: Some(2), burst: None }).await;
+    compare(w, 2, Limits { of_name: Some(6), of_group: Some(2), ..Limits::default() }).await;
 }
 
 async fn with_a_rate(w: &World) {
@@ -171,7 +206,15 @@ async fn with_a_rate(w: &World) {
 }
 
 async fn with_all_limits_and_a_burst(w: &World) {
-    compare(w, 4, Limits { of_name: Some(5), of_group: Some(2), burst: Some(3) }).await;
+    compare(w, 4, Limits { of_name: Some(5), of_group: Some(2), burst: Some(3), is_shared: false }).await;
+}
+
+async fn with_a_shared_concurrency_limit(w: &World) {
+    compare(w, 5, Limits { of_group: Some(2), is_shared: true, ..Limits::default() }).await;
+}
+
+async fn with_a_shared_rate_and_concurrency_limit(w: &World) {
+    compare(w, 6, Limits { of_name: None, of_group: Some(2), burst: Some(3), is_shared: true }).await;
 }
 
 on_all_stores! {
@@ -179,4 +222,6 @@ on_all_stores! {
     with_concurrency_limits,
     with_a_rate,
     with_all_limits_and_a_burst,
+    with_a_shared_concurrency_limit,
+    with_a_shared_rate_and_concurrency_limit,
 }

@@ -97,8 +97,8 @@ pub trait TaskStore: Send + Sync {
     ///    A task counts towards the limits from its claim to the end of its attempt. A reclaimed task counts once.
     ///
     ///    A group's permits, rate and cooldown have a *scope*: the whole queue if that has
-    ///    [group limits](crate::types::DeclaredQueueLimits::groups), and otherwise one task name. The names in a scope take
-    ///    turns, so that none of them starves.
+    ///    [group limits](crate::types::DeclaredQueueLimits::groups), and otherwise one task name. The names in a scope
+    ///    are served round-robin, so that none of them starves.
     ///
     ///    For each priority, a claim skips or ends at most [`BATCH`] tasks with a group, and as many without. A task that had a
     ///    group, a limit or a cooldown when it became ready is already set aside, so passing over it does not count.

@@ -30,8 +30,8 @@ pub trait WorkerStore: Send + Sync {
     /// If workers disagree about a definition or a schedule, the one that started last wins. An older one takes over when the
     /// stored value has not been declared for [`DECLARATION_TTL`](super::DECLARATION_TTL).
     ///
-    /// If they disagree about a limit, the [strictest](super::Strictest) applies. If one gives the queue group limits, the
-    /// group limits that the others give to its tasks count as the queue's.
+    /// If they disagree about a limit, the [strictest](super::Strictest) applies. If one gives the queue group limits,
+    /// the group limits that the others give to its tasks count as the queue's. Strays do not contribute.
     ///
     /// A call also removes the limits of expired manifests. It judges expiry as of the *previous* time that its own
     /// manifest was declared, if there is one. So the first worker to return from an outage keeps the limits of the

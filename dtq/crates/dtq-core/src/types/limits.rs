@@ -302,9 +302,9 @@ buildable!(
         pub concurrency: Option<Limit>,
         /// Replaces the `group_rate` of the queue, or else of each task.
         pub rate: Option<Limit<Rate>>,
-        /// The concurrency limits of single tasks, by name. They take precedence.
+        /// The concurrency limits of single tasks, by name. They take precedence, unless the queue has group limits.
         pub task_concurrency: BTreeMap<String, Limit>,
-        /// The rates of single tasks, by name. They take precedence.
+        /// The same for their rates.
         pub task_rates: BTreeMap<String, Limit<Rate>>,
     }
 );
@@ -459,12 +459,20 @@ buildable!(
 );
 
 impl QueueLimits {
-    /// Returns the declared limits of each group of a task: those of the queue if it has any, and otherwise the task's own.
+    /// Returns the declared limits of each group of a task: those of the queue if it has any, and otherwise the task's
+    /// own.
     pub fn of_groups(&self, task: &str) -> GroupLimits {
         if self.declared.groups.has_any() {
             return self.declared.groups;
         }
         self.tasks.iter().find(|own| own.task == task).and_then(|own| own.groups).unwrap_or_default()
+    }
+
+    /// Returns the name under which a task's groups are counted and overridden. It is empty if the queue has group
+    /// limits.
+    #[doc(hidden)]
+    pub fn group_scope<'a>(&self, task: &'a str) -> &'a str {
+        if self.declared.groups.has_any() { "" } else { task }
     }
 
     /// Returns how many ready tasks are known to wait for something other than a worker: the sum of [`TaskLimit::throttled`],

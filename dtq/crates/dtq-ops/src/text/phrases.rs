@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 pub(crate) use dtq_core::internal::counts::{count, number};
-use dtq_core::types::{Actor, DeclaredQueueLimits, GroupOverride, Limit, Timestamp};
+use dtq_core::types::{Actor, DeclaredQueueLimits, GroupLimits, GroupOverride, Limit, Timestamp};
 
 use super::times::format_utc;
 
@@ -38,6 +38,13 @@ pub(crate) fn declared_limits(limits: &DeclaredQueueLimits) -> Option<String> {
     parts.extend(limits.groups.rate.map(|rate| format!("group rate {rate}")));
     parts.extend(limits.max_depth.map(|max| format!("depth {max}")));
     if parts.is_empty() { None } else { Some(parts.join(", ")) }
+}
+
+/// Describes the limits of a group, such as `concurrency 1 and rate 100/m`, if there are any.
+pub(crate) fn group_limits(limits: GroupLimits) -> Option<String> {
+    let mut parts = Vec::from_iter(limits.concurrency.map(|max| format!("concurrency {max}")));
+    parts.extend(limits.rate.map(|rate| format!("rate {rate}")));
+    if parts.is_empty() { None } else { Some(list(&parts)) }
 }
 
 /// Describes the limits that an operator has set for a group, such as `concurrency 5, rate 1/s for charge`, if there are any.

@@ -129,10 +129,10 @@ BEGIN
         _concurrency := 0;
     ELSIF FOUND THEN
         -- An override replaces the declared limit, and -1 lifts it. The empty name stands for all tasks.
-        _concurrency := nullif(coalesce(_own.concurrency -> _limits.name, _own.concurrency -> '', to_jsonb(_concurrency)), '-1');
+        _concurrency := nullif(coalesce(_own.concurrency -> _scope, _own.concurrency -> '', to_jsonb(_concurrency)), '-1');
         -- An operator's limit counts whole batches. A task with batches cannot declare `group_concurrency`.
         _concurrency := _concurrency * coalesce((_declared ->> 'batch_size')::bigint, 1);
-        _rate := nullif(coalesce(_own.rates -> _limits.name, _own.rates -> '', _rate), '-1');
+        _rate := nullif(coalesce(_own.rates -> _scope, _own.rates -> '', _rate), '-1');
     END IF;
 
     IF _concurrency IS NOT NULL THEN

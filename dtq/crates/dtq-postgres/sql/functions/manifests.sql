@@ -37,9 +37,9 @@ DECLARE
     _has_changed boolean;
 BEGIN
     IF _of_queue ?| '{group_concurrency,group_rate}' THEN
-        -- Another version may give the tasks group limits of their own.
+        -- Another version may give the queue's tasks group limits of their own. A manifest without `queue_limits` has only strays.
         _of_queue := stricter(_of_queue, coalesce(strictest(value - '{concurrency,rate,has_groups,batch_size}'::text[]), '{}'))
-        FROM jsonb_each(_of_tasks);
+        FROM manifests, jsonb_each(task_limits) WHERE queue = _name AND queue_limits IS NOT NULL;
     END IF;
     UPDATE queues SET declared = _of_queue WHERE id = _queue AND declared <> _of_queue;
     _has_changed := FOUND;

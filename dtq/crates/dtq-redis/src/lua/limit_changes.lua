@@ -112,8 +112,11 @@ end
 local function write_override(q, group, own)
   overrides.write(q, group, own)
   limits.catch_up(q)
+  local is_rescored = {}
   for name in pairs(config.read(q).priorities or {}) do
-    round_robin.rescore(q, name, group)
+    local scope = config.scope(q, name)
+    if not is_rescored[scope] then round_robin.rescore(q, name, group) end
+    is_rescored[scope] = true
     eligible.invalidate(q, name)
   end
   queue.notify(q)

@@ -88,12 +88,12 @@ impl Group {
     ///
     /// [`concurrency`](LimitChanges::concurrency) and [`rate`](LimitChanges::rate) replace the `group_concurrency` and the
     /// `group_rate` of the queue. If it has neither, they replace those of every task, and each task name is counted
-    /// separately. [`task_concurrency`](LimitChanges::task_concurrency) and [`task_rate`](LimitChanges::task_rate) do so for
-    /// one task. The limits of task names and of the whole queue still apply.
+    /// separately. [`task_concurrency`](LimitChanges::task_concurrency) and [`task_rate`](LimitChanges::task_rate) do
+    /// so for one task. The limits of task names and of the whole queue still apply.
     ///
     /// # Errors
-    /// See [`Group::pause`]. [`StoreError::InvalidGroup`] refuses a depth limit, and a limit for one task if the queue has
-    /// group limits.
+    /// See [`Group::pause`]. [`StoreError::InvalidGroup`] refuses a depth limit, and a limit for one task if the queue
+    /// has group limits.
     pub async fn set_limits(&self, changes: LimitChanges, reason: impl Into<String>) -> Result<(), StoreError> {
         if changes.overrides().depth.is_some() {
             return Err(self.invalid("a group has no depth limit; set it for the whole queue"));

@@ -31,7 +31,7 @@ pub use crate::handler::{ExecutionCall, HandlerFuture};
 use crate::task::config::Config;
 use crate::task::definition::TaskDef;
 pub use crate::task::keys::Keys;
-use crate::task::shared_options::{constant_conflict, queue_def};
+use crate::task::shared_options::{conflict_with_queue, queue_def};
 
 /// The remedy for a stored task whose name no function has.
 pub const IF_RENAMED: &str =
@@ -170,7 +170,8 @@ impl Registry {
         }
     }
 
-    /// Creates a registry of these tasks only, with their configured options. A task that is registered twice is kept once.
+    /// Creates a registry of these tasks only, with their configured options. A task that is registered twice is kept
+    /// once.
     ///
     /// # Errors
     /// Returns an error when there are no tasks, when two have the same name, or when a name or an option is invalid.
@@ -214,8 +215,8 @@ impl Registry {
             }
             *def = TaskDef { queue_limits: self.queue_limits.get(def.queue).copied(), ..config.apply(def) };
             config.check(def)?;
-            if let Some(conflict) = constant_conflict(def) {
-                return Err(format!("the task at {}: {conflict}", def.location));
+            if let Some(conflict) = conflict_with_queue(def) {
+                return Err(format!("task `{}` at {}: {conflict}", def.name, def.location));
             }
         }
         linked::declarations().try_for_each(|declared| config.check(&config.apply(&declared.def)))?;

@@ -202,9 +202,9 @@ impl TaskDef {
     }
 
     /// Returns true if it has a concurrency limit or a rate, for its name, its groups or its batches.
-    pub(crate) fn has_limits(&self) -> bool {
-        let of_batches = self.batch.and_then(|batch| batch.concurrency);
-        let limits_concurrency = self.concurrency.is_some() || self.group_concurrency.is_some() || of_batches.is_some();
+    pub(crate) const fn has_limits(&self) -> bool {
+        let limits_batches = matches!(self.batch, Some(BatchOptions { concurrency: Some(_), .. }));
+        let limits_concurrency = self.concurrency.is_some() || self.group_concurrency.is_some() || limits_batches;
         let limits_rate = self.rate.is_some() || self.group_rate.is_some();
         limits_concurrency || limits_rate
     }

@@ -43,7 +43,15 @@ pub struct QueueDef {
 
 /// Creates a queue without limits.
 pub const fn queue_def(name: &'static str) -> QueueDef {
-    QueueDef { name, max_depth: None, concurrency: None, rate: None, group_concurrency: None, group_rate: None, burst: None }
+    QueueDef {
+        name,
+        max_depth: None,
+        concurrency: None,
+        rate: None,
+        group_concurrency: None,
+        group_rate: None,
+        burst: None,
+    }
 }
 
 impl QueueDef {
@@ -113,18 +121,28 @@ pub(super) const fn limits_attempts(def: &TaskDef) -> bool {
     !has_default_attempts || def.policy.max_crashes != Policy::DEFAULT.max_crashes
 }
 
-/// Returns a conflict between options that the macro cannot see, because they come from constants or from the
-/// configuration. The compiler reports the former, and the registry the latter.
+/// Returns a conflict between options that the macro cannot see, because they come from constants. The compiler reports it.
 pub const fn constant_conflict(def: &TaskDef) -> Option<&'static str> {
-    let of_queue = if let Some(limits) = def.queue_limits { limits.groups } else { GroupLimits::new(None, None) };
     if def.workflow && limits_attempts(def) {
         Some("a workflow cannot use a `policy` with `max_attempts` or `max_crashes`: move `policy` to its steps")
     } else if matches!(def.ordered, Some(OnDeadLetter::Hold)) && !def.policy.dead_letter {
         Some("only a dead letter can hold an ordered group: write `dead_letter = true`")
-    } else if of_queue.has_any() && (def.group_concurrency.is_some() || def.group_rate.is_some()) {
-        Some("the queue already limits each group: remove `group_concurrency` and `group_rate` from the task")
-    } else if of_queue.concurrency.is_some() && def.batch.is_some() && def.group.is_some() {
-        Some("the queue's `group_concurrency` counts tasks, so it would keep batches small: use another queue")
+    } else {
+        conflict_with_queue(def)
+    }
+}
+
+/// Returns why a task does not fit the group limits of its queue.
+///
+/// A task that needs both a permit of its name and one that other names share could wait forever, because the two may
+/// never be free at the same moment.
+pub(crate) const fn conflict_with_queue(def: &TaskDef) -> Option<&'static str> {
+    let shares_limits = def.group.is_some() && matches!(def.queue_limits, Some(limits) if limits.groups.has_any());
+    if shares_limits && (def.has_limits() || def.batch.is_some()) {
+        Some(
+            "the queue limits each group, so a task with a group cannot have its own limits or `batch`: move the limits \
+             to the queue, or the task to another one",
+        )
     } else {
         None
     }

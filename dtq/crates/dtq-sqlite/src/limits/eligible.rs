@@ -82,8 +82,11 @@ impl TaskLimits {
         );
         let read = |row: &Row<'_>| {
             let first = Rules::COLUMN_COUNT;
-            let state =
-                NameState { rules: Rules::read(row, queue.group_limits)?, has_parked: row.get(first)?, rescore_after: row.get(first + 1)? };
+            let state = NameState {
+                rules: Rules::read(row, queue.group_limits)?,
+                has_parked: row.get(first)?,
+                rescore_after: row.get(first + 1)?,
+            };
             let usage = usage_at(row, first + 2)?;
             Ok(NameRow { state, usage, queue_has_overrides: row.get(first + 5)? })
         };

@@ -4,9 +4,9 @@
 //! free permit is served next. A group that joins or has started a task moves to the back: its `next_start` becomes the current
 //! time, or a later one if its rate or a cooldown requires that.
 //!
-//! That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. A turn
-//! that is deferred keeps its `sequence`, so that it precedes the one that has used up the rate. If times may be too late,
-//! claims compute them again in batches, which is called *rescoring*.
+//! That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits.
+//! A turn that is deferred keeps its `sequence`, so that it precedes the one that has used up the rate. If times may be
+//! too late, claims compute them again in batches, which is called *rescoring*.
 
 use dtq_core::store::{BATCH, override_text};
 use dtq_core::types::{GroupLimits, Priority, RateUsage, Timestamp, WorkerId};
@@ -84,7 +84,7 @@ impl GroupState {
         let own = row.get::<Option<String>>(col!("json"))?.map(|json| override_text::read(String::new(), &json));
         Ok(Self {
             limits: own.map_or(declared, |own| {
-                let GroupLimits { concurrency, rate, .. } = own.limits_of(&rules.name, declared);
+                let GroupLimits { concurrency, rate, .. } = own.limits_of(rules.scope(), declared);
                 // An operator's limit counts whole batches, unless other tasks share it.
                 let batch_size = rules.batch_size.filter(|_| rules.shared.is_none()).unwrap_or(1);
                 GroupLimits::new(concurrency.map(|max| max.saturating_mul(batch_size)), rate)

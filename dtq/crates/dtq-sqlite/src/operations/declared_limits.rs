@@ -46,17 +46,22 @@ fn apply_strictest(txn: &mut Txn<'_>, queue: &QueueName) -> JobResult<()> {
     let sql = "SELECT json FROM declared_limits WHERE queue = ?1 ORDER BY manifest";
     let current = txn.conn.query_all(sql, [queue.as_str()], |row| Ok(read_declared(queue, &row.get::<String>(0)?)))?;
     let mut of_queue = None;
+    let mut of_own_groups = GroupLimits::default();
     let mut tasks: BTreeMap<String, DeclaredLimits> = BTreeMap::new();
     for manifest in current.into_iter().flatten() {
         of_queue = of_queue.strictest(manifest.queue_limits);
         for (name, limits) in manifest.limits {
+            // A manifest without limits of the queue has only strays.
+            if manifest.queue_limits.is_some() {
+                of_own_groups = of_own_groups.strictest(limits.groups.unwrap_or_default());
+            }
             let merged = tasks.entry(name).or_insert_with(|| limits.clone());
             *merged = std::mem::take(merged).strictest(limits);
         }
     }
     if let Some(of_queue) = of_queue.as_mut().filter(|limits| limits.groups.has_any()) {
-        // Another version may give the tasks group limits of their own.
-        of_queue.groups = tasks.values().filter_map(|task| task.groups).fold(of_queue.groups, Strictest::strictest);
+        // Another version may give the queue's tasks group limits of their own.
+        of_queue.groups = of_queue.groups.strictest(of_own_groups);
     }
 
     // A declaration without limits does not create the queue.

@@ -92,7 +92,7 @@ pub(super) fn forms_for_any(visit: &Visit, queue: &QueueName) -> Markup {
         "",
     );
     let limits_help = "Without a task, these limits replace the declared ones of every task, even if those are lower. \
-                       Each task name is counted separately. Leave a limit empty to keep it.";
+                       If the queue has group limits, leave the task out. Leave a limit empty to keep it.";
     html! {
         div.actions.more {
             (form().ask("Pause a group", pause_help, &[("pause-group", "Pause the group")]))

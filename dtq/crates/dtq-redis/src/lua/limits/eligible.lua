@@ -19,6 +19,8 @@ local queue = require('queue')
 local rate = require('limits/rate')
 local round_robin = require('limits/round_robin')
 
+local NONE = {}
+
 local eligible = {}
 
 local function key(q) return q.root .. 'eligible' end
@@ -78,13 +80,13 @@ end
 
 -- Writes the buffered changes to parked tasks and groups.
 function eligible.flush_lanes(q)
-  round_robin.flush(q, q.stale_names)
-  if not q.released then return end
-  for name, groups in pairs(q.released) do
+  -- The tasks that have waited for a permit precede those that the end of its holder has made ready.
+  for name, groups in pairs(q.released or NONE) do
     round_robin.rejoin(q, name, groups)
     for _, peer in ipairs(config.peers(q, name)) do q.stale_names[peer] = true end
   end
   q.released = nil
+  round_robin.flush(q, q.stale_names)
 end
 
 -- Writes all buffered changes, and examines the stale names again.

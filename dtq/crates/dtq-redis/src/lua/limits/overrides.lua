@@ -28,11 +28,11 @@ function overrides.get(q, group)
   return q.overrides[group]
 end
 
--- Returns the first limit that exists: the override for the task name, the override for every task, the declared limit.
+-- Returns the first limit that exists: the override for the scope, the override for every task, the declared limit.
 -- Returns nil or false if there is none, or if the override is -1, which removes the declared limit.
-local function effective(by_task, name, declared)
+local function effective(by_task, scope, declared)
   if not by_task then return declared end
-  local limit = by_task[name] or by_task[''] or declared
+  local limit = by_task[scope] or by_task[''] or declared
   return limit ~= -1 and limit
 end
 
@@ -44,11 +44,11 @@ function overrides.limits_of(q, name, group)
   if not own then return rules.group_concurrency, rules.group_rate end
 
   local concurrency = 0
-  if not own.paused then concurrency = effective(own.concurrency, name, rules.group_concurrency) end
+  if not own.paused then concurrency = effective(own.concurrency, rules.scope, rules.group_concurrency) end
   -- A batch task cannot declare `group_concurrency`, so this multiplies only an operator's limit.
   local batch_size = q.config.batch_size and q.config.batch_size[rules.scope]
   if concurrency and batch_size then concurrency = concurrency * batch_size end
-  return concurrency, effective(own.rate, name, rules.group_rate)
+  return concurrency, effective(own.rate, rules.scope, rules.group_rate)
 end
 
 -- Stores the override of a group, or deletes it if it is empty.

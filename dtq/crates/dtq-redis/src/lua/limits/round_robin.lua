@@ -16,8 +16,8 @@
 -- may be too late, claims compute them again in batches. Meanwhile the `rescoring` field of the configuration has a cursor for
 -- each such rotation.
 --
--- Task names that share the limits of a group are *peers*. Whenever the group has to wait, they join at the back in a cyclic order
--- that ends with the one that ran last, so that none of them starves.
+-- Task names that share the limits of a group are *peers*. Whenever the group has to wait, they join at the back in a cyclic
+-- order that ends with the one that ran last, so that none of them starves.
 --
 -- A claim serves a *round* at a time: a list of turns of different groups. `new_turn` describes a turn.
 --
@@ -78,7 +78,8 @@ end
 
 -- Moves a list of groups to the back, or out of the rotation if they are paused. `condition`: `NX` if they join the rotation,
 -- `XX` if they must be in it, or `CH` for both. `fractions`: one for each group, if the caller has reserved them.
-local function move_to_back(q, name, rotation, groups, condition, fractions)
+-- `follows_peers`: a group that has to wait goes behind the others that wait for the same time.
+local function move_to_back(q, name, rotation, groups, condition, fractions, follows_peers)
   if #groups == 0 then return end
   local before = not fractions and reserve_fractions(q, #groups)
   local has_cooldowns = cooldowns.has_groups(q, name)
@@ -93,6 +94,7 @@ local function move_to_back(q, name, rotation, groups, condition, fractions)
     end
     if time then
       local fraction = fractions and fractions[i] or before + i * FRACTION_GAP
+      if follows_peers and time > q.now then fraction = MAX_FRACTION end
       local millis = time > q.now and queue.digits(time) or q.now_text
       local last = #scores
       scores[last + 1] = string.format('%s.%04d', millis, math.min(MAX_FRACTION, fraction))
@@ -115,6 +117,13 @@ local function move_queued(q, name, groups, condition)
       end
       move_to_back(q, peer, rotation, queued, condition)
     end
+  end
+end
+
+-- If a group has used up a rate that a name shares, lets its peers wait for the next start, and go first then.
+local function defer_peers(q, name, group)
+  if config.scope(q, name) == '' and (round_robin.start_time(q, name, group, 0) or 0) > q.now then
+    move_queued(q, name, { group }, 'XX')
   end
 end
 
@@ -161,7 +170,7 @@ local function resize(q, lanes)
     redis.call('ZREM', sizes_key(q, rotation), unpack(emptied))
     redis.call('ZREM', rotation_key(q, rotation), unpack(emptied))
   end
-  move_to_back(q, lanes[1].name, rotation, joined, 'NX')
+  move_to_back(q, lanes[1].name, rotation, joined, 'NX', nil, config.scope(q, lanes[1].name) == '')
   return #joined > 0
 end
 
@@ -218,8 +227,8 @@ local function new_turn(name, rotation, group, size)
   }
 end
 
--- Returns a round with only the first turn of each group. Turns are checked before any of them starts, so two with the same limits
--- could exceed them together.
+-- Returns a round with only the first turn of each group. Turns are checked before any of them starts, so two with the same
+-- limits could exceed them together.
 local function without_peers(round)
   local first = {}
   local is_listed = {}
@@ -357,15 +366,14 @@ function round_robin.end_round(q, round, worker, moves_all)
   end
 
   for _, turn in ipairs(round) do
-    local has_used_shared_rate = turn.growth < 0 and config.scope(q, turn.name) == ''
-      and (round_robin.start_time(q, turn.name, turn.group, 0) or 0) > q.now
-    if has_used_shared_rate then move_queued(q, turn.name, { turn.group }, 'XX') end
+    if turn.growth < 0 then defer_peers(q, turn.name, turn.group) end
   end
 end
 
 -- Returns groups to the rotations that they have left. Called when they have released a permit.
 function round_robin.rejoin(q, name, groups)
   move_queued(q, name, groups, 'NX')
+  for _, group in ipairs(groups) do defer_peers(q, name, group) end
 end
 
 -- Computes the scores of a group again, because its TAT, its cooldown or its override has changed.

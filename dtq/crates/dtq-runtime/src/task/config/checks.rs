@@ -9,7 +9,7 @@ use dtq_core::internal::duration;
 use dtq_core::types::{MissedRunPolicy, OverlapPolicy};
 
 use crate::task::definition::TaskDef;
-use crate::task::shared_options::{QueueDef, constant_conflict};
+use crate::task::shared_options::{QueueDef, conflict_with_queue, constant_conflict};
 
 const CENTURY: Duration = Duration::from_millis(duration::CENTURY);
 const NOT_ZERO: &str = "write 1 or more";
@@ -54,7 +54,8 @@ pub(super) fn conflict(option: &str, def: &TaskDef) -> Option<String> {
         "group_concurrency" | "group_rate" if def.group.is_none() => "it requires a `group` in the attribute",
         "group_concurrency" if def.ordered.is_some() => "an ordered group runs one task at a time: remove this option",
         "burst" if def.rate.is_none() && def.group_rate.is_none() => NEEDS_RATE,
-        "dead_letter" | "group_concurrency" | "group_rate" => constant_conflict(def)?,
+        "dead_letter" if def.ordered.is_some() => constant_conflict(def)?,
+        _ if is_limit => conflict_with_queue(def)?,
         _ => return None,
     };
     Some(problem.to_owned())

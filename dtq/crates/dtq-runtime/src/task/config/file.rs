@@ -92,7 +92,7 @@ impl Config {
 fn set<C>(setters: &[Setter<C>], config: &mut C, option: &str, value: &Value) -> Result<(), String> {
     let Some((_, set)) = setters.iter().find(|(name, _)| *name == option) else {
         let known = Vec::from_iter(setters.iter().map(|(name, _)| *name));
-        return Err(format!("the settings file cannot set this option; {}", suggest::hint(option, &known)));
+        return Err(format!("the settings file has no such option in this table; {}", suggest::hint(option, &known)));
     };
     set(config, value).map(drop)
 }

@@ -108,11 +108,11 @@ impl WorkerState {
         if let Some(group) = &task.group
             && let Some(overrides) = self.client.queue(queue).group(group).overrides().await?
         {
-            of_group = overrides.limits_of(&task.task, of_group);
+            of_group = overrides.limits_of(limits.group_scope(&task.task), of_group);
         }
 
         let name = Some(task.task.clone());
-        let scope = if limits.declared.groups.has_any() { None } else { name.clone() };
+        let scope = Some(limits.group_scope(&task.task).to_owned());
         let rates = [
             (None, None, limits.rate),
             (name, None, own.and_then(|own| own.rate().bound())),

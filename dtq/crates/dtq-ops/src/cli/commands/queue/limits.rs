@@ -14,7 +14,7 @@ use crate::cli::error::CliResult;
 use crate::cli::output::{Cell, Style, Table, escape, name_column, note, number_column, span};
 use crate::cli::session::Session;
 use crate::common::groups::{self, starts_per_second};
-use crate::text::phrases::{count, count_are, declared_limits, group_name, own_limits};
+use crate::text::phrases::{count, count_are, declared_limits, group_limits, group_name, own_limits};
 use crate::views;
 
 /// The limits to show or to change.
@@ -137,6 +137,13 @@ impl Limits {
             ("paused", pause_cell(own.paused.as_ref(), now)),
             ("limits", own_limits(&own).unwrap_or_else(|| "as declared".into()).into()),
         ];
+        if limits.declared.groups.has_any() {
+            let shared = group_limits(own.limits_of("", limits.declared.groups));
+            rows.push(("all tasks share", shared.unwrap_or_else(|| "no limit".into()).into()));
+            if !own.task_concurrency.is_empty() || !own.task_rates.is_empty() {
+                note("the limits for single tasks do not apply in this queue: remove them with --reset");
+            }
+        }
         rows.extend(queued.map(|queued| ("queued", queued.into())));
         rows.extend(limits.paused.as_ref().map(|pause| ("queue paused", pause_cell(Some(pause), now))));
         session.out.key_values(&rows)?;
@@ -208,15 +215,12 @@ fn show_tasks_of_group(session: &mut Session, own: &GroupOverride, limits: &Queu
         number_column("declared"),
         number_column("rate"),
         number_column("declared"),
-        name_column("rate limited for"),
+        name_column("cooldown"),
     ]);
     let mut notes = Vec::new();
-    if limits.declared.groups.has_any() {
-        notes.push("All tasks of the group share these limits.".to_owned());
-    }
     for task in limits.tasks.iter().filter(|task| task.groups.is_some() || task.queued_groups > 0) {
         let declared = limits.of_groups(&task.task);
-        let effective = own.limits_of(&task.task, declared);
+        let effective = own.limits_of(limits.group_scope(&task.task), declared);
         let listed = task.busiest_groups.iter().find(|listed| listed.group == own.group);
         let cooldown_until = listed.and_then(|listed| listed.rate_limited_until).max(task.rate_limited_until);
         table.row([
@@ -229,7 +233,7 @@ fn show_tasks_of_group(session: &mut Session, own: &GroupOverride, limits: &Queu
         ]);
         notes.extend(lower_limits(limits, task, effective));
     }
-    table.hide_if_empty("rate limited for");
+    table.hide_if_empty("cooldown");
     session.out.write("\n")?;
     session.out.table(&table, "no task of this queue is known to have groups")?;
     notes.iter().try_for_each(|note| session.out.line(note))
@@ -286,11 +290,8 @@ fn show_task_limits(session: &mut Session, queue: &QueueName, limits: &QueueLimi
     session.out.write("\n")?;
     session.out.table(&table, "")?;
     for task in &limits.tasks {
-        let Some(groups) = task.groups.filter(|_| !limits.declared.groups.has_any()) else { continue };
-        let concurrency = groups.concurrency.map(|max| format!("concurrency {max}"));
-        let bounds: Vec<_> = concurrency.into_iter().chain(groups.rate.map(|rate| format!("rate {rate}"))).collect();
-        if !bounds.is_empty() {
-            session.out.write(&format!("Each group of {} has {}.\n", escape(&task.task), bounds.join(" and ")))?;
+        if let Some(bounds) = task.groups.filter(|_| !limits.declared.groups.has_any()).and_then(group_limits) {
+            session.out.write(&format!("Each group of {} has {bounds}.\n", escape(&task.task)))?;
         }
     }
     super::print_rate_limited(session, queue, limits, now)?;
@@ -325,7 +326,7 @@ fn show_held_groups(session: &mut Session, limits: &QueueLimits, now: Timestamp)
 
 /// Prints the groups of a task with the most queued tasks.
 fn show_groups(session: &mut Session, task: &TaskLimit, now: Timestamp) -> CliResult {
-    let mut table = Table::new(&[name_column("group"), number_column("queued"), name_column("rate limited for")]);
+    let mut table = Table::new(&[name_column("group"), number_column("queued"), name_column("cooldown")]);
     for QueuedGroup { group, queued, rate_limited_until: cooldown_until, .. } in &task.busiest_groups {
         let cooldown = cooldown_until.map(|until| span(until.since(now))).unwrap_or_default();
         table.row([group_name(group).into(), (*queued).into(), cooldown.into()]);
