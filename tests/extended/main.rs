@@ -8,6 +8,7 @@ mod full_disk;
 mod installed;
 mod instructions;
 mod many_schedules;
+mod many_watchers;
 mod outbox;
 mod packaging;
 mod python_producer;

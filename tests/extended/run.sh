@@ -100,7 +100,7 @@ tools() {
     cargo build-programs --locked
     # Each browser has several processes, so fewer tests run at once.
     RUST_TEST_THREADS=5 run_tests extended \
-        --skip=packaging:: --skip=instructions:: --skip=topologies:: --skip=outbox:: --skip=many_schedules::
+        --skip=packaging:: --skip=instructions:: --skip=topologies:: --skip=outbox:: --skip=many_
 }
 
 costs() {
@@ -118,6 +118,8 @@ full-sizes() {
     run_tests runtime,standard,transactions --skip=::postgres:: --skip=::simulated:: --skip=follows_the_model
     step "100,000 schedules on each store"
     run_tests extended many_schedules:: --nocapture
+    step "1,000 watchers on each store"
+    run_tests extended many_watchers:: --nocapture
 }
 
 models() {

@@ -15,7 +15,7 @@ impl World {
         let progress = Some((Fraction::new(0.5), "half".to_owned()));
         let lines = vec!["a line".to_owned()];
         let checkpoint = Some("[7]".into());
-        let report = Report { lease: of.lease.clone(), progress, lines, first_line: 0, checkpoint };
+        let report = Report { lease: of.lease.clone(), progress, lines, offset: 0, continues_log: false, checkpoint };
         assert_eq!(self.store().report(vec![report]).await.expect("report"), [true]);
     }
 

@@ -141,7 +141,8 @@ async fn what_a_running_task_reports_is_shown(w: &World) {
             lease: delivery.lease.clone(),
             progress: Some((dtq::types::Fraction::new(0.4), "row 4".into())),
             lines: vec!["began".into(), "half \u{1b}[2J".into()],
-            first_line: 0,
+            offset: 0,
+            continues_log: false,
             checkpoint: Some(r#"{"row":4}"#.into()),
         }])
         .await
@@ -158,6 +159,13 @@ async fn what_a_running_task_reports_is_shown(w: &World) {
     let record = fixture.json(&["get", &id]).remove(0);
     assert_eq!((&record["progress"]["done"], &record["progress"]["message"]), (&0.4.into(), &"row 4".into()));
     assert_eq!((&record["checkpoint"]["row"], &record["log"][1]["text"]), (&4.into(), &"half \u{1b}[2J".into()));
+
+    w.fail(&delivery).await;
+    let followed = fixture.dtq(&["get", &id, "--follow"]);
+    let expected = "AT began\nAT half \\u{1b}[2J\n[40.0%] row 4\nid:";
+    assert!(followed.code == Some(1) && tidy(&followed.out).starts_with(expected), "{followed:?}");
+    let events = json_lines(&fixture.dtq(&["get", &id, "--follow", "--json"]).out);
+    assert_eq!((&events[1]["event"], &events[3]["status"]), (&"log".into(), &"dead_lettered".into()));
 }
 
 async fn a_task_that_never_started_has_no_attempt(w: &World) {

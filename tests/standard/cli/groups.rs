@@ -101,7 +101,7 @@ async fn a_queue_that_a_paused_group_has_filled_is_reported(w: &World) {
 
 async fn a_group_is_shown_with_everything_that_limits_it(w: &World) {
     let fixture = ProgramFixture::new(w);
-    w.enqueue(task("a").group("7")).await;
+    let id = w.enqueue(task("a").group("7")).await;
     fixture.dtq(&["queue", "pause", "default"]);
     fixture.dtq(&["queue", "limits", "default", "--concurrency", "2", "--rate", "9/s"]);
     let shown = fixture.dtq(&["queue", "limits", "default", "--group", "7", "--concurrency", "5", "--rate", "1/s"]).out;
@@ -111,6 +111,8 @@ async fn a_group_is_shown_with_everything_that_limits_it(w: &World) {
     }
     assert!(!shown.contains("lower rate limit"), "{shown}");
     assert!(fixture.stdout(&["status"]).contains("default: 1 group is overridden"));
+    let shown = fixture.stdout(&["get", &id.to_string()]);
+    assert!(shown.contains("queued, its group is limited to concurrency 5 and rate 1/s"), "{shown}");
 }
 
 on_all_stores! {

@@ -67,7 +67,7 @@ async fn a_mistyped_group_and_the_effects_of_a_pause_are_shown(w: &World) {
     open(w, &task_page).await.shows("It is ready for a worker.");
 
     page.press("Pause the group", &[("group", "ctl")]).await;
-    open(w, &task_page).await.shows("Its group is paused.");
+    open(w, &task_page).await.shows("but its group is paused.");
     w.set_limits(LimitChanges::new().depth(1)).await;
     open(w, "/overview").await.shows("default is full and rejects new tasks.");
 }

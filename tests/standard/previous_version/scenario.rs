@@ -105,7 +105,10 @@ async fn first_attempts(w: &World) -> String {
     w.store().end_once(end).await.unwrap();
     let progress = Some((Fraction::new(0.5), "half".into()));
     let lines = vec!["a line".into()];
-    w.store().report(vec![Report { lease, progress, lines, first_line: 0, checkpoint }]).await.unwrap();
+    w.store()
+        .report(vec![Report { lease, progress, lines, offset: 0, continues_log: false, checkpoint }])
+        .await
+        .unwrap();
     w.renew(&[&all[6].lease]).await;
     w.succeed(plain).await;
     w.retry(retried, MINUTE).await;

@@ -61,7 +61,8 @@ async fn raw_keys_the_lease_of_a_lost_task_cannot_change_a_new_task_with_its_id(
             lease: lost.lease.clone(),
             progress: None,
             lines: vec![],
-            first_line: 0,
+            offset: 0,
+            continues_log: false,
             checkpoint: Some("1".into()),
         };
         assert_eq!(w.store().report(vec![report]).await.unwrap(), [false]);

@@ -62,7 +62,7 @@ async fn a_task_gets_its_own_events_and_no_others(w: &World) {
 
 #[dtq::task(max_attempts = 1)]
 async fn logs_and_fails(how: String) -> Result<(), TaskError> {
-    for _ in 0..2 * LogLine::MAX_KEPT {
+    for _ in 0..2 * LogLine::IN_RECORD {
         tracing::info!("{}", "é".repeat(LogLine::MAX_TEXT));
     }
     tracing::error!("the last line");
@@ -80,7 +80,7 @@ async fn the_last_lines_before_a_failure_are_stored_within_the_limits(w: &World)
         let call = logs_and_fails::enqueue(how.into()).timeout(Duration::from_millis(10));
         let lines = log_of(w, &call.on(&fixture.client).await.unwrap()).await;
         assert_eq!(lines.last().unwrap(), "ERROR the last line", "{how}");
-        assert_eq!(lines.len(), LogLine::MAX_KEPT, "{how}");
+        assert!((60..=LogLine::IN_RECORD).contains(&lines.len()), "{how}: {}", lines.len());
         assert!(lines.iter().all(|line| line.len() <= LogLine::MAX_TEXT), "{how}");
     }
     worker.stop().await;

@@ -305,7 +305,8 @@ async fn each_role_lacks_exactly_the_fields_that_are_not_listed(w: &World) {
         lease: attempt.lease.clone(),
         progress: Some((Fraction::new(0.5), "t0ps3cret".into())),
         lines: vec!["t0ps3cret".into()],
-        first_line: 0,
+        offset: 0,
+        continues_log: false,
         checkpoint: Some("1".into()),
     };
     w.store().report(vec![report]).await.unwrap();
@@ -323,7 +324,8 @@ async fn each_role_lacks_exactly_the_fields_that_are_not_listed(w: &World) {
     for (role, expected) in [("read", &of_reader[..]), ("submit", &["worker"])] {
         let mut hidden = BTreeSet::new();
         for (route, roles) in routes::documented(&api).await {
-            if route.starts_with("GET") && roles.contains(&json!(role)) {
+            // events.rs checks the stream of a task.
+            if route.starts_with("GET") && !route.ends_with("/watch") && roles.contains(&json!(role)) {
                 let request =
                     route.replace("{id}", &id.to_string()).replace("{queue}", "default").replace(['{', '}'], "");
                 let full = api.send_as("operate", &request, &Value::Null).await;

@@ -56,4 +56,33 @@ async fn dropped_events_are_a_gap(w: &World) {
     assert_eq!(api.get(&format!("/events?after={later}")).await["gap"], false);
 }
 
-on_all_stores!(a_stream_begins_now_and_continues_after_its_last_id, dropped_events_are_a_gap,);
+async fn a_task_is_followed_with_the_rights_of_get(w: &World) {
+    let api = Api::new(w).await;
+    let headers = ["role: submit", "Content-Type: application/json"];
+    let call = json!({ "task": "x", "payload": { "card": "t0ps3cret" } });
+    let id = id_of(&api.send("POST /tasks", &headers, &call.to_string()).await.body);
+    let request = format!("GET /tasks/{id}/watch");
+    let mut live = http::begin(&api.address, &format!("GET /dtq/api/v1/tasks/{id}/watch"), &["role: submit"], "").await;
+    read_until(&mut live, "event: status\ndata: {\"attempt\":1,\"event\":\"status\",\"status\":\"queued\"}").await;
+    let attempt = w.claim_one().await;
+    w.report_everything(&attempt).await;
+    read_until(&mut live, "event: log\nid: 38\ndata: ").await;
+    w.succeed(&attempt).await;
+    read_until(&mut live, "event: finished").await;
+
+    for (role, sees_data, sees_worker) in [("operate", true, true), ("submit", true, false), ("read", false, true)] {
+        let text = api.send(&request, &[&format!("role: {role}")], "").await.text;
+        let seen = ["a line", "half", "t0ps3cret", "\"w1", "succeeded"].map(|words| text.contains(words));
+        assert_eq!(seen, [sees_data, sees_data, sees_data, sees_worker, true], "{role}: {text}");
+    }
+    assert_eq!(api.send(&request, &["role: submit as another"], "").await.status, 404);
+    let resumed = api.send(&request, &["role: operate", "Last-Event-ID: 38"], "").await.text;
+    assert!(!resumed.contains("event: log") && resumed.contains("event: finished"), "{resumed}");
+    assert_eq!(api.send(&format!("{request}?after=x"), &["role: operate"], "").await.status, 422);
+}
+
+on_all_stores!(
+    a_stream_begins_now_and_continues_after_its_last_id,
+    dropped_events_are_a_gap,
+    a_task_is_followed_with_the_rights_of_get,
+);

@@ -125,7 +125,7 @@ operations! {
         heartbeat deregister declare release_receipts identity
         add_to_series try_lock_sampling set_session;
     Read:
-        next_work may_start get find_by_key list history steps with_unreadable_signals prunable_bytes
+        next_work may_start get read_reports find_by_key list history steps with_unreadable_signals prunable_bytes
         queue_status limits group_overrides schedules fleet series has_session once_results definitions;
 }
 

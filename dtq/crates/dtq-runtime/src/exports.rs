@@ -9,7 +9,7 @@ pub use dtq_core::types::{Idempotency, UNLIMITED_ATTEMPTS, UniqueMode};
 pub use crate::admin::{DecodeError, RowPage, TaskList, TaskRow};
 pub use crate::client::{
     ActionCall, Call, CallMany, Calls, Client, ClientLimits, ClientScope, EnqueueError, Group, Handle, KeyLookup,
-    NewSchedule, Queue, ResultError, ScheduleError, ScheduleInfo, SchedulePage, Schedules,
+    NewSchedule, Queue, ResultError, ScheduleError, ScheduleInfo, SchedulePage, Schedules, Update, Watch,
 };
 pub use crate::context::Context;
 pub use crate::context::once::{OnceFuture, OnceValue};

@@ -93,11 +93,13 @@ SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || pr
 FROM derived;
 
 -- name: reports
--- `log_lease` and `log_lines` only detect a repeated report. No lease has the number 0, so the next report starts a new count.
-SELECT task, checkpoint, 0 AS log_lease, 0 AS log_lines,
-       iif(done IS NULL, NULL, json_object('millionths', done, 'message', message, 'attempt', attempt, 'at', at)) AS "progress:json",
-       (SELECT json_group_array(json_object('at', at, 'attempt', attempt, 'text', text)) FROM log WHERE task = reports.task) AS "log:json"
+-- `log_lease` and `log_written` only detect a repeated report. No lease has the number 0, so the next report starts a new count.
+SELECT task, checkpoint, 0 AS log_lease, 0 AS log_written, log_end,
+       iif(done IS NULL, NULL, json_object('millionths', done, 'message', message, 'attempt', attempt, 'at', at)) AS "progress:json"
 FROM reports;
+
+-- name: log_chunks
+SELECT task, position, at, attempt, content FROM log;
 
 -- name: keys
 SELECT queue, CASE WHEN kind = :IDEMPOTENCY THEN 'idempotency' WHEN until = :UNTIL_PERIOD_ENDS THEN 'unique_for_period' ELSE 'unique' END AS kind,

@@ -191,18 +191,19 @@ CREATE TABLE reports (
     attempt    INTEGER,             -- the attempt that reported the progress
     at         INTEGER,             -- when it was reported
     checkpoint BLOB,
-    lines_of   INTEGER,             -- the grant that last wrote to the log
-    lines      INTEGER              -- the number of lines that it wrote
+    log_grant  INTEGER,             -- the grant that last wrote to the log
+    written    INTEGER,             -- the number of bytes that it wrote
+    log_end    INTEGER NOT NULL DEFAULT 0 -- the position after the last line
 ) STRICT;
 
--- The latest lines of each task's log.
+-- The log of each task, with a row for each report that had lines. See `LogChunk` in dtq-core.
 CREATE TABLE log (
-    task    INTEGER NOT NULL, -- tasks.seq
-    n       INTEGER NOT NULL, -- 1, 2, ... in the order of writing
-    at      INTEGER NOT NULL,
-    attempt INTEGER NOT NULL,
-    text    TEXT    NOT NULL,
-    PRIMARY KEY (task, n)
+    task     INTEGER NOT NULL, -- tasks.seq
+    position INTEGER NOT NULL,
+    at       INTEGER NOT NULL,
+    attempt  INTEGER NOT NULL,
+    content  TEXT    NOT NULL,
+    PRIMARY KEY (task, position)
 ) STRICT, WITHOUT ROWID;
 
 -- Workflows that have started or have got a signal. `History` in store/workflows.rs describes the counters.

@@ -324,7 +324,7 @@ impl TaskFlags {
 
     /// Returns the flags after a report has been stored.
     pub(crate) fn with(self, report: &Report) -> Self {
-        // A log also needs the row in `reports`, which counts its lines.
+        // A log also needs the row in `reports`, which has its end.
         let mut flags = self | Self::REPORTS;
         if !report.lines.is_empty() {
             flags.insert(Self::LOG);

@@ -3,22 +3,33 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{Report, Transition};
-use dtq::types::{Delivery, Fraction, Lease, LogLine, Policy, Status};
+use dtq::store::{Report, ReportQuery, Reported, Transition};
+use dtq::types::{Delivery, Fraction, Lease, LogLine, Policy, Status, TaskId};
 use dtq_tests::{LEASE, RETENTION, World, failure, on_all_stores, task, unknown_id};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn empty(of: &Delivery) -> Report {
-    Report { lease: of.lease.clone(), progress: None, lines: Vec::new(), first_line: 0, checkpoint: None }
+    Report {
+        lease: of.lease.clone(),
+        progress: None,
+        lines: Vec::new(),
+        offset: 0,
+        continues_log: false,
+        checkpoint: None,
+    }
 }
 
 fn progress(of: &Delivery, done: f64, message: &str) -> Report {
     Report { progress: Some((Fraction::new(done), message.to_owned())), ..empty(of) }
 }
 
-fn lines(of: &Delivery, first_line: u64, lines: &[&str]) -> Report {
-    Report { lines: lines.iter().map(ToString::to_string).collect(), first_line, ..empty(of) }
+fn lines(of: &Delivery, offset: u64, lines: &[&str]) -> Report {
+    Report { lines: lines.iter().map(ToString::to_string).collect(), offset, ..empty(of) }
+}
+
+async fn read_after(w: &World, id: &TaskId, after: u64) -> Reported {
+    w.store().read_reports(id.queue(), vec![ReportQuery { id: id.clone(), after }]).await.unwrap().remove(0)
 }
 
 fn checkpoint(of: &Delivery, state: &'static str) -> Report {
@@ -75,7 +86,8 @@ async fn any_text_survives(w: &World) {
     let held = w.running(task("a")).await;
     let nasty = ["", " ", "a\nb\r\n", "nul \0 in it", "é \u{1F600} \u{2028}", "h5:x p9:", "\\n"];
     for (n, text) in nasty.iter().enumerate() {
-        let all = Report { progress: Some((Fraction::new(1.0), text.to_string())), ..lines(&held, n as u64, &[text]) };
+        let all =
+            Report { progress: Some((Fraction::new(1.0), text.to_string())), ..lines(&held, 100 * n as u64, &[text]) };
         send_reports(w, vec![all]).await;
         assert_eq!(w.record(&held.lease.task_id).await.progress.unwrap().message, *text);
     }
@@ -87,27 +99,69 @@ async fn any_text_survives(w: &World) {
     w.succeed(&held).await;
 }
 
-async fn only_the_latest_lines_are_kept(w: &World) {
-    let held = w.running(task("a")).await;
-    for n in 0..25_u64 {
-        let texts: Vec<_> = (0..10).map(|m| format!("line {}", n * 10 + m)).collect();
-        send_reports(w, vec![Report { lines: texts, first_line: n * 10, ..empty(&held) }]).await;
+/// Logs the numbers up to `10 * reports`, each padded to `width`.
+async fn write_numbers(w: &World, of: &Delivery, reports: u64, width: usize) {
+    let mut offset = 0;
+    for n in 0..reports {
+        let report =
+            Report { lines: (n * 10..n * 10 + 10).map(|n| format!("{n:width$}")).collect(), offset, ..empty(of) };
+        offset = report.written();
+        send_reports(w, vec![report]).await;
     }
-    let log = w.record(&held.lease.task_id).await.log;
-    assert_eq!(log.len(), LogLine::MAX_KEPT);
-    assert_eq!((log[0].text.as_str(), log[99].text.as_str()), ("line 150", "line 249"));
+}
+
+fn numbers(log: &[LogLine]) -> Vec<u64> {
+    log.iter().map(|line| line.text.trim().parse().unwrap()).collect()
+}
+
+async fn a_record_has_the_latest_lines_and_a_watcher_reads_all(w: &World) {
+    let held = w.running(task("a")).await;
+    let id = &held.lease.task_id;
+    assert_eq!(read_after(w, id, 0).await, Reported::default());
+    write_numbers(w, &held, 25, 1).await;
+    send_reports(w, vec![progress(&held, 0.5, "half")]).await;
+    let (record, all) = (w.record(id).await, read_after(w, id, 0).await);
+    assert_eq!(numbers(&all.log), Vec::from_iter(0..250));
+    assert_eq!((&all.log[150..], &all.progress), (&record.log[..], &record.progress));
+    assert_eq!(all.log.iter().filter(|line| line.is_first).count(), 1);
+
+    for (last_seen, first_read) in [(39, 40), (245, 240), (249, 250)] {
+        assert_eq!(read_after(w, id, all.log[last_seen].position).await.log, all.log[first_read..]);
+    }
+    assert_eq!(read_after(w, id, u64::MAX).await.log, []);
+    assert_eq!(read_after(w, &unknown_id(id.queue().as_str()), 0).await, Reported::default());
+}
+
+async fn a_log_keeps_its_latest_bytes(w: &World) {
+    let held = w.running(task("a")).await;
+    // Each line counts as 1 KiB, and a report is deleted as a whole.
+    write_numbers(w, &held, 40, 992).await;
+    let log = read_after(w, &held.lease.task_id, 0).await.log;
+    assert_eq!(numbers(&log), Vec::from_iter(140..400));
+    assert_eq!(log[259].position, 400 << 10);
+}
+
+async fn a_reply_to_watchers_is_bounded(w: &World) {
+    let held = w.running(task("a")).await;
+    write_numbers(w, &held, 25, 992).await;
+    let id = &held.lease.task_id;
+    let queries = (0..100).map(|after| ReportQuery { id: id.clone(), after }).collect();
+    let replies = w.store().read_reports(id.queue(), queries).await.unwrap();
+    assert!((1..20).contains(&replies.len()) && replies.iter().all(|reply| reply.log.len() == 250));
 }
 
 async fn a_report_sent_twice_writes_no_line_twice(w: &World) {
     let held = w.running(task("a")).await;
-    for _ in 0..2 {
-        assert_eq!(send_reports(w, vec![lines(&held, 0, &["one", "two"])]).await, [true]);
+    let first = lines(&held, 0, &["one", "two"]);
+    let second = lines(&held, first.written(), &["three"]);
+    // The worker has dropped the lines before this one, because there were too many.
+    let third = lines(&held, 1000, &["ten"]);
+    for report in [&first, &first, &second, &first, &third, &third] {
+        assert_eq!(send_reports(w, vec![report.clone()]).await, [true]);
     }
-    // A part of it was stored before, and some lines were left out because there were too many.
-    send_reports(w, vec![lines(&held, 1, &["two", "three"]), lines(&held, 9, &["ten"])]).await;
-    send_reports(w, vec![lines(&held, 9, &["ten"])]).await;
     let record = w.record(&held.lease.task_id).await;
     assert_eq!(texts(&record.log), [(1, "one"), (1, "two"), (1, "three"), (1, "ten")]);
+    assert_eq!(Vec::from_iter(record.log.iter().map(|line| line.position)), [35, 70, 107, 1035]);
 }
 
 async fn reports_are_kept_through_every_transition(w: &World) {
@@ -222,6 +276,7 @@ async fn reports_are_deleted_with_the_record(w: &World) {
         let kept = if status == Status::DeadLettered { Policy::DEAD_LETTER_RETENTION } else { RETENTION };
         w.advance(kept + MINUTE);
         assert_eq!(w.get(&held.lease.task_id).await, None, "{status}");
+        assert_eq!(read_after(w, &held.lease.task_id, 0).await, Reported::default(), "{status}");
     }
 }
 
@@ -229,7 +284,9 @@ on_all_stores! {
     what_a_running_task_reports_is_in_its_record,
     a_later_word_takes_the_place_of_an_earlier_one,
     any_text_survives,
-    only_the_latest_lines_are_kept,
+    a_record_has_the_latest_lines_and_a_watcher_reads_all,
+    a_log_keeps_its_latest_bytes,
+    a_reply_to_watchers_is_bounded,
     a_report_sent_twice_writes_no_line_twice,
     reports_are_kept_through_every_transition,
     a_reclaimed_task_has_what_the_lost_worker_reported,

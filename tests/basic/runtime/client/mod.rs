@@ -8,3 +8,4 @@ pub(crate) mod results;
 mod send_futures;
 pub(crate) mod task_keys;
 mod validation;
+mod watch;

@@ -153,7 +153,7 @@ async fn a_checkpoint_of_another_type_is_an_error_or_none_as_the_handler_wants(w
 #[dtq::task]
 async fn saves_too_much(ctx: &Context) -> Result<(), TaskError> {
     ctx.progress(0.5, "x".repeat(1000));
-    ctx.log("y".repeat(1000));
+    ctx.log("y".repeat(5000));
     Ok(ctx.checkpoint(&"z".repeat(65 * 1024))?)
 }
 
@@ -165,7 +165,10 @@ async fn what_is_too_large_is_cut_or_refused(w: &World) {
     assert_eq!(error.kind(), Some(ErrorKind::Permanent));
     assert!(error.to_string().contains("the limit is 65536"), "{error}");
     let record = w.record(handle.id()).await;
-    assert_eq!((record.progress.unwrap().message.len(), record.log[0].text.len(), record.checkpoint), (256, 512, None));
+    assert_eq!(
+        (record.progress.unwrap().message.len(), record.log[0].text.len(), record.checkpoint),
+        (256, 4096, None)
+    );
     worker.stop().await;
 }
 

@@ -6,7 +6,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::errors::Result;
-use crate::types::{Delivery, Fraction, Lease, QueueName};
+use super::reports::{Report, ReportQuery, Reported};
+use crate::types::{Delivery, Lease, QueueName};
 
 /// How long the store keeps the record of work that has [begun](AttemptStore::begin_once), but not ended.
 pub const ONCE_IN_PROGRESS_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -24,7 +25,13 @@ pub trait AttemptStore: Send + Sync {
 
     /// Stores the progress, log lines and checkpoints of running attempts. Returns true for each report whose lease is
     /// current, and discards the others. The data is deleted with the task's record. No event.
+    ///
+    /// A chunk of the log is deleted once [`KEPT_BYTES`](crate::types::LogLine::KEPT_BYTES) have followed it.
     async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>>;
+
+    /// Answers queries about tasks of a queue, in their order. It stops early once the reply is large, but always
+    /// answers the first. It only reads.
+    async fn read_reports(&self, queue: &QueueName, queries: Vec<ReportQuery>) -> Result<Vec<Reported>>;
 
     /// Begins the work of `Context::once`. It is not repeated once its result is stored, but a crash before that can repeat it.
     ///
@@ -40,22 +47,6 @@ pub trait AttemptStore: Send + Sync {
 
     /// Returns a page of the stored results of such work. `after` is [`OncePage::next`] of the previous page. It only reads.
     async fn once_results(&self, queue: &QueueName, after: Option<String>) -> Result<OncePage>;
-}
-
-/// Progress, log lines and a checkpoint of a running attempt.
-#[derive(Debug, Clone)]
-pub struct Report {
-    /// The lease of the attempt.
-    pub lease: Lease,
-    /// The progress; replaces the previous one.
-    pub progress: Option<(Fraction, String)>,
-    /// Lines for the task's log. Lines are numbered from zero in each lease, so that a repeated report stores none
-    /// twice.
-    pub lines: Vec<String>,
-    /// The number of the first line.
-    pub first_line: u64,
-    /// The state for the next attempt; replaces the previous checkpoint.
-    pub checkpoint: Option<Bytes>,
 }
 
 /// A request to begin the work of `Context::once`. Keys belong to the queue of the attempt's task.

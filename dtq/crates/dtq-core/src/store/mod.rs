@@ -26,6 +26,7 @@ mod manifest;
 #[cfg(feature = "subscribers")]
 pub mod messages;
 mod outbox;
+mod reports;
 mod schedules;
 mod schema;
 mod search;
@@ -58,7 +59,7 @@ pub use admin::{
     QueueRequest, RECORD_OVERHEAD, SMALL_PAYLOAD,
 };
 use async_trait::async_trait;
-pub use attempts::{AttemptStore, BeginOnceRequest, EndOnceRequest, ONCE_IN_PROGRESS_TTL, OncePage, OnceState, Report};
+pub use attempts::{AttemptStore, BeginOnceRequest, EndOnceRequest, ONCE_IN_PROGRESS_TTL, OncePage, OnceState};
 pub use changes::{ChangeRefusal, CheckedChanges};
 pub use errors::{Result, StoreError};
 pub use listing::{ListOrder, ListedTasks, MAX_SCAN, TaskPredicate, TaskQuery};
@@ -68,6 +69,7 @@ pub use manifest::{
     QueueManifest, Strictest,
 };
 pub use outbox::{OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome};
+pub use reports::{LogChunk, Report, ReportQuery, Reported, StoredProgress};
 pub use schedules::{
     DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, SCHEDULES_PER_CLAIM, SCHEDULES_PER_PAGE, ScheduleAction,
     ScheduleOutcome, ScheduleQuery, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, UNDECLARED_RETENTION,

@@ -76,7 +76,7 @@ impl Serialize for Fraction {
 }
 
 buildable!(
-    /// One line of a task's log. Stores keep the latest [`LogLine::MAX_KEPT`] lines of a task.
+    /// One line of a task's log.
     #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
     #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
     #[non_exhaustive]
@@ -85,16 +85,29 @@ buildable!(
         pub at: Timestamp,
         /// The attempt that wrote it.
         pub attempt: u32,
-        /// The text, truncated to [`LogLine::MAX_TEXT`] bytes.
+        /// The text, truncated to 4 KiB.
         pub text: String,
+        /// True for the first line since the function was called. The function can be called again without using an
+        /// attempt, such as after a snooze or a deployment. A workflow repeats no lines, so it has only one first line.
+        pub is_first: bool,
+        /// The cursor from which a watcher continues after this line. It increases with each line.
+        pub position: u64,
     }
 );
 
 impl LogLine {
     /// The maximum length of a line in bytes.
-    pub const MAX_TEXT: usize = 512;
-    /// The number of lines that are kept for a task: the latest ones.
-    pub const MAX_KEPT: usize = 100;
+    pub const MAX_TEXT: usize = 4096;
+    /// Stores keep at least this many bytes at the end of each log. A line counts as its length plus 32 bytes.
+    pub const KEPT_BYTES: u64 = 256 << 10;
+    /// The maximum number of lines in a [`Record`](super::Record), which has the latest ones.
+    pub const IN_RECORD: usize = 100;
+
+    /// Returns how much a line advances the position.
+    #[doc(hidden)]
+    pub const fn size_of(text: &str) -> u64 {
+        text.len() as u64 + 32
+    }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use dtq_core::types::{
 use dtq_runtime::{Client, Group, Queue};
 
 use super::overview::read_each;
+use crate::text::phrases::{group_limits, time_of_day};
 
 const LISTED: usize = QueuedGroup::LISTED as usize;
 
@@ -32,17 +33,25 @@ pub(crate) async fn override_of(queue: &Queue, group: &str) -> Result<GroupOverr
     Ok(own.unwrap_or_else(|| build!(GroupOverride { group: group.to_owned(), ..GroupOverride::default() })))
 }
 
-/// Returns true if a task is queued in a paused group.
-pub(crate) async fn is_in_paused_group(client: &Client, task: &Record) -> Result<bool, StoreError> {
-    if task.status != Status::Queued {
-        return Ok(false);
+/// Returns what in its group can keep a queued task from starting, such as `its group is paused`.
+pub(crate) async fn describe_wait(client: &Client, task: &Record) -> Result<Option<String>, StoreError> {
+    let Some(group) = task.group.as_ref().filter(|_| task.status == Status::Queued) else { return Ok(None) };
+    let queue = client.queue(task.id.queue());
+    let own = match override_of(&queue, group).await {
+        // A group with such a name can have no override.
+        Err(StoreError::InvalidGroup { .. }) => GroupOverride::default(),
+        own => own?,
+    };
+    if own.paused.is_some() {
+        return Ok(Some("its group is paused".to_owned()));
     }
-    let Some(group) = &task.group else { return Ok(false) };
-    match override_of(&client.queue(task.id.queue()), group).await {
-        // A group with such a name cannot be paused.
-        Err(StoreError::InvalidGroup { .. }) => Ok(false),
-        own => Ok(own?.paused.is_some()),
+    let limits = queue.limits().await?;
+    let mut listed = limits.tasks.iter().filter(|own| own.task == task.task).flat_map(|own| &own.busiest_groups);
+    if let Some(until) = listed.find(|listed| listed.group == *group).and_then(|listed| listed.rate_limited_until) {
+        return Ok(Some(format!("its group is in a cooldown until {} UTC", time_of_day(until))));
     }
+    let effective = own.limits_of(limits.group_scope(&task.task), limits.of_groups(&task.task));
+    Ok(group_limits(effective).map(|limits| format!("its group is limited to {limits}")))
 }
 
 /// Changes the limits of a group. `reset`: also removes those that `changes` does not mention.
@@ -112,6 +121,7 @@ pub(crate) struct LimitedGroup {
     pub(crate) task: String,
     pub(crate) queued: u64,
     declared: GroupLimits,
+    effective: GroupLimits,
 }
 
 impl GroupBacklogs {
@@ -128,18 +138,20 @@ impl GroupBacklogs {
         let overrides = read_each(&handles, Group::overrides).await;
         for ((task, listed), own) in groups.into_iter().zip(overrides) {
             let Some(own) = own? else { continue };
-            backlogs.add(own, task, listed.queued, limits.of_groups(&task.task));
+            backlogs.add(own, task, listed.queued, limits);
         }
         Ok(backlogs)
     }
 
-    fn add(&mut self, own: GroupOverride, task: &TaskLimit, queued: u64, declared: GroupLimits) {
+    fn add(&mut self, own: GroupOverride, task: &TaskLimit, queued: u64, limits: &QueueLimits) {
         if let Some(paused) = self.paused.iter_mut().find(|paused| paused.group == own.group) {
             paused.queued += queued;
         } else if let Some(pause) = own.paused {
             self.paused.push(build!(PausedGroup { group: own.group, pause, queued }));
         } else {
-            self.limited.push(LimitedGroup { own, task: task.task.clone(), queued, declared });
+            let declared = limits.of_groups(&task.task);
+            let effective = own.limits_of(limits.group_scope(&task.task), declared);
+            self.limited.push(LimitedGroup { own, task: task.task.clone(), queued, declared, effective });
         }
     }
 
@@ -166,7 +178,7 @@ impl GroupBacklogs {
 impl LimitedGroup {
     /// Returns the effective limits.
     pub(crate) fn limits(&self) -> GroupLimits {
-        self.own.limits_of(&self.task, self.declared)
+        self.effective
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

@@ -13,6 +13,7 @@ mod schedules;
 #[cfg(feature = "web")]
 mod series;
 mod tasks;
+mod updates;
 
 pub(crate) use actions::*;
 use dtq_core::types::millis;
@@ -26,3 +27,4 @@ pub(crate) use schedules::*;
 #[cfg(feature = "web")]
 pub(crate) use series::*;
 pub(crate) use tasks::*;
+pub(crate) use updates::*;

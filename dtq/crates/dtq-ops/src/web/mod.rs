@@ -44,6 +44,7 @@ mod probes;
 pub(crate) mod server;
 mod sessions;
 mod snapshot;
+mod streams;
 mod submission;
 mod visibility;
 
@@ -126,6 +127,7 @@ pub struct Site {
     /// The names that metrics have shown.
     labels: std::sync::Mutex<Labels>,
     wait_permits: Permits,
+    watch_permits: Permits,
     search_permits: Permits,
     /// Completes when event streams must end.
     shutdown: Shared<BoxFuture<'static, ()>>,
@@ -155,7 +157,8 @@ impl Site {
     /// `access` is called for each request, and returns what the visitor may do. If it returns `None`, the response is
     /// 401 Unauthorized.
     pub fn new(client: Client, access: impl Fn(&Parts) -> Option<Access> + Send + Sync + 'static) -> Self {
-        Self::with(client, Authenticator::Application(Box::new(access)), ReadinessSource::Store)
+        let site = Self::with(client, Authenticator::Application(Box::new(access)), ReadinessSource::Store);
+        Self { watch_permits: Permits::for_watches(1024), ..site }
     }
 
     pub(crate) fn with(client: Client, authenticator: Authenticator, ready: ReadinessSource) -> Self {
@@ -169,6 +172,8 @@ impl Site {
             ready,
             labels: Default::default(),
             wait_permits: Permits::for_waits(),
+            // The built-in server has few connections, and no caller may take most of them.
+            watch_permits: Permits::for_watches(32),
             search_permits: Permits::for_searches(),
             shutdown: std::future::pending().boxed().shared(),
             linked,

@@ -48,6 +48,11 @@ impl Permits {
         }
     }
 
+    /// Creates the permits of streams that follow a task.
+    pub(super) fn for_watches(per_caller: usize) -> Self {
+        Self { per_caller, exhausted: "too many tasks are being watched: retry later", holders: Arc::default() }
+    }
+
     /// Creates the permits of requests that read many tasks.
     pub(super) fn for_searches() -> Self {
         Self { per_caller: 8, exhausted: "too many searches are in progress: retry later", holders: Arc::default() }

@@ -62,30 +62,62 @@ BEGIN
     WHERE name = ANY (texts(_request -> 'queues'));
 END $$;
 
--- Stores an attempt's progress, checkpoint and latest log lines. Returns false if the lease is not current.
+-- Stores an attempt's progress, checkpoint and new log lines. Returns false if the lease is not current.
 CREATE FUNCTION store_report(_report jsonb, _checkpoint bytea) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _report -> 'lease');
     _task tasks := lock_task(id_of(_lease.id));
     _time_and_attempt jsonb := jsonb_build_object('at', to_millis(clock()), 'attempt', _lease.attempt);
-    _first_line bigint := _report -> 'first_line';
+    _written bigint := _report -> 'written';
+    _log_end bigint;
 BEGIN
     IF NOT EXISTS (SELECT FROM leased_task(_lease)) AND NOT was_completed(_lease.id, _lease.lease) THEN
         RETURN false;
     END IF;
     UPDATE tasks SET has_report = true, has_checkpoint = has_checkpoint OR _checkpoint IS NOT NULL
     WHERE id = _task.id AND (NOT has_report OR _checkpoint IS NOT NULL AND NOT has_checkpoint);
-    INSERT INTO reports AS old (task, log_lease, log_lines) VALUES (_task.id, _lease.lease, 0)
-    ON CONFLICT (task) DO UPDATE SET log_lease = _lease.lease, log_lines = 0 WHERE old.log_lease <> _lease.lease;
+    INSERT INTO reports AS old (task, log_lease, log_written, log_end) VALUES (_task.id, _lease.lease, 0, 0)
+    ON CONFLICT (task) DO UPDATE SET log_lease = _lease.lease, log_written = 0 WHERE old.log_lease <> _lease.lease;
 
     UPDATE reports
     SET progress = coalesce((_report -> 'progress') || _time_and_attempt, progress), checkpoint = coalesce(_checkpoint, checkpoint),
-        log_lines = greatest(log_lines, _first_line + nullif(jsonb_array_length(_report -> 'lines'), 0)),
-        -- An earlier copy of this call may have written some of the lines.
-        log = last_items(log || ARRAY(SELECT _time_and_attempt || jsonb_build_object('text', value)
-                                      FROM jsonb_array_elements(_report -> 'lines') OFFSET greatest(log_lines - _first_line, 0)), max_log_lines())
-    WHERE task = _task.id;
+        log_end = log_end + greatest(_written - log_written, 0), log_written = greatest(_written, log_written)
+    WHERE task = _task.id
+    RETURNING log_end INTO _log_end;
+    IF _report ? 'chunk' THEN
+        -- A repeated report does not move the end of the log, so it conflicts with the last chunk.
+        INSERT INTO log_chunks (task, position, at, attempt, content) VALUES (_task.id, _log_end, clock(), _lease.attempt, _report ->> 'chunk')
+        ON CONFLICT DO NOTHING;
+        DELETE FROM log_chunks WHERE task = _task.id AND position <= _log_end - kept_log_bytes();
+    END IF;
     RETURN true;
+END $$;
+
+-- Returns the latest `_count` chunks of a log that end after a position, oldest first. A count of NULL means all.
+CREATE FUNCTION read_log(_task bigint, _after bigint, _count int) RETURNS json LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN coalesce(json_agg(chunk ORDER BY position), '[]') FROM (
+        SELECT position, to_millis(at) AS at, attempt, content FROM log_chunks WHERE task = _task AND position > _after
+        ORDER BY position DESC LIMIT _count) AS chunk;
+END $$;
+
+-- `AttemptStore::read_reports`.
+CREATE FUNCTION read_reports(_queries jsonb) RETURNS json LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    _now timestamptz := clock();
+    _query record;
+    _report record;
+    _replies json[] := '{}';
+    _bytes bigint := 0;
+BEGIN
+    FOR _query IN SELECT * FROM jsonb_to_recordset(_queries) AS own (id text, after numeric) LOOP
+        SELECT progress, CASE WHEN log_end > _query.after THEN read_log(task, _query.after::bigint, NULL) END AS log INTO _report
+        FROM reports WHERE task = (SELECT id FROM find_task(_query.id, _now));
+        _replies := _replies || to_json(_report);
+        _bytes := _bytes + coalesce(octet_length(_report.log::text), 0);
+        EXIT WHEN _bytes >= batch_bytes();
+    END LOOP;
+    RETURN to_json(_replies);
 END $$;
 
 CREATE FUNCTION store_reports(_queue int, _reports jsonb, _checkpoints bytea[]) RETURNS json LANGUAGE plpgsql AS $$

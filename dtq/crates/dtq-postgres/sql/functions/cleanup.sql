@@ -4,7 +4,8 @@ CREATE FUNCTION delete_details(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $
 DECLARE
     _workflow bigint;
 BEGIN
-    DELETE FROM reports WHERE task = ANY (_ids);
+    WITH deleted AS (DELETE FROM reports WHERE task = ANY (_ids) RETURNING task, log_end)
+    DELETE FROM log_chunks WHERE task = ANY (ARRAY(SELECT task FROM deleted WHERE log_end > 0));
     DELETE FROM parents WHERE task = ANY (_ids);
     DELETE FROM merged_calls WHERE owner = ANY (_ids);
     FOR _workflow IN DELETE FROM workflows WHERE task = ANY (_ids) RETURNING task LOOP

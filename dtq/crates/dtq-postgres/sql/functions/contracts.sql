@@ -37,7 +37,8 @@ CREATE FUNCTION batch_size() RETURNS int IMMUTABLE RETURN 128;                  
 CREATE FUNCTION max_counter() RETURNS bigint IMMUTABLE RETURN 4294967295;         -- `u32::MAX`, the limit of the domain `counter`
 CREATE FUNCTION never_ms() RETURNS bigint IMMUTABLE RETURN 99999999999999;        -- `Timestamp::NEVER`
 CREATE FUNCTION max_failures() RETURNS int IMMUTABLE RETURN 20;                   -- `Attempt::MAX_KEPT`
-CREATE FUNCTION max_log_lines() RETURNS int IMMUTABLE RETURN 100;                 -- `LogLine::MAX_KEPT`
+CREATE FUNCTION lines_in_record() RETURNS int IMMUTABLE RETURN 100;               -- `LogLine::IN_RECORD`
+CREATE FUNCTION kept_log_bytes() RETURNS int IMMUTABLE RETURN 256 << 10;          -- `LogLine::KEPT_BYTES`
 CREATE FUNCTION max_audit_entries() RETURNS int IMMUTABLE RETURN 10000;           -- `AuditEntry::MAX_KEPT`
 CREATE FUNCTION max_versions() RETURNS int IMMUTABLE RETURN 100;                  -- `ProgramVersion::MAX_KEPT`
 CREATE FUNCTION max_listed_groups() RETURNS int IMMUTABLE RETURN 20;              -- `QueuedGroup::LISTED`

@@ -49,6 +49,7 @@ FOR _operation IN SELECT * FROM (VALUES
     ('may_start', _own, $$ body := may_start(_request -> 'attempts') $$),
     ('cancellations', _listed, $$ body := read_cancellations(_request) $$),
     ('report', _none, $$ body := store_reports(_queue.id, _request -> 'attempts', _attachments) $$),
+    ('read_reports', _none, $$ body := read_reports(_request -> 'queries') $$),
     ('begin_once', _own, $$ SELECT * INTO body, attachments FROM begin_once(lock_queue(_queue.id), _request) $$),
     ('end_once', _own, $$ body := end_once(lock_queue(_queue.id), _request, _attachments[1]) $$),
     ('once_results', _none, $$ SELECT * INTO body, attachments FROM once_results(_queue.id, coalesce(_request ->> 'after', '')) $$),

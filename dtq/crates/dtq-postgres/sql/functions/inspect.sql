@@ -22,7 +22,8 @@ CREATE FUNCTION read_records(_ids bigint[], OUT _reply reply) LANGUAGE plpgsql S
 DECLARE
     _has_finished_task boolean;
 BEGIN
-    SELECT coalesce(json_agg(json_build_object('task', task_json(own, max_failures()), 'progress', progress, 'log', coalesce(log, '{}'),
+    SELECT coalesce(json_agg(json_build_object('task', task_json(own, max_failures()), 'progress', progress,
+                                               'log', CASE WHEN log_end > 0 THEN read_log(id, 0, lines_in_record()) ELSE '[]' END,
                                                'parent', CASE WHEN is_step THEN parent_of(id) END,
                                                'blocked_by', CASE WHEN status = 'waiting' THEN blocker(id) END)), '[]'),
            ARRAY(SELECT unnest(array_agg(ARRAY[payload, result, checkpoint]))),

@@ -247,12 +247,22 @@ CREATE TABLE IF NOT EXISTS merged_calls (
 CREATE INDEX IF NOT EXISTS merged_calls_by_owner ON merged_calls (owner);
 
 CREATE TABLE IF NOT EXISTS reports (
-    task       bigint PRIMARY KEY,
-    log_lease  bigint,  -- the lease that last wrote to the log,
-    log_lines  bigint,  -- and how many lines it has written
-    progress   jsonb,
-    log        jsonb[],
-    checkpoint bytea
+    task        bigint PRIMARY KEY,
+    log_lease   bigint,  -- the lease that last wrote to the log,
+    log_written bigint,  -- and how many bytes it has written
+    log_end     bigint,  -- the position after the last line
+    progress    jsonb,
+    checkpoint  bytea
+);
+
+-- The log of a task, with a row for each report that had lines. See `LogChunk` in dtq-core.
+CREATE TABLE IF NOT EXISTS log_chunks (
+    task     bigint,
+    position bigint,
+    at       timestamptz NOT NULL,
+    attempt  counter NOT NULL,
+    content  text NOT NULL,
+    PRIMARY KEY (task, position)
 );
 
 -- The workflows that have started or have got a signal. `History` describes the counters.

@@ -3,11 +3,12 @@
 use async_trait::async_trait;
 use dtq_core::build;
 use dtq_core::store::{
-    BATCH, ListOrder, ListedTasks, Result, SearchRange, SearchStore, StoreError, TaskQuery, TaskSearch,
+    BATCH, ListOrder, ListedTasks, LogChunk, Result, SearchRange, SearchStore, StoreError, StoredProgress, TaskQuery,
+    TaskSearch,
 };
 use dtq_core::types::{
-    Attempt, ErrorKind, Failure, FailureHandler, Fraction, LogLine, Metadata, Policy, Priority, Progress, QueueName,
-    Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp, WorkerId,
+    Attempt, ErrorKind, Failure, FailureHandler, Metadata, Policy, Priority, QueueName, Record, RequeueInfo, Status,
+    StepKind, TaskId, TaskSummary, Timestamp, WorkerId,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -65,7 +66,7 @@ struct FailedAttempt {
 struct TaskWithReports {
     task: Task,
     progress: Option<StoredProgress>,
-    log: Vec<StoredLine>,
+    log: Vec<LogChunk>,
     parent: Option<Parent>,
     blocked_by: Option<TaskId>,
 }
@@ -74,21 +75,6 @@ struct TaskWithReports {
 struct Parent {
     workflow: String,
     kind: StepKind,
-}
-
-#[derive(Deserialize)]
-struct StoredProgress {
-    millionths: u32,
-    message: String,
-    attempt: u32,
-    at: Time,
-}
-
-#[derive(Deserialize)]
-struct StoredLine {
-    text: String,
-    attempt: u32,
-    at: Time,
 }
 
 #[derive(Deserialize)]
@@ -252,7 +238,6 @@ impl TaskWithReports {
         let [payload, result, checkpoint] = std::array::from_fn(|_| attachments.take());
         let has_attempt = matches!(task.status, Status::Running | Status::Succeeded);
         let requeued = task.requeue_info();
-        let line = |StoredLine { text, attempt, at }| build!(LogLine { at: at.into(), attempt, text });
         build!(Record {
             enqueued_at: enqueued_at(&task.id),
             due_at: task.due_at(),
@@ -283,13 +268,8 @@ impl TaskWithReports {
             idempotency_key: task.idempotency_key,
             unique_key: task.unique_key,
             group: task.group,
-            progress: progress.map(|StoredProgress { millionths, message, attempt, at }| build!(Progress {
-                done: Fraction::from_millionths(millionths),
-                message,
-                attempt,
-                at: at.into(),
-            })),
-            log: log.into_iter().map(line).collect(),
+            progress: progress.map(StoredProgress::into_progress),
+            log: LogChunk::latest_lines(log),
             checkpoint,
         })
     }

@@ -1,29 +1,41 @@
 -- reports.lua: progress, log lines and checkpoints of running tasks.
 --
---   reports:<id>   hash: `progress` (`<attempt> <time> <millionths> <message>`), `checkpoint`, and `lines` (the entry of the
---                  latest attempt that wrote log lines, and their number)
---   log:<id>       list: `<time> <attempt> <text>`
+--   reports:<id>   hash: `progress` (`<attempt> <time> <millionths> <message>`), `checkpoint`, and `log` (the position after the
+--                  last line, and how many bytes the latest attempt has written, followed by its entry)
+--   log:<id>       list of chunks: `<position> <time> <attempt> <content>`, see `LogChunk` in dtq-core
 --
 -- The flags of a task say which of these keys it has. Like those of a workflow, they expire if and only if the task is finished.
 
 local flags = require('flags')
+local queue = require('queue')
 
-local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'history:', 'steps:' } }
+-- As in `LogLine`.
+local KEPT_BYTES = 262144
+local IN_RECORD = 100
+
+local reports = { OF_WORKFLOWS = { 'flow:', 'history:', 'steps:' } }
 
 -- Returns the keys of a task's reports and of its log.
 local function keys_of(q, id) return q.root .. 'reports:' .. id, q.root .. 'log:' .. id end
 
--- Adds log lines. An earlier copy of this call may have added some.
--- Each lease numbers its lines from 0, and `first` is the number of `lines[1]`.
-local function add_lines(q, lease, first, lines)
+-- Returns the number at the start of a chunk or of the `log` field, or 0.
+local function position_of(text) return tonumber(string.match(text or '', '^%d+')) or 0 end
+
+-- Appends the chunk of a report to the log, unless an earlier copy of this call has done so.
+local function append_chunk(q, report)
+  local lease = report.lease
   local key, log = keys_of(q, lease.id)
-  local writer, count = string.match(redis.call('HGET', key, 'lines') or '', '^(.*) (%d+)$')
-  count = writer == lease.entry and tonumber(count) or 0
-  for i = math.max(0, count - first) + 1, #lines do
-    redis.call('RPUSH', log, q.now .. ' ' .. lease.attempt .. ' ' .. lines[i])
+  local state = redis.call('HGET', key, 'log')
+  local written, writer = string.match(state or '', '^%d+ (%d+) (.*)$')
+  local growth = report.written - (writer == lease.entry and written or 0)
+  if growth <= 0 then return end
+
+  local position = position_of(state) + growth
+  redis.call('RPUSH', log, table.concat({ queue.digits(position), q.now_text, lease.attempt, report.chunk }, ' '))
+  redis.call('HSET', key, 'log', table.concat({ queue.digits(position), queue.digits(report.written), lease.entry }, ' '))
+  while position > KEPT_BYTES and position_of(redis.call('LINDEX', log, 0)) <= position - KEPT_BYTES do
+    redis.call('LPOP', log)
   end
-  redis.call('LTRIM', log, -reports.LINES, -1)
-  redis.call('HSET', key, 'lines', lease.entry .. ' ' .. math.max(first + #lines, count))
 end
 
 -- Stores a report, see operations/report.lua. The caller writes the record if its flags have changed.
@@ -38,28 +50,51 @@ function reports.write(q, task, report, checkpoint)
     flags.set(task, flags.CHECKPOINT)
     redis.call('HSET', key, 'checkpoint', checkpoint)
   end
-  if #report.lines > 0 then
+  if report.chunk then
     flags.set(task, flags.LOG)
-    add_lines(q, report.lease, report.first_line, report.lines)
+    append_chunk(q, report)
   end
 end
 
 local function parse_progress(text)
-  local number, at, millionths, message = string.match(text, '^(%d+) (%d+) (%d+) (.*)$')
-  return { attempt = tonumber(number), at = tonumber(at), millionths = tonumber(millionths), message = message }
+  local number, at, millionths, message = string.match(text or '', '^(%d+) (%d+) (%d+) (.*)$')
+  return number and { attempt = tonumber(number), at = tonumber(at), millionths = tonumber(millionths), message = message }
 end
 
--- Returns the progress, the log lines and the checkpoint of a task.
+-- Parses the chunks in a list that end after a position.
+local function parse_chunks(texts, after)
+  local chunks = {}
+  for _, text in ipairs(texts) do
+    local position, at, number, content = string.match(text, '^(%d+) (%d+) (%d+) (.*)$')
+    if position and tonumber(position) > after then
+      chunks[#chunks + 1] = { position = tonumber(position), at = tonumber(at), attempt = tonumber(number), content = content }
+    end
+  end
+  return chunks
+end
+
+-- Returns the progress, the latest chunks of the log, and the checkpoint of a task.
 function reports.read(q, task)
   if not flags.has(task, flags.REPORTS) then return end
   local key, log = keys_of(q, task.id)
   local progress, checkpoint = unpack(redis.call('HMGET', key, 'progress', 'checkpoint'))
-  local lines = {}
-  for i, line in ipairs(redis.call('LRANGE', log, 0, -1)) do
-    local at, number, text = string.match(line, '^(%d+) (%d+) (.*)$')
-    lines[i] = { at = tonumber(at), attempt = tonumber(number), text = text }
-  end
-  return progress and parse_progress(progress) or nil, lines, checkpoint
+  return parse_progress(progress), parse_chunks(redis.call('LRANGE', log, -IN_RECORD, -1), 0), checkpoint
+end
+
+-- Returns the progress of a task, and the chunks of its log that end after a position.
+function reports.read_after(q, id, after)
+  local key, log = keys_of(q, id)
+  local progress, state = unpack(redis.call('HMGET', key, 'progress', 'log'))
+  if position_of(state) <= after then return parse_progress(progress), {} end
+
+  -- A watcher usually lacks only the last chunk, so this reads a growing part of the end.
+  local count = 1
+  local texts
+  repeat
+    count = count * 4
+    texts = redis.call('LRANGE', log, -count, -1)
+  until #texts < count or position_of(texts[1]) <= after
+  return parse_progress(progress), parse_chunks(texts, after)
 end
 
 -- Finds the flags of a task whose record is damaged. Those that no other key reveals are lost.

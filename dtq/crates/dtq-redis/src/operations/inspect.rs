@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use dtq_core::build;
-use dtq_core::store::Result;
 use dtq_core::store::remote::{Fields, Request};
-use dtq_core::types::{Fraction, LogLine, Progress, QueueName, Record, TaskId, Timestamp};
+use dtq_core::store::{LogChunk, Result, StoredProgress};
+use dtq_core::types::{QueueName, Record, TaskId, Timestamp};
 use redis::Value;
 use serde_json::json;
 
@@ -27,26 +27,10 @@ fn record(id: &TaskId, fields: Fields<'_>) -> Option<Record> {
         blocked_by: fields.get("blocked_by"),
         result: fields.attachment("result"),
         checkpoint: fields.attachment("checkpoint"),
-        progress: match fields.object("progress") {
-            Some(fields) => Some(progress(fields)?),
-            None => None,
-        },
-        log: fields.list("log").map(log_line).collect::<Option<_>>()?,
+        progress: fields.get("progress").map(StoredProgress::into_progress),
+        log: LogChunk::latest_lines(fields.list("log").filter_map(Fields::parse)),
         ..task_format::record(id, &fields.attachment("description")?)?
     }))
-}
-
-fn progress(fields: Fields<'_>) -> Option<Progress> {
-    Some(build!(Progress {
-        done: Fraction::from_millionths(fields.get("millionths")?),
-        message: fields.get("message")?,
-        attempt: fields.get("attempt")?,
-        at: fields.time("at")?,
-    }))
-}
-
-fn log_line(fields: Fields<'_>) -> Option<LogLine> {
-    Some(build!(LogLine { at: fields.time("at")?, attempt: fields.get("attempt")?, text: fields.get("text")? }))
 }
 
 pub(super) async fn queues(store: &RedisStore) -> Result<Vec<QueueName>> {

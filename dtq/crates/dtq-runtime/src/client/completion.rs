@@ -1,36 +1,52 @@
-//! Waits for tasks to finish. One reader of the event log serves all waiters of a client on one Tokio runtime. A reader on
-//! another runtime would not do, because that runtime may idle or end.
+//! Waits for tasks to finish or to change. One reader of the event log serves all waiters of a client on one Tokio
+//! runtime. A reader on another runtime would not do, because that runtime may idle or end.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{backoff, boxed, lock};
-use dtq_core::store::{EventQuery, Store};
-use dtq_core::types::{Event, EventCursor, EventKind, QueueName, Status, TaskId};
+use dtq_core::store::{EventQuery, ReportQuery, Reported, Result, Store};
+use dtq_core::types::{Event, EventCursor, EventKind, QueueName, Record, Status, TaskId};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
 use tokio::runtime::{self, Handle};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 
+use super::report_reader::{Backlog, ReportReader};
+
 /// How often a waiter reads the task's record without an event: first after 20 s, then less and less often. This limits
 /// the delay when an event is lost, which happens only when the log is trimmed faster than it is read.
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_secs(20);
-const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long the reader pauses after it failed to read the event log.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a read has failed.
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
 
 /// How long one read of the event log waits for events.
 const READ_WAIT: Duration = Duration::from_secs(2);
 
-/// What the reader reports to a waiter: how its task ended, and how often the waiter had to check the record.
-#[derive(Debug, Clone, Copy, Default)]
+/// What the waiters for one task share. They are notified whenever they must read its record again.
+#[derive(Debug, Default)]
 struct Notice {
+    /// How the task ended.
     ended: Option<Status>,
-    checks: u64,
+    /// True if a waiter is interested in all events, and not only in the end.
+    is_watched: bool,
+    /// The read of the record since the last notification. Any watcher that waits for it drives it.
+    record: OnceLock<RecordRead>,
 }
+
+impl Notice {
+    fn forget_record(&mut self) {
+        self.record.take();
+    }
+}
+
+type RecordRead = Shared<BoxFuture<'static, Result<Option<Arc<Record>>>>>;
 
 type Waiters = HashMap<TaskId, watch::Sender<Notice>>;
 
@@ -45,6 +61,7 @@ struct WatcherState {
     state: Mutex<State>,
     /// Notified when a waiter subscribes to a queue that the reader does not cover yet.
     queue_added: Notify,
+    reports: ReportReader,
 }
 
 #[derive(Default)]
@@ -70,10 +87,21 @@ impl CompletionWatcher {
             return shared;
         }
         let store = self.store.clone();
-        let shared = Arc::new(WatcherState { store, state: Mutex::default(), queue_added: Notify::new() });
+        let reports = ReportReader::new(store.clone());
+        let shared = Arc::new(WatcherState { store, state: Mutex::default(), queue_added: Notify::new(), reports });
         states.retain(|_, other| other.strong_count() > 0);
         states.insert(runtime, Arc::downgrade(&shared));
         shared
+    }
+
+    /// Like [`Self::subscribe`], for all events of a task.
+    pub(super) fn subscribe_to_all(&self, id: &TaskId) -> Waiter {
+        let waiter = self.subscribe(id);
+        waiter.sender.send_if_modified(|notice| {
+            notice.is_watched = true;
+            false
+        });
+        waiter
     }
 
     /// Subscribes to the end of a task. Must be called within a tokio runtime.
@@ -81,7 +109,7 @@ impl CompletionWatcher {
         let shared = self.of_this_runtime();
         let mut state = lock(&shared.state);
         let is_new_queue = !state.queues.contains(id.queue());
-        let sender = state.waiters.entry(id.clone()).or_insert_with(|| watch::channel(Notice::default()).0);
+        let sender = state.waiters.entry(id.clone()).or_default().clone();
         let receiver = sender.subscribe();
         if state.reader.is_none() {
             state.readers_started += 1;
@@ -96,7 +124,7 @@ impl CompletionWatcher {
                 shared.queue_added.notify_one();
             }
         }
-        Waiter { receiver, id: id.clone(), shared, own_checks: 0 }
+        Waiter { sender, receiver, id: id.clone(), shared, own_checks: 0 }
     }
 }
 
@@ -117,18 +145,23 @@ impl WatcherState {
     fn notify(&self, events: &[Event]) {
         let state = lock(&self.state);
         for event in events {
-            if let (Some(id), Some(status)) = (&event.task, terminal_status(event.kind))
-                && let Some(waiter) = state.waiters.get(id)
-            {
-                waiter.send_modify(|notice| notice.ended = Some(status));
-            }
+            let Some(waiter) = event.task.as_ref().and_then(|id| state.waiters.get(id)) else { continue };
+            let ended = terminal_status(event.kind);
+            waiter.send_if_modified(|notice| {
+                notice.ended = ended.or(notice.ended);
+                notice.forget_record();
+                ended.is_some() || notice.is_watched
+            });
         }
     }
 
-    /// Makes every waiter check its task's record: tasks that ended before the first read are in no later event.
-    fn request_checks(&self) {
-        for waiter in lock(&self.state).waiters.values() {
-            waiter.send_modify(|notice| notice.checks += 1);
+    /// Makes the waiters of all other queues check their records: tasks that ended before the first read are in no later
+    /// event.
+    fn request_checks(&self, covered: &[QueueName]) {
+        for (id, waiter) in &lock(&self.state).waiters {
+            if !covered.contains(id.queue()) {
+                waiter.send_modify(Notice::forget_record);
+            }
         }
     }
 }
@@ -171,15 +204,15 @@ async fn read(shared: &WatcherState) {
                 shared.notify(&page.events);
                 after = page.next;
                 if is_first_read {
+                    shared.request_checks(&covered);
                     covered = queues;
-                    shared.request_checks();
                 }
             }
             Err(_) => {
                 // The waiters report the outage when they check the record. The next successful read makes them check
                 // again.
                 covered.clear();
-                shared.request_checks();
+                shared.request_checks(&covered);
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -199,6 +232,7 @@ fn terminal_status(kind: EventKind) -> Option<Status> {
 
 /// The subscription of one waiter.
 pub(super) struct Waiter {
+    sender: watch::Sender<Notice>,
     receiver: watch::Receiver<Notice>,
     id: TaskId,
     shared: Arc<WatcherState>,
@@ -210,6 +244,39 @@ impl Waiter {
     /// Returns how the task ended, if an event reported it.
     pub(super) fn status(&mut self) -> Option<Status> {
         self.receiver.borrow_and_update().ended
+    }
+
+    /// Returns the task's record. The watchers of a task share one read for each notification.
+    pub(super) async fn record(&mut self) -> Result<Option<Arc<Record>>> {
+        let (store, id) = (self.shared.store.clone(), self.id.clone());
+        let read = async move { Ok(store.get(&id).await?.map(Arc::new)) };
+        let read = self.receiver.borrow_and_update().record.get_or_init(|| read.boxed().shared()).clone();
+        let record = read.await;
+        if !matches!(&record, Ok(Some(record)) if !record.status.is_terminal()) {
+            // A later watcher would end with this result before an event could correct it.
+            self.sender.send_if_modified(|notice| {
+                notice.forget_record();
+                false
+            });
+        }
+        record
+    }
+
+    /// Waits for a notification. At `check_at`, it sends one to all watchers of the task.
+    pub(super) async fn record_may_have_changed(&mut self, check_at: Instant) {
+        if tokio::time::timeout_at(check_at, self.receiver.changed()).await.is_err() {
+            self.sender.send_modify(Notice::forget_record);
+        }
+    }
+
+    /// Reads reports together with the other watchers on this runtime.
+    pub(super) fn read_reports(
+        &self,
+        query: ReportQuery,
+        backlog: Backlog,
+    ) -> impl Future<Output = Result<Reported>> + use<> {
+        let shared = self.shared.clone();
+        async move { shared.reports.read(query, backlog).await }
     }
 
     /// Waits until an event reports the end of the task, the next check is due, or the deadline passes.
@@ -230,7 +297,7 @@ impl Waiter {
     async fn changed_within(&mut self, pause: Duration, deadline: Option<Instant>) -> Result<(), Elapsed> {
         let again = Instant::now() + pause;
         let until = deadline.map_or(again, |deadline| deadline.min(again));
-        // The caller checks the record in either case. An inner error means that the sender is gone.
+        // The inner result is never an error, because this waiter has a sender.
         tokio::time::timeout_at(until, self.receiver.changed()).await.map(drop)
     }
 }

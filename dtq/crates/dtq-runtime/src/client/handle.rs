@@ -5,6 +5,7 @@ use std::future::Future;
 use std::marker::PhantomData;
 use std::ops::ControlFlow;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::{ActionCall, Client, ResultError, deadlock};
+use super::{ActionCall, Client, ResultError, Watch, deadlock};
 
 /// A handle to an enqueued task whose result type is `T`.
 ///
@@ -172,7 +173,63 @@ impl<T: DeserializeOwned> Handle<T> {
     /// This method is cancel safe. Dropping the future does not affect the task, and you can wait again for as long as
     /// the result is retained.
     pub async fn result(&self, timeout: Duration) -> Result<T, ResultError> {
-        match wait_for_success(&self.client, self.id.clone(), timeout).await? {
+        self.decode(wait_for_success(&self.client, self.id.clone(), timeout).await?)
+    }
+
+    /// Follows the task live: returns a stream of its status, its progress and its log, which ends with its outcome.
+    ///
+    /// The stream begins with the log so far, and continues through retries and through an outage of the store. It
+    /// yields each line once and in order. If the store [no longer has](dtq_core::types::LogLine::KEPT_BYTES) some
+    /// lines, it yields [`Update::Skipped`](crate::Update::Skipped) in their place. It has no timeout.
+    ///
+    /// A stream follows one task. If that is [superseded](Record::superseded_by), it ends with
+    /// [`ResultError::NotSucceeded`].
+    ///
+    /// All watchers of a client on one Tokio runtime share five calls a second for each queue with a running task, and
+    /// one read of a task's record for each change of its status.
+    ///
+    /// # Examples
+    /// ```
+    /// use dtq::{Handle, Update};
+    ///
+    /// async fn follow(handle: Handle<u64>) {
+    ///     let mut updates = handle.watch();
+    ///     while let Some(update) = updates.next().await {
+    ///         match update {
+    ///             Update::Log(line) => println!("{}", line.text),
+    ///             Update::Finished(outcome) => println!("{outcome:?}"),
+    ///             _ => {}
+    ///         }
+    ///     }
+    /// }
+    /// ```
+    pub fn watch(&self) -> Watch<T>
+    where
+        T: 'static,
+    {
+        self.watch_after(0)
+    }
+
+    /// Like [`Handle::watch`], but continues after the line with this [`position`](dtq_core::types::LogLine::position).
+    pub fn watch_after(&self, position: u64) -> Watch<T>
+    where
+        T: 'static,
+    {
+        let handle = self.clone();
+        let updates = self.client.watch_record(self.id.clone(), position);
+        updates.finish_with(move |record| handle.result_in(record))
+    }
+
+    fn result_in(&self, record: Arc<Record>) -> Result<T, ResultError> {
+        self.decode(match record.finished_at {
+            Some(_) => success_of(Arc::unwrap_or_clone(record))?,
+            // The task was deleted as it ended. Apart from its status, this is an earlier record.
+            None => success_without_record(record.id.clone(), Some(record.status))?,
+        })
+    }
+
+    fn decode(&self, success: Success) -> Result<T, ResultError> {
+        match success {
             Success::Recorded { id, result } => {
                 let decoded = self.client.with_secrets(|| codec::decode_result(result.as_ref()));
                 decoded.map_err(|detail| ResultError::Undecodable { id, detail })
@@ -193,6 +250,14 @@ enum Success {
     Deleted {
         id: TaskId,
     },
+}
+
+fn success_of(record: Record) -> Result<Success, ResultError> {
+    let id = record.id.clone();
+    match record.status {
+        Status::Succeeded => Ok(Success::Recorded { id, result: record.result }),
+        status => Err(ResultError::NotSucceeded { id, status, failure: record.last_failure().cloned() }),
+    }
 }
 
 /// Waits for a task or its last successor. The future is boxed, so that its code is not compiled in the user's crate.
@@ -239,7 +304,7 @@ impl Handle<()> {
                     if record.status.is_terminal() {
                         return match record.superseded_by() {
                             Some(successor) => Ok(ControlFlow::Continue(successor)),
-                            None => self.success_of(record).map(ControlFlow::Break),
+                            None => success_of(record).map(ControlFlow::Break),
                         };
                     }
                     if let Some(error) = read_by(deadline, deadlock::detect(&self.client, &record)).await.flatten() {
@@ -249,7 +314,7 @@ impl Handle<()> {
                 }
                 Ok(None) => {
                     if seen.is_some() || is_past_deadline || has_awaited_event {
-                        return self.success_without_record(seen).map(ControlFlow::Break);
+                        return success_without_record(self.id.clone(), seen).map(ControlFlow::Break);
                     }
                     // With a retention of zero, the record is deleted when the task ends. The event of the end may still be
                     // in flight.
@@ -271,23 +336,14 @@ impl Handle<()> {
         }
         Err(ResultError::Timeout { id: self.id.clone(), after: timeout, status })
     }
+}
 
-    fn success_of(&self, record: Record) -> Result<Success, ResultError> {
-        let id = self.id.clone();
-        match record.status {
-            Status::Succeeded => Ok(Success::Recorded { id, result: record.result }),
-            status => Err(ResultError::NotSucceeded { id, status, failure: record.last_failure().cloned() }),
-        }
-    }
-
-    /// `seen` is the status in the task's last event.
-    fn success_without_record(&self, seen: Option<Status>) -> Result<Success, ResultError> {
-        let id = self.id.clone();
-        match seen {
-            Some(Status::Succeeded) => Ok(Success::Deleted { id }),
-            Some(status) => Err(ResultError::NotSucceeded { id, status, failure: None }),
-            None => Err(ResultError::NotFound { id }),
-        }
+/// `seen` is the status in the task's last event.
+fn success_without_record(id: TaskId, seen: Option<Status>) -> Result<Success, ResultError> {
+    match seen {
+        Some(Status::Succeeded) => Ok(Success::Deleted { id }),
+        Some(status) => Err(ResultError::NotSucceeded { id, status, failure: None }),
+        None => Err(ResultError::NotFound { id }),
     }
 }
 

@@ -25,9 +25,11 @@ pub mod overrides;
 mod payloads;
 mod queue;
 mod replies;
+mod report_reader;
 mod request;
 mod schedules;
 pub mod validation;
+mod watch;
 
 use std::fmt;
 #[cfg(feature = "sqlite")]
@@ -58,6 +60,7 @@ pub(crate) use request::CallGuard;
 pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, SchedulePage, Schedules};
 use tokio::time::timeout;
 pub use validation::ClientLimits;
+pub use watch::{Update, Watch};
 
 use crate::environment::connect;
 #[cfg(feature = "postgres")]

@@ -281,8 +281,8 @@ impl Schedules {
             return Err(EnqueueError::Invalid { task: spec.task.clone(), option: "overlap", rule });
         }
         if spec.policy.workflow && spec.missed != MissedRunPolicy::All && spec.overlap != OverlapPolicy::Skip {
-            let rule = "the runs of a workflow would pile up while a step fails: set `overlap` to skip, or `missed` to all if \
-                        every run counts";
+            let rule = "the runs of a workflow would pile up while a step fails: write `.overlap(OverlapPolicy::Skip)` or \
+                        `--overlap skip`, or set `missed` to all if every run counts";
             return Err(EnqueueError::Invalid { task: spec.task.clone(), option: "overlap", rule });
         }
         self.client.limits().check(&spec.new_task())

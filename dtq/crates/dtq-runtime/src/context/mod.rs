@@ -224,10 +224,10 @@ impl Context {
         self.inner.reporting.progress(&self.inner.lease, fraction, message.into());
     }
 
-    /// Adds a line to the task's log, which is stored in [`Record::log`](dtq_core::types::Record::log).
+    /// Adds a line to the task's log, which [`Handle::watch`](crate::Handle::watch) follows.
     ///
-    /// The worker sends the line together with the progress. The log keeps the latest 100 lines, each truncated to 512
-    /// bytes. To store the task's `tracing` events there too, use `--task-log-level` or `dtq::task_log_layer`.
+    /// The worker sends the line together with the progress. A line is truncated to 4 KiB, and the log keeps its latest
+    /// 256 KiB. To store the task's `tracing` events there too, use `--task-log-level` or `dtq::task_log_layer`.
     pub fn log(&self, line: impl Into<String>) {
         let line = line.into();
         #[cfg(feature = "test-util")]

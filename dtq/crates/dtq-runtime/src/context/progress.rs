@@ -71,6 +71,7 @@ pub(crate) struct ReportBuffer {
     lease: Lease,
     /// For log lines.
     pub(crate) metadata: Metadata,
+    is_workflow: bool,
     state: Mutex<State>,
     sent: watch::Sender<Sent>,
 }
@@ -87,8 +88,10 @@ struct Sent {
 struct State {
     progress: Option<(Fraction, String)>,
     lines: VecDeque<String>,
-    /// The number of the first of `lines`.
-    first_line: u64,
+    /// The size of all lines before `lines`.
+    offset: u64,
+    /// The size of all lines.
+    written: u64,
     /// The checkpoint that is not sent yet.
     checkpoint: Option<Bytes>,
     /// The last checkpoint, sent or not.
@@ -109,11 +112,14 @@ impl ReportBuffer {
         let mut state = lock(&self.state);
         state.pending = false;
         let lines: Vec<_> = state.lines.drain(..).collect();
-        let first_line = state.first_line;
-        state.first_line += lines.len() as u64;
+        let offset = state.offset;
+        state.offset = state.written;
         let progress = state.progress.take();
         let checkpoint = state.checkpoint.take();
-        (Report { lease: self.lease.clone(), progress, lines, first_line, checkpoint }, state.revision)
+        (
+            Report { lease: self.lease.clone(), progress, lines, offset, continues_log: self.is_workflow, checkpoint },
+            state.revision,
+        )
     }
 
     /// Records the result of sending all reports up to `revision`. Ignores a second result.
@@ -135,6 +141,7 @@ pub(crate) struct Reporting {
     pending_reports: Option<Arc<PendingReports>>,
     reports: OnceLock<Arc<ReportBuffer>>,
     metadata: Metadata,
+    is_workflow: bool,
     /// The checkpoint of an earlier attempt.
     resumed: Option<Bytes>,
 }
@@ -145,7 +152,11 @@ impl Reporting {
         resumed: Option<Bytes>,
         metadata: Metadata,
     ) -> Self {
-        Self { pending_reports, reports: OnceLock::new(), metadata, resumed }
+        Self { pending_reports, reports: OnceLock::new(), metadata, is_workflow: false, resumed }
+    }
+
+    pub(crate) fn for_workflow(self, is_workflow: bool) -> Self {
+        Self { is_workflow, ..self }
     }
 
     pub(crate) fn progress(&self, lease: &Lease, fraction: f64, message: String) {
@@ -156,11 +167,13 @@ impl Reporting {
     pub(crate) fn log(&self, lease: &Lease, text: String) {
         let text = cut(text, LogLine::MAX_TEXT);
         self.update(lease, |state| {
+            state.written += LogLine::size_of(&text);
             state.lines.push_back(text);
-            // The store keeps no more lines than this.
-            if state.lines.len() > LogLine::MAX_KEPT {
-                state.lines.pop_front();
-                state.first_line += 1;
+            // The store need not keep more than this.
+            while state.written - state.offset > LogLine::KEPT_BYTES
+                && let Some(oldest) = state.lines.pop_front()
+            {
+                state.offset += LogLine::size_of(&oldest);
             }
         });
     }
@@ -195,6 +208,7 @@ impl Reporting {
             Arc::new(ReportBuffer {
                 lease: lease.clone(),
                 metadata: self.metadata.clone(),
+                is_workflow: self.is_workflow,
                 state: Mutex::default(),
                 sent: watch::Sender::default(),
             })
@@ -253,17 +267,17 @@ mod tests {
         let lease = lease();
         for n in 0..1000 {
             reporting.progress(&lease, f64::from(n) / 1000.0, format!("step {n}"));
-            reporting.log(&lease, format!("line {n}"));
+            reporting.log(&lease, format!("{n:992}"));
         }
         let attempts = pending_reports.take_all().await;
         assert_eq!(attempts.len(), 1);
         let (report, revision) = attempts[0].take();
         assert_eq!(report.progress.unwrap(), (Fraction::new(0.999), "step 999".into()));
-        assert_eq!((report.first_line, report.lines.len(), revision), (900, 100, 2000));
-        assert_eq!(report.lines[0], "line 900");
+        assert_eq!((report.offset, report.lines.len(), revision), (744 << 10, 256, 2000));
+        assert_eq!(report.lines[0].trim(), "744");
         reporting.log(&lease, "one more".into());
         let (report, _) = pending_reports.take_all().await[0].take();
-        assert_eq!((report.first_line, report.lines), (1000, vec!["one more".to_owned()]));
+        assert_eq!((report.offset, report.lines), (1000 << 10, vec!["one more".to_owned()]));
     }
 
     #[tokio::test]

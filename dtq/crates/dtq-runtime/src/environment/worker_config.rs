@@ -113,7 +113,8 @@ impl WorkerConfig {
     /// Before each claim, a worker checks up to 32 earlier queues that were empty. It checks any others round-robin, so
     /// a new task in one of those may start after a few claims from later queues.
     ///
-    /// By default, the worker uses every queue that a registered task names, with equal weights so that none of them starves.
+    /// By default, the worker uses every queue that a registered task names, and every [declared one](crate::QueueDef)
+    /// that no task names, with equal weights so that none of them starves.
     pub fn queues(mut self, queues: impl IntoIterator<Item = QueueName>) -> Self {
         self.queues = queues.into_iter().map(|queue| (queue, 1)).collect();
         self.order = QueueOrder::Strict;

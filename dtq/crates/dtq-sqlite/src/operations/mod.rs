@@ -58,10 +58,10 @@ use dtq_core::store::{
     DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor,
     KeptStep, KeyMatches, ListedTasks, LogStore, Measurement, OncePage, OnceState, OutboxRow, OutboxStore,
     OverrideQuery, PruneReply, PruneRequest, QueueChange, QueueRequest, QueueStatus, RelayOutcome, RenewOutcome,
-    Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleQuery, ScheduleRequest, ScheduleRun, ScheduleStore,
-    Schedules, SearchRange, SearchStore, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement,
-    SignalOutcome, SignalRequest, StepStore, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery,
-    TaskSearch, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
+    Renewal, Report, ReportQuery, Reported, Result, RunOutcome, ScheduleOutcome, ScheduleQuery, ScheduleRequest,
+    ScheduleRun, ScheduleStore, Schedules, SearchRange, SearchStore, SeriesQuery, SessionId, SessionStore,
+    SettleOutcome, Settlement, SignalOutcome, SignalRequest, StepStore, Store, StoreInfo, StoreLocation, StoreWarning,
+    StoredPoints, TaskQuery, TaskSearch, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
 use dtq_core::types::{
     AuditEntry, Delivery, EventPage, GroupOverride, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
@@ -164,7 +164,12 @@ impl AttemptStore for SqliteStore {
     }
 
     async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>> {
-        self.write_batches("report", reports, BATCH, |_| 0, reports::run).await
+        self.write_batches("report", reports, BATCH, Report::size, reports::run).await
+    }
+
+    async fn read_reports(&self, queue: &QueueName, queries: Vec<ReportQuery>) -> Result<Vec<Reported>> {
+        let queue = queue.clone();
+        self.read("read_reports", move |view| reports::read(view, &queue, &queries)).await
     }
 
     async fn begin_once(&self, request: BeginOnceRequest) -> Result<OnceState> {

@@ -1,15 +1,14 @@
-//! `report`: stores progress, log lines and checkpoints of running attempts.
+//! `report` and `read_reports`: the progress, log lines and checkpoints of attempts.
 
 use bytes::Bytes;
 use dtq_core::build;
-use dtq_core::store::Report;
-use dtq_core::types::{Fraction, LogLine, Progress, Timestamp};
+use dtq_core::store::{BATCH_BYTES, LogChunk, Report, ReportQuery, Reported};
+use dtq_core::types::{Fraction, LogLine, Progress, QueueName, Timestamp};
 use rusqlite::params;
 
-use crate::database::connection::Connection;
 use crate::database::row::Row;
 use crate::errors::JobResult;
-use crate::task_format::{Head, TaskFlags};
+use crate::task_format::{Head, LocalId, TaskFlags, head, sql_int};
 use crate::transaction::{QueueTxn, Txn, View};
 
 /// The reported data in the record of a task.
@@ -18,23 +17,6 @@ pub(super) struct Reports {
     pub(super) progress: Option<Progress>,
     pub(super) log: Vec<LogLine>,
     pub(super) checkpoint: Option<Bytes>,
-}
-
-/// How far the log of a task is written.
-#[derive(Default)]
-struct LogState {
-    /// The number of the last line.
-    last: i64,
-    /// The grant that wrote it, and how many lines that grant wrote.
-    writer: Option<(i64, i64)>,
-}
-
-impl LogState {
-    fn read(conn: &Connection, task: i64) -> JobResult<Self> {
-        let sql = "SELECT (SELECT coalesce(max(n), 0) FROM log WHERE task = ?1), lines_of, lines FROM reports WHERE task = ?1";
-        let read = |row: &Row<'_>| Ok(Self { last: row.get(0)?, writer: Option::zip(row.get(1)?, row.get(2)?) });
-        Ok(conn.query_optional(sql, [task], read)?.unwrap_or_default())
-    }
 }
 
 /// Stores the reports of attempts in any number of queues.
@@ -65,34 +47,24 @@ fn store(txn: &mut Txn<'_>, report: &Report) -> JobResult<bool> {
         let sql = "UPDATE reports SET checkpoint = ?2 WHERE task = ?1";
         queue_txn.conn.execute(sql, params![head.seq, &checkpoint[..]])?;
     }
-    if !report.lines.is_empty() {
-        write_lines(&queue_txn, &head, token.grant, report)?;
+    if let Some(chunk) = report.chunk() {
+        append_chunk(&queue_txn, &head, token.grant, report.written(), &chunk)?;
     }
     Ok(true)
 }
 
-fn write_lines(txn: &QueueTxn<'_>, head: &Head, grant: i64, report: &Report) -> JobResult<()> {
-    let log = LogState::read(txn.conn, head.seq)?;
-    let known = log.writer.filter(|(writer, _)| *writer == grant).map(|(_, lines)| lines);
-    let first = i64::try_from(report.first_line).unwrap_or(i64::MAX);
-    // The number of lines that an earlier copy of this call wrote.
-    let written = usize::try_from(known.unwrap_or(0).saturating_sub(first)).unwrap_or(0);
+fn append_chunk(txn: &QueueTxn<'_>, head: &Head, grant: i64, written: u64, chunk: &str) -> JobResult<()> {
+    // A repeated report matches no row.
+    let sql =
+        "UPDATE reports SET log_end = log_end + ?3 - iif(log_grant IS ?2, written, 0), log_grant = ?2, written = ?3
+               WHERE task = ?1 AND (log_grant IS NOT ?2 OR written < ?3) RETURNING log_end";
+    let end = txn.conn.query_optional(sql, [head.seq, grant, sql_int(written)], |row| row.get::<i64>(0))?;
+    let Some(end) = end else { return Ok(()) };
 
-    let mut n = log.last;
-    let insert = "INSERT INTO log (task, n, at, attempt, text) VALUES (?1, ?2, ?3, ?4, ?5)";
-    for text in report.lines.iter().skip(written) {
-        n += 1;
-        txn.conn.execute(insert, params![head.seq, n, txn.now.as_millis(), head.attempt, text])?;
-    }
-
-    let kept = i64::try_from(LogLine::MAX_KEPT).unwrap_or(i64::MAX);
-    if n > kept {
-        txn.conn.execute("DELETE FROM log WHERE task = ?1 AND n <= ?2", [head.seq, n - kept])?;
-    }
-
-    let end = first.saturating_add(i64::try_from(report.lines.len()).unwrap_or(i64::MAX)).max(known.unwrap_or(0));
-    let sql = "UPDATE reports SET lines_of = ?2, lines = ?3 WHERE task = ?1";
-    txn.conn.execute(sql, [head.seq, grant, end])
+    let sql = "INSERT INTO log (task, position, at, attempt, content) VALUES (?1, ?2, ?3, ?4, ?5)";
+    txn.conn.execute(sql, params![head.seq, end, txn.now.as_millis(), head.attempt, chunk])?;
+    let sql = "DELETE FROM log WHERE task = ?1 AND position <= ?2";
+    txn.conn.execute(sql, [head.seq, end - sql_int(LogLine::KEPT_BYTES)])
 }
 
 impl QueueTxn<'_> {
@@ -120,32 +92,67 @@ impl QueueTxn<'_> {
     }
 }
 
-/// Returns the reported data of a task.
+/// Returns the reported data in the record of a task.
 pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<Reports> {
     let mut reports = Reports::default();
     if head.flags.has_reports() {
         let sql = "SELECT done, message, attempt, at, checkpoint FROM reports WHERE task = ?1";
-        let read = |row: &Row<'_>| {
-            let progress = match row.get::<Option<u32>>(0)? {
-                None => None,
-                Some(done) => Some(build!(Progress {
-                    done: Fraction::from_millionths(done),
-                    message: row.get(1)?,
-                    attempt: row.get(2)?,
-                    at: Timestamp::from_millis(row.get(3)?),
-                })),
-            };
-            Ok((progress, row.get(4)?))
-        };
-        let found = view.conn.query_optional(sql, [head.seq], read)?;
+        let found = view.conn.query_optional(sql, [head.seq], |row| Ok((read_progress(row)?, row.get(4)?)))?;
         (reports.progress, reports.checkpoint) = found.unwrap_or_default();
     }
     if head.flags.has_log() {
-        let sql = "SELECT at, attempt, text FROM log WHERE task = ?1 ORDER BY n";
-        let read = |row: &Row<'_>| {
-            Ok(build!(LogLine { at: Timestamp::from_millis(row.get(0)?), attempt: row.get(1)?, text: row.get(2)? }))
-        };
-        reports.log = view.conn.query_all(sql, [head.seq], read)?;
+        reports.log = LogChunk::latest_lines(latest_chunks(view, head, 0, LogLine::IN_RECORD)?);
     }
     Ok(reports)
+}
+
+/// Answers the queries of watchers until the reply is large.
+pub(super) fn read(view: &View<'_>, queue: &QueueName, queries: &[ReportQuery]) -> JobResult<Vec<Reported>> {
+    let mut replies = Vec::new();
+    let mut bytes = 0;
+    for ReportQuery { id, after } in queries {
+        let sql = concat!(
+            "SELECT ",
+            head!(),
+            " FROM tasks WHERE seq = ?1 AND (SELECT name FROM queues WHERE id = queue) = ?2"
+        );
+        let local = LocalId::of(id);
+        let found = view.conn.query_optional(sql, params![local.seq, queue.as_str()], Head::read)?;
+        let mut reply = Reported::default();
+        if let Some(head) = found.filter(|head| head.id() == local && !head.is_past_retention(view.now)) {
+            let sql = "SELECT done, message, attempt, at FROM reports WHERE task = ?1";
+            reply.progress = view.conn.query_optional(sql, [head.seq], read_progress)?.flatten();
+            let chunks = latest_chunks(view, &head, *after, usize::MAX)?;
+            bytes += chunks.iter().map(|chunk| chunk.content.len()).sum::<usize>();
+            reply.log = LogChunk::lines(chunks);
+        }
+        replies.push(reply);
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    Ok(replies)
+}
+
+/// Reads the columns `done, message, attempt, at`.
+fn read_progress(row: &Row<'_>) -> JobResult<Option<Progress>> {
+    let Some(done) = row.get(0)? else { return Ok(None) };
+    Ok(Some(build!(Progress {
+        done: Fraction::from_millionths(done),
+        message: row.get(1)?,
+        attempt: row.get(2)?,
+        at: Timestamp::from_millis(row.get(3)?),
+    })))
+}
+
+/// Returns the latest `count` chunks of a log that end after a position, oldest first.
+fn latest_chunks(view: &View<'_>, head: &Head, after: u64, count: usize) -> JobResult<Vec<LogChunk>> {
+    let sql = "SELECT position, at, attempt, content FROM log WHERE task = ?1 AND position > ?2
+               ORDER BY position DESC LIMIT ?3";
+    let read = |row: &Row<'_>| {
+        Ok(LogChunk { position: row.get(0)?, at: row.get(1)?, attempt: row.get(2)?, content: row.get(3)? })
+    };
+    let mut chunks = view.conn.query_all(sql, [head.seq, sql_int(after), sql_int(count)], read)?;
+    chunks.reverse();
+    Ok(chunks)
 }

@@ -3,12 +3,14 @@
 use std::iter::zip;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::batches::{self, Item};
 use super::{Fields, Request, Transport, millis};
-use crate::store::{AttemptStore, BeginOnceRequest, EndOnceRequest, OncePage, OnceState, Report, Result};
+use crate::store::{
+    AttemptStore, BeginOnceRequest, EndOnceRequest, LogChunk, OncePage, OnceState, Report, ReportQuery, Reported,
+    Result, StoredProgress,
+};
 use crate::types::{Delivery, Lease, QueueName};
 
 #[async_trait]
@@ -20,9 +22,17 @@ impl<T: Transport> AttemptStore for T {
     }
 
     async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>> {
-        let size = |report: &Report| report.checkpoint.as_ref().map_or(0, Bytes::len);
-        let leases = reports.iter().map(|report| (&report.lease, size(report))).collect();
+        let leases = reports.iter().map(|report| (&report.lease, report.size())).collect();
         ask_for_each(self, "report", leases, &|request, index| attach_report(request, &reports[index])).await
+    }
+
+    async fn read_reports(&self, queue: &QueueName, queries: Vec<ReportQuery>) -> Result<Vec<Reported>> {
+        let reply = self.send(Request::in_queue("read_reports", queue).with(json!({ "queries": queries }))).await?;
+        let read = |task: Fields<'_>| Reported {
+            progress: task.get("progress").map(StoredProgress::into_progress),
+            log: LogChunk::lines(task.list("log").filter_map(Fields::parse)),
+        };
+        Ok(reply.fields().items().map(read).collect())
     }
 
     async fn begin_once(&self, BeginOnceRequest { lease, key, run }: BeginOnceRequest) -> Result<OnceState> {
@@ -88,8 +98,8 @@ fn attach_report(request: &mut Request, report: &Report) -> Value {
     json!({
         "progress": progress.map(|(done, message)| json!({ "millionths": done.millionths(), "message": message })),
         "checkpoint": report.checkpoint.clone().map(|checkpoint| request.attach(checkpoint)),
-        "lines": report.lines,
-        "first_line": report.first_line,
+        "chunk": report.chunk(),
+        "written": report.written(),
     })
 }
 

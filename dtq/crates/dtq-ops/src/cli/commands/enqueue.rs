@@ -60,6 +60,10 @@ impl Enqueue {
                 .call
                 .refused("it would expire before it is due: choose an earlier --at, or a longer --ttl".to_owned()));
         }
+        let is_in_program = session.registry.as_ref().is_none_or(|registry| registry.queues().contains(&task.queue));
+        if !is_in_program && self.options.0.queue.is_some() {
+            session.warn_about_queues(std::slice::from_ref(&task.queue)).await?;
+        }
         let results = session.client.enqueue_raw(vec![task]).await;
         let handles: Result<Vec<_>, _> = results.and_then(|results| results.into_iter().collect());
         let handles = handles.map_err(|error| match error {

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
+use dtq_core::build;
 use dtq_core::internal::times::duration;
 use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{Attempt, Progress, QueueName, RawJson, Record, RequeueInfo, Status, TaskId, Timestamp};
+use dtq_runtime::client::{ResultError, Update};
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventState};
 use tokio::time::Instant;
 
@@ -15,13 +17,13 @@ use crate::cli::output::{
 };
 use crate::cli::session::Session;
 use crate::common::attempts::has_started;
-use crate::common::groups::is_in_paused_group;
+use crate::common::groups::describe_wait;
 use crate::common::workflows::{
     RelatedTasks, SHOWN_TASKS, adds_to_history, describe_attempts, read_related, task_counts,
 };
 use crate::text::phrases::{count, group_name};
 use crate::text::times::absolute;
-use crate::views::{HistoryView, RecordView};
+use crate::views::{HistoryView, RecordView, UpdateView};
 
 /// The default number of history events in the text output.
 const SHOWN_EVENTS: usize = 100;
@@ -50,6 +52,11 @@ pub(in crate::cli) struct Get {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     wait: Option<Duration>,
 
+    /// Print the status, progress and log of each task live, until it finishes; the exit code is 1 if one does not
+    /// succeed
+    #[arg(long, short, conflicts_with_all = ["wait", "history"])]
+    follow: bool,
+
     /// Show only the latest N events of a workflow's history [default: 100, and all with --json]
     #[arg(long, value_name = "N")]
     events: Option<usize>,
@@ -77,7 +84,7 @@ impl Get {
                 all_succeeded = false;
                 continue;
             };
-            if self.wait.is_some() && record.status != Status::Succeeded {
+            if (self.wait.is_some() || self.follow) && record.status != Status::Succeeded {
                 all_succeeded = false;
             }
             if self.history {
@@ -95,30 +102,60 @@ impl Get {
                 if index > 0 {
                     session.out.write("\n")?;
                 }
-                let is_group_paused = is_in_paused_group(&session.client, &record).await?;
+                let wait = describe_wait(&session.client, &record).await?;
                 let limit = self.events.unwrap_or(SHOWN_EVENTS);
                 let steps =
                     history.events.iter().rev().take(limit).flat_map(|event| event.task_ids.iter().take(SHOWN_TASKS));
                 let ids = steps.chain(&record.blocked_by).collect();
                 let related = read_related(&session.client, ids).await;
-                show(&mut session.out, &record, &related, history.round, is_group_paused, now)?;
+                show(&mut session.out, &record, &related, history.round, wait, now)?;
                 show_history(&mut session.out, &record, &related, &history.events, limit, now)?;
             }
         }
         if all_succeeded { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
     }
 
-    /// Returns the record of a task. With `--wait`, follows a superseded task to its successor.
-    async fn record(&self, session: &Session, mut id: TaskId) -> CliResult<Option<Record>> {
-        let Some(wait) = self.wait else { return Ok(session.client.get(&id).await?) };
+    /// Returns the record of a task. With `--wait` or `--follow`, continues with the successor of a superseded task.
+    async fn record(&self, session: &mut Session, mut id: TaskId) -> CliResult<Option<Record>> {
         let began = Instant::now();
         while let Some(earlier) = session.client.get(&id).await? {
-            let record = session.client.get_after(earlier, wait.saturating_sub(began.elapsed())).await?;
+            let record = match self.wait {
+                Some(wait) => session.client.get_after(earlier, wait.saturating_sub(began.elapsed())).await?,
+                None if self.follow => self.follow(session, earlier.id).await?,
+                None => return Ok(Some(earlier)),
+            };
             let Some(successor) = record.as_ref().and_then(Record::superseded_by) else { return Ok(record) };
             note(&format!("{id} was superseded by {successor}"));
             id = successor;
         }
         Ok(None)
+    }
+
+    /// Prints the updates of a task. Returns its final record, without the log that was just printed.
+    async fn follow(&self, session: &mut Session, id: TaskId) -> CliResult<Option<Record>> {
+        let mut updates = session.client.watch_record(id, 0);
+        while let Some(update) = updates.next().await {
+            match (UpdateView::new(&update), &update) {
+                (Some(view), _) if self.json => session.out.json(&view)?,
+                (Some(view), _) => session.out.line(&describe_update(&view))?,
+                (None, Update::Finished(Ok(record))) => {
+                    let log = if self.json { record.log.clone() } else { Vec::new() };
+                    return Ok(Some(build!(Record { log, ..Record::clone(record) })));
+                }
+                (None, Update::Finished(Err(ResultError::Store(error)))) => return Err(error.clone().into()),
+                (None, _) => {}
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn describe_update(update: &UpdateView<'_>) -> String {
+    match update {
+        UpdateView::Status { status, attempt } => format!("[{status}, attempt {attempt}]"),
+        UpdateView::Progress(progress) => format!("[{}] {}", progress.done, progress.message),
+        UpdateView::Log(line) => format!("{} {}", line.at, line.text),
+        UpdateView::Skipped => "[some lines are no longer stored]".to_owned(),
     }
 }
 
@@ -146,17 +183,17 @@ fn show(
     record: &Record,
     related: &RelatedTasks,
     round: u32,
-    is_group_paused: bool,
+    wait: Option<String>,
     now: Timestamp,
 ) -> CliResult {
     let text = |bytes: &[u8]| Cell::from(redacted_text(bytes));
     let at = |at: Timestamp| Cell::from(instant(at, now));
     let cancellation = if record.cancel_requested { ", cancellation requested" } else { "" };
-    let pause = if is_group_paused { ", its group is paused" } else { "" };
+    let wait = wait.map(|wait| format!(", {wait}")).unwrap_or_default();
     let mut rows: Vec<Row> = vec![
         ("id", (&record.id).into()),
         ("task", (&record.task).into()),
-        ("status", Cell::styled(format!("{}{pause}{cancellation}", record.status), style(record.status))),
+        ("status", Cell::styled(format!("{}{wait}{cancellation}", record.status), style(record.status))),
         ("attempts", attempts(record).into()),
     ];
     if record.crashes > 0 {

@@ -1,16 +1,14 @@
 //! The route of events: a page of JSON, or a stream of server-sent events.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use dtq_core::store::StoreError;
 use dtq_core::types::{EventCursor, QueueName};
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -20,16 +18,8 @@ use crate::views::EventView;
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, QueryParams, SiteState};
 use crate::web::permits::{Permit, parse_wait};
-use crate::web::visibility::{FilteredStream, fields};
-use crate::web::{Access, Role, Site};
-
-const STREAM: &str = "text/event-stream";
-
-/// After this time, a stream ends. The client connects again, and its access is checked again.
-const MAX_STREAM_DURATION: Duration = Duration::from_secs(300);
-
-/// How often an idle stream looks for new queues, and writes a line that keeps proxies from closing the connection.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+use crate::web::visibility::fields;
+use crate::web::{Access, Role, streams};
 
 /// The pause of a stream that has sent all events. It limits the calls to the store.
 const POLL_DELAY: Duration = Duration::from_millis(100);
@@ -66,9 +56,9 @@ pub(super) async fn list(
     headers: HeaderMap,
     QueryParams(params): QueryParams<EventParams>,
 ) -> HandlerResult {
-    let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let is_stream = header("accept").is_some_and(|formats| formats.contains(STREAM));
-    let given = header("last-event-id").map(str::to_owned).or(params.after);
+    let formats = headers.get("accept").and_then(|value| value.to_str().ok());
+    let is_stream = formats.is_some_and(|formats| formats.contains(streams::CONTENT_TYPE));
+    let given = streams::resume_at(&headers, params.after);
     let start = if is_stream { EventCursor::end() } else { EventCursor::start() };
     let after = given.as_ref().map_or(start, EventCursor::from_text);
     let queues = selected_queues(params.queue.as_ref())?;
@@ -83,23 +73,20 @@ pub(super) async fn list(
         error => error.into(),
     })?;
     if is_stream {
-        // Without the last header, nginx would buffer the events.
-        let headers = [("content-type", STREAM), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
         let events = EventStream { reader, limit, last_page_size: first.items.len(), _permit: permit };
-        return Ok((headers, Extension(FilteredStream), follow(&site, events, &first, access.role())).into_response());
+        return Ok(streams::respond(&site, follow(events, &first, access.role())));
     }
     Ok(Json(first).into_response())
 }
 
 /// Returns the first page and all later ones. A failure of the store ends the stream.
-fn follow(site: &Site, events: EventStream, first: &EventPage, role: Role) -> Body {
+fn follow(events: EventStream, first: &EventPage, role: Role) -> impl Stream<Item = String> + use<> {
     let later = stream::unfold(events, move |mut events| async move {
         let page =
             events.next_page().await.inspect_err(|error| tracing::warn!(%error, "an event stream failed")).ok()?;
         Some((page.text(role), events))
     });
-    let end = tokio::time::timeout(MAX_STREAM_DURATION, site.shutdown.clone());
-    Body::from_stream(stream::iter([first.text(role)]).chain(later).take_until(end).map(Ok::<_, Infallible>))
+    stream::iter([first.text(role)]).chain(later)
 }
 
 struct EventStream {
@@ -114,7 +101,7 @@ impl EventStream {
         if self.last_page_size < self.limit {
             tokio::time::sleep(POLL_DELAY).await;
         }
-        let page = EventPage::read(&mut self.reader, KEEP_ALIVE_INTERVAL).await?;
+        let page = EventPage::read(&mut self.reader, streams::KEEP_ALIVE_INTERVAL).await?;
         self.last_page_size = page.items.len();
         Ok(page)
     }

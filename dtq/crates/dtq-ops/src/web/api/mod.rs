@@ -43,6 +43,7 @@ type Routes = OpenApiRouter<Arc<Site>>;
 pub(super) fn routes() -> Router<Arc<Site>> {
     let shared = OpenApiRouter::new()
         .merge(for_all(routes!(tasks::one), AllowLists { read: visible::RECORD, submit: visible::OWN_RECORD }))
+        .merge(for_all(routes!(tasks::watch), AllowLists { read: visible::UPDATE, submit: visible::UPDATE }))
         .merge(for_all(routes!(document), AllowLists { read: Visible::Everything, submit: Visible::Everything }))
         .merge(for_readers(routes!(fleet::status), visible::STATUS))
         .merge(for_readers(routes!(fleet::failures), visible::FAILURES))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use dtq_core::types::{RawJson, Record, Status, TaskId};
@@ -17,7 +17,7 @@ use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, PathParams, QueryParams, SiteState, TaskPath};
 use crate::web::permits::parse_wait;
 use crate::web::visibility::values;
-use crate::web::{Access, Site};
+use crate::web::{Access, Site, streams};
 
 /// The maximum number of history events in one response.
 const MAX_EVENTS: usize = 1000;
@@ -39,6 +39,15 @@ pub(super) struct RecordParams {
 pub(super) struct WaitParams {
     /// How long to wait for the task to finish, at most `50s`.
     wait: Option<String>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WatchParams {
+    /// Continues after the log line with this `position`.
+    #[param(value_type = Option<u64>)]
+    after: Option<String>,
 }
 
 /// A task that has not finished.
@@ -77,6 +86,30 @@ pub(super) async fn one(
     let history = values::history(site.client.history(&record.id).await?, access.role());
     let view = RecordView::new(&record, HistoryView::new(history, before, MAX_EVENTS));
     Ok(Json(view).into_response())
+}
+
+/// Follows a task as a stream of server-sent events.
+///
+/// The events are `status`, `progress`, `log` and `skipped`. The last one is `finished`, with the task's record.
+#[utoipa::path(
+    get,
+    path = "/tasks/{id}/watch",
+    operation_id = "watchTask",
+    params(
+        TaskPath,
+        WatchParams,
+        ("Last-Event-ID" = Option<u64>, Header, nullable = false, description = "Overrides `after`."),
+    ),
+    responses((status = 200, content(("text/event-stream"))))
+)]
+pub(super) async fn watch(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    headers: HeaderMap,
+    PathParams(path): PathParams<TaskPath>,
+    QueryParams(params): QueryParams<WatchParams>,
+) -> HandlerResult {
+    streams::watch(&site, &access, &path.id()?, streams::resume_at(&headers, params.after)).await
 }
 
 /// Returns the result of a task.

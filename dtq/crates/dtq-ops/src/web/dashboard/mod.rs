@@ -71,6 +71,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/activity", page(pages::activity::show))
         .route("/search", get(async |visit: Visit| or_error_page(&visit, pages::search::find(&visit).await)))
         .route("/download", get(async |visit: Visit| or_error_page(&visit, pages::task::download(&visit).await)))
+        .route("/watch", get(pages::task::watch))
         .route("/act", form(actions::apply))
         .route("/bulk", form(bulk::apply))
         .route("/login", get(login::show).post(login::log_in).layer(DefaultBodyLimit::max(login::MAX_FORM)))

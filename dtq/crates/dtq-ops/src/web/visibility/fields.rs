@@ -22,6 +22,9 @@ const HISTORY_EVENT: &str =
     "number kind name undoes state started_at ended_at due_at task_id waits_for tasks tasks_ended tasks_failed";
 const STEP_ERROR: Visible = scalars(&["task id status message"]);
 
+/// The `read` role gets only the updates of the status.
+pub(in crate::web) const UPDATE: Visible = scalars(&["event status attempt done message at text is_first position"]);
+
 // The `submit` role.
 
 const NEW_TASK: &str = "id task queue created payload_differs warnings";
@@ -37,7 +40,7 @@ pub(in crate::web) const OWN_RECORD: Visible = Fields(
         ("result", Everything),
         ("checkpoint", Everything),
         ("progress", scalars(&["done message attempt at"])),
-        ("log", scalars(&["at attempt text"])),
+        ("log", scalars(&["at attempt text is_first position"])),
         ("attempts", scalars(&[ATTEMPT])),
         ("history", Fields(&["round total"], &[("events", Fields(&[HISTORY_EVENT], &[("error", STEP_ERROR)]))])),
     ],

@@ -1,5 +1,5 @@
 -- report.lua: stores the progress, log lines and checkpoints of running attempts.
--- Request  attempts: each with its lease, progress (millionths, message), checkpoint (attached), lines and first_line
+-- Request  attempts: each with its lease, progress (millionths, message), checkpoint (attached), chunk and written
 -- Reply    for each whether its lease is current. Otherwise nothing is stored.
 
 local leases = require('leases')

@@ -19,9 +19,7 @@ use bytes::Bytes;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, StoreError, Transition};
-use dtq_core::types::{
-    Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, Record, Status, StepKind, TaskId,
-};
+use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, Record, Status, StepKind, TaskId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -390,7 +388,8 @@ impl Executor {
         checkpoint: Option<Bytes>,
     ) -> Context {
         let WorkerState { client, config, states, pending_reports, key_waiters, .. } = &*self.worker;
-        let reporting = Reporting::new(Some(pending_reports.clone()), checkpoint, delivery.metadata.clone());
+        let reporting = Reporting::new(Some(pending_reports.clone()), checkpoint, delivery.metadata.clone())
+            .for_workflow(task.def.workflow);
         let can_complete = task.def.batch.is_none() && !task.def.workflow;
         let result_type = if can_complete { Some((task.result_type)()) } else { None };
         let completion = Completion::new(result_type, config.max_result, client.key_ring().clone());
@@ -518,7 +517,8 @@ impl Executor {
             let mut own = self.worker.client.queue(id.queue()).group(group).overrides().await?.unwrap_or_default();
             // A pause would hide the limit, and may end while the function still runs.
             own.paused = None;
-            if own.limits_of(&record.task, by_queue[id.queue()].of_groups(&record.task)).concurrency == Some(1) {
+            let limits = &by_queue[id.queue()];
+            if own.limits_of(limits.group_scope(&record.task), limits.of_groups(&record.task)).concurrency == Some(1) {
                 return Ok(true);
             }
         }

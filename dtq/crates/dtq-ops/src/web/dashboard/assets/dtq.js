@@ -43,6 +43,10 @@ async function refresh() {
   }
   if (isInUse()) return;
   find("#stale")?.remove();
+  // The stream of a task keeps its log up to date.
+  if (find("#log")) page.querySelector("#log")?.replaceWith(find("#log").cloneNode(true));
+  // The stream has ended with an error, or the task was requeued.
+  if (updates?.readyState === EventSource.CLOSED && (!hasFinished || page.querySelector("[data-unfinished]"))) watchTask();
   for (const part of ["title", "link[rel=icon]", "header", "main", "footer"]) patch(find(part), page.querySelector(part));
 }
 
@@ -50,6 +54,36 @@ const refreshOrReport = () => refresh().catch(error => showStale("The dashboard'
 const keepFresh = () => setTimeout(() => refreshOrReport().then(keepFresh), INTERVAL);
 keepFresh();
 document.addEventListener("visibilitychange", refreshOrReport);
+
+// Follows the task of the page. Browsers allow few connections to a host, so a hidden page has none.
+let updates, hasFinished;
+
+function watchTask() {
+  updates?.close();
+  hasFinished = false;
+  if (document.hidden || !find("#log")) return;
+  updates = new EventSource(find("#log").dataset.watch);
+  const on = (name, handle) => updates.addEventListener(name, event => handle(JSON.parse(event.data)));
+
+  let hasLines = false;
+  function addLine(text) {
+    if (!hasLines) find("#log pre").replaceChildren();
+    hasLines = true;
+    find("#log").hidden = false;
+    find("#log pre").append(`${text}\n`);
+  }
+  on("log", line => addLine(`${line.at.slice(11, 19)} ${line.text}`));
+  on("skipped", () => addLine("Some lines are no longer stored."));
+
+  // The server shares a page among its visitors for two seconds.
+  let timer;
+  const refreshSoon = () => timer ??= setTimeout(() => { timer = undefined; refreshOrReport(); }, 2000);
+  on("progress", ({ done, message }) => find("#progress")?.replaceChildren(`${(done * 100).toFixed(1)}% ${message}`));
+  on("status", refreshSoon);
+  on("finished", () => { updates.close(); hasFinished = true; refreshSoon(); });
+}
+watchTask();
+document.addEventListener("visibilitychange", watchTask);
 
 // A bulk action continues while its page is open. The pause lets the browser show the progress.
 if (find("#next-part")) {

@@ -7,6 +7,7 @@ mod json;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use dtq_core::build;
@@ -19,11 +20,10 @@ use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, W
 use maud::{Markup, html};
 
 use super::activity::describe;
-use crate::common::groups::is_in_paused_group;
+use crate::common::groups::describe_wait;
 use crate::common::workflows::{RelatedTasks, describe_attempts, read_related};
 use crate::text::phrases::{count, duration, minute, number, time_of_day};
 use crate::text::times::absolute;
-use crate::web::Role;
 use crate::web::dashboard::fields::{link, queue_link, task_link, tasks_link};
 use crate::web::dashboard::findings;
 use crate::web::dashboard::forms::{Form, change};
@@ -32,6 +32,7 @@ use crate::web::dashboard::parts::{Severity, fact, next, or_notice, sentence, st
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 use crate::web::visibility::values;
+use crate::web::{Role, streams};
 
 /// Longer JSON is a download.
 const SHOWN_BYTES: usize = 16 << 10;
@@ -57,10 +58,11 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     let related = read_related(&visit.client(), ids).await.into_iter();
     let related: RelatedTasks = related.map(|(id, task)| (id, values::record(task, visit.access.role()))).collect();
     let actions = manual_actions(&visit, &task).await;
-    let is_group_paused = is_in_paused_group(&visit.client(), &task).await?;
+    let wait = describe_wait(&visit.client(), &task).await?;
     let main = html! {
-        (head(&visit, &task, &related, &history, is_group_paused))
+        (head(&visit, &task, &related, &history, wait))
         (unreadable)
+        @if !task.status.is_terminal() { template data-unfinished {} }
         (history::waterfall(&visit, &task, &related, &history, events))
         // The attempts of a workflow say something only if they have failed.
         @if history.events.is_empty() || task.status == Status::Retrying || task.attempts.len() > 1 {
@@ -70,6 +72,11 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         (data(&visit, &task))
     };
     Ok(Page::new(if task.status == Status::DeadLettered { "Failures" } else { "Tasks" }, &task.task, main))
+}
+
+/// Returns the stream of updates for the page's script. Unlike the API, this route accepts a session.
+pub(in crate::web::dashboard) async fn watch(headers: HeaderMap, visit: Visit) -> Result<Response, HttpError> {
+    streams::watch(&visit.site, &visit.access, &visit.fields.required("id")?, streams::resume_at(&headers, None)).await
 }
 
 /// Returns the payload, the result or the checkpoint as a file.
@@ -94,9 +101,9 @@ fn head(
     task: &Record,
     related: &RelatedTasks,
     history: &WorkflowHistory,
-    is_group_paused: bool,
+    wait: Option<String>,
 ) -> Markup {
-    let Description { severity, state, detail } = describe_status(task, is_group_paused, visit.now());
+    let Description { severity, state, detail } = describe_status(task, wait, visit.now());
     let queue = task.id.queue();
     let current_failure =
         if matches!(task.status, Status::Succeeded | Status::Waiting) { None } else { task.last_failure() };
@@ -107,7 +114,7 @@ fn head(
         }
         @if !task.status.is_terminal() { (undoing(history)) }
         @if let Some(crashes) = describe_crashes(task) { (fact("Crashes", crashes)) }
-        @if let Some(progress) = &task.progress { (fact("Progress", format!("{} {}", progress.done, progress.message))) }
+        @if let Some(progress) = &task.progress { (fact("Progress", html! { span #progress { (progress.done) " " (progress.message) } })) }
         @if let Some(first) = task.blocked_by.as_ref().and_then(|id| related.get(id)) {
             (fact("Blocked by", html! { a href=(task_link(&first.id)) { (first.id) } " " (describe_attempts(first)) }))
         }
@@ -167,7 +174,7 @@ struct Description {
     detail: String,
 }
 
-fn describe_status(task: &Record, is_group_paused: bool, now: Timestamp) -> Description {
+fn describe_status(task: &Record, wait: Option<String>, now: Timestamp) -> Description {
     // Appends the seconds: `02:41:07`, or `14 Dec 02:41:07`.
     let time = |at: Option<Timestamp>| at.map(|at| minute(at, now) + &time_of_day(at)[5..]).unwrap_or_default();
     let due = time(task.due_at);
@@ -196,8 +203,10 @@ fn describe_status(task: &Record, is_group_paused: bool, now: Timestamp) -> Desc
         (Status::Delayed, _) => plain("is delayed", &format!("It starts at {due}.")),
         (Status::Waiting, None | Some("")) => plain("is waiting", &format!("It continues at {due}.")),
         (Status::Waiting, Some(waits)) => plain(&format!("is waiting for {waits}"), ""),
-        (Status::Queued, _) if is_group_paused => plain("is queued", "Its group is paused."),
-        (Status::Queued, _) => plain("is queued", "It is ready for a worker."),
+        (Status::Queued, _) => match wait {
+            Some(wait) => plain("is queued", &format!("It is ready, but {wait}.")),
+            None => plain("is queued", "It is ready for a worker."),
+        },
         (Status::Running, _) if task.cancel_requested => plain("is running", "Its cancellation was requested."),
         (Status::Running, _) => plain("is running", &format!("This is attempt {}{limit}.", task.attempt)),
         (Status::Retrying, _) => {
@@ -358,8 +367,10 @@ fn data(visit: &Visit, task: &Record) -> Markup {
                 @if index == 0 { (options(task)) }
             }
         }
-        @if !task.log.is_empty() {
-            section.section { h2 { "Log" } pre { @for line in &task.log { (time_of_day(line.at)) " " (line.text) "\n" } } }
+        // A record has only the latest lines. The script replaces them with the whole log, and follows it.
+        section #log .section hidden[task.log.is_empty()] data-watch=(link("watch", [("id", task.id.to_string().as_str())])) {
+            h2 { "Log" }
+            pre { @for line in &task.log { (time_of_day(line.at)) " " (line.text) "\n" } }
         }
     }
 }

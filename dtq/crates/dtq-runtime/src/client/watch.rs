@@ -1,0 +1,228 @@
+//! Follows a task live.
+//!
+//! A watcher reads the task's record after each of its events (`completion.rs`), and its reports for as long as it runs
+//! (`report_reader.rs`). It reads only when it is polled, so a slow consumer needs no buffer.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use dtq_core::build;
+use dtq_core::store::{ReportQuery, Reported, StoreError};
+use dtq_core::types::{LogLine, Progress, Record, Status, TaskId};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt};
+use tokio::time::Instant;
+
+use super::completion::{MAX_CHECK_INTERVAL, PAUSE, Waiter};
+use super::report_reader::Backlog;
+use super::{Client, ResultError};
+
+/// News about a task, from [`Handle::watch`](crate::Handle::watch). `T` is the task's result type.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum Update<T> {
+    /// The task is unfinished, and has a new status or attempt. A status that lasts only a moment may be left out.
+    #[non_exhaustive]
+    Status {
+        /// The status.
+        status: Status,
+        /// The number of the attempt, from 1.
+        attempt: u32,
+    },
+    /// The latest progress.
+    Progress(Progress),
+    /// The next line of the log.
+    Log(LogLine),
+    /// Lines may be missing at this point, because the store no longer has them.
+    Skipped,
+    /// The task's result, or why it has none. This is always the last update.
+    Finished(Result<T, ResultError>),
+}
+
+/// A stream of a task's updates, from [`Handle::watch`](crate::Handle::watch). Dropping it has no effect on the task.
+#[must_use = "a stream does nothing unless it is polled"]
+pub struct Watch<T>(BoxStream<'static, Update<T>>);
+
+impl<T> Watch<T> {
+    /// Waits for the next update. Returns `None` after [`Update::Finished`].
+    ///
+    /// # Panics
+    /// Panics if it is polled outside a Tokio runtime with timers enabled.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe: no update is lost if the future is dropped.
+    pub async fn next(&mut self) -> Option<Update<T>> {
+        self.0.next().await
+    }
+}
+
+impl<T> Stream for Watch<T> {
+    type Item = Update<T>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Update<T>>> {
+        self.0.poll_next_unpin(cx)
+    }
+}
+
+impl<T> fmt::Debug for Watch<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").finish_non_exhaustive()
+    }
+}
+
+impl Watch<Arc<Record>> {
+    /// Replaces the final record with a result.
+    pub(super) fn finish_with<T: 'static>(
+        self,
+        result_of: impl Fn(Arc<Record>) -> Result<T, ResultError> + Send + 'static,
+    ) -> Watch<T> {
+        let convert = move |update: Update<Arc<Record>>| match update {
+            Update::Status { status, attempt } => Update::Status { status, attempt },
+            Update::Progress(progress) => Update::Progress(progress),
+            Update::Log(line) => Update::Log(line),
+            Update::Skipped => Update::Skipped,
+            Update::Finished(outcome) => Update::Finished(outcome.and_then(&result_of)),
+        };
+        Watch(self.0.map(convert).boxed())
+    }
+}
+
+impl Client {
+    /// Follows a task from a position in its log. The outcome is the record of the finished task, whatever its status.
+    #[doc(hidden)]
+    pub fn watch_record(&self, id: TaskId, after: u64) -> Watch<Arc<Record>> {
+        let client = self.clone();
+        // Subscribing needs a runtime, so it waits for the first poll.
+        let updates = async move { stream::unfold(Watcher::new(client, id, after), Watcher::next) };
+        Watch(stream::once(updates).flatten().fuse().boxed())
+    }
+}
+
+struct Watcher {
+    client: Client,
+    id: TaskId,
+    waiter: Waiter,
+    /// The position after the last line in `updates`.
+    position: u64,
+    progress: Option<Progress>,
+    /// The record that was read last.
+    record: Option<Arc<Record>>,
+    /// When to read the record even without an event, which may have been lost. `None` if it must be read now.
+    check_at: Option<Instant>,
+    /// The updates that the consumer has not taken yet.
+    updates: VecDeque<Update<Arc<Record>>>,
+    has_ended: bool,
+}
+
+impl Watcher {
+    fn new(client: Client, id: TaskId, position: u64) -> Self {
+        let waiter = client.inner.watch.subscribe_to_all(&id);
+        let updates = VecDeque::new();
+        Self { client, id, waiter, position, progress: None, record: None, check_at: None, updates, has_ended: false }
+    }
+
+    async fn next(mut self) -> Option<(Update<Arc<Record>>, Self)> {
+        while self.updates.is_empty() && !self.has_ended {
+            match self.advance().await {
+                Ok(()) => {}
+                Err(error) if error.is_transient() => tokio::time::sleep(PAUSE).await,
+                Err(error) => self.finish(Err(error.into())),
+            }
+        }
+        Some((self.updates.pop_front()?, self))
+    }
+
+    async fn advance(&mut self) -> Result<(), StoreError> {
+        let Some(check_at) = self.check_at else { return self.read_record().await };
+        let is_running = self.record.as_ref().is_some_and(|record| record.status == Status::Running);
+        let reports = self.read_reports(Backlog::Small);
+        tokio::select! {
+            biased;
+            () = self.waiter.record_may_have_changed(check_at) => self.check_at = None,
+            reported = reports, if is_running => {
+                let Reported { progress, log } = reported?;
+                self.add(&log, progress.as_ref());
+            }
+        }
+        Ok(())
+    }
+
+    fn read_reports(&self, backlog: Backlog) -> impl Future<Output = Result<Reported, StoreError>> + use<> {
+        self.waiter.read_reports(ReportQuery { id: self.id.clone(), after: self.position }, backlog)
+    }
+
+    async fn read_record(&mut self) -> Result<(), StoreError> {
+        let Some(record) = self.waiter.record().await? else {
+            self.finish_without_record().await;
+            return Ok(());
+        };
+        if record.id != self.id {
+            // The call was merged into another task, whose id the events will have.
+            *self = Self::new(self.client.clone(), record.id.clone(), self.position);
+            return Ok(());
+        }
+        // A record has only the end of the log.
+        let lacks_lines = record.log.first().is_some_and(|first| start_of(first) > self.position);
+        // A task that completes in a transaction succeeds before its worker has sent the last lines.
+        let may_get_lines = record.status == Status::Succeeded && self.client.store().transactions().is_some();
+        if lacks_lines || may_get_lines {
+            let Reported { progress, log } = self.read_reports(Backlog::Large).await?;
+            self.add(&log, progress.as_ref().or(record.progress.as_ref()));
+            self.add(&record.log, None);
+        } else {
+            self.add(&record.log, record.progress.as_ref());
+        }
+
+        let Record { status, attempt, .. } = *record;
+        if status.is_terminal() {
+            self.finish(Ok(record.clone()));
+        } else if self.record.as_ref().is_none_or(|before| (before.status, before.attempt) != (status, attempt)) {
+            self.updates.push_back(Update::Status { status, attempt });
+        }
+        self.record = Some(record);
+        self.check_at = Some(Instant::now() + MAX_CHECK_INTERVAL);
+        Ok(())
+    }
+
+    /// Ends the stream of a task that does not exist, or was deleted as it ended. Its last event has the status.
+    async fn finish_without_record(&mut self) {
+        if self.record.is_some() && self.waiter.status().is_none() {
+            self.waiter.changed_soon(None).await;
+        }
+        let Some((before, status)) = self.record.take().zip(self.waiter.status()) else {
+            return self.finish(Err(ResultError::NotFound { id: self.id.clone() }));
+        };
+        self.updates.push_back(Update::Skipped);
+        self.finish(Ok(Arc::new(build!(Record { status, due_at: None, waits_for: None, ..(*before).clone() }))));
+    }
+
+    fn add(&mut self, lines: &[LogLine], progress: Option<&Progress>) {
+        for line in lines {
+            if line.position <= self.position {
+                continue;
+            }
+            if start_of(line) > self.position {
+                self.updates.push_back(Update::Skipped);
+            }
+            self.position = line.position;
+            self.updates.push_back(Update::Log(line.clone()));
+        }
+        if let Some(progress) = progress.filter(|progress| self.progress.as_ref() != Some(progress)) {
+            self.progress = Some(progress.clone());
+            self.updates.push_back(Update::Progress(progress.clone()));
+        }
+    }
+
+    fn finish(&mut self, outcome: Result<Arc<Record>, ResultError>) {
+        self.updates.push_back(Update::Finished(outcome));
+        self.has_ended = true;
+    }
+}
+
+/// Returns the position before a line.
+fn start_of(line: &LogLine) -> u64 {
+    line.position.saturating_sub(LogLine::size_of(&line.text))
+}
