@@ -1,4 +1,4 @@
-//! The `dashboard` example in a real browser.
+//! The examples `dashboard` and `tenants` in a real browser.
 
 mod workflow;
 
@@ -21,6 +21,12 @@ fn run_script(name: &str) {
 #[test]
 fn an_operator_resolves_the_incident() {
     run_script("incident.py");
+}
+
+#[test]
+fn an_answer_is_streamed_again_after_its_worker_was_killed() {
+    let programs = [("TENANTS_EXAMPLE", example("tenants")), ("TENANTS_WORKER", example("tenants-worker"))];
+    stdout_of(script("tenants.py").envs(programs));
 }
 
 #[test]
