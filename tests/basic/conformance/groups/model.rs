@@ -121,7 +121,8 @@ impl Model {
             for name in queued.into_iter().filter(|name| !served.is_empty() && !served.contains(name)) {
                 let claims = group.passed_over.entry(name).or_default();
                 *claims += 1;
-                assert!(*claims <= 4, "{name} starves in group {n}");
+                // The name after the one that ended last goes next, so each permit may visit every other name first.
+                assert!(*claims <= 8, "{name} starves in group {n}");
             }
         }
     }

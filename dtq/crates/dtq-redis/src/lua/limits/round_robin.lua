@@ -370,10 +370,10 @@ function round_robin.end_round(q, round, worker, moves_all)
   end
 end
 
--- Returns groups to the rotations that they have left. Called when they have released a permit.
+-- Returns groups to the rotations that they have left. Called when they have released a permit. Peers that have not left move
+-- too, because they could otherwise take every permit from one that has.
 function round_robin.rejoin(q, name, groups)
-  move_queued(q, name, groups, 'NX')
-  for _, group in ipairs(groups) do defer_peers(q, name, group) end
+  move_queued(q, name, groups, config.scope(q, name) == '' and 'CH' or 'NX')
 end
 
 -- Computes the scores of a group again, because its TAT, its cooldown or its override has changed.
