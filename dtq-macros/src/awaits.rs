@@ -37,7 +37,8 @@ pub(crate) fn marked(function: &Function, params: &[Param], private: &TokenStrea
     function
 }
 
-/// Returns true if the code has a fragment from `macro_rules!`. The compiler would forget its precedence if the code were rebuilt.
+/// Returns true if the code has a fragment from `macro_rules!`. The compiler would forget its precedence if the code
+/// were rebuilt.
 fn has_fragment(group: &Group) -> bool {
     group.delimiter() == Delimiter::None
         || group.stream().into_iter().any(|token| matches!(token, TokenTree::Group(inner) if has_fragment(&inner)))

@@ -1,7 +1,7 @@
 //! Finds code in a workflow function that would behave differently in a replay.
 //!
-//! A macro cannot resolve imports, so this goes by the names as they are written. It reads tokens, which also covers the arguments
-//! of other macros.
+//! A macro cannot resolve imports, so this goes by the names as they are written. It reads tokens, which also covers
+//! the arguments of other macros.
 
 use proc_macro2::{Delimiter, Group, Ident, TokenTree};
 

@@ -118,8 +118,8 @@ fn parse_suggesting(
     entries
 }
 
-/// Like [`parse`], but returns the `crate` option as the path of the module that generated code uses. `is_suggested` selects the
-/// settings that the error for an unknown one may name.
+/// Like [`parse`], but returns the `crate` option as the path of the module that generated code uses. `is_suggested`
+/// selects the settings that the error for an unknown one may name.
 pub(crate) fn parse_with_crate(
     args: TokenStream,
     known: &OptionTable,

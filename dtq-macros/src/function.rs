@@ -182,7 +182,8 @@ pub(crate) fn without_lints(ident: &Ident) -> Ident {
     ident
 }
 
-/// A constant that fails to compile if `conflict`, an `Option<&str>`, has a message. The error points at the user's tokens.
+/// A constant that fails to compile if `conflict`, an `Option<&str>`, has a message. The error points at the user's
+/// tokens.
 pub(crate) fn reject_conflict(conflict: TokenStream, tokens: &impl ToTokens) -> TokenStream {
     let (first, last) = ends(tokens);
     let panic = quote_spanned!(first=> ::core::panic!);

@@ -119,7 +119,8 @@ impl Handler<'_> {
         }
     }
 
-    /// The value of an argument in the variable `call`. If its declared type is another one, the error points at the written type.
+    /// The value of an argument in the variable `call`. If its declared type is another one, the error points at the
+    /// written type.
     fn value_of(&self, argument: &Argument, call: &str) -> TokenStream {
         let private = self.private;
         let ty = &argument.ty;
@@ -133,7 +134,8 @@ impl Handler<'_> {
         quote!(#private::argument::<#ty, #inferred>(#value))
     }
 
-    /// Makes the compiler check types. This is within the body, so that it reports an error only once, and not for the future, too.
+    /// Makes the compiler check types. This is within the body, so that it reports an error only once, and not for the
+    /// future, too.
     fn checks(&self, returned: &Signature) -> TokenStream {
         let private = self.private;
         let arguments = params::arguments(self.params);

@@ -134,7 +134,8 @@ impl Keys<'_> {
             errors.at(&entry.key, format!("`debounce` needs a time to wait: {remedy}"));
             return None;
         };
-        // The macro can compare `max_wait` only with a literal `wait`. For a constant, `at_least` lets the compiler do it.
+        // The macro can compare `max_wait` only with a literal `wait`. For a constant, `at_least` lets the compiler do
+        // it.
         let shortest = values::literal_millis(wait.require_value(errors)?).unwrap_or(1);
         let wait = self.duration(wait, 1, errors)?;
         let Some(max_wait) = find(fields, "max_wait") else { return Some(quote!(debounce(#wait))) };
@@ -166,7 +167,8 @@ impl Keys<'_> {
 
         let known: Vec<_> = params::arguments(self.params).map(Argument::name).collect();
         let known: Vec<_> = known.iter().map(String::as_str).collect();
-        // Catches forgotten braces, as in `group = "tenant"`. With `Refused`, the check above has already reported them.
+        // Catches forgotten braces, as in `group = "tenant"`. With `Refused`, the check above has already reported
+        // them.
         if fixed_text == FixedText::Allowed && known.contains(&&*template.value()) {
             let name = template.value();
             errors.at(

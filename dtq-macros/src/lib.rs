@@ -17,8 +17,8 @@
 //! Each macro validates the function and its options at compile time, and reports all errors together.
 //!
 //! # Cargo features
-//! `subscribers` enables `#[dtq::subscriber]`, and `test-util` adds what the test kit needs to each task. The `dtq` features
-//! with the same names turn them on.
+//! `subscribers` enables `#[dtq::subscriber]`, and `test-util` adds what the test kit needs to each task. The `dtq`
+//! features with the same names turn them on.
 
 mod awaits;
 mod backoff;

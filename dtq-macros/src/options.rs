@@ -74,7 +74,8 @@ pub(crate) fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mu
         "tz" => text("the name of a time zone such as \"Europe/Berlin\"", errors),
         "missed" => word("MissedRunPolicy", &["skip", "once", "all"], errors),
         "overlap" => word("OverlapPolicy", &["allow", "skip"], errors),
-        // The following options are those of subscribers. `task.rs` and `shared.rs` handle a task's options with these names.
+        // The following options are those of subscribers. `task.rs` and `shared.rs` handle a task's options with these
+        // names.
         "backoff" => backoff(value, SUBSCRIBER_CAP, private, errors),
         "min_idle" => time(100, errors).map(some),
         "delayed_retry" => word("DelayedRetry", &["durable_zset", "in_process"], errors).map(some),

@@ -248,8 +248,8 @@ pub(crate) fn states(params: &[Param], private: &TokenStream) -> Option<TokenStr
     Some(quote!(const STATE: &'static [#private::StateType] = &[#(#states),*];))
 }
 
-/// The call of the user's function in a handler, which passes `__ctx` by reference. `of` is the function that finds shared
-/// state in it, and `argument` returns the value of an argument. The result is bound to `__it`.
+/// The call of the user's function in a handler, which passes `__ctx` by reference. `of` is the function that finds
+/// shared state in it, and `argument` returns the value of an argument. The result is bound to `__it`.
 pub(crate) fn call(
     sig: &Signature,
     params: &[Param],

@@ -251,8 +251,8 @@ impl Task {
         let tasks = self.tasks();
         let by_key = self.by_key();
         let by_arguments = if self.is_unique { self.by_arguments() } else { TokenStream::new() };
-        // A merged call could return the result of other arguments. A hold needs a dead letter, but a failed step returns its
-        // error to the workflow instead.
+        // A merged call could return the result of other arguments. A hold needs a dead letter, but a failed step
+        // returns its error to the workflow instead.
         let can_be_step = !self.effects.merges && !self.effects.holds_group;
         let step = if can_be_step {
             quote!(#inherited_attributes impl #private::StepTask for #ident {})
@@ -488,8 +488,8 @@ impl Task {
         }
     }
 
-    /// Lets the test kit examine the types of the arguments and of the result. The imported `Opaque` trait supplies `STORED`
-    /// for a result that does not implement `Deserialize`.
+    /// Lets the test kit examine the types of the arguments and of the result. The imported `Opaque` trait supplies
+    /// `STORED` for a result that does not implement `Deserialize`.
     fn stored_types(&self) -> Option<TokenStream> {
         // The snapshots of this crate show the code without the feature.
         if !cfg!(feature = "test-util") || cfg!(test) || self.is_broken {

@@ -33,7 +33,8 @@ fn literal(expr: &Expr) -> Option<&Lit> {
     }
 }
 
-/// Returns true for an expression that only the compiler can evaluate. A word without capitals is more likely a text without its quotes.
+/// Returns true for an expression that only the compiler can evaluate. A word without capitals is more likely a text
+/// without its quotes.
 pub(crate) fn is_constant(expr: &Expr) -> bool {
     match peel(expr) {
         Expr::Path(path) => path.path.get_ident().is_none_or(|name| name.to_string().contains(char::is_uppercase)),
@@ -54,7 +55,8 @@ fn checked(expr: &Expr, ty: &TokenStream, is_valid: &TokenStream, wanted: &str) 
     quote!(const { let __value: #ty = #expr; if #is_valid { __value } else { #panic } })
 }
 
-/// Returns the `duration` of `expr`, and lets the compiler report `wanted` if it is shorter than `min`. Either may be a constant.
+/// Returns the `duration` of `expr`, and lets the compiler report `wanted` if it is shorter than `min`. Either may be a
+/// constant.
 pub(crate) fn at_least(expr: &Expr, duration: &TokenStream, min: &TokenStream, wanted: &str) -> TokenStream {
     let panic = panic_at(expr, wanted);
     quote!(const { if (#duration).as_nanos() >= (#min).as_nanos() { #duration } else { #panic } })
@@ -242,8 +244,8 @@ pub(crate) fn template(expr: &Expr, errors: &mut Errors) -> Option<(LitStr, Vec<
     if braces != "{}".repeat(names.len()) || names.contains(&String::new()) {
         errors.at(literal, "write each name in braces, as in \"order-{order}\"");
     } else if separators.any(|text| text.is_empty() || text.starts_with('\\')) {
-        // Otherwise different values could give the same key. A backslash cannot separate them, because it is the escape
-        // character for a separator within a value.
+        // Otherwise different values could give the same key. A backslash cannot separate them, because it is the
+        // escape character for a separator within a value.
         errors.at(literal, "put a separator between the names, as in \"{order}:{part}\"");
     } else {
         return Some((literal.clone(), names));

@@ -70,7 +70,8 @@ pub use dtq_runtime::registry;
 /// are queued.
 ///
 /// The function returns nothing, a [`TaskOutput`], or a `Result<T, E>`. `E` is a [`TaskError`], or
-/// anything that converts into a [`BoxError`]: a `std::error::Error + Send + Sync`, or the error of anyhow, eyre or miette.
+/// anything that converts into a [`BoxError`]: a `std::error::Error + Send + Sync`, or the error of anyhow, eyre or
+/// miette.
 ///
 /// A function without a body is a *declaration*. You can enqueue it like any task, and another crate implements it with
 /// [`macro@implement`].
@@ -144,14 +145,16 @@ pub use dtq_runtime::registry;
 /// [`Rate`](crate::types::limits::Rate) and [`Recurrence::cron`] describe the algorithms, and the "Task options"
 /// chapter of the dtq book covers each option in depth.
 ///
-/// A constant can replace a number, a duration, a rate, a backoff, a queue or a schedule. To share several options, use [`policy!`].
+/// A constant can replace a number, a duration, a rate, a backoff, a queue or a schedule. To share several options, use
+/// [`policy!`].
 ///
 pub use dtq_macros::task;
 
 /// Creates a [`TaskPolicy`]: options that many tasks share.
 ///
-/// It takes these options of [`macro@task`]: `queue`, `priority`, `max_attempts`, `max_crashes`, `backoff`, `timeout`, `ttl`, `retention`,
-/// `dead_letter` and `crate`. With `policy`, it extends another one. A task's own options override those of its policy.
+/// It takes these options of [`macro@task`]: `queue`, `priority`, `max_attempts`, `max_crashes`, `backoff`, `timeout`,
+/// `ttl`, `retention`, `dead_letter` and `crate`. With `policy`, it extends another one. A task's own options override
+/// those of its policy.
 ///
 /// ```
 /// use dtq::{Task, TaskPolicy};
@@ -177,8 +180,8 @@ pub use dtq_macros::policy;
 /// | `burst` | as for a task | the burst size of both rates |
 /// | `max_depth` | no limit | how many tasks may wait before an enqueue fails with [`EnqueueError::QueueFull`] |
 ///
-/// Use the constant as the `queue` of a task or of a call. The workers of that queue store the limits, and restore them if the store
-/// loses its data. An operator can [override](Queue::set_limits) them.
+/// Use the constant as the `queue` of a task or of a call. The workers of that queue store the limits, and restore them
+/// if the store loses its data. An operator can [override](Queue::set_limits) them.
 ///
 /// ```
 /// const INDEX: dtq::QueueDef = dtq::queue!(name = "index", concurrency = 1);
@@ -322,10 +325,10 @@ pub use dtq_macros::subscriber;
 /// Turns a set-up function into a worker program, with a Tokio runtime, logging, configuration, graceful shutdown and a
 /// command line.
 ///
-/// The function must be an `async fn main`. It may take [`&mut App`](App), and after that a type that derives `clap::Args`, with the
-/// program's own flags. It returns `()`, or a `Result` with any error, such as `Box<dyn Error>`. The worker starts when the function
-/// returns, so do not wait for task results there, and run a web server with [`App::service`]. A program that keeps its own `main`
-/// uses [`Cli`] instead.
+/// The function must be an `async fn main`. It may take [`&mut App`](App), and after that a type that derives
+/// `clap::Args`, with the program's own flags. It returns `()`, or a `Result` with any error, such as `Box<dyn Error>`.
+/// The worker starts when the function returns, so do not wait for task results there, and run a web server with
+/// [`App::service`]. A program that keeps its own `main` uses [`Cli`] instead.
 ///
 /// ```no_run
 /// #[dtq::task]

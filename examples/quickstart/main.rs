@@ -83,8 +83,9 @@ async fn start_worker(client: &Client) -> anyhow::Result<RunningWorker> {
     Ok(Worker::new(client.clone(), app, config)?.start().await?)
 }
 
-/// Returns the files under `base`, sorted. The paths are absolute, because a worker in another process may run the task.
-/// Skips build output, version control, the store's own file, and names that are not Unicode (arguments are JSON).
+/// Returns the files under `base`, sorted. The paths are absolute, because a worker in another process may run the
+/// task. Skips build output, version control, the store's own file, and names that are not Unicode (arguments are
+/// JSON).
 fn files_under(base: &Path) -> Vec<PathBuf> {
     let skipped = |name: &str| matches!(name, "target" | ".git" | "node_modules") || name.starts_with("dtq.db");
     let walk = WalkDir::new(base).sort_by_file_name().into_iter();

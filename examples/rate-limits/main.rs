@@ -1,5 +1,5 @@
-//! Calls a slow API that allows each customer five calls per second, and sometimes fewer. One customer has 100,000 calls
-//! waiting, and 1,000 others have ten each.
+//! Calls a slow API that allows each customer five calls per second, and sometimes fewer. One customer has 100,000
+//! calls waiting, and 1,000 others have ten each.
 //!
 //! `cargo run --example rate-limits [-- CALLS]`, where `CALLS` is the first customer's backlog. Set
 //! `DTQ_URL=redis://127.0.0.1:6379` to run it on Redis.

@@ -1,6 +1,8 @@
-//! Monthly billing as a workflow that runs indefinitely. `cargo test --example subscription` bills a customer for ten years.
+//! Monthly billing as a workflow that runs indefinitely. `cargo test --example subscription` bills a customer for ten
+//! years.
 //!
-//! `cargo run --example subscription` subscribes user 17, requests an upgrade for next month, and starts a worker. Then try:
+//! `cargo run --example subscription` subscribes user 17, requests an upgrade for next month, and starts a worker. Then
+//! try:
 //!
 //! - `cargo run --example subscription -- get --key 17`, which shows the id and the history
 //! - `cargo run --example subscription -- signal send ID change-plan '"basic"'`

@@ -30,7 +30,8 @@ impl Plan {
 
 /// Bills one month, and then continues as new for the next one, so that its history stays short.
 ///
-/// If a payment fails permanently, the subscription becomes a dead letter. A requeue repeats the payment and continues from there.
+/// If a payment fails permanently, the subscription becomes a dead letter. A requeue repeats the payment and continues
+/// from there.
 #[dtq::task(idempotency_key = "{user}", retention = "30d")]
 pub(crate) async fn subscription(flow: &Flow, user: u64, month: u32, plan: Plan) -> Result<(), TaskError> {
     let receipt = flow.run(charge::enqueue(user, month, plan.cents())).await?;

@@ -1,5 +1,5 @@
-//! A photo service: people upload photos, and get an email when the thumbnails are ready. The web server and a worker run
-//! in one process.
+//! A photo service: people upload photos, and get an email when the thumbnails are ready. The web server and a worker
+//! run in one process.
 //!
 //! `cargo run --example web-service --features web`. Set `DTQ_URL=redis://127.0.0.1:6379` to run it on Redis.
 //! Run `web-service-worker` to add more workers.

@@ -97,9 +97,11 @@ fn shrink(original: &[u8], size: u16) -> anyhow::Result<Vec<u8>> {
     Ok(thumbnail)
 }
 
-/// Keeps the part of the Exif metadata that says how the camera was held. The rest may reveal where the photo was taken.
+/// Keeps the part of the Exif metadata that says how the camera was held. The rest may reveal where the photo was
+/// taken.
 fn only_orientation(metadata: &[u8]) -> Option<Vec<u8>> {
-    // In each byte order: the header of a TIFF file with one entry, and the tag, type and count of the orientation's entry.
+    // In each byte order: the header of a TIFF file with one entry, and the tag, type and count of the orientation's
+    // entry.
     let (header, start) = match metadata.get(..2)? {
         b"MM" => (b"MM\0*\0\0\0\x08\0\x01", b"\x01\x12\0\x03\0\0\0\x01"),
         _ => (b"II*\0\x08\0\0\0\x01\0", b"\x12\x01\x03\0\x01\0\0\0"),

@@ -1,7 +1,7 @@
 //! Divides the examples of the book between rustdoc and one test program.
 //!
-//! Rustdoc would build a whole program for each `test_harness` block. So these blocks become modules of `tests.rs`, and rustdoc gets
-//! a copy of the page in which they are plain text. Both keep the line numbers of the page.
+//! Rustdoc would build a whole program for each `test_harness` block. So these blocks become modules of `tests.rs`, and
+//! rustdoc gets a copy of the page in which they are plain text. Both keep the line numbers of the page.
 
 use std::error::Error;
 use std::fmt::Write;

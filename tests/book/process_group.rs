@@ -1,7 +1,7 @@
 //! The example in `docs/guide/timeouts.md` that kills the process group of a script.
 //!
-//! The script's grandchild reads from a named pipe. A large write to the pipe succeeds only while that process lives, and
-//! a survivor ends when the test closes the pipe.
+//! The script's grandchild reads from a named pipe. A large write to the pipe succeeds only while that process lives,
+//! and a survivor ends when the test closes the pipe.
 #![cfg(unix)]
 
 use std::fs::{self, File};

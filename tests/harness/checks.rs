@@ -4,8 +4,8 @@ use futures_util::future::LocalBoxFuture;
 
 use crate::World;
 
-/// Turns each `async fn check(w: &World)` into the tests `sqlite::check` and, from the standard tier on, `postgres::check` and
-/// `redis::check`.
+/// Turns each `async fn check(w: &World)` into the tests `sqlite::check` and, from the standard tier on,
+/// `postgres::check` and `redis::check`.
 ///
 /// The compiler reports a check that is missing from the list as dead code.
 #[macro_export]
@@ -47,7 +47,8 @@ pub fn run_on_sqlite(check: Check) {
 /// Runs a check on an empty Postgres store.
 #[cfg(feature = "standard")]
 pub fn run_on_postgres(check: Check) {
-    // Linux gives each server process as much processor time as this whole program, so many busy ones would starve all its checks.
+    // Linux gives each server process as much processor time as this whole program, so many busy ones would starve all
+    // its checks.
     static TURNS: std::sync::LazyLock<tokio::sync::Semaphore> = std::sync::LazyLock::new(|| {
         tokio::sync::Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from) + 2)
     });

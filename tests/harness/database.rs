@@ -130,8 +130,8 @@ impl AppDatabase {
         self.number(&format!("SELECT count(*) FROM dtq_outbox WHERE error IS NULL AND due_at <= {}", self.now())).await
     }
 
-    /// Waits until the relays have handled each row that is due, except for the retries of failing rows. The time limit applies to
-    /// each step of their progress.
+    /// Waits until the relays have handled each row that is due, except for the retries of failing rows. The time limit
+    /// applies to each step of their progress.
     pub async fn relayed(&self) {
         drains("due rows in the outbox", async || self.due_rows().await.unsigned_abs()).await;
     }

@@ -24,7 +24,8 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut ready:
     }
 }
 
-/// Polls until `remaining` returns zero. The time limit applies to each step of progress, so the work may take any time.
+/// Polls until `remaining` returns zero. The time limit applies to each step of progress, so the work may take any
+/// time.
 ///
 /// # Panics
 /// When the number has not fallen for 20 seconds.

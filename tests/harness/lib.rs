@@ -1,8 +1,8 @@
 //! The harness that all test tiers and the tools share. CONTRIBUTING.md describes the tiers.
 //!
 //! To add a check, write `async fn what_must_hold(w: &World)` in the file of its topic, and add its name to the
-//! [`on_all_stores!`] list at the end of that file. Instead of sleeping, a check calls [`World::advance`], or waits with
-//! [`eventually`].
+//! [`on_all_stores!`] list at the end of that file. Instead of sleeping, a check calls [`World::advance`], or waits
+//! with [`eventually`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a harness fails by panicking")]
 
 mod checks;

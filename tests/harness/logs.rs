@@ -33,7 +33,8 @@ impl CapturedLog {
     }
 }
 
-/// Runs a scenario on this thread, and returns what it logged at any level. The lines of other threads are not included.
+/// Runs a scenario on this thread, and returns what it logged at any level. The lines of other threads are not
+/// included.
 pub fn logs_of(scenario: impl Future<Output = ()>) -> String {
     let log = CapturedLog::start();
     tokio::task::block_in_place(|| {

@@ -54,7 +54,8 @@ impl World {
         self.declare_part(ManifestPart::Queue(manifest)).await;
     }
 
-    /// Declares a part of a manifest as a worker does that has just started. It replaces the part with the same first task.
+    /// Declares a part of a manifest as a worker does that has just started. It replaces the part with the same first
+    /// task.
     pub async fn declare_part(&self, part: ManifestPart) {
         let first_task = if let ManifestPart::Queue(queue) = &part { queue.limits.first() } else { None };
         let manifest = first_task.map_or("no tasks", |(name, _)| name).to_owned();

@@ -14,11 +14,12 @@ use tempfile::TempDir;
 
 use crate::{DEFAULT, RedisServer, Tables, Topology, temp_dir};
 
-/// How long stores and clients wait for a reply, because a busy machine may reply late. Tests of outages set their own limits.
+/// How long stores and clients wait for a reply, because a busy machine may reply late. Tests of outages set their own
+/// limits.
 const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An empty store for one test. The test moves its clock; on Redis, real time passes, too. Redis stores are used with the
-/// rights of the user `dtq` in docs/operations/redis.md.
+/// An empty store for one test. The test moves its clock; on Redis, real time passes, too. Redis stores are used with
+/// the rights of the user `dtq` in docs/operations/redis.md.
 pub struct World {
     store: Arc<dyn Store>,
     home: Home,

@@ -1,5 +1,5 @@
-//! A program with a middleware. With `E2E_EXPORTER` it also has its own `tracing` subscriber, which prints each span when
-//! it ends.
+//! A program with a middleware. With `E2E_EXPORTER` it also has its own `tracing` subscriber, which prints each span
+//! when it ends.
 
 #![allow(clippy::print_stdout, reason = "a test reads its output")]
 

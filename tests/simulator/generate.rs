@@ -1,7 +1,7 @@
 //! Generates a scenario from a seed.
 //!
-//! Each seed leaves out a random third of the alternatives of every choice. The features that remain meet each other more often
-//! than they would if all were equally likely (Groce et al., "Swarm Testing", ISSTA 2012).
+//! Each seed leaves out a random third of the alternatives of every choice. The features that remain meet each other
+//! more often than they would if all were equally likely (Groce et al., "Swarm Testing", ISSTA 2012).
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ use crate::scenario::{
 
 const HOUR: u64 = 3600;
 
-/// Evaluates one of the expressions, chosen by weight. The name identifies the choice, and its first alternative is never left out.
+/// Evaluates one of the expressions, chosen by weight. The name identifies the choice, and its first alternative is
+/// never left out.
 macro_rules! one_of {
     ($generator:expr, $name:literal: $($weight:expr => $value:expr),+ $(,)?) => {{
         let chosen = $generator.choose($name, &[$($weight),+]);

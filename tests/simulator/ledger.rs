@@ -1,5 +1,5 @@
-//! What the users of an application could know about a run: their calls and the replies, the attempts that their functions saw,
-//! the event log, and their own actions. The promises are checked against it.
+//! What the users of an application could know about a run: their calls and the replies, the attempts that their
+//! functions saw, the event log, and their own actions. The promises are checked against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

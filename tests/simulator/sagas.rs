@@ -133,8 +133,8 @@ impl Seen {
     }
 }
 
-/// Fails each call of a saga, and interrupts it around each of its events, both when it succeeds and when the call with the number
-/// `fatal` makes it undo its steps. The small size takes an evenly spaced sample of the interruptions.
+/// Fails each call of a saga, and interrupts it around each of its events, both when it succeeds and when the call with
+/// the number `fatal` makes it undo its steps. The small size takes an evenly spaced sample of the interruptions.
 fn interrupt(saga: Saga, fatal: usize, expected: &[Seen]) {
     let mut calls = Calls::default();
     saga(&mut calls);

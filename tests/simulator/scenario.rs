@@ -1,7 +1,8 @@
 //! A scenario: a small application in two versions, and a script of what happens to it.
 //!
-//! The `Debug` output of these types is Rust code, so the names of all variants are unique. Durations are in seconds unless
-//! their comment says otherwise. Each default is an absent option, so that removing an element of a list simplifies a scenario.
+//! The `Debug` output of these types is Rust code, so the names of all variants are unique. Durations are in seconds
+//! unless their comment says otherwise. Each default is an absent option, so that removing an element of a list
+//! simplifies a scenario.
 
 use std::fmt;
 
@@ -461,7 +462,8 @@ impl Function {
         !has_limits && !self.has_key() && self.ordered().is_none() && self.schedule().is_none()
     }
 
-    /// Returns true if the macro permits its options together. See "Combining options" in docs/reference/task-options.md.
+    /// Returns true if the macro permits its options together. See "Combining options" in
+    /// docs/reference/task-options.md.
     pub(crate) fn is_permitted(&self) -> bool {
         use TaskOption::*;
         macro_rules! has {
@@ -516,7 +518,8 @@ impl Command {
 }
 
 impl Call {
-    /// Returns true if the call names another queue than the one that counts the limits of a task. Such a call is invalid.
+    /// Returns true if the call names another queue than the one that counts the limits of a task. Such a call is
+    /// invalid.
     fn leaves_limits_of(&self, task: &[TaskOption]) -> bool {
         task.iter().any(TaskOption::is_limit)
             && find!(self.1, CallOption::With(TaskOption::InQueue(queue)) => queue)
@@ -627,8 +630,8 @@ impl Scenario {
             && options.iter().any(CallOption::is_override)
     }
 
-    /// Returns true if a branch of an unbiased race may end without waiting. Such a race is a random number, which no workflow may
-    /// use.
+    /// Returns true if a branch of an unbiased race may end without waiting. Such a race is a random number, which no
+    /// workflow may use.
     pub(crate) fn tosses_coin(&self) -> bool {
         let functions = [Version::V1, Version::V2].map(|version| self.functions_of(version)).concat();
         let begins_by_waiting =

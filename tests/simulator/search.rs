@@ -23,7 +23,8 @@ type Generate = fn(u64) -> Scenario;
 /// Runs a scenario on one of the platforms.
 pub(crate) type Runner = fn(&Scenario) -> Arc<Run>;
 
-/// Runs a scenario on simulated time, and in the standard tier also on Redis, or with `DTQ_TEST_DATABASE=postgres` on Postgres.
+/// Runs a scenario on simulated time, and in the standard tier also on Redis, or with `DTQ_TEST_DATABASE=postgres` on
+/// Postgres.
 ///
 /// # Panics
 /// If any promise is broken.

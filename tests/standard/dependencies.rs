@@ -57,7 +57,8 @@ fn a_program_without_the_http_api_compiles_no_http() {
     assert_needs_none("-p dtq -e no-dev", &["axum", "hyper", "opentelemetry", "utoipa"]);
 }
 
-/// Cargo unifies the features of all default members, so a feature that the basic tier enables also slows the quickstart.
+/// Cargo unifies the features of all default members, so a feature that the basic tier enables also slows the
+/// quickstart.
 #[test]
 fn the_quickstart_and_the_basic_tier_compile_no_optional_feature() {
     let heavy = ["axum", "jpeg-decoder", "opentelemetry", "proptest", "ring", "rustls", "libtest-mimic"];

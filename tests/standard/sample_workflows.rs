@@ -22,7 +22,8 @@ pub(crate) async fn sample_slow_refund() -> Result<(), TaskError> {
     Err(TaskError::snooze(Duration::from_secs(86_400)))
 }
 
-/// Charges an order, and waits a day for its approval. Orders from 100 on fail. A cancellation compensates without an end.
+/// Charges an order, and waits a day for its approval. Orders from 100 on fail. A cancellation compensates without an
+/// end.
 #[dtq::task(idempotency_key = "order-{order}")]
 pub(crate) async fn sample_order(flow: &Flow, order: u32) -> Result<String, TaskError> {
     flow.run(sample_charge::enqueue(order)).compensate_with(|_| sample_slow_refund::enqueue()).await?;

@@ -1,5 +1,5 @@
-//! One client on many Tokio runtimes, which come, idle and go. A web server may have a runtime for each thread, and a test
-//! program has one for each test.
+//! One client on many Tokio runtimes, which come, idle and go. A web server may have a runtime for each thread, and a
+//! test program has one for each test.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What the user silenced for the function stays silent in what is made of it; unused arguments of public tasks are no fault.
+//! What the user silenced for the function stays silent in what is made of it; unused arguments of public tasks are no
+//! fault.
 #![deny(warnings, clippy::pedantic)]
 #![allow(clippy::unused_async)]
 

@@ -1,4 +1,5 @@
-//! Types that are written oddly: aliases, associated types, parentheses, macros, paths through `self`, `super` and `crate`.
+//! Types that are written oddly: aliases, associated types, parentheses, macros, paths through `self`, `super` and
+//! `crate`.
 #![deny(warnings)]
 #![warn(clippy::pedantic, clippy::nursery)]
 #![allow(

@@ -1,4 +1,5 @@
-//! A module named `dtq`, items that hide the standard library's names, no prelude, raw identifiers, names of one letter.
+//! A module named `dtq`, items that hide the standard library's names, no prelude, raw identifiers, names of one
+//! letter.
 #![no_implicit_prelude]
 #![allow(dead_code, unused_macros, unreachable_pub)]
 

@@ -1,4 +1,5 @@
-//! The service's HTTP API. It enqueues tasks in the transactions that store its data. See `../README.md` for what to try.
+//! The service's HTTP API. It enqueues tasks in the transactions that store its data. See `../README.md` for what to
+//! try.
 
 #![allow(clippy::print_stdout, reason = "the program prints its address")]
 

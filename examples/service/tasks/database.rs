@@ -13,7 +13,8 @@ pub fn url() -> String {
     std::env::var("DATABASE_URL").unwrap_or_else(|_| "postgres://localhost/service".into())
 }
 
-/// Connects, and applies the missing migrations and those of dtq. With sqlx's macros, `sqlx::migrate!` would embed them in the program.
+/// Connects, and applies the missing migrations and those of dtq. With sqlx's macros, `sqlx::migrate!` would embed them
+/// in the program.
 pub async fn migrate(url: &str) -> Result<PgPool, Box<dyn std::error::Error>> {
     let pool = PgPool::connect(url).await?;
     Migrator::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../migrations")).await?.run(&pool).await?;

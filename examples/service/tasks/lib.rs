@@ -5,7 +5,8 @@ pub mod database;
 use dtq::prelude::*;
 use serde::{Deserialize, Serialize};
 
-/// For tasks that call other people's servers. They outlast an outage of a day, and continue within ten minutes after it.
+/// For tasks that call other people's servers. They outlast an outage of a day, and continue within ten minutes after
+/// it.
 const OUTBOUND: dtq::TaskPolicy = dtq::policy!(max_attempts = 170, backoff = exponential(cap = "10m"), timeout = "10s");
 
 /// How to reach a customer.

@@ -42,7 +42,8 @@ fn every_test_in_the_documentation_is_run() {
     assert!(examples >= 10, "only {examples} examples were found");
 }
 
-/// Rustdoc compiles the other examples as one program. If they conflict, it silently compiles each one alone, which takes minutes.
+/// Rustdoc compiles the other examples as one program. If they conflict, it silently compiles each one alone, which
+/// takes minutes.
 #[test]
 fn every_example_that_declares_a_driver_is_a_program_of_its_own() {
     for (path, text) in pages() {

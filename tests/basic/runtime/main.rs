@@ -1,4 +1,5 @@
-//! Clients, tasks and workers. The modules follow the folders of `dtq-runtime`; `values` and `simulation` cut across them.
+//! Clients, tasks and workers. The modules follow the folders of `dtq-runtime`; `values` and `simulation` cut across
+//! them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod admin;

@@ -60,7 +60,8 @@ async fn has_effects<T: Task>(options: Interruptions, call: impl Fn() -> Call<T>
     options.run(test).await;
 }
 
-/// Asserts that the mistake fails at a point that begins with `point`, and that the corrected form passes. Returns the message.
+/// Asserts that the mistake fails at a point that begins with `point`, and that the corrected form passes. Returns the
+/// message.
 async fn is_found<T: Task>(call: fn(bool) -> Call<T>, effects: &[&str], point: &str) -> String {
     has_effects(Interruptions::new(), || call(true), effects).await;
     let message = failure_of(has_effects(Interruptions::new(), || call(false), effects)).await;

@@ -15,7 +15,8 @@ async fn deploy<T: dtq::Implementation>(fixture: &WorkerFixture<'_>) -> RunningW
     Worker::new(fixture.client.clone(), app, WorkerFixture::config()).unwrap().start().await.unwrap()
 }
 
-/// Declares a version of the workflow `versioned`. It is not registered at link time, because all versions have one name.
+/// Declares a version of the workflow `versioned`. It is not registered at link time, because all versions have one
+/// name.
 macro_rules! version {
     ($name:ident, |$flow:ident| $body:block) => {
         struct $name;

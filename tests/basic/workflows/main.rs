@@ -26,7 +26,8 @@ const GO: Signal<()> = Signal::new("go");
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Requeues the workflow that is a dead letter. The store refuses that until the steps that its failure cancelled have ended.
+/// Requeues the workflow that is a dead letter. The store refuses that until the steps that its failure cancelled have
+/// ended.
 async fn requeue(fixture: &WorkerFixture<'_>) {
     let letters = fixture.client.queue("default").dead_letters();
     let requeued = || async { (letters.requeue("repaired").await.unwrap().done == 1).then_some(()) };

@@ -1,5 +1,5 @@
-//! The instructions that the Redis server executes for a task, counted with callgrind. They decide how far one queue scales, and
-//! hardly depend on the load of the machine. Explain a higher limit in the commit message.
+//! The instructions that the Redis server executes for a task, counted with callgrind. They decide how far one queue
+//! scales, and hardly depend on the load of the machine. Explain a higher limit in the commit message.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,7 +18,8 @@ const CLAIM_SIZE: usize = 64;
 const PAYLOAD_SIZE: usize = 183;
 const SUCCESS: Transition = Transition::Succeeded { result: None };
 
-/// Returns the instructions for one task: the difference between a short and a long run, which both include the server's start.
+/// Returns the instructions for one task: the difference between a short and a long run, which both include the
+/// server's start.
 async fn per_task(run: impl AsyncFn(&RedisServer, usize)) -> u64 {
     let count = async |tasks| {
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("extended/instructions/callgrind.sh");
@@ -88,8 +89,8 @@ impl Workload {
     }
 }
 
-/// Adds, reads, acknowledges and deletes stream entries. The limits are multiples of this, so that they apply to any build of
-/// the server.
+/// Adds, reads, acknowledges and deletes stream entries. The limits are multiples of this, so that they apply to any
+/// build of the server.
 async fn with_bare_commands() -> u64 {
     type Entries = Vec<(String, redis::Value)>;
     per_task(async |server, tasks| {

@@ -41,8 +41,8 @@ const SMALLEST: [&str; 8] = [
 const PLAIN: [&str; 2] = ["--config", "profile.release.package.\"*\".opt-level = 0"];
 
 impl Fixtures {
-    /// Copies them next to the build, with the lock file of the workspace. So they use the same versions, and nothing is
-    /// written into the sources. They use dtq as it is published: the files of its packages and no others.
+    /// Copies them next to the build, with the lock file of the workspace. So they use the same versions, and nothing
+    /// is written into the sources. They use dtq as it is published: the files of its packages and no others.
     fn lay_out() -> Self {
         let workspace = workspace_dir();
         let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join("fixtures");

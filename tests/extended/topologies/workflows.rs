@@ -248,8 +248,8 @@ impl Orphaned {
         worker
     }
 
-    /// Waits until queue `a` has applied the cancellation of the orphan. Transfers are applied in order, so the second of
-    /// two new steps arrives after it.
+    /// Waits until queue `a` has applied the cancellation of the orphan. Transfers are applied in order, so the second
+    /// of two new steps arrives after it.
     async fn await_transfers(&self) {
         for tasks in [2, 3] {
             calls_another_node::enqueue(false).on(&self.client).await.unwrap();

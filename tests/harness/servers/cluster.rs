@@ -12,9 +12,9 @@ const SLOTS: usize = 16_384;
 
 /// Nodes without persistence. All are stopped when dropped.
 ///
-/// A node is an index into [`nodes`](Self::nodes). The cluster fails over only on request, so that a busy machine causes
-/// no failover. A crash is [`kill`](Self::kill), [`fail_over`](Self::fail_over) and [`heal`](Self::heal). Methods block,
-/// and fail if the nodes do not reach the expected state within a minute.
+/// A node is an index into [`nodes`](Self::nodes). The cluster fails over only on request, so that a busy machine
+/// causes no failover. A crash is [`kill`](Self::kill), [`fail_over`](Self::fail_over) and [`heal`](Self::heal).
+/// Methods block, and fail if the nodes do not reach the expected state within a minute.
 #[derive(Debug)]
 pub struct Cluster {
     primaries: Vec<RedisServer>,
@@ -132,7 +132,8 @@ impl Cluster {
         };
         self.replicas[node].query::<()>("CONFIG SET cluster-replica-validity-factor 0")?;
         detect_within(3000)?;
-        // A node forgets a failure only after a multiple of the timeout, so the timeout stays short until all are ready.
+        // A node forgets a failure only after a multiple of the timeout, so the timeout stays short until all are
+        // ready.
         retry(|| {
             anyhow::ensure!(self.replicas[node].info("role")? == "master", "the replica was not promoted");
             others().try_for_each(ensure_ready)

@@ -32,7 +32,8 @@ pub struct ServerConfig {
 }
 
 impl ServerConfig {
-    /// Returns the settings for most tests: a movable clock, a folder in memory, and the users of docs/operations/redis.md.
+    /// Returns the settings for most tests: a movable clock, a folder in memory, and the users of
+    /// docs/operations/redis.md.
     pub fn for_tests() -> Self {
         Self::with_users(ServerVersion::current().has_functions())
     }

@@ -1,5 +1,5 @@
-//! Servers that one check has finished with, and that the next one can use. Starting a server and loading the Lua library
-//! takes longer than most checks.
+//! Servers that one check has finished with, and that the next one can use. Starting a server and loading the Lua
+//! library takes longer than most checks.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

@@ -170,7 +170,8 @@ pub(super) fn start_logged(command: &mut Command, dir: &Path, ready: &str) -> an
     Ok(child)
 }
 
-/// Returns the folder with the programs of Postgres. It is empty if they must be on the `PATH`, where Debian does not put them.
+/// Returns the folder with the programs of Postgres. It is empty if they must be on the `PATH`, where Debian does not
+/// put them.
 fn programs() -> PathBuf {
     let of_debian = || {
         let versions = fs::read_dir("/usr/lib/postgresql").ok()?.filter_map(Result::ok);

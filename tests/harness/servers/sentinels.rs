@@ -12,8 +12,8 @@ pub const PRIMARY_NAME: &str = "main";
 /// Servers without persistence, and their sentinels. All are stopped when dropped.
 ///
 /// The sentinels fail over only on request, so that a busy machine causes no failover. A crash is
-/// [`kill_primary`](Self::kill_primary), [`fail_over`](Self::fail_over) and [`heal`](Self::heal). Methods block, and fail
-/// if the servers do not reach the expected state within a minute.
+/// [`kill_primary`](Self::kill_primary), [`fail_over`](Self::fail_over) and [`heal`](Self::heal). Methods block, and
+/// fail if the servers do not reach the expected state within a minute.
 #[derive(Debug)]
 pub struct Sentinels {
     sentinels: Vec<RedisServer>,
@@ -22,7 +22,8 @@ pub struct Sentinels {
 }
 
 impl Sentinels {
-    /// Starts a primary, its replicas and three sentinels, and waits until the sentinels know the replicas and each other.
+    /// Starts a primary, its replicas and three sentinels, and waits until the sentinels know the replicas and each
+    /// other.
     pub fn start(replicas: usize) -> anyhow::Result<Self> {
         let mut servers = vec![ServerConfig::default().start()?];
         for _ in 0..replicas {
@@ -112,8 +113,8 @@ impl Sentinels {
         self.await_sentinels()
     }
 
-    /// Kills the primary, and waits until the sentinels have noticed that and promoted a replica by themselves. The killed
-    /// server returns as a replica.
+    /// Kills the primary, and waits until the sentinels have noticed that and promoted a replica by themselves. The
+    /// killed server returns as a replica.
     pub fn crash_primary(&mut self) -> anyhow::Result<()> {
         let detect_within = |sentinels: &[RedisServer], millis: u32| {
             let command = format!("SENTINEL SET {PRIMARY_NAME} down-after-milliseconds {millis} failover-timeout 5000");

@@ -310,8 +310,8 @@ impl RedisServer {
 /// Reuse by another check.
 #[cfg(feature = "standard")]
 impl RedisServer {
-    /// Deletes all data, and resets the statistics and the clock. The Lua library stays loaded. The users get a new password, so
-    /// that a thread which outlives its check cannot write to the data of the next one.
+    /// Deletes all data, and resets the statistics and the clock. The Lua library stays loaded. The users get a new
+    /// password, so that a thread which outlives its check cannot write to the data of the next one.
     pub(super) fn reset(&mut self, password: &str) {
         self.password = password.into();
         let mut commands = redis::pipe();

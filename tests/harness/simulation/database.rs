@@ -17,7 +17,8 @@ const MILLIS_PER_DAY: f64 = 86_400_000.0;
 /// How long a relay waits for each statement, by default.
 const LATENCY: Duration = Duration::from_millis(1);
 
-/// An in-memory SQLite database with the tables of the outbox. It reads the simulated time, and the seed decides its tokens.
+/// An in-memory SQLite database with the tables of the outbox. It reads the simulated time, and the seed decides its
+/// tokens.
 ///
 /// A reference to it also serves as a transaction, which commits each statement at once.
 #[derive(Debug, Clone)]

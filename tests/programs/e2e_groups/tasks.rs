@@ -1,4 +1,5 @@
-//! The tasks of the program, which `it/program/groups` enqueues. They append reports to a file in the folder `E2E_FOLDER`.
+//! The tasks of the program, which `it/program/groups` enqueues. They append reports to a file in the folder
+//! `E2E_FOLDER`.
 
 use std::io::Write;
 use std::path::PathBuf;

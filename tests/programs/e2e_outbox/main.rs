@@ -1,4 +1,5 @@
-//! A worker with a relay for the database at `DATABASE_URL`. With `PRODUCER_STOPS`, it is a producer that waits to be killed.
+//! A worker with a relay for the database at `DATABASE_URL`. With `PRODUCER_STOPS`, it is a producer that waits to be
+//! killed.
 
 mod tasks;
 

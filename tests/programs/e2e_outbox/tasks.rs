@@ -12,7 +12,8 @@ pub(crate) async fn numbered(producer: u32, number: u32) {
     let _ = (producer, number);
 }
 
-/// Adds to the balance once, and enqueues a task in the same transaction. `dies` names when the first attempt aborts its worker.
+/// Adds to the balance once, and enqueues a task in the same transaction. `dies` names when the first attempt aborts
+/// its worker.
 #[dtq::task]
 pub(crate) async fn credit(
     ctx: &Context,

@@ -1,5 +1,5 @@
-//! What happens after every script: the deployment is completed, the remaining work is finished with the help of `doctor`, and
-//! all retentions pass.
+//! What happens after every script: the deployment is completed, the remaining work is finished with the help of
+//! `doctor`, and all retentions pass.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -82,7 +82,8 @@ impl Driver<'_> {
         Ok(Check { has_passed: found.is_empty(), at, finished: finished.collect() })
     }
 
-    /// Runs one worker until no task is left. Skips time and sends signals as needed, and follows `doctor` if that does not help.
+    /// Runs one worker until no task is left. Skips time and sends signals as needed, and follows `doctor` if that does
+    /// not help.
     async fn finish_work(&mut self, check: &Check) -> Checked {
         let mut idle_rounds = 0;
         let mut patience = Patience::new(self, MAX_IDLE_ROUNDS);
@@ -125,7 +126,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Returns how many retries the unfinished tasks have left. Under a rate limit, many can pass before the first task ends.
+    /// Returns how many retries the unfinished tasks have left. Under a rate limit, many can pass before the first task
+    /// ends.
     fn attempts_left(&self) -> u32 {
         let unfinished = self.listing.iter().filter(|task| !task.status.is_terminal());
         unfinished.filter_map(|task| Some(task.max_attempts?.saturating_sub(task.attempt))).sum()
@@ -261,8 +263,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Returns a listed task, unless all are steps whose workflow still exists. A discarded dead letter is not listed, but it can be
-    /// requeued.
+    /// Returns a listed task, unless all are steps whose workflow still exists. A discarded dead letter is not listed,
+    /// but it can be requeued.
     async fn first_unneeded(&self) -> Checked<Option<&TaskSummary>> {
         for task in &self.listing {
             match self.client.get(&task.id).await?.and_then(|record| record.parent) {
@@ -277,7 +279,8 @@ impl Driver<'_> {
         self.platform.skip(RETENTION).await;
         self.inspect().await?;
         self.operate(&Operation::Bulk(Verb::Purge, Selection::Everything)).await?;
-        // A worker deletes the kept steps of a workflow once that is gone, which takes a round for each level of nesting.
+        // A worker deletes the kept steps of a workflow once that is gone, which takes a round for each level of
+        // nesting.
         let mut patience = Patience::new(self, 5);
         while self.first_unneeded().await?.is_some() && !patience.is_over() {
             self.fleet.kill(0);
@@ -302,7 +305,8 @@ impl Driver<'_> {
             } else if patience.is_over() {
                 return Err(Violation::new(Promise::StoreBecomesEmpty, format!("{left:?}")));
             }
-            // In real time, a relay's release of its receipts can arrive after the skip, and their retention starts only then.
+            // In real time, a relay's release of its receipts can arrive after the skip, and their retention starts
+            // only then.
             if self.platform.is_real_time() && left.iter().all(|name| name.contains(":released:") || name == "receipts")
             {
                 self.platform.skip(RELEASED_RECEIPT_RETENTION).await;
@@ -315,7 +319,8 @@ impl Driver<'_> {
     }
 }
 
-/// Limits how often the driver waits for something. In real time it also waits for long enough that a busy machine does not matter.
+/// Limits how often the driver waits for something. In real time it also waits for long enough that a busy machine does
+/// not matter.
 struct Patience {
     rounds: u32,
     until: Instant,

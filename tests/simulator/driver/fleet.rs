@@ -107,7 +107,8 @@ impl<'a> Fleet<'a> {
         self.workers.iter_mut().filter(|worker| worker.slot == slot).for_each(|worker| worker.is_frozen = true);
     }
 
-    /// Records that the workers of a slot, or all workers, may be out of contact for so long that their declarations expire.
+    /// Records that the workers of a slot, or all workers, may be out of contact for so long that their declarations
+    /// expire.
     pub(super) fn lose_contact(&mut self, slot: Option<Slot>) {
         let workers = self.workers.iter_mut().filter(|worker| slot.is_none_or(|slot| worker.slot == slot));
         workers.for_each(|worker| worker.witnessed = None);

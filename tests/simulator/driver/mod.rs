@@ -72,7 +72,8 @@ struct Driver<'a> {
 }
 
 impl Driver<'_> {
-    /// Workers run only while an action lets time pass. They are frozen during inspections and operations, wherever they are.
+    /// Workers run only while an action lets time pass. They are frozen during inspections and operations, wherever
+    /// they are.
     async fn run_script(&mut self) -> Checked {
         let run = self.run;
         for action in &run.scenario.script {

@@ -16,7 +16,8 @@ use crate::scenario::Queue;
 const ALL: usize = 10_000;
 
 impl Driver<'_> {
-    /// Reads the tasks and the new events, and checks them. Returns true if anything has changed since the last inspection.
+    /// Reads the tasks and the new events, and checks them. Returns true if anything has changed since the last
+    /// inspection.
     pub(super) async fn inspect(&mut self) -> Checked<bool> {
         self.fleet.finish_calls().await;
         let began = self.run.ledger().trace.len();
@@ -144,7 +145,8 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Returns true if the tasks have changed during an inspection. In real time, records expire even while workers are frozen.
+    /// Returns true if the tasks have changed during an inspection. In real time, records expire even while workers are
+    /// frozen.
     async fn is_outdated(&self) -> Checked<bool> {
         Ok(self.platform.is_real_time() && self.list_all().await? != self.listing)
     }

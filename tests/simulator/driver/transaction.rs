@@ -123,7 +123,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Follows the requests in their order. An action may reach only the tasks that exist by then, and the last change counts.
+    /// Follows the requests in their order. An action may reach only the tasks that exist by then, and the last change
+    /// counts.
     async fn check_commit(&mut self, pending: Vec<Pending>, began: Timestamp) -> Checked {
         let now = self.run.ledger().note("the transaction has committed".to_owned());
         let mut existing: Vec<_> =

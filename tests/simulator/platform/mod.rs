@@ -24,7 +24,8 @@ pub(crate) trait Platform {
     /// Returns true if time passes while all workers are frozen, so that records can expire during an inspection.
     fn is_real_time(&self) -> bool;
 
-    /// Returns a text that changes whenever a listing of all tasks may change, if that is much cheaper than the listing.
+    /// Returns a text that changes whenever a listing of all tasks may change, if that is much cheaper than the
+    /// listing.
     fn revision(&self) -> Option<String> {
         None
     }

@@ -1,7 +1,7 @@
 //! Runs a scenario in real time, with a server.
 //!
-//! Each worker has a thread with its own runtime, and reaches the server through its own proxy. The server's clock is changed
-//! through the time that a script lets pass, and the durations that workers measure are shortened.
+//! Each worker has a thread with its own runtime, and reaches the server through its own proxy. The server's clock is
+//! changed through the time that a script lets pass, and the durations that workers measure are shortened.
 
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Mutex, mpsc};
@@ -74,7 +74,8 @@ pub(crate) fn run<S: Server>(scenario: &Scenario) -> Arc<Run> {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
 
-    // The proxies share this thread with the driver, so they have passed on what a frozen worker sent when the driver reads twice.
+    // The proxies share this thread with the driver, so they have passed on what a frozen worker sent when the driver
+    // reads twice.
     runtime().block_on(async {
         let server = S::start();
         let run = Run::real(scenario, SPEED, server.database());

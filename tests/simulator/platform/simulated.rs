@@ -81,7 +81,8 @@ impl Platform for Simulated {
     }
 
     fn config(&self) -> WorkerConfig {
-        // The default number of threads depends on the machine, and the default polling interval would dominate the cost of a run.
+        // The default number of threads depends on the machine, and the default polling interval would dominate the
+        // cost of a run.
         WorkerConfig::new().threads(2).outbox_poll(Duration::from_secs(1))
     }
 

@@ -17,7 +17,8 @@ pub(crate) struct Database {
 pub(crate) struct Transaction(Session);
 
 impl Database {
-    /// The seed selects the isolation level. Serializable transactions may need a retry, so they are left to the swarm test.
+    /// The seed selects the isolation level. Serializable transactions may need a retry, so they are left to the swarm
+    /// test.
     pub(crate) fn begin(&self, seed: u64) -> Transaction {
         let session = (self.connect)(&self.url);
         let level = if seed.is_multiple_of(2) { "REPEATABLE READ" } else { "READ COMMITTED" };

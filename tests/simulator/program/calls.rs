@@ -1,7 +1,7 @@
 //! Makes the calls of a scenario, and recognizes them in the tasks that they create.
 //!
-//! A task carries the label of its call in its arguments. If calls with the same key must have equal arguments, the label is only
-//! in the metadata, which dtq does not compare.
+//! A task carries the label of its call in its arguments. If calls with the same key must have equal arguments, the
+//! label is only in the metadata, which dtq does not compare.
 
 use std::time::Duration;
 
@@ -199,7 +199,8 @@ impl Prepared<'_> {
         })
     }
 
-    /// Returns false if the call must be able to share a task with another one. The answer is the same in both versions.
+    /// Returns false if the call must be able to share a task with another one. The answer is the same in both
+    /// versions.
     fn has_own_arguments(&self) -> bool {
         let function = &self.definition.function;
         self.many().is_some()

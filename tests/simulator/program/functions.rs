@@ -97,7 +97,8 @@ pub(super) async fn on_failure(ctx: &Context, #[state] process: &Process, failed
 }
 
 impl Process {
-    /// Returns true if this is the first run of the call. The task of a schedule has no call, so it never runs for the first time.
+    /// Returns true if this is the first run of the call. The task of a schedule has no call, so it never runs for the
+    /// first time.
     fn record_run(&self, input: &Input, metadata: &Metadata) -> bool {
         let Some(label) = input.label(metadata) else { return false };
         let mut ledger = self.run.ledger();

@@ -1,7 +1,7 @@
 //! Turns the functions of a scenario into a dtq application.
 //!
-//! The macro needs its options at compile time. So `functions.rs` has one real task function of each kind, which interprets the
-//! scenario, and a program registers it under definitions that it builds at run time.
+//! The macro needs its options at compile time. So `functions.rs` has one real task function of each kind, which
+//! interprets the scenario, and a program registers it under definitions that it builds at run time.
 
 mod calls;
 mod functions;

@@ -55,8 +55,8 @@ impl Run {
     }
 }
 
-/// Returns the id of the workflow and the labels of its detached calls and declarations, as its result or as its error. The
-/// [notes](State::notes) follow.
+/// Returns the id of the workflow and the labels of its detached calls and declarations, as its result or as its error.
+/// The [notes](State::notes) follow.
 async fn interpret(flow: &Flow, version: Version, keys: (u8, u8), input: Input) -> Result<String, TaskError> {
     let run = Run::current();
     let scheduled = || {
@@ -136,7 +136,8 @@ macro_rules! on_line {
 }
 
 impl Interpreter<'_> {
-    /// Runs commands one after the other. `path` identifies the list in the function, and the iterations of the loops around it.
+    /// Runs commands one after the other. `path` identifies the list in the function, and the iterations of the loops
+    /// around it.
     fn all<'a>(&'a self, commands: &'a [Command], path: String) -> BoxFuture<'a, Result<(), Failed>> {
         async move {
             for (line, command) in commands.iter().enumerate() {

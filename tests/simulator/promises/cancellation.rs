@@ -85,8 +85,8 @@ fn was_requeued_to_undo(ledger: &Ledger, id: &TaskId) -> bool {
             && ledger.tasks[id].reports.iter().any(|(_, report)| report.starts_with(CLEANUPS_LEFT))
 }
 
-/// Returns true if a task may have run with arguments that make it drop itself, or is a workflow that has outlasted its timeout.
-/// Another call may have replaced its own.
+/// Returns true if a task may have run with arguments that make it drop itself, or is a workflow that has outlasted its
+/// timeout. Another call may have replaced its own.
 pub(super) fn drops_itself(ledger: &Ledger, id: &TaskId) -> bool {
     let Some(call) = ledger.call_of(id) else { return ledger.calls.values().any(|call| call.has_dropped_itself) };
     let may_be_merged = |other: &&CallEntry| {

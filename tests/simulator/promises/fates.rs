@@ -14,7 +14,8 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
 
     let is_anonymous = |task: &&TaskEntry| task.label.is_none() && task.unsuccessful_ends().next().is_some();
     let anonymous = ledger.tasks.values().filter(is_anonymous);
-    // A task without retention can end before anybody has seen it. Each of them accounts for one call, and for its duplicates.
+    // A task without retention can end before anybody has seen it. Each of them accounts for one call, and for its
+    // duplicates.
     let unseen = anonymous.clone().filter(|task| task.name.is_none()).count();
     let mut unaccounted = unseen;
 

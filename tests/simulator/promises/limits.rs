@@ -115,7 +115,8 @@ impl LimitMonitor {
         (depth >= limit as usize).then(|| format!("it was accepted at a depth of {depth}"))
     }
 
-    /// Returns the limits of a scope: the operator's, and for the other kinds those of each version that is known to be live.
+    /// Returns the limits of a scope: the operator's, and for the other kinds those of each version that is known to be
+    /// live.
     fn bounds(
         &self,
         run: &Run,

@@ -1,5 +1,5 @@
-//! The promises of the book, as a user could state them. They are checked against what a user could see, so there is no second
-//! implementation of the store here.
+//! The promises of the book, as a user could state them. They are checked against what a user could see, so there is no
+//! second implementation of the store here.
 
 mod cancellation;
 mod changes;
@@ -52,7 +52,8 @@ pub(crate) enum Promise {
     DeadLettersHoldTheirGroup,
     /// No two unfinished tasks own the same key.
     KeysHaveOneOwner,
-    /// For a key that is owned until its task starts, at most one task waits. A task with a checkpoint continues before an equal call.
+    /// For a key that is owned until its task starts, at most one task waits. A task with a checkpoint continues before
+    /// an equal call.
     OneTaskWaitsForEachKey,
     /// If calls replace each other, older arguments never run after newer ones.
     NewestArgumentsRunLast,
@@ -90,12 +91,13 @@ pub(crate) enum Promise {
     /// No requeue without force runs a step after a fallback or an `on_failure` task has made up for its failure.
     RefundedOrdersAreNotShipped,
 
-    /// Each compensation and final step that applies succeeds before its workflow ends, or a dead letter says that it is left.
+    /// Each compensation and final step that applies succeeds before its workflow ends, or a dead letter says that it
+    /// is left.
     CleanupsRun,
     /// No compensation is enqueued that does not apply, or that has already succeeded.
     OnlyWhatWasDoneIsUndone,
-    /// A compensation waits for its step, for the calls that followed that step's result, and for their compensations. A cleanup
-    /// without a step waits for all steps and all later cleanups.
+    /// A compensation waits for its step, for the calls that followed that step's result, and for their compensations.
+    /// A cleanup without a step waits for all steps and all later cleanups.
     CleanupsRunInReverse,
     /// If no call has followed the result of a step, its compensation waits for no other.
     BranchesAreUndoneIndependently,
@@ -105,13 +107,13 @@ pub(crate) enum Promise {
     NothingIsUndoneAfterAPivot,
     /// After its pivot, a workflow succeeds or becomes a dead letter, unless it is cancelled by force.
     NobodyGivesUpAfterAPivot,
-    /// If a saga needs the outcome of a step that has given no answer, it says so as a dead letter. After such a pivot, it undoes
-    /// nothing until an operator has decided.
+    /// If a saga needs the outcome of a step that has given no answer, it says so as a dead letter. After such a pivot,
+    /// it undoes nothing until an operator has decided.
     SagasDoNotGuess,
     /// A compensation that an operator has skipped does not run again.
     SkippedCompensationsStaySkipped,
-    /// After an accepted cancellation, a workflow neither calls a task nor succeeds, unless a pivot that it had called succeeds. A
-    /// cancellation is too late only after a pivot or the end of the function.
+    /// After an accepted cancellation, a workflow neither calls a task nor succeeds, unless a pivot that it had called
+    /// succeeds. A cancellation is too late only after a pivot or the end of the function.
     CancellationsDoWhatTheySay,
     /// Only force cancels a compensation, a final step, or a pivot that has started.
     OnlyForceStopsACleanup,
@@ -129,8 +131,8 @@ pub(crate) enum Promise {
     /// No command fails on a healthy store.
     CommandsWork,
 
-    /// If `tasks --check` passes, the new version can run every stored task, and those that stored `on_failure` options,
-    /// schedules and outbox rows will create.
+    /// If `tasks --check` passes, the new version can run every stored task, and those that stored `on_failure`
+    /// options, schedules and outbox rows will create.
     CheckedDeploymentRuns,
     /// All work finishes, unless `doctor` names an obstacle.
     DoctorNamesWhatIsStuck,

@@ -48,7 +48,8 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
-/// Returns true for the run of a worker that was frozen between its claim and the call of the function, until the task had ended.
+/// Returns true for the run of a worker that was frozen between its claim and the call of the function, until the task
+/// had ended.
 fn ran_after_task_ended(ledger: &Ledger, label: &str, ran_at: Tick) -> bool {
     let task = match &ledger.calls[label].reply {
         Some((_, Reply::Joined(id))) => ledger.tasks.get(id),

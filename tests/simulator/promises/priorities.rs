@@ -31,8 +31,8 @@ fn versions<'a>(run: &'a Run, task: &TaskSummary) -> impl Iterator<Item = &'a Fu
     function_named(&task.task).into_iter().flat_map(|id| run.versions_of(id))
 }
 
-/// Returns true for a ready task whose place depends on its listed priority. Reclaimed tasks, resumptions and rate-limited
-/// tasks without a group have had their turn, and a merged call changes a priority without an event.
+/// Returns true for a ready task whose place depends on its listed priority. Reclaimed tasks, resumptions and
+/// rate-limited tasks without a group have had their turn, and a merged call changes a priority without an event.
 fn awaits_its_turn(run: &Run, ledger: &Ledger, task: &TaskSummary) -> bool {
     let was_rate_limited = task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::RateLimited);
     task.status == Status::Queued

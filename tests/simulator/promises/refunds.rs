@@ -1,7 +1,8 @@
 //! No sequence of requeues without force ships a refunded order.
 //!
-//! A *shipment* is any step but a cleanup. Its *refund* is written by hand: a task that one of its workflows has started in response to
-//! its failure, or an `on_failure` task. `sagas.rs` checks the compensations that a workflow declares.
+//! A *shipment* is any step but a cleanup. Its *refund* is written by hand: a task that one of its workflows has
+//! started in response to its failure, or an `on_failure` task. `sagas.rs` checks the compensations that a workflow
+//! declares.
 
 use dtq::types::TaskId;
 use dtq::types::event::EventKind;

@@ -135,7 +135,8 @@ impl Saga<'_> {
         Some(format!("{} ended with {:?}, but without {label}", self.id, end.kind))
     }
 
-    /// Returns true if an invalid cleanup, which never gets a task, was skipped or has failed the workflow since its cause.
+    /// Returns true if an invalid cleanup, which never gets a task, was skipped or has failed the workflow since its
+    /// cause.
     fn accounts_for_invalid_cleanup(&self, role: &Role, cause: Option<&Event>, end: &Event) -> bool {
         let period = cause.map_or(self.period.start, |cause| cause.seen)..=end.seen;
         if self.workflow.skips.iter().any(|at| period.contains(at)) {
@@ -150,8 +151,8 @@ impl Saga<'_> {
         ends.filter_map(|end| self.report_of(end)).any(|report| INVALID_CALL.iter().any(|text| report.contains(text)))
     }
 
-    /// Returns the latest event before `end` that calls for a cleanup. An execution can be lost with its declarations, so only a
-    /// later task proves that one without a step was stored.
+    /// Returns the latest event before `end` that calls for a cleanup. An execution can be lost with its declarations,
+    /// so only a later task proves that one without a step was stored.
     fn cause_of(&self, label: &Label, role: &Role, end: &Event) -> Option<&Event> {
         let causes = self.members.iter().filter_map(|member| match role {
             Role::Undoes(step, kind) => member.first_life().find(|event| member.label == step && event.kind == *kind),
@@ -457,7 +458,8 @@ impl<'a> Saga<'a> {
         matches!(&call.role, Role::Undoes(step, _) if self.ledger.calls[step].may_have_lost)
     }
 
-    /// Returns true if an event follows a compensation that had to wait for a step, or a requeue after any compensation.
+    /// Returns true if an event follows a compensation that had to wait for a step, or a requeue after any
+    /// compensation.
     fn is_undone_before(&self, step: &Member<'_>, event: &Event) -> bool {
         self.compensations().filter(|member| member.enqueued.precedes(event)).any(|member| match &member.call.role {
             Role::Undoes(undone, _) => {

@@ -101,14 +101,15 @@ pub(super) fn has_same_paths(run: &Run, ledger: &Ledger) -> bool {
     (ledger.started_versions.len() == 1 || run.scenario.is_safe_change()) && !run.scenario.tosses_coin()
 }
 
-/// Returns true if the book says that a version can replay every history so far. Old code may be blocked by that of new code.
+/// Returns true if the book says that a version can replay every history so far. Old code may be blocked by that of new
+/// code.
 pub(crate) fn can_replay_all(run: &Run, ledger: &Ledger, version: Version) -> bool {
     ledger.started_versions.iter().all(|started| *started == version)
         || version == Version::V2 && run.scenario.is_safe_change()
 }
 
-/// Reports the faults of a replay under their own promise if the polling order of a race may have caused them. Such a race may
-/// block its workflow.
+/// Reports the faults of a replay under their own promise if the polling order of a race may have caused them. Such a
+/// race may block its workflow.
 pub(crate) fn attribute_to_races(run: &Run) {
     use Promise::*;
     let mut ledger = run.ledger();

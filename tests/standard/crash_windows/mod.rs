@@ -1,5 +1,6 @@
-//! The rows of the table in docs/reference/guarantees.md. A worker process is stopped at exactly that point, the store is checked,
-//! the process is killed with SIGKILL, and another one continues. For atomic steps, a test shows that they are atomic.
+//! The rows of the table in docs/reference/guarantees.md. A worker process is stopped at exactly that point, the store
+//! is checked, the process is killed with SIGKILL, and another one continues. For atomic steps, a test shows that they
+//! are atomic.
 
 mod claim;
 mod enqueue;

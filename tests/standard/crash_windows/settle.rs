@@ -27,7 +27,8 @@ async fn ended_with_a_lost_reply(scene: &Scene<'_>, task: &Handle<u32>, end: Vie
 async fn postponed_with_a_lost_reply(scene: &Scene<'_>, task: &Handle<u32>, frozen: View, end: View) {
     let program = scene.worker_with("DTQ_FAIL_POINT", "settle.applied");
     scene.fixture.reported("started 1").await;
-    // A fail point stops only one thread. A stopping worker makes no claim, which would promote the task once it is due.
+    // A fail point stops only one thread. A stopping worker makes no claim, which would promote the task once it is
+    // due.
     program.signal("TERM");
     program.logs("worker stopping", 1).await;
     scene.fixture.release();

@@ -1,5 +1,6 @@
 //! Stored data that another program has overwritten spoils only its own task or schedule. These tests are seeded:
-//! `DTQ_TEST_SEED` and `DTQ_TEST_CASES` select the cases. `redis_store/foreign_writes.rs` has the stream entries of Redis.
+//! `DTQ_TEST_SEED` and `DTQ_TEST_CASES` select the cases. `redis_store/foreign_writes.rs` has the stream entries of
+//! Redis.
 
 mod links;
 mod overwrite;
@@ -87,7 +88,8 @@ async fn inspect(w: &World, damaged: &TaskId) -> Vec<TaskId> {
     listed
 }
 
-/// Ends the attempt of a damaged task together with that of an intact one. Returns true if the damaged task may have ended.
+/// Ends the attempt of a damaged task together with that of an intact one. Returns true if the damaged task may have
+/// ended.
 async fn end_attempts(w: &World, damaged: Delivery, intact: Delivery, rng: &mut Rng) -> bool {
     w.renew(&[&damaged.lease, &intact.lease]).await;
     let (transition, ends) = match rng.u8(..4) {

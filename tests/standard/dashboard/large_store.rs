@@ -1,7 +1,7 @@
 //! The dashboard with 1,000,000 ready tasks, 200,000 dead letters, 300 queues and payloads of 1 MiB.
 //!
-//! A debug build takes minutes to fill such a store. So the gate has a fiftieth of the tasks, with the same bounds. For all:
-//! `cargo test-standard large_store -- --ignored --nocapture --test-threads 1`.
+//! A debug build takes minutes to fill such a store. So the gate has a fiftieth of the tasks, with the same bounds. For
+//! all: `cargo test-standard large_store -- --ignored --nocapture --test-threads 1`.
 //!
 //! The checks count bytes and commands. Times depend on the machine, so they are only printed.
 

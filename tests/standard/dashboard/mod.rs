@@ -1,4 +1,5 @@
-//! The dashboard on all stores, as a browser without a script uses it. `tests/extended/browser` has the tests in a real browser.
+//! The dashboard on all stores, as a browser without a script uses it. `tests/extended/browser` has the tests in a real
+//! browser.
 
 mod actions;
 mod commands;

@@ -22,8 +22,8 @@ async fn minutes(w: &World, count: usize, succeeded: u64, failed: u64) {
     }
 }
 
-/// Returns the problems on the overview, after checking that `doctor` has the same in the same order. Leaves out that the
-/// servers of the tests have no append-only file.
+/// Returns the problems on the overview, after checking that `doctor` has the same in the same order. Leaves out that
+/// the servers of the tests have no append-only file.
 pub(super) async fn problems(w: &World) -> Vec<String> {
     let page = open(w, "/overview?problems=all").await;
     let doctor = open(w, "/api/v1/doctor").await;

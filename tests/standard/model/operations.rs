@@ -35,8 +35,8 @@ pub(super) enum Operation {
     /// The attempt of a workflow calls these tasks as one step.
     Call(usize, Vec<New>),
     Signal(usize),
-    /// One of the running tasks acts as a workflow: it calls these tasks as one step, unless there are none, and ends its
-    /// attempt.
+    /// One of the running tasks acts as a workflow: it calls these tasks as one step, unless there are none, and ends
+    /// its attempt.
     Activation {
         running: usize,
         /// It continues its latest failed step, as after a requeue.

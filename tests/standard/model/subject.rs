@@ -50,7 +50,8 @@ pub(super) struct Store<'r> {
     signals: usize,
     /// The tasks that may have a history, with its state before the latest entry of a worker.
     histories: BTreeMap<TaskId, History>,
-    /// By queue: true from the expiry of its dead letters until the store has deleted them, which it does a batch at a time.
+    /// By queue: true from the expiry of its dead letters until the store has deleted them, which it does a batch at a
+    /// time.
     counts_expired_letters: [bool; QUEUES.len()],
 }
 

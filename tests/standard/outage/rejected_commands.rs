@@ -206,7 +206,8 @@ async fn loading() {
     assert_works(&site.fixture, &program).await;
     assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
     program.logs("store recovered", 1).await;
-    // The outage, that the server is loading its data, and the end. On a busy machine, loading can outlast the readiness threshold.
+    // The outage, that the server is loading its data, and the end. On a busy machine, loading can outlast the
+    // readiness threshold.
     let changes_of_readiness = if program.lines("not ready: ").is_empty() { 0 } else { 2 };
     watch.assert_calm(3 + changes_of_readiness);
     assert_eq!((site.fixture.reports(), outages(&program)), (vec!["started 1".to_owned()], 1), "{}", program.log());

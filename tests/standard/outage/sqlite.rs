@@ -156,8 +156,8 @@ async fn an_overwritten_page_is_logged_once_and_the_worker_does_not_spin() {
     let dir = temp_dir();
     let path = whole_file(dir.path(), 2000).await;
     let mut bytes = std::fs::read(&path).unwrap();
-    // The pages that a file has from the beginning stay, because small tables, such as those of queues and workers, have no
-    // others.
+    // The pages that a file has from the beginning stay, because small tables, such as those of queues and workers,
+    // have no others.
     let other = temp_dir();
     let first_pages = std::fs::metadata(whole_file(other.path(), 1).await).unwrap().len();
     bytes[usize::try_from(first_pages).unwrap()..].fill(0xa5);

@@ -73,8 +73,8 @@ async fn a_lost_deletion_is_absorbed_for_ten_minutes(w: &World) {
     f.relay_after(8 * MINUTE).await;
     assert_eq!((f.db.rows().await, f.numbers().await), (0, vec![(0, 1)]));
 
-    // The relay has released the receipt, so an older backup repeats its rows. One relay runs throughout, because a relay that
-    // stops does not wait long for its releases.
+    // The relay has released the receipt, so an older backup repeats its rows. One relay runs throughout, because a
+    // relay that stops does not wait long for its releases.
     let repeats = eventually("the receipt has expired", || async {
         w.advance(11 * MINUTE);
         f.restore().await;

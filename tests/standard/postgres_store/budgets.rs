@@ -1,4 +1,5 @@
-//! What a task costs the server, as its owner sees it in `pg_stat_statements`. These counts do not depend on the machine.
+//! What a task costs the server, as its owner sees it in `pg_stat_statements`. These counts do not depend on the
+//! machine.
 
 use std::time::Duration;
 
@@ -54,7 +55,8 @@ async fn the_workers_of_a_busy_store_together_poll_at_a_fixed_rate() {
     admin.run("CREATE EXTENSION pg_stat_statements");
     let fixture = ProgramFixture::at(url_of(&server, "jobs"));
     let _workers = futures_util::future::join_all([(); 4].map(|()| fixture.worker(&[]))).await;
-    // The store stays silent, however slow the producer is. The workers learn of that and of each other within a few seconds.
+    // The store stays silent, however slow the producer is. The workers learn of that and of each other within a few
+    // seconds.
     admin.run(
         r#"CREATE OR REPLACE FUNCTION dtq.silences() RETURNS text RETURN '{"tasks": 600000}';
            CREATE OR REPLACE FUNCTION dtq.may_notify() RETURNS boolean RETURN false"#,

@@ -1,5 +1,5 @@
-//! Faults of the server, with a worker process that has the default settings. Each loses no accepted task, gives a clear error, and
-//! ends without help.
+//! Faults of the server, with a worker process that has the default settings. Each loses no accepted task, gives a
+//! clear error, and ends without help.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use tokio::time::timeout;
 use super::{assert_has, own_server, url_of};
 use crate::workflow_requests::json;
 
-/// Enqueues from several producers until the server is gone, which `fault` causes. Returns the ids of the accepted tasks.
+/// Enqueues from several producers until the server is gone, which `fault` causes. Returns the ids of the accepted
+/// tasks.
 async fn produce_during(fixture: &ProgramFixture, fault: impl FnOnce()) -> Vec<dtq::types::TaskId> {
     let (accepted, mut counted) = tokio::sync::watch::channel(Vec::new());
     let produce = async |_| loop {

@@ -15,7 +15,8 @@ use serde_json::json;
 use super::{KINDS, own_server, url_of};
 use crate::workflow_requests::{first_advance, json};
 
-/// Stops a call after it has read and before it writes, and then starts another one. Both continue once that has to wait, too.
+/// Stops a call after it has read and before it writes, and then starts another one. Both continue once that has to
+/// wait, too.
 async fn interleave<A, B>(w: &World, first: impl Future<Output = A>, second: impl Future<Output = B>) -> (A, B) {
     interleave_at(w, "changes", first, second).await
 }
@@ -259,7 +260,8 @@ async fn the_first_claim_after_a_long_lock_reclaims_nothing() {
     assert!(started(&next).await < started(&running).await);
 }
 
-/// Runs `second` in the middle of another transaction, which runs `rest` and commits once `second` waits. Returns the result of `check`.
+/// Runs `second` in the middle of another transaction, which runs `rest` and commits once `second` waits. Returns the
+/// result of `check`.
 async fn interleave_sql([first, second, rest, check]: [&str; 4]) -> Vec<String> {
     let w = World::postgres().await;
     w.enqueue(task("a")).await;

@@ -94,7 +94,8 @@ fn an_administrator_does_not_read_the_version_that_another_role_has_planted() {
     assert!(!server.log().contains("ERROR:  trapped"));
 }
 
-/// Lists the PL/pgSQL functions that those with the owner's rights can reach. Users may wrap the view in such a function, too.
+/// Lists the PL/pgSQL functions that those with the owner's rights can reach. Users may wrap the view in such a
+/// function, too.
 const REACHED_AS_THE_OWNER: &str = r"
     WITH RECURSIVE own AS (
         SELECT oid, proname, prosecdef, prolang, pg_get_functiondef(oid) AS source FROM pg_proc
@@ -114,8 +115,8 @@ const UNUSABLE_TYPES: &str = "
         END LOOP;
     END $$";
 
-/// A session resolves the types of a function's variables once, with the search path that it has at that time. A caller could supply
-/// a domain, whose check would later run as the owner.
+/// A session resolves the types of a function's variables once, with the search path that it has at that time. A caller
+/// could supply a domain, whose check would later run as the owner.
 #[test]
 fn no_caller_can_choose_the_type_of_a_variable() {
     let (server, admin) = granted_store(UNUSABLE_TYPES);

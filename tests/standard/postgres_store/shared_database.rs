@@ -25,7 +25,8 @@ async fn the_code_of_another_role_never_runs() {
     assert_has(server.log(), "trapped");
 }
 
-/// Overloads the operators that dtq uses for many pairs of types, and the functions that take any type. Most uses of them fail.
+/// Overloads the operators that dtq uses for many pairs of types, and the functions that take any type. Most uses of
+/// them fail.
 const OVERLOADS: &str = "DO $$ DECLARE
     types text[] := '{int, bigint, numeric, float8, text, name, oid, regclass, regnamespace, json, jsonb, interval}';
     a text; b text; name text;

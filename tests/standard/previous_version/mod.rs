@@ -1,12 +1,14 @@
-//! This version of dtq and the previous one on one store. docs/reference/stability.md has the rule that these tests check.
+//! This version of dtq and the previous one on one store. docs/reference/stability.md has the rule that these tests
+//! check.
 //!
 //! The previous version is not built. `recorded/` has what it did in the steps of `scenario.rs`: its Lua library, its
 //! Redis commands, and its SQLite file. The store's clock stands still during a step, so ids and times repeat exactly.
 //!
-//! The first release creates `recorded/`. Until then, each test records the current version and replays that, which checks
-//! the recorder and that the scenario repeats exactly.
+//! The first release creates `recorded/`. Until then, each test records the current version and replays that, which
+//! checks the recorder and that the scenario repeats exactly.
 //!
-//! Record at each release, on the released commit. Once there is a recording, the calls of the scenario may change only then.
+//! Record at each release, on the released commit. Once there is a recording, the calls of the scenario may change only
+//! then.
 //!
 //! ```text
 //! cargo test-standard previous_version -- --ignored

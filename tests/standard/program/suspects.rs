@@ -1,4 +1,5 @@
-//! Tasks that really kill their process. `tests/basic/runtime/worker/leases/suspects.rs` tests what happens to their neighbours.
+//! Tasks that really kill their process. `tests/basic/runtime/worker/leases/suspects.rs` tests what happens to their
+//! neighbours.
 
 use std::time::Duration;
 

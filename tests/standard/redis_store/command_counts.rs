@@ -124,8 +124,8 @@ async fn one_task() {
     assert_within(&counts, [5, 7, 7]);
 }
 
-/// A task with default settings, and a worker with free slots. With the three calls and the wait for the notification these are
-/// 25 commands.
+/// A task with default settings, and a worker with free slots. With the three calls and the wait for the notification
+/// these are 25 commands.
 #[tokio::test]
 async fn an_everyday_task() {
     let w = settled_in().await;
@@ -146,8 +146,8 @@ async fn tasks_without_a_worker() {
     assert!(counts.called <= 4, "{counts:?}");
 }
 
-/// Each key adds one read and one write when the task is created, and when it ends. An enqueue call also adds the names of
-/// tasks with idempotency keys to a set.
+/// Each key adds one read and one write when the task is created, and when it ends. An enqueue call also adds the names
+/// of tasks with idempotency keys to a set.
 #[tokio::test]
 async fn one_task_with_two_keys() {
     let counts = round(1, || forgotten().key("k").unique("u"), Transition::Succeeded { result: None }).await;

@@ -8,7 +8,8 @@ async fn occupies_a_connection(#[state] probe: &Probe, n: u32) -> u32 {
     n
 }
 
-/// The latest command of each connection, except those of this test. The server may not have closed the previous one yet.
+/// The latest command of each connection, except those of this test. The server may not have closed the previous one
+/// yet.
 fn connected(w: &World) -> Vec<String> {
     let clients: String = w.server().command(&["CLIENT", "LIST"]);
     let commands = clients.lines().filter_map(|client| client.split(' ').find_map(|word| word.strip_prefix("cmd=")));
@@ -25,9 +26,9 @@ fn taken(w: &World) -> u64 {
     count.unwrap().trim().parse().unwrap()
 }
 
-/// The worker and the client share three connections: one for all commands, one that waits for tasks, and one that waits
-/// for workflows to resume. The thread that renews leases has two more, because a handler can block the main runtime: one for
-/// commands, and one that waits for cancellations.
+/// The worker and the client share three connections: one for all commands, one that waits for tasks, and one that
+/// waits for workflows to resume. The thread that renews leases has two more, because a handler can block the main
+/// runtime: one for commands, and one that waits for cancellations.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_share_one_connection_and_waits_another_on_each_runtime() {
     let w = World::redis().await;

@@ -1,4 +1,5 @@
-//! Most successes take a fast path, on which the worker encodes their records. It must leave the same data as the general path.
+//! Most successes take a fast path, on which the worker encodes their records. It must leave the same data as the
+//! general path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! People and other programs write to the streams of a queue on Redis, too. What they break ends visibly, and blocks nothing.
+//! People and other programs write to the streams of a queue on Redis, too. What they break ends visibly, and blocks
+//! nothing.
 
 use std::time::Duration;
 

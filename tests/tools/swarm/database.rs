@@ -1,6 +1,7 @@
 //! The application's transactions in the database of a Postgres store. About half of the calls and attempts use one.
 //!
-//! Their connections have no proxy and a user of their own, so a worker that is cut off from the store can still commit.
+//! Their connections have no proxy and a user of their own, so a worker that is cut off from the store can still
+//! commit.
 
 use std::path::Path;
 use std::sync::OnceLock;

@@ -15,7 +15,8 @@ use crate::run::eventually;
 const SIGABRT: i32 = 6;
 const SIGTERM: i32 = 15;
 
-/// A worker or the producer, across restarts. A fault locks the process or the proxy, so that each has one fault at a time.
+/// A worker or the producer, across restarts. A fault locks the process or the proxy, so that each has one fault at a
+/// time.
 pub(crate) struct Member {
     /// The names of its processes begin with this name.
     pub(crate) name: String,
@@ -25,7 +26,8 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Creates a member without starting its process. `urls` are those of the store and of the subscribers' Redis server.
+    /// Creates a member without starting its process. `urls` are those of the store and of the subscribers' Redis
+    /// server.
     pub(crate) fn new(
         role: &'static str,
         number: usize,
@@ -82,7 +84,8 @@ impl Process {
         send_signal(child, signal).with_context(|| format!("{} did not get SIG{signal}", self.name()))
     }
 
-    /// Starts the next process if the poison task has aborted this one. Returns an error if it has exited for another reason.
+    /// Starts the next process if the poison task has aborted this one. Returns an error if it has exited for another
+    /// reason.
     pub(crate) fn supervise(&mut self, plan: &Plan) -> anyhow::Result<()> {
         let Some(status) = self.exit_status() else { return Ok(()) };
         ensure!(is_poisoned(status, plan), "{} exited by itself: {status}", self.name());

@@ -1,4 +1,5 @@
-//! The tasks and subscribers. Those with a [`Job`] record each attempt in the ledger, and the others their completed items.
+//! The tasks and subscribers. Those with a [`Job`] record each attempt in the ledger, and the others their completed
+//! items.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};

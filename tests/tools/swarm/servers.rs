@@ -1,4 +1,5 @@
-//! The store of a run, and its faults. This file and `plan/` have all that depends on the kind of store. All methods block.
+//! The store of a run, and its faults. This file and `plan/` have all that depends on the kind of store. All methods
+//! block.
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
@@ -245,7 +246,8 @@ impl Servers {
         }
     }
 
-    /// Kills the server, and removes the last second from its append-only file, because `everysec` has synced older writes.
+    /// Kills the server, and removes the last second from its append-only file, because `everysec` has synced older
+    /// writes.
     pub(crate) fn lose_power(&mut self, durability: Durability, down: Duration) -> anyhow::Result<()> {
         if durability == Durability::None {
             return self.restart(down);
@@ -263,8 +265,8 @@ impl Servers {
         self.restart(down)
     }
 
-    /// Disconnects the primary of a hash tag from its replica, kills it after `cut`, and promotes the replica. The writes
-    /// of that time are lost, and no earlier ones. The killed server returns as a replica.
+    /// Disconnects the primary of a hash tag from its replica, kills it after `cut`, and promotes the replica. The
+    /// writes of that time are lost, and no earlier ones. The killed server returns as a replica.
     pub(crate) fn fail_over_with_loss(&mut self, tag: &str, cut: Duration) -> anyhow::Result<()> {
         match self {
             Self::Sentinel(sentinels) => {
@@ -290,7 +292,8 @@ impl Servers {
         }
     }
 
-    /// Moves the slot of a hash tag to the next node, or back to the previous one. Both have some of its keys for `time`.
+    /// Moves the slot of a hash tag to the next node, or back to the previous one. Both have some of its keys for
+    /// `time`.
     pub(crate) fn move_slot(&self, tag: &str, is_back: bool, time: Duration) -> anyhow::Result<()> {
         const STEPS: u32 = 8;
         let Self::Cluster(cluster) = self else { bail!("only a cluster has slots") };

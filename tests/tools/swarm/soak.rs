@@ -1,4 +1,5 @@
-//! The soak test: rounds of faults and checks on the same store and workers. Worker memory and store size must level off.
+//! The soak test: rounds of faults and checks on the same store and workers. Worker memory and store size must level
+//! off.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,11 +13,12 @@ use crate::run::{Run, eventually};
 /// The default length of a round.
 pub(crate) const ROUND: Duration = Duration::from_secs(60);
 
-/// The retention of finished tasks and idempotency keys. Scheduled tasks have it as an option, and the operator prunes the
-/// `on_failure` tasks.
+/// The retention of finished tasks and idempotency keys. Scheduled tasks have it as an option, and the operator prunes
+/// the `on_failure` tasks.
 pub(crate) const RETENTION: Duration = Duration::from_secs(300);
 
-/// The size of a worker's workflow cache in bytes. The default would take half of the run to fill, and hide a leak meanwhile.
+/// The size of a worker's workflow cache in bytes. The default would take half of the run to fill, and hide a leak
+/// meanwhile.
 pub(crate) const WORKFLOW_CACHE: usize = 1 << 20;
 
 /// A shorter run does not fill the event logs, so its growth is not checked.

@@ -31,8 +31,8 @@ pub(crate) fn check(case: &Path) {
     }
 }
 
-/// Removes what changes without a change to the case: the summary, lists of implementations, and excerpts from other files. Those
-/// of the standard library appear only if its source is installed.
+/// Removes what changes without a change to the case: the summary, lists of implementations, and excerpts from other
+/// files. Those of the standard library appear only if its source is installed.
 fn normalize(errors: &str) -> String {
     let errors = errors.replace(&format!("{}/", workspace_dir().display()), "");
     let mut lines = Vec::new();
@@ -64,7 +64,8 @@ fn normalize(errors: &str) -> String {
     lines.join("\n").trim_end().to_owned() + "\n"
 }
 
-/// Returns true for a line that changes with dtq's dependencies, because it names or counts their implementations of a trait.
+/// Returns true for a line that changes with dtq's dependencies, because it names or counts their implementations of a
+/// trait.
 fn lists_implementations(text: &str) -> bool {
     text.contains("` implements `From<")
         || text.starts_with("- impl From<")

@@ -1,4 +1,5 @@
--- Creates, upgrades or repairs the tables and functions of dtq, in schema version @version@. It can run again at any time.
+-- Creates, upgrades or repairs the tables and functions of dtq, in schema version @version@. It can run again at any
+-- time.
 --
 -- This is one statement, so a tool that continues after an error neither creates nor grants anything.
 DO $install$
@@ -53,7 +54,8 @@ FOR _attempt IN 1..2 LOOP
         IF _namespace IS NULL THEN
             CREATE SCHEMA @schema@;
         END IF;
-        -- The version is in a function, because replacing a view would wait for a dump, and a dump of the schema has no rows.
+        -- The version is in a function, because replacing a view would wait for a dump, and a dump of the schema has no
+        -- rows.
         CREATE FUNCTION @schema@.installed_version() RETURNS int RETURN 0;
         CREATE VIEW @schema@.schema_version AS SELECT @schema@.installed_version() AS newest;
         GRANT EXECUTE ON FUNCTION @schema@.installed_version TO PUBLIC;
@@ -63,7 +65,8 @@ FOR _attempt IN 1..2 LOOP
     END;
 END LOOP;
 
--- dtq revokes no rights on a schema that it did not create, so it refuses instead. The schema must not be in the search path yet.
+-- dtq revokes no rights on a schema that it did not create, so it refuses instead. The schema must not be in the search
+-- path yet.
 SELECT rolname INTO _user FROM pg_roles AS other, pg_namespace AS own, pg_class AS store
 WHERE (_users <> '{}' OR NOT _is_store) AND own.oid = _namespace AND relnamespace = own.oid AND relname = 'schema_version'
   AND NOT pg_has_role(other.oid, relowner, 'MEMBER') AND rolname !~ '^pg_'
@@ -80,7 +83,8 @@ IF FOUND THEN
         'that owner, revoke CREATE on that schema from all other roles, and move their objects out of it', _user);
 END IF;
 
--- Migrations run one at a time. For any further lock they wait only briefly, because other statements queue up behind them.
+-- Migrations run one at a time. For any further lock they wait only briefly, because other statements queue up behind
+-- them.
 LOCK @schema@.schema_version IN SHARE UPDATE EXCLUSIVE MODE;
 SET LOCAL lock_timeout = '3s';
 SELECT newest INTO _installed FROM @schema@.schema_version;
@@ -104,8 +108,8 @@ END IF;
 
 @migrations@
 @functions@
--- Default privileges may have let other roles add triggers, foreign keys or overloads, which can run code with the owner's rights.
--- A new function that has those rights needs its own grant.
+-- Default privileges may have let other roles add triggers, foreign keys or overloads, which can run code with the
+-- owner's rights. A new function that has those rights needs its own grant.
 FOR _statement IN
     SELECT format('REVOKE %s FROM %s CASCADE', privilege, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) FROM (
         SELECT format('%s ON %s', privilege_type, oid::regclass) AS privilege, grantee FROM pg_class, aclexplode(relacl)

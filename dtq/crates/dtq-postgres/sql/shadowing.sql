@@ -1,6 +1,6 @@
--- Finds a search path in which dtq's tables would hide those of the application. It checks the path of this connection, and the most
--- specific setting of each role. A role without a setting has the default path, which begins with the schema of the role's name.
--- schema.rs replaces the placeholder between at signs with the name of the schema.
+-- Finds a search path in which dtq's tables would hide those of the application. It checks the path of this connection,
+-- and the most specific setting of each role. A role without a setting has the default path, which begins with the
+-- schema of the role's name. schema.rs replaces the placeholder between at signs with the name of the schema.
 SELECT 'the schema @name@ precedes another one in the search path of the role ' || role || ' (' || path || '), '
     || 'so its tables can hide those of the application' AS message,
     'give a new store another schema with schema=NAME in the URL, '

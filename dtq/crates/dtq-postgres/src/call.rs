@@ -103,7 +103,8 @@ impl Call {
         })
     }
 
-    /// Repeats the call while it must wait for requests, see requests.sql. Returns `None` if it still must after `patience`.
+    /// Repeats the call while it must wait for requests, see requests.sql. Returns `None` if it still must after
+    /// `patience`.
     pub(crate) async fn send_within<T: DeserializeOwned>(self, patience: Duration) -> Result<Option<(T, Attachments)>> {
         let began = Instant::now();
         let call = Arc::new(self);
@@ -235,16 +236,16 @@ impl Call {
         self.query(session, &sql, &parameters).await
     }
 
-    /// Returns `None` after a timeout. The statement is unnamed and has its types, so it takes one round trip and leaves no state in
-    /// the session.
+    /// Returns `None` after a timeout. The statement is unnamed and has its types, so it takes one round trip and
+    /// leaves no state in the session.
     async fn query(&self, session: &Session, sql: &str, parameters: &[Parameter<'_>]) -> Option<Result<Row, Error>> {
         session.unless_silent(self.longest_silence(), boxed(session.client.query_typed_one(sql, parameters))).await
     }
 
     /// Returns how long the connection may be silent before the call times out.
     ///
-    /// The end of a large request waits in the buffer of the socket, where its progress cannot be seen. This allows for a line of
-    /// about 1 Mbit/s.
+    /// The end of a large request waits in the buffer of the socket, where its progress cannot be seen. This allows for
+    /// a line of about 1 Mbit/s.
     fn longest_silence(&self) -> Duration {
         const SOCKET_BUFFER: usize = 4 << 20;
         const BYTES_PER_SECOND: usize = 128 << 10;

@@ -1,7 +1,7 @@
 //! Copies a SQLite store, with the functions of import.sql. Ids, keys and histories stay as they are.
 //!
-//! The copy is one transaction, and the file is retired just before that commits. So the two stores are never both usable with the
-//! same tasks, and an interrupted import can simply be repeated.
+//! The copy is one transaction, and the file is retired just before that commits. So the two stores are never both
+//! usable with the same tasks, and an interrupted import can simply be repeated.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,8 @@ impl PostgresStore {
             self.target.quoted_schema()
         ))?;
 
-        // The import copies the file's identity. If it is missing here, the file went elsewhere, or the commit has failed.
+        // The import copies the file's identity. If it is missing here, the file went elsewhere, or the commit has
+        // failed.
         if let Some(earlier_target) = &summary.imported_into {
             let sql = "SELECT FROM identity WHERE id = $1";
             if !self.block_on(client.query_typed(sql, &[(&summary.identity, Type::TEXT)]))?.is_empty() {

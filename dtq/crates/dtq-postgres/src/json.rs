@@ -1,7 +1,7 @@
 //! The JSON of requests and replies.
 //!
-//! Text in Postgres cannot contain U+0000, but a key or an error message can. So U+0000 is stored as U+0001 U+0001, and U+0001
-//! as U+0001 U+0002. This keeps the order of texts.
+//! Text in Postgres cannot contain U+0000, but a key or an error message can. So U+0000 is stored as U+0001 U+0001, and
+//! U+0001 as U+0001 U+0002. This keeps the order of texts.
 
 use std::borrow::Cow;
 use std::time::Duration;

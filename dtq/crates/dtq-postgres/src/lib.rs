@@ -1,4 +1,5 @@
-//! The Postgres store. Its rules are the functions in `sql/`, and each call is one statement. See docs/internals/postgres.md.
+//! The Postgres store. Its rules are the functions in `sql/`, and each call is one statement. See
+//! docs/internals/postgres.md.
 //!
 //! This crate is an internal part of [dtq](https://docs.rs/dtq), and has no stable API. Depend on `dtq` instead.
 
@@ -39,7 +40,8 @@ pub struct PostgresStore {
 }
 
 impl PostgresStore {
-    /// Creates a store in the database at `url`. It connects on its first call, and then creates or upgrades its tables.
+    /// Creates a store in the database at `url`. It connects on its first call, and then creates or upgrades its
+    /// tables.
     ///
     /// # Errors
     /// Returns `Unusable` if the URL or an option is invalid, or a certificate cannot be read.

@@ -1,7 +1,7 @@
 //! Listens for the messages of notifications.sql. They are only hints: an idle worker also polls.
 //!
-//! While the store is silent, the workers with the same queues poll one after another, at even intervals. Random polls would
-//! need several times as many calls for the same worst case.
+//! While the store is silent, the workers with the same queues poll one after another, at even intervals. Random polls
+//! would need several times as many calls for the same worst case.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Once};
@@ -32,7 +32,8 @@ const MAX_POLL_PERIOD: u64 = 500;
 /// How often a quiet listener checks its connection.
 const PING_INTERVAL: Duration = Duration::from_secs(4);
 
-/// Lets the server end the connection of a frozen process. Once its socket is full, it would hold a snapshot, and stop vacuum.
+/// Lets the server end the connection of a frozen process. Once its socket is full, it would hold a snapshot, and stop
+/// vacuum.
 const SERVER_TIMEOUTS: &str = "SET idle_session_timeout = '10s'; SET tcp_user_timeout = '10s'";
 
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
@@ -256,7 +257,8 @@ impl Listener {
 
 /// Returns when the listener reads the silences again if no message arrives.
 ///
-/// A silence begins right after a message or another silence. Nothing announces it if its transaction then fails to commit.
+/// A silence begins right after a message or another silence. Nothing announces it if its transaction then fails to
+/// commit.
 fn time_to_next_read(millis_left: &HashMap<Kind, u64>, follows_message: bool) -> Duration {
     match millis_left.values().min() {
         Some(&left) => Duration::from_millis(left) + COMMIT_TIME,

@@ -1,7 +1,7 @@
 //! Builds the script that creates the tables and the functions, by filling in the placeholders of `sql/install.sql`.
 //!
-//! An upgrade replaces all functions in place, while calls and the application's statements run in them. So a running statement can
-//! call the next version's functions, and a release must follow these rules:
+//! An upgrade replaces all functions in place, while calls and the application's statements run in them. So a running
+//! statement can call the next version's functions, and a release must follow these rules:
 //!
 //! - A function or a type gets a new name if its parameters, its fields or its duties to its callers change.
 //! - A migration drops an old name only once [`OLDEST_VERSION`] has passed the last version that used it.
@@ -30,8 +30,8 @@ const FUNCTIONS: &str = functions! {
     manifests registry requests transactions arguments interface inspect repair import probe entry_points
 };
 
-/// A queue outruns its statistics, so the planner is left only index scans and nested loops. The settings end with the function or
-/// the transaction, so they work behind a pooler, and never reach the application.
+/// A queue outruns its statistics, so the planner is left only index scans and nested loops. The settings end with the
+/// function or the transaction, so they work behind a pooler, and never reach the application.
 const SETTINGS: [(&str, &str); 11] = [
     ("search_path", "@schema@, pg_temp"),
     ("plan_cache_mode", "force_generic_plan"),
@@ -46,7 +46,8 @@ const SETTINGS: [(&str, &str); 11] = [
     ("enable_material", "off"),
 ];
 
-/// Returns the name of a function that exists from a version on. Unlike a query of the version, looking it up cannot fail.
+/// Returns the name of a function that exists from a version on. Unlike a query of the version, looking it up cannot
+/// fail.
 pub(crate) fn marker(version: i32) -> String {
     format!("has_version_{version}")
 }

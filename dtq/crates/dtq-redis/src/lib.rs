@@ -4,7 +4,8 @@
 //! describe the keys and the format of a task. `key_names.rs` contains the key names that Rust uses, and
 //! `task_format.rs` parses tasks.
 //!
-//! `operations/` and `dtq_core::store::remote` build the calls and parse their replies. `connection/` sends them to the right server.
+//! `operations/` and `dtq_core::store::remote` build the calls and parse their replies. `connection/` sends them to the
+//! right server.
 //!
 //! How this store implements the contract:
 //!

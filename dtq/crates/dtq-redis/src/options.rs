@@ -43,8 +43,8 @@ impl RedisOptions {
         Self::default()
     }
 
-    /// Sets the prefix of all keys. Deployments with different prefixes are independent. Default: `dtq`. The `prefix` option
-    /// of the URL also sets it.
+    /// Sets the prefix of all keys. Deployments with different prefixes are independent. Default: `dtq`. The `prefix`
+    /// option of the URL also sets it.
     #[must_use]
     pub fn prefix(self, prefix: impl Into<String>) -> Self {
         Self { prefix: prefix.into(), ..self }
@@ -75,8 +75,8 @@ impl RedisOptions {
         Self { allow_eviction, ..self }
     }
 
-    /// Sets a callback for the login of each new connection, in place of a password in the URL. Sentinels do not get these
-    /// credentials. Default: none.
+    /// Sets a callback for the login of each new connection, in place of a password in the URL. Sentinels do not get
+    /// these credentials. Default: none.
     #[must_use]
     pub fn credentials(self, credentials: CredentialsProvider) -> Self {
         Self { credentials: Some(credentials), ..self }

@@ -2,8 +2,8 @@
 //!
 //! - [`Options`] are stored with a task.
 //! - [`EnqueueOptions`] only tell the server how to enqueue it. Requests call them `how`.
-//! - [`SuccessOptions`] serve the *fast path*, on which the worker encodes the record of a success itself. On the *general
-//!   path*, the server does.
+//! - [`SuccessOptions`] serve the *fast path*, on which the worker encodes the record of a success itself. On the
+//!   *general path*, the server does.
 //! - A [`Description`] is the server's reply when a task is read.
 
 use std::borrow::Cow;

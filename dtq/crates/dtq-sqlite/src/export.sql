@@ -1,8 +1,9 @@
--- One query for each table of the Postgres store, under its name. export.rs explains the labels of the columns, and defines the
--- parameters. Workers, relays and manifests are left out, because all programs have stopped.
+-- One query for each table of the Postgres store, under its name. export.rs explains the labels of the columns, and
+-- defines the parameters. Workers, relays and manifests are left out, because all programs have stopped.
 --
 -- export.rs wraps each query in a `count(*)`, so no comment may stand between a query's semicolon and the next name.
--- schema.sql explains the encodings, such as -1 for a lifted limit and `tat` in microseconds. basics.sql of dtq-postgres has the levels.
+-- schema.sql explains the encodings, such as -1 for a lifted limit and `tat` in microseconds. basics.sql of
+-- dtq-postgres has the levels.
 
 -- name: identity
 SELECT id FROM identity;
@@ -29,8 +30,8 @@ SELECT queue, written_at AS cleaned_at FROM queue_states;
 
 -- name: totals
 -- The import counts the current tasks itself. Events keep their numbers, so that cursors stay valid.
--- Postgres numbers the imported events itself, continuing from `events`. That is therefore the number before the oldest event
--- that is still stored. Queue 0 is the log of workers, which has one event in each row.
+-- Postgres numbers the imported events itself, continuing from `events`. That is therefore the number before the oldest
+-- event that is still stored. Queue 0 is the log of workers, which has one event in each row.
 SELECT logs.queue, coalesce((SELECT upto - iif(queue = 0, 1, length(batch) / :EVENT_SIZE) FROM events WHERE queue = logs.queue ORDER BY upto), 0) AS events,
        succeeded AS "counts.succeeded", failed AS "counts.failed", dead_lettered AS "counts.dead_lettered",
        cancelled AS "counts.cancelled", expired AS "counts.expired", retries AS "counts.retries"
@@ -46,20 +47,22 @@ WITH derived AS (
            substr(payload, 1, 8) = CAST('"pruned:' AS BLOB) AS is_pruned
     FROM tasks
 ), own_keys AS NOT MATERIALIZED (
-    -- The keys with which a task was enqueued. The idempotency key of a call that was merged into it is not part of its record.
-    -- That key must still detect duplicates, so the `keys` query exports it.
+    -- The keys with which a task was enqueued. The idempotency key of a call that was merged into it is not part of its
+    -- record. That key must still detect duplicates, so the `keys` query exports it.
     SELECT task, kind, until, time_ms, substr(key, instr(key, '/') + 1) AS bare_key
     FROM keys WHERE until <> :MERGED
 )
 SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || priority || '-' || enqueued_at || '-' || seq AS public_id,
        status AS "status:status", name, attempt, coalesce(new_priority, priority) AS priority, enqueued_at, started_at AS waiting_since,
        ttl_end AS expires_at,
-       -- If a task expires before it is due, `key` is its expiry, so the due time is computed from its delay. Without a delay,
-       -- the due time is unknown and becomes NEVER. `timer_at` is the earlier of the two; a reclaimed task does not expire.
+       -- If a task expires before it is due, `key` is its expiry, so the due time is computed from its delay. Without a
+       -- delay, the due time is unknown and becomes NEVER. `timer_at` is the earlier of the two; a reclaimed task does
+       -- not expire.
        CASE WHEN has_due_time AND key = ttl_end THEN coalesce(started_at + min(wait_ms, :NEVER), :NEVER) WHEN has_due_time THEN key END AS due_at,
        CASE WHEN has_due_time THEN key WHEN status = :queued AND NOT flags & :RECLAIMED THEN ttl_end END AS timer_at,
        has_due_time AND wait_ms IS NULL AS due_is_absolute,
-       -- The place of a queued task. Only SQLite's numbers begin at FIRST_SEQUENCE. Levels 0 to 10 are the same as the ranks.
+       -- The place of a queued task. Only SQLite's numbers begin at FIRST_SEQUENCE. Levels 0 to 10 are the same as the
+       -- ranks.
        iif(status = :queued, (key & :SEQUENCE_MASK) - :FIRST_SEQUENCE, NULL) AS position,
        CASE WHEN status <> :queued THEN NULL WHEN flags & :SUSPECT THEN -1 WHEN key >= :RESUMED THEN -2 WHEN key >= :CANCELLED THEN -3 ELSE rank END AS level,
        -- The lease of a running task. `wait_ms` has its length only after the first renewal.
@@ -93,7 +96,8 @@ SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || pr
 FROM derived;
 
 -- name: reports
--- `log_lease` and `log_written` only detect a repeated report. No lease has the number 0, so the next report starts a new count.
+-- `log_lease` and `log_written` only detect a repeated report. No lease has the number 0, so the next report starts a
+-- new count.
 SELECT task, checkpoint, 0 AS log_lease, 0 AS log_written, log_end,
        iif(done IS NULL, NULL, json_object('millionths', done, 'message', message, 'attempt', attempt, 'at', at)) AS "progress:json"
 FROM reports;
@@ -161,8 +165,9 @@ SELECT queue, name, spec, payload, revision, paused, since, planned_at, next_at,
 FROM schedules;
 
 -- name: once
--- A row without a result only reserves the key for a running attempt. All workers have stopped, so the next attempt must begin
--- that work again anyway. The zeros replace the attempt that did the work, which no later attempt needs to know.
+-- A row without a result only reserves the key for a running attempt. All workers have stopped, so the next attempt
+-- must begin that work again anyway. The zeros replace the attempt that did the work, which no later attempt needs to
+-- know.
 SELECT queue, key, 0 AS task, 0 AS lease, 0 AS run, result, expires_at FROM once WHERE result IS NOT NULL;
 
 -- name: receipts

@@ -117,8 +117,8 @@ impl SqliteStore {
         self.submit(operation, work).reply()
     }
 
-    /// Writes a long list in batches, each limited to `max_items` and by the `size` of its items. A batch is sent only after the
-    /// previous one is committed, so other calls get their turn in between.
+    /// Writes a long list in batches, each limited to `max_items` and by the `size` of its items. A batch is sent only
+    /// after the previous one is committed, so other calls get their turn in between.
     async fn write_batches<I, T, F>(
         &self,
         operation: &'static str,

@@ -63,8 +63,8 @@ CREATE TABLE tasks (
     queue         INTEGER NOT NULL, -- queues.id
     status        INTEGER NOT NULL, -- codes: task_format.rs
     key           INTEGER NOT NULL, -- the order within the status: the order of start (queued), or the instant at which the
-                                    -- status ends by itself: due (delayed, retrying, waiting), end of the lease (running),
-                                    -- end of retention (finished). task_format.rs has the details.
+                                    -- status ends by itself: due (delayed, retrying, waiting), end of the lease
+                                    -- (running), end of retention (finished). task_format.rs has the details.
     token         INTEGER NOT NULL, -- the number of the latest grant
     settled       INTEGER NOT NULL, -- the transition that ended that grant, to recognize a repeated settlement
     attempt       INTEGER NOT NULL,
@@ -157,7 +157,8 @@ CREATE INDEX keys_of_task ON keys (task);
 CREATE INDEX keys_orphaned ON keys (queue, expires_at) WHERE orphaned = 1;
 
 -- The positions of tasks in ordered groups. A task keeps its row until it is deleted.
--- The tasks with a unique key that merges calls are such a group, too. Their name ends with a slash, and their group is the key.
+-- The tasks with a unique key that merges calls are such a group, too. Their name ends with a slash, and their group is
+-- the key.
 CREATE TABLE group_order (
     task       INTEGER PRIMARY KEY, -- tasks.seq
     name       TEXT    NOT NULL,
@@ -223,7 +224,8 @@ CREATE TABLE workflows (
 CREATE INDEX workflows_by_timer ON workflows (queue, timer, task) WHERE timer IS NOT NULL;
 CREATE INDEX workflows_with_unreadable ON workflows (queue) WHERE unreadable = 1;
 
--- The history of each workflow. Entries can be large, and a search in a WITHOUT ROWID table would read each one that it passes.
+-- The history of each workflow. Entries can be large, and a search in a WITHOUT ROWID table would read each one that it
+-- passes.
 CREATE TABLE history (
     task  INTEGER NOT NULL, -- tasks.seq
     n     INTEGER NOT NULL, -- the position, from 0
@@ -403,7 +405,8 @@ CREATE TABLE schedules (
 CREATE UNIQUE INDEX schedules_by_name ON schedules (queue, name);
 CREATE INDEX schedules_by_check ON schedules (queue, check_at, name) WHERE check_at IS NOT NULL;
 
--- A row contains the events that one transaction wrote for a queue, or one worker event. The newest row of each log is always kept.
+-- A row contains the events that one transaction wrote for a queue, or one worker event. The newest row of each log is
+-- always kept.
 CREATE TABLE events (
     seq   INTEGER PRIMARY KEY, -- the order in which several logs are merged
     queue INTEGER NOT NULL, -- queues.id, or 0 for worker events

@@ -6,7 +6,8 @@
 //!
 //! # The column `key`
 //!
-//! One index on `(queue, status, key)` finds the next task of any status, so the meaning of `key` depends on the status:
+//! One index on `(queue, status, key)` finds the next task of any status, so the meaning of `key` depends on the
+//! status:
 //!
 //! | status | key |
 //! |---|---|
@@ -25,8 +26,9 @@
 //!
 //! # Damaged rows
 //!
-//! The tables reject values of the wrong type, but another program can still store text that is not UTF-8, or a number that is
-//! out of range. Such a value is read as the nearest valid one, so that it does not fail a call for the other tasks.
+//! The tables reject values of the wrong type, but another program can still store text that is not UTF-8, or a number
+//! that is out of range. Such a value is read as the nearest valid one, so that it does not fail a call for the other
+//! tasks.
 
 use std::time::Duration;
 
@@ -111,7 +113,8 @@ impl LocalId {
 }
 
 bitflags::bitflags! {
-    /// The bits in the column `flags`. Most state which rows the task has in other tables, so that others need no query.
+    /// The bits in the column `flags`. Most state which rows the task has in other tables, so that others need no
+    /// query.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub(crate) struct TaskFlags: i64 {
         /// The task has a row in `reports`.
@@ -701,8 +704,8 @@ pub(crate) fn priority_of(place: i64) -> Priority {
     u8::try_from(level).ok().and_then(|level| Priority::new(level).ok()).unwrap_or_default()
 }
 
-/// The first key of ready resumptions whose cancellation was requested. The other resumptions follow from [`RESUMED`]. Like
-/// suspects, they have the keys of parked tasks and are in no lane, so that other claims do not find them.
+/// The first key of ready resumptions whose cancellation was requested. The other resumptions follow from [`RESUMED`].
+/// Like suspects, they have the keys of parked tasks and are in no lane, so that other claims do not find them.
 pub(crate) const CANCELLED: i64 = PARKED | 11 << SEQUENCE_BITS;
 
 /// The first key of the other ready resumptions.

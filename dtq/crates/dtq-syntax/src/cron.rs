@@ -270,7 +270,8 @@ struct Date {
 impl Date {
     /// Converts days since the start of 1970 to a date in the Gregorian calendar. The computation uses cycles
     /// of 400 years that start in March, so that the leap day is the last day of a year. This is
-    /// `civil_from_days` from Howard Hinnant's "chrono-Compatible Low-Level Date Algorithms", which derives the constants.
+    /// `civil_from_days` from Howard Hinnant's "chrono-Compatible Low-Level Date Algorithms", which derives the
+    /// constants.
     fn of(days: i64) -> Self {
         // Days since 1 March of the year 0.
         let shifted = days + 719_468;

@@ -64,8 +64,8 @@ async fn it_ends_while_more_is_enqueued(w: &World) {
             while !stop.load(Ordering::Relaxed) {
                 let began = tokio::time::Instant::now();
                 store.enqueue((0..16).map(|_| task("a").build()).collect()).await.expect("enqueue");
-                // Each pass of the purge reads the new tasks, too. Without a pause, they can grow faster than it reads. On a
-                // busy machine, the pause must be longer.
+                // Each pass of the purge reads the new tasks, too. Without a pause, they can grow faster than it reads.
+                // On a busy machine, the pause must be longer.
                 tokio::time::sleep(Duration::from_millis(5) + 2 * began.elapsed()).await;
             }
         })

@@ -1,5 +1,5 @@
-//! Dependencies within each crate point one way, and the library can run on simulated time. These tests read its sources, and name
-//! the file and line of each exception.
+//! Dependencies within each crate point one way, and the library can run on simulated time. These tests read its
+//! sources, and name the file and line of each exception.
 
 mod rules;
 mod source;

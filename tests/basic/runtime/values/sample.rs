@@ -163,8 +163,8 @@ impl Generator {
         if self.rng.bool() { text.to_owned() } else { format!("{text}{}{}", self.rng.char(..), self.one_of(&TEXTS)) }
     }
 
-    /// `is_buffered`: the value is inside an internally tagged or untagged enum, or a flattened field. Serde itself cannot
-    /// decode 128-bit integers there, or maps whose keys are not text.
+    /// `is_buffered`: the value is inside an internally tagged or untagged enum, or a flattened field. Serde itself
+    /// cannot decode 128-bit integers there, or maps whose keys are not text.
     fn sample(&mut self, levels: u8, is_buffered: bool) -> Sample {
         if levels == 0 || self.rng.bool() {
             return self.leaf(is_buffered);

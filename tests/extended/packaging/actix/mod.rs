@@ -55,7 +55,8 @@ async fn the_threads_of_actix_web_share_a_client() {
         assert_eq!(call_repeatedly(&address_of(&server).await).await, THREADS as usize);
 
         if w.is_redis() {
-            // Each thread has one connection for commands, and one that waits for events. The rest are the worker's and the test's.
+            // Each thread has one connection for commands, and one that waits for events. The rest are the worker's and
+            // the test's.
             let opened: u32 = w.server().info("total_connections_received").unwrap().parse().unwrap();
             assert!(opened <= 2 * THREADS + 10, "{opened} connections were opened");
         }

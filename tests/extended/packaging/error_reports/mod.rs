@@ -1,4 +1,5 @@
-//! The book's Sentry middleware with the real crate, and the errors of anyhow, eyre and miette. This needs the crate registry.
+//! The book's Sentry middleware with the real crate, and the errors of anyhow, eyre and miette. This needs the crate
+//! registry.
 
 use dtq_tests::stdout_of;
 

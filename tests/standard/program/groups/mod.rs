@@ -1,4 +1,5 @@
-//! Groups, rates and batches with several worker processes. The conformance suite has the cases that need a moved clock.
+//! Groups, rates and batches with several worker processes. The conformance suite has the cases that need a moved
+//! clock.
 
 mod batches;
 mod limits;

@@ -159,8 +159,8 @@ impl<'w> Scene<'w> {
         scene
     }
 
-    /// Creates a new delayed task and a new dead letter, because an action changes them permanently. No request limits their
-    /// queue.
+    /// Creates a new delayed task and a new dead letter, because an action changes them permanently. No request limits
+    /// their queue.
     async fn replace_targets(&mut self) {
         let echo = || task("fuzz_echo").queue("targets").payload(r#"{"number":0,"text":"a","any":null}"#);
         self.delayed = self.w.enqueue(echo().delay(Duration::from_secs(3600))).await;

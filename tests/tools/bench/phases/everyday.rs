@@ -1,4 +1,5 @@
-//! The most usual load: default settings, records that are kept for an hour, tasks that come one by one to idle workers.
+//! The most usual load: default settings, records that are kept for an hour, tasks that come one by one to idle
+//! workers.
 
 use std::time::{Duration, Instant};
 

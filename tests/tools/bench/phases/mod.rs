@@ -85,7 +85,8 @@ pub(crate) enum Phase {
     Cluster,
     /// Simulated workers on one queue: idle, lightly loaded, busy, and after a crash of some; try `--workers 10000`
     Simulation,
-    /// Tasks in Postgres transactions: the commit rate, the time from commit to start, and the memory of a relay with a backlog
+    /// Tasks in Postgres transactions: the commit rate, the time from commit to start, and the memory of a relay with a
+    /// backlog
     Outbox,
 }
 

@@ -22,11 +22,13 @@ use crate::setting::Setting;
 /// The clients that commit at the same time.
 const CLIENTS: usize = 16;
 
-/// Transactions with and without an outbox row take this many turns of this length, because the speed of a machine varies.
+/// Transactions with and without an outbox row take this many turns of this length, because the speed of a machine
+/// varies.
 const TURNS: usize = 7;
 const TURN: Duration = Duration::from_secs(2);
 
-/// How long the clients commit while a relay runs. After a minute, the relay also delivers each row for the second time.
+/// How long the clients commit while a relay runs. After a minute, the relay also delivers each row for the second
+/// time.
 const SUSTAINED: Duration = Duration::from_secs(120);
 
 /// How long transactions commit in the other measurements.
@@ -165,7 +167,8 @@ impl<'a> Application<'a> {
         Ok(line.reconciled(difference(commits, self.enqueued().await?)))
     }
 
-    /// Counts the rows that eight relays send, while the clients commit as fast as they can. It ends before any second delivery.
+    /// Counts the rows that eight relays send, while the clients commit as fast as they can. It ends before any second
+    /// delivery.
     async fn eight_relays(&self) -> anyhow::Result<Line> {
         let pool = RecordingPool::new(&self.database);
         let mut relays = JoinSet::new();

@@ -1,4 +1,5 @@
-//! Workflows: steps one after another, for each of which the workflow is suspended and resumed, and steps that run together.
+//! Workflows: steps one after another, for each of which the workflow is suspended and resumed, and steps that run
+//! together.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

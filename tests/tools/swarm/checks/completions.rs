@@ -1,4 +1,5 @@
-//! What an attempt writes together with `complete_in` is committed once if its result is that of the task, and otherwise never.
+//! What an attempt writes together with `complete_in` is committed once if its result is that of the task, and
+//! otherwise never.
 
 use std::collections::HashMap;
 

@@ -32,8 +32,8 @@ pub(super) struct Evidence {
     prunable: HashMap<TaskId, Status>,
 }
 
-/// The final state of the store. A failover or a power failure undoes whole transitions with their events, so this state
-/// is consistent under every fault. The ledger is not: a frozen worker continues its stale attempts.
+/// The final state of the store. A failover or a power failure undoes whole transitions with their events, so this
+/// state is consistent under every fault. The ledger is not: a frozen worker continues its stale attempts.
 #[derive(Clone, Default)]
 pub(super) struct Snapshot {
     /// The tasks of this round, and all dead letters.
@@ -207,15 +207,15 @@ impl Evidence {
         self.windows_during(attempt, until).map(|window| window.kind)
     }
 
-    /// Like [`Self::faults_during`], for a store that was slow when the attempt ended. A settlement can take as long as two
-    /// calls, because it waits for the previous one.
+    /// Like [`Self::faults_during`], for a store that was slow when the attempt ended. A settlement can take as long as
+    /// two calls, because it waits for the previous one.
     pub(super) fn faults_during_slow_settlement(&self, attempt: &Attempt, until: Micros) -> impl Iterator<Item = Kind> {
         let known = attempt.end.map_or(until, |(at, _)| until.min(at + 2 * self.latency_at(at)));
         self.windows_until(attempt, known).map(|window| window.kind)
     }
 
-    /// Returns true if a deployment may have stopped an attempt that was repeating its completion. The ledger has its end before
-    /// the first commit.
+    /// Returns true if a deployment may have stopped an attempt that was repeating its completion. The ledger has its
+    /// end before the first commit.
     pub(super) fn was_stopped_while_completing(&self, attempt: &Attempt, until: Micros) -> bool {
         self.windows_until(attempt, until).any(|window| window.kind == Kind::Deploy)
             && self.events().any(|event| matches!(event, Event::Completing { token, .. } if *token == attempt.token))
@@ -253,7 +253,8 @@ impl Evidence {
         faults.fold(attempt.began, Micros::min).saturating_sub(SETTLEMENT)
     }
 
-    /// Returns a rollback between the enqueue of an item and the start of its last attempt. `key` may be that of a step.
+    /// Returns a rollback between the enqueue of an item and the start of its last attempt. `key` may be that of a
+    /// step.
     pub(super) fn rollback_during(&self, key: &str) -> Option<Kind> {
         let item = item_of(key);
         let attempts = || self.attempts_for(item).iter().chain(self.attempts_of_steps(item));
@@ -263,7 +264,8 @@ impl Evidence {
         self.rollback_between(from.saturating_sub(self.aftermath()), attempts().map(|attempt| attempt.began).max()?)
     }
 
-    /// Returns how long the effects of a fault last: the time limit of a call, and the longest pause before its repetition.
+    /// Returns how long the effects of a fault last: the time limit of a call, and the longest pause before its
+    /// repetition.
     fn aftermath(&self) -> Micros {
         if self.plan.defaults { 15 * SECOND } else { 3 * SECOND }
     }

@@ -1,8 +1,8 @@
 //! What must hold after the last fault.
 //!
-//! `recovery.rs` waits for what must happen eventually. Then `evidence.rs` reads the ledger and the store, and each other
-//! file checks one promise against that evidence. A check returns how much it has examined, so that a run cannot pass
-//! because nothing happened.
+//! `recovery.rs` waits for what must happen eventually. Then `evidence.rs` reads the ledger and the store, and each
+//! other file checks one promise against that evidence. A check returns how much it has examined, so that a run cannot
+//! pass because nothing happened.
 
 mod cancellation;
 mod completions;

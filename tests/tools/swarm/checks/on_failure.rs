@@ -1,5 +1,5 @@
-//! Each permanent failure has exactly one `on_failure` task, which receives the failed task's id, error kind, secret and
-//! metadata. No other task has one.
+//! Each permanent failure has exactly one `on_failure` task, which receives the failed task's id, error kind, secret
+//! and metadata. No other task has one.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 

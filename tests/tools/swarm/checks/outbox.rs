@@ -1,7 +1,7 @@
 //! Each committed transaction has exactly one task, which has succeeded, and no other transaction has one.
 //!
-//! This holds under every fault: a rollback of the store undoes a task together with its receipt, and the second delivery
-//! of the row restores both.
+//! This holds under every fault: a rollback of the store undoes a task together with its receipt, and the second
+//! delivery of the row restores both.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -63,8 +63,8 @@ fn is_done(event: &Event, key: &str) -> bool {
     matches!(event, Event::Done(done) if done == key)
 }
 
-/// Repeats the operator's last actions, because a failover may have lost them. A running task is cancelled only after its
-/// requeue was refused.
+/// Repeats the operator's last actions, because a failover may have lost them. A running task is cancelled only after
+/// its requeue was refused.
 async fn repeat_operator_actions(run: &Run) -> anyhow::Result<()> {
     if run.plan.has(Feature::OperatorActions) || run.plan.injects(Kind::Poison) {
         for queue in run.plan.queues() {
@@ -80,8 +80,8 @@ async fn repeat_operator_actions(run: &Run) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that each worker completes a new task from each queue, and a new message of each subscriber. `phase` makes the
-/// keys unique.
+/// Checks that each worker completes a new task from each queue, and a new message of each subscriber. `phase` makes
+/// the keys unique.
 pub(crate) async fn every_worker_runs_new_work(run: &Run, phase: &str) -> anyhow::Result<()> {
     let (round, retention, attempts) = (run.plan.round, run.plan.retention(), run.plan.max_attempts());
     let tasks = run.plan.queues().into_iter().map(async |queue| {

@@ -1,5 +1,5 @@
-//! No customer starts two tasks of a priority while another one has a ready task of that priority and a free permit. The event
-//! log has the order of all claims.
+//! No customer starts two tasks of a priority while another one has a ready task of that priority and a free permit.
+//! The event log has the order of all claims.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,5 +1,5 @@
-//! An enqueue that is rolled back has no task, and no task starts after the commit of its cancellation. The other checks apply to
-//! committed calls as they do to direct ones.
+//! An enqueue that is rolled back has no task, and no task starts after the commit of its cancellation. The other
+//! checks apply to committed calls as they do to direct ones.
 
 use anyhow::ensure;
 use dtq::types::event::EventKind;

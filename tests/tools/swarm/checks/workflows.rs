@@ -1,6 +1,7 @@
 //! Each workflow has the outcome that its scenario allows. `keys.rs` and `repeats.rs` check that no step is repeated.
 //!
-//! A rollback can undo a decision whose steps have run, so decisions are final only if none occurred during the workflow.
+//! A rollback can undo a decision whose steps have run, so decisions are final only if none occurred during the
+//! workflow.
 
 use std::collections::{HashMap, HashSet};
 

@@ -82,8 +82,9 @@ impl Kind {
             Self::PowerLoss => is_single_server && plan.durability != Durability::Full,
             Self::Failover | Self::LossyFailover => matches!(plan.store, Store::Sentinel | Store::Cluster),
             Self::SlotMove => plan.store == Store::Cluster,
-            // Sentinels and nodes detect failures by the clock, so a jump would cause failovers of its own. A server that
-            // loses writes after a jump back can reuse task ids. In a soak test, a jump would distort the retention.
+            // Sentinels and nodes detect failures by the clock, so a jump would cause failovers of its own. A server
+            // that loses writes after a jump back can reuse task ids. In a soak test, a jump would distort the
+            // retention.
             Self::ClockBack | Self::ClockForward => {
                 matches!(plan.store, Store::Sqlite | Store::Redis | Store::Postgres)
                     && plan.durability == Durability::Full

@@ -35,7 +35,8 @@ pub(crate) struct Choices {
     /// Exactly these kinds of faults, separated by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Kind>,
-    /// Inject the faults again and again for this long [default: once or twice each]. With --soak, the length of a round
+    /// Inject the faults again and again for this long [default: once or twice each]. With --soak, the length of a
+    /// round
     #[arg(long)]
     seconds: Option<u64>,
     /// Whether workers have the default timeouts and are never restarted [default: in a third of the runs]
@@ -218,11 +219,11 @@ impl Plan {
     }
 
     /// Returns the attempts of a task that must succeed. The budget is tight, so that a run fails if an outage uses up
-    /// attempts: a poison task can take two from its neighbours, each other fault one, and the rest is a margin for a busy
-    /// machine. The poison task has as many, so that neighbours which stay with it become dead letters, too.
+    /// attempts: a poison task can take two from its neighbours, each other fault one, and the rest is a margin for a
+    /// busy machine. The poison task has as many, so that neighbours which stay with it become dead letters, too.
     ///
-    /// Constant faults overlap and can take any number of attempts, so their budget is generous. A poison task would need
-    /// minutes to use that up.
+    /// Constant faults overlap and can take any number of attempts, so their budget is generous. A poison task would
+    /// need minutes to use that up.
     pub(crate) fn max_attempts(&self) -> u32 {
         let has_constant_faults = !self.span.is_zero() && self.soak.is_none();
         if has_constant_faults && !self.injects(Kind::Poison) { 100 } else { self.max_crashes() }

@@ -1,4 +1,5 @@
-//! The calls of each feature. A call is repeated until the store accepts it, and the ledger records its expected outcome.
+//! The calls of each feature. A call is repeated until the store accepts it, and the ledger records its expected
+//! outcome.
 //!
 //! The producer process enqueues the tasks in `producer.rs`. The main process makes all other calls.
 

@@ -1,4 +1,5 @@
-//! The workflows, and the calls that signal, cancel and requeue them. `checks/workflows.rs` has their expected outcomes.
+//! The workflows, and the calls that signal, cancel and requeue them. `checks/workflows.rs` has their expected
+//! outcomes.
 
 use std::fs::File;
 use std::time::Duration;

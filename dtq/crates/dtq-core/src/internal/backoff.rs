@@ -26,7 +26,8 @@ pub fn delay(backoff: &Backoff, attempt: u32, roll: f64) -> Duration {
     }
 }
 
-/// Returns the sum of the delays between `attempts` attempts, or `None` if there are too many to add up. `roll`: see [`delay`].
+/// Returns the sum of the delays between `attempts` attempts, or `None` if there are too many to add up. `roll`: see
+/// [`delay`].
 pub fn span(backoff: &Backoff, attempts: u32, roll: f64) -> Option<Duration> {
     const MAX_ATTEMPTS: u32 = 100_000;
     if attempts > MAX_ATTEMPTS {

@@ -1,7 +1,8 @@
-//! Compares JSON by value. Equal values can have different texts: a `HashMap` writes its entries in any order, and other
-//! programs choose their own spacing and escapes.
+//! Compares JSON by value. Equal values can have different texts: a `HashMap` writes its entries in any order, and
+//! other programs choose their own spacing and escapes.
 //!
-//! Nothing here parses into `serde_json::Value`, which rounds integers beyond 64 bits. The stored text is never changed.
+//! Nothing here parses into `serde_json::Value`, which rounds integers beyond 64 bits. The stored text is never
+//! changed.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -12,14 +13,14 @@ use serde_json::value::RawValue;
 use super::codec::{MAX_DEPTH, json};
 use crate::types::stored_secrets;
 
-/// Returns the canonical text of a value: no whitespace, sorted fields, and only necessary escapes. Values with the same
-/// canonical text can replace each other. Text that is not JSON is returned unchanged.
+/// Returns the canonical text of a value: no whitespace, sorted fields, and only necessary escapes. Values with the
+/// same canonical text can replace each other. Text that is not JSON is returned unchanged.
 pub fn text(json: &[u8]) -> Vec<u8> {
     Comparison::Exact.text(json)
 }
 
-/// Returns the text that equal calls share: the canonical [`text`] without `null` arguments, and with one spelling of each number.
-/// A `null` within an argument counts, because it may be the entry of a map.
+/// Returns the text that equal calls share: the canonical [`text`] without `null` arguments, and with one spelling of
+/// each number. A `null` within an argument counts, because it may be the entry of a map.
 pub fn call_text(json: &[u8]) -> Vec<u8> {
     Comparison::SameKey.text(json)
 }
@@ -31,15 +32,16 @@ pub fn text_hash(json: &[u8]) -> u64 {
     hash.finish()
 }
 
-/// Returns the hash by which calls with the same key are compared. It ignores secrets, and what a [`Fingerprint`] ignores.
+/// Returns the hash by which calls with the same key are compared. It ignores secrets, and what a [`Fingerprint`]
+/// ignores.
 pub fn payload_hash(payload: &[u8]) -> u64 {
     let mut fingerprint = Fingerprint::default();
     fingerprint.add(&stored_secrets::redact(payload));
     fingerprint.finish()
 }
 
-/// A hash of values that tells whether a call is repeated. Beyond the canonical [`text`], it ignores fields that are `null`,
-/// so that a deployment can add an `Option`, and the spelling of numbers, so that `1` equals `1.0`.
+/// A hash of values that tells whether a call is repeated. Beyond the canonical [`text`], it ignores fields that are
+/// `null`, so that a deployment can add an `Option`, and the spelling of numbers, so that `1` equals `1.0`.
 ///
 /// The function is FNV-1a, because stored hashes must not change with the standard library.
 #[derive(Default)]

@@ -33,7 +33,8 @@ impl Clock {
         }
     }
 
-    /// Returns a future that resolves when a manual clock is set after this call. For the system clock, it never resolves.
+    /// Returns a future that resolves when a manual clock is set after this call. For the system clock, it never
+    /// resolves.
     pub fn next_change(&self) -> impl Future<Output = ()> {
         use futures_util::future::{Either, pending};
 

@@ -18,8 +18,8 @@ thread_local! {
     static IS_DECODING_STORED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs a function that decodes JSON from the store. Secrets are decrypted only there. Otherwise a request with a stolen
-/// ciphertext could make the application decrypt it.
+/// Runs a function that decodes JSON from the store. Secrets are decrypted only there. Otherwise a request with a
+/// stolen ciphertext could make the application decrypt it.
 pub fn decoding_stored<R>(decode: impl FnOnce() -> R) -> R {
     let _stored = DecodingStored::enter();
     decode()

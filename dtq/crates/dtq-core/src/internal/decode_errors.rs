@@ -1,7 +1,8 @@
 //! Removes values from the messages of decode errors.
 //!
-//! Serde quotes the value that it could not decode. These messages reach logs, dead letters and histories, whose readers
-//! may not see the value itself. A `Deserialize` implementation can write any message, so only known forms are kept.
+//! Serde quotes the value that it could not decode. These messages reach logs, dead letters and histories, whose
+//! readers may not see the value itself. A `Deserialize` implementation can write any message, so only known forms are
+//! kept.
 
 /// Replaces a message of unknown form.
 const WITHHELD: &str = "the value is not valid for its type";
@@ -33,7 +34,8 @@ const SYNTAX_ERRORS: [&str; 23] = [
     "recursion limit exceeded",
 ];
 
-/// The starts of messages that name only types, their fields and encryption keys: those of serde, then those of `Secret`.
+/// The starts of messages that name only types, their fields and encryption keys: those of serde, then those of
+/// `Secret`.
 const SAFE_STARTS: [&str; 7] = [
     "missing field `",
     "duplicate field `",

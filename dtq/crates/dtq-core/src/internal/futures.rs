@@ -1,7 +1,8 @@
 //! Hides the types of large futures, to shorten release builds.
 //!
-//! The compiler copies the code of an `async fn`, with all that it awaits, into each codegen unit that polls or drops it. Every
-//! combinator such as `timeout` or `spawn` adds such places. Behind these functions, the code is generated once.
+//! The compiler copies the code of an `async fn`, with all that it awaits, into each codegen unit that polls or drops
+//! it. Every combinator such as `timeout` or `spawn` adds such places. Behind these functions, the code is generated
+//! once.
 
 use futures_util::future::{BoxFuture, LocalBoxFuture, join_all};
 

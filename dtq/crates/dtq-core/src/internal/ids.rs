@@ -21,10 +21,11 @@ impl WorkerId {
     }
 }
 
-/// Creates the id of a new worker on this host: the host name, twelve random digits, and four that are a hash of its version.
+/// Creates the id of a new worker on this host: the host name, twelve random digits, and four that are a hash of its
+/// version.
 ///
-/// Each attempt records its worker's id. So the version of a failed attempt is still known after its worker has crashed or been
-/// rolled back, at no cost to the store.
+/// Each attempt records its worker's id. So the version of a failed attempt is still known after its worker has crashed
+/// or been rolled back, at no cost to the store.
 pub fn worker_id(version: &str) -> WorkerId {
     let host = hostname::get().unwrap_or_default();
     let host = host.to_string_lossy();

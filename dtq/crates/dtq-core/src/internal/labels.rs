@@ -21,8 +21,8 @@ impl Default for Labels {
 
 /// The names that have a label value of their own. All later names share the value `other`.
 ///
-/// Callers of the HTTP API can invent names. The names that workers use are therefore reserved, and the others never take
-/// their place. No name loses its value, so there are at most `2 * max` values.
+/// Callers of the HTTP API can invent names. The names that workers use are therefore reserved, and the others never
+/// take their place. No name loses its value, so there are at most `2 * max` values.
 #[derive(Debug)]
 pub struct Names {
     max: usize,

@@ -1,5 +1,5 @@
-//! Detects values that `serde_json` writes as `null` without an error, and that a reader would get back as other values:
-//! NaN, the infinities, and `Some` of a value that is `null` itself, such as `Some(None)`.
+//! Detects values that `serde_json` writes as `null` without an error, and that a reader would get back as other
+//! values: NaN, the infinities, and `Some` of a value that is `null` itself, such as `Some(None)`.
 
 use std::fmt::{self, Display};
 

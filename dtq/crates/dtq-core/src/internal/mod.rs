@@ -38,7 +38,8 @@ pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Polls a future, and stores it in `slot` while it is pending. Builders use this to start their request at the first poll.
+/// Polls a future, and stores it in `slot` while it is pending. Builders use this to start their request at the first
+/// poll.
 pub fn poll_or_keep<F: Future + Unpin>(mut future: F, slot: &mut Option<F>, cx: &mut Context<'_>) -> Poll<F::Output> {
     let polled = future.poll_unpin(cx);
     if polled.is_pending() {

@@ -36,7 +36,8 @@ pub(super) fn cron(cron: &Cron, zone: &str) -> String {
     if months.len() < 12 {
         text = text + " in " + &names(&months, |month| MONTHS[month as usize - 1].to_owned());
     }
-    // For a schedule that runs in every hour, the zone is omitted. It matters only if its offset has a fraction of an hour.
+    // For a schedule that runs in every hour, the zone is omitted. It matters only if its offset has a fraction of an
+    // hour.
     if cron.every_hour() && days.is_empty() && months.len() == 12 { text } else { text + ", " + zone }
 }
 

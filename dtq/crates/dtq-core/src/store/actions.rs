@@ -78,8 +78,8 @@ pub enum TaskAction {
     /// attempts of the policy. The record of earlier attempts is kept, and the time to live starts again. The queue's
     /// depth limit does not apply.
     ///
-    /// A task is not requeued while another task owns one of its keys: [`ActionOutcome::KeyConflict`]. If its key merges calls,
-    /// only the task with the latest call is requeued: [`ActionOutcome::Superseded`].
+    /// A task is not requeued while another task owns one of its keys: [`ActionOutcome::KeyConflict`]. If its key
+    /// merges calls, only the task with the latest call is requeued: [`ActionOutcome::Superseded`].
     Requeue {
         /// The finished tasks that may be requeued.
         from: RequeueFrom,
@@ -91,13 +91,15 @@ pub enum TaskAction {
         force: bool,
     },
     /// Promotes delayed and retrying tasks to `queued` now, as a claim does when they are due, with the same event. It
-    /// does not apply to a task whose time to live has ended. It also resumes a waiting workflow that has unreadable signals.
+    /// does not apply to a task whose time to live has ended. It also resumes a waiting workflow that has unreadable
+    /// signals.
     RunNow,
     /// Gives tasks in the backlog new options: all of them, or none if there is a [`ChangeRefusal`].
     ///
-    /// With a due time in the future, a retrying task keeps its status, and any other is `delayed`. If that is a new status, the
-    /// event is `RetryScheduled`. With a time that has passed, a delayed or retrying task is promoted as by [`TaskAction::RunNow`].
-    /// A task that stays queued moves to the end of its priority if an option differs, and keeps the time since which it is ready.
+    /// With a due time in the future, a retrying task keeps its status, and any other is `delayed`. If that is a new
+    /// status, the event is `RetryScheduled`. With a time that has passed, a delayed or retrying task is promoted as by
+    /// [`TaskAction::RunNow`]. A task that stays queued moves to the end of its priority if an option differs, and
+    /// keeps the time since which it is ready.
     Change(CheckedChanges),
     /// Requests that unfinished workflows drop their unreadable signals, and resumes them.
     DropSignals,
@@ -113,7 +115,8 @@ pub enum TaskAction {
         /// True if a workflow ends without compensation.
         force: bool,
     },
-    /// Cancels unfinished tasks like [`TaskAction::Cancel`]. Those that end at once are deleted, as with a retention of zero.
+    /// Cancels unfinished tasks like [`TaskAction::Cancel`]. Those that end at once are deleted, as with a retention of
+    /// zero.
     PurgeBacklog {
         /// Applies only to tasks with one of these statuses; empty for all unfinished tasks.
         statuses: Vec<Status>,
@@ -165,7 +168,8 @@ impl TaskAction {
 pub enum RequeueMode {
     /// At its checkpoint, or at the last failure of a workflow.
     Continue,
-    /// At the beginning: a task discards its checkpoint, and a workflow its history. One that had succeeded always does.
+    /// At the beginning: a task discards its checkpoint, and a workflow its history. One that had succeeded always
+    /// does.
     Restart,
     /// It is cancelled in the same transition. A workflow then compensates instead of repeating its failed steps.
     Cancel,
@@ -174,7 +178,8 @@ pub enum RequeueMode {
 }
 
 impl RequeueMode {
-    /// Returns true if the task does its work again. Only such a requeue can be [superseded](ActionOutcome::Superseded).
+    /// Returns true if the task does its work again. Only such a requeue can be
+    /// [superseded](ActionOutcome::Superseded).
     pub const fn goes_forward(self) -> bool {
         matches!(self, Self::Continue | Self::Restart)
     }
@@ -210,9 +215,11 @@ pub enum ActionOutcome {
     Done,
     /// The task is running, or is a workflow that has started. Its cancellation was requested.
     Requested,
-    /// The workflow was not cancelled: its pivot has succeeded, or its function has returned its result. It only goes forward.
+    /// The workflow was not cancelled: its pivot has succeeded, or its function has returned its result. It only goes
+    /// forward.
     TooLate,
-    /// The step was not cancelled: it is a compensation, a final step, or a pivot that has started. Only force stops it.
+    /// The step was not cancelled: it is a compensation, a final step, or a pivot that has started. Only force stops
+    /// it.
     Protected,
     /// Nothing changed: the action does not apply to a task with this status.
     InvalidStatus(Status),
@@ -233,12 +240,13 @@ pub enum ActionOutcome {
     },
     /// The workflow was not requeued: some of its steps have not ended.
     HasSteps,
-    /// The task was not requeued, because a workflow may have acted on its failure, for example with a refund. The text says what
-    /// has happened. If the requeue is still safe, [force] it.
+    /// The task was not requeued, because a workflow may have acted on its failure, for example with a refund. The text
+    /// says what has happened. If the requeue is still safe, [force] it.
     ///
     /// [force]: https://docs.rs/dtq/latest/dtq/admin/struct.Requeue.html#method.force
     NeedsForce(String),
-    /// The workflow was not requeued, because it could not continue, even with force. The text has the reason and the remedy.
+    /// The workflow was not requeued, because it could not continue, even with force. The text has the reason and the
+    /// remedy.
     CannotContinue(String),
     /// Nothing changed: the task cannot have one of the new options.
     Unchangeable(ChangeRefusal),

@@ -37,8 +37,8 @@ pub trait AdminStore: Send + Sync {
     /// succeeded if its function succeeds, and as cancelled otherwise. The first reason is kept.
     async fn act(&self, request: ActionRequest) -> Result<Vec<ActionOutcome>>;
 
-    /// Pauses, resumes or limits a queue or one of its groups. Returns true if that changed something, which the audit log then
-    /// records.
+    /// Pauses, resumes or limits a queue or one of its groups. Returns true if that changed something, which the audit
+    /// log then records.
     async fn change_queue(&self, request: QueueRequest) -> Result<bool>;
 
     /// Returns the limits of a queue and whether it is paused.
@@ -117,11 +117,11 @@ pub struct OverrideQuery {
 /// A manual change to a queue or a group.
 #[derive(Debug, Clone)]
 pub enum QueueChange {
-    /// Pauses the queue, or resumes it if false. Resuming notifies the workers that wait for the queue, and releases the tasks
-    /// in a cooldown after [`Transition::RateLimited`].
+    /// Pauses the queue, or resumes it if false. Resuming notifies the workers that wait for the queue, and releases
+    /// the tasks in a cooldown after [`Transition::RateLimited`].
     Paused(bool),
-    /// Changes limits. Running tasks continue, even if they exceed a lower limit. Skipped tasks start as soon as a new limit
-    /// permits them.
+    /// Changes limits. Running tasks continue, even if they exceed a lower limit. Skipped tasks start as soon as a new
+    /// limit permits them.
     Limits(LimitChanges),
 }
 
@@ -130,7 +130,8 @@ pub enum QueueChange {
 pub struct PruneRequest {
     /// The queue.
     pub queue: QueueName,
-    /// How many bytes of prunable records may remain. `None` means the store's default, which may depend on how full it is.
+    /// How many bytes of prunable records may remain. `None` means the store's default, which may depend on how full it
+    /// is.
     pub keep: Option<u64>,
     /// Records of tasks that finished less than this long ago stay.
     pub min_age: Duration,

@@ -19,8 +19,8 @@ pub trait AttemptStore: Send + Sync {
     /// its claim, such as for its batch. Changes nothing: the worker releases the tasks that may not start.
     ///
     /// A task may not start if its lease is not current, its cancellation was requested, or its time to live has ended.
-    /// The same applies if its queue or group is paused, its name or group is in a cooldown, or any of them has a concurrency limit
-    /// of zero. Other limits and rates counted the task at its claim.
+    /// The same applies if its queue or group is paused, its name or group is in a cooldown, or any of them has a
+    /// concurrency limit of zero. Other limits and rates counted the task at its claim.
     async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>>;
 
     /// Stores the progress, log lines and checkpoints of running attempts. Returns true for each report whose lease is
@@ -33,7 +33,8 @@ pub trait AttemptStore: Send + Sync {
     /// answers the first. It only reads.
     async fn read_reports(&self, queue: &QueueName, queries: Vec<ReportQuery>) -> Result<Vec<Reported>>;
 
-    /// Begins the work of `Context::once`. It is not repeated once its result is stored, but a crash before that can repeat it.
+    /// Begins the work of `Context::once`. It is not repeated once its result is stored, but a crash before that can
+    /// repeat it.
     ///
     /// The attempt may do the work if there is no record of it. It may
     /// also do it if the recorded attempt is no longer current, or is the same attempt: this run then replaces the
@@ -45,7 +46,8 @@ pub trait AttemptStore: Send + Sync {
     /// nothing changes.
     async fn end_once(&self, end: EndOnceRequest) -> Result<bool>;
 
-    /// Returns a page of the stored results of such work. `after` is [`OncePage::next`] of the previous page. It only reads.
+    /// Returns a page of the stored results of such work. `after` is [`OncePage::next`] of the previous page. It only
+    /// reads.
     async fn once_results(&self, queue: &QueueName, after: Option<String>) -> Result<OncePage>;
 }
 

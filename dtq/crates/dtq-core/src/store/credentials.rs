@@ -63,8 +63,8 @@ impl CredentialsProvider {
     }
 }
 
-/// Returns a provider that reads a password from a file, or an error if the file cannot be read now. `option` is the option of the URL
-/// that names the file.
+/// Returns a provider that reads a password from a file, or an error if the file cannot be read now. `option` is the
+/// option of the URL that names the file.
 pub fn from_file(option: &'static str, path: &str) -> Result<CredentialsProvider, String> {
     let path = std::path::absolute(path).unwrap_or_else(|_| PathBuf::from(path));
     let read = move || match std::fs::read_to_string(&path).as_deref().map(|text| text.trim_end_matches(['\r', '\n'])) {

@@ -19,7 +19,8 @@ pub struct TaskQuery {
     pub status: Status,
     /// The tasks to return.
     pub predicate: TaskPredicate,
-    /// A group to which the predicate is limited. If it has fewer than [`MAX_SCAN`] tasks, a store with an index examines only those.
+    /// A group to which the predicate is limited. If it has fewer than [`MAX_SCAN`] tasks, a store with an index
+    /// examines only those.
     pub group: Option<String>,
     /// The order.
     pub order: ListOrder,
@@ -29,7 +30,8 @@ pub struct TaskQuery {
     pub limit: usize,
     /// The maximum number of tasks to examine, at least one. [`MAX_SCAN`] by default.
     pub max_scan: usize,
-    /// True if the listing must wait until the store has applied all [requests](super::TransactionStore) of a very large commit.
+    /// True if the listing must wait until the store has applied all [requests](super::TransactionStore) of a very
+    /// large commit.
     pub is_exhaustive: bool,
 }
 
@@ -53,7 +55,8 @@ impl TaskQuery {
 /// The order of a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListOrder {
-    /// Queued tasks in the order of their delivery, delayed ones by due time, finished ones by the end of their retention.
+    /// Queued tasks in the order of their delivery, delayed ones by due time, finished ones by the end of their
+    /// retention.
     OldestFirst,
     /// The reverse order.
     NewestFirst,

@@ -1,7 +1,8 @@
 //! The manifest of a worker: the definitions, limits and schedules in its code.
 //!
-//! A worker declares its manifest when it starts. After that, its heartbeats carry only a hash, and the store asks for the manifest
-//! again if it has lost it or [`DECLARATION_INTERVAL`] has passed. The last worker with a manifest withdraws it when it stops.
+//! A worker declares its manifest when it starts. After that, its heartbeats carry only a hash, and the store asks for
+//! the manifest again if it has lost it or [`DECLARATION_INTERVAL`] has passed. The last worker with a manifest
+//! withdraws it when it stops.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -133,8 +134,8 @@ impl Strictest for DeclaredLimits {
             concurrency: self.concurrency.strictest(other.concurrency),
             rate: self.rate.strictest(other.rate),
             groups: self.groups.strictest(other.groups),
-            // `None` means 1 here, so it wins. The size multiplies an operator's concurrency limit for a group, and a worker
-            // without `batch` would run all those tasks at once.
+            // `None` means 1 here, so it wins. The size multiplies an operator's concurrency limit for a group, and a
+            // worker without `batch` would run all those tasks at once.
             batch_size: self.batch_size.min(other.batch_size),
         }
     }

@@ -170,12 +170,13 @@ pub struct StoreLocation {
     pub kind: StoreKind,
     /// The address as errors show it, without the password.
     pub address: String,
-    /// A text that tells the store apart from others in the process, including those at the same address. An outbox records it
-    /// as the location of its owner, so it must stay the same across restarts and versions.
+    /// A text that tells the store apart from others in the process, including those at the same address. An outbox
+    /// records it as the location of its owner, so it must stay the same across restarts and versions.
     pub unique_name: String,
     /// True if the store is a file, or its first address is a Unix socket or the loopback interface.
     pub is_local: bool,
-    /// True if the queues are on several nodes. Each queue can then have an outage of its own, and has the clock of its node.
+    /// True if the queues are on several nodes. Each queue can then have an outage of its own, and has the clock of its
+    /// node.
     pub is_cluster: bool,
     /// True if calls can wait for locks in the server, while heartbeats get through.
     pub has_remote_locks: bool,

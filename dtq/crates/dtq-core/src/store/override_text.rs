@@ -59,7 +59,8 @@ pub fn write(own: &GroupOverride) -> String {
     serde_json::json!(Stored { paused, concurrency, rate }).to_string()
 }
 
-/// Decodes the override of a group. A damaged text pauses the group until an operator resumes it, because it may have been a pause.
+/// Decodes the override of a group. A damaged text pauses the group until an operator resumes it, because it may have
+/// been a pause.
 pub fn read(group: String, text: &str) -> GroupOverride {
     let stored: Stored = serde_json::from_str(text).unwrap_or_else(|_| {
         let pause = Pause { since: 0, actor: "dtq".into(), reason: "its stored override is damaged".into() };

@@ -1,4 +1,5 @@
-//! A cursor in the logs of several queues. Each has its own position, because their transactions may commit in any order.
+//! A cursor in the logs of several queues. Each has its own position, because their transactions may commit in any
+//! order.
 
 use std::collections::BTreeMap;
 use std::fmt;

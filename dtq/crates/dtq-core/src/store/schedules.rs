@@ -34,8 +34,8 @@ pub trait ScheduleStore: Send + Sync {
     /// The following rules apply if both the previous task and the new one name the schedule, and
     /// the previous one is neither requeued nor a started workflow:
     ///
-    /// - If the previous task is `retrying`, the run *supersedes* it: it ends as `cancelled`. The new task continues its
-    ///   attempt numbers and its time of failing, and gets at least one attempt.
+    /// - If the previous task is `retrying`, the run *supersedes* it: it ends as `cancelled`. The new task continues
+    ///   its attempt numbers and its time of failing, and gets at least one attempt.
     /// - If it is still running and this run is not skipped, it is superseded when it settles with
     ///   [`Transition::Retry`](super::Transition::Retry).
     /// - If it is `queued` behind a limit, a cooldown or a pause, the run is skipped, unless the schedule has changed
@@ -138,8 +138,8 @@ pub struct ScheduleRun {
     pub missed: u32,
     /// One task for each run. They are equal, for the schedule's queue and ready immediately.
     pub tasks: Vec<NewTask>,
-    /// Who requested a run by hand, and why; `None` for a scheduled run. A requested run applies even if the schedule is
-    /// paused or its last task is unfinished, and does not change `next`.
+    /// Who requested a run by hand, and why; `None` for a scheduled run. A requested run applies even if the schedule
+    /// is paused or its last task is unfinished, and does not change `next`.
     pub requested_by: Option<Actor>,
 }
 

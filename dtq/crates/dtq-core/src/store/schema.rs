@@ -55,12 +55,13 @@ pub trait ImportSource {
     /// Passes all its data to `sink`.
     fn read(&self, sink: &mut RowSink<'_>) -> Result<()>;
 
-    /// Makes programs reject the source, so that a forgotten program cannot run its tasks a second time, or add new ones.
+    /// Makes programs reject the source, so that a forgotten program cannot run its tasks a second time, or add new
+    /// ones.
     fn retire(&self, target: &str) -> Result<()>;
 }
 
-/// Takes the name of a table of the Postgres store, and some of its rows as objects with the same fields. Instants and intervals are in
-/// milliseconds, and bytes are hexadecimal.
+/// Takes the name of a table of the Postgres store, and some of its rows as objects with the same fields. Instants and
+/// intervals are in milliseconds, and bytes are hexadecimal.
 pub type RowSink<'a> = dyn FnMut(&'static str, Vec<Value>) -> Result<()> + 'a;
 
 /// Describes an [`ImportSource`].

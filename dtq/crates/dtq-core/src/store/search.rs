@@ -64,14 +64,15 @@ impl SearchRange {
     pub const ALL: Self = Self { order: ListOrder::OldestFirst, after: None, limit: usize::MAX };
 }
 
-/// The operations that list queues and tasks. The provided searches read the whole queue, for a store that has no indexes.
+/// The operations that list queues and tasks. The provided searches read the whole queue, for a store that has no
+/// indexes.
 #[async_trait]
 pub trait SearchStore: TaskStore {
     /// Returns the names of all queues that ever had a task, or were paused or limited, sorted by name.
     async fn queues(&self) -> Result<Vec<QueueName>>;
 
-    /// Returns the queues that have had tasks on the nodes that reply, sorted by name. A cluster scans the keys of these
-    /// nodes, so use it only if [`SearchStore::queues`] fails.
+    /// Returns the queues that have had tasks on the nodes that reply, sorted by name. A cluster scans the keys of
+    /// these nodes, so use it only if [`SearchStore::queues`] fails.
     async fn reachable_queues(&self) -> Result<Vec<QueueName>> {
         self.queues().await
     }
@@ -88,7 +89,8 @@ pub trait SearchStore: TaskStore {
     /// [`MAX_SCAN`] tasks.
     ///
     /// # Errors
-    /// Returns [`StoreError::InvalidCursor`](super::StoreError::InvalidCursor) if the store did not write [`TaskQuery::after`].
+    /// Returns [`StoreError::InvalidCursor`](super::StoreError::InvalidCursor) if the store did not write
+    /// [`TaskQuery::after`].
     async fn list(&self, query: TaskQuery) -> Result<ListedTasks>;
 
     /// Returns a page of the matching tasks. Only the last page has fewer than requested.

@@ -12,8 +12,9 @@ pub const MAX_SESSIONS: usize = 100;
 /// The operations that start, check and end sessions.
 #[async_trait]
 pub trait SessionStore: Send + Sync {
-    /// Stores a session that expires after `ttl`. If its owner then has more than [`MAX_SESSIONS`], ends the others that
-    /// expire first. A Redis server without free memory accepts this call, so that an operator can log in and free some.
+    /// Stores a session that expires after `ttl`. If its owner then has more than [`MAX_SESSIONS`], ends the others
+    /// that expire first. A Redis server without free memory accepts this call, so that an operator can log in and free
+    /// some.
     ///
     /// `None` ends the session, if there is one.
     async fn set_session(&self, session: &SessionId, ttl: Option<Duration>) -> Result<()>;

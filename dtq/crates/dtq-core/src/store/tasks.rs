@@ -30,23 +30,26 @@ pub trait TaskStore: Send + Sync {
     ///    refused. Afterwards the reply contains its id. A key is free once its task is deleted or its retention is
     ///    over.
     /// 2. If it has a unique key, the [`UniqueMode`] decides:
-    ///    - A *skipping* call returns the task that owns the key, and states whether its payload differs. A key whose task is
-    ///      deleted or finished is free, unless its period has not ended. So is one whose task is being cancelled. But a started
-    ///      workflow may still undo its steps or pass its pivot, so it keeps the key, and the call is refused.
-    ///    - A *merging* call changes and returns the last unfinished task with the key, unless that is running or is a started
-    ///      workflow. If there is no task to change, the call creates a *successor*, which is `waiting` instead of `queued` until
-    ///      the unfinished task has ended.
+    ///    - A *skipping* call returns the task that owns the key, and states whether its payload differs. A key whose
+    ///      task is deleted or finished is free, unless its period has not ended. So is one whose task is being
+    ///      cancelled. But a started workflow may still undo its steps or pass its pivot, so it keeps the key, and the
+    ///      call is refused.
+    ///    - A *merging* call changes and returns the last unfinished task with the key, unless that is running or is a
+    ///      started workflow. If there is no task to change, the call creates a *successor*, which is `waiting` instead
+    ///      of `queued` until the unfinished task has ended.
     ///
-    ///      A changed task gets the payload, group, metadata, policy and failure handler of the call, but the higher priority,
-    ///      the later expiry and the longer retention. Its limit of attempts rises so that the call gets all of its own. The call's
-    ///      idempotency key refers to the changed task, and the key's retention counts from now. A call for a future instant makes
-    ///      the task `delayed` until then, whatever its status was.
+    ///      A changed task gets the payload, group, metadata, policy and failure handler of the call, but the higher
+    ///      priority, the later expiry and the longer retention. Its limit of attempts rises so that the call gets all
+    ///      of its own. The call's idempotency key refers to the changed task, and the key's retention counts from now.
+    ///      A call for a future instant makes the task `delayed` until then, whatever its status was.
     ///
-    ///      Different arguments discard the task's checkpoint. They also cut its backoff to `2^(attempt - 1)` seconds, at most a minute,
-    ///      but not to before the call is due. So do arguments with secrets, which cannot be compared.
+    ///      Different arguments discard the task's checkpoint. They also cut its backoff to `2^(attempt - 1)` seconds,
+    ///      at most a minute, but not to before the call is due. So do arguments with secrets, which cannot be
+    ///      compared.
     ///
-    ///      With equal arguments, a task that has a checkpoint *continues*: it keeps the checkpoint and its due time, and the call
-    ///      also creates a successor, even in a full queue. Later calls change both tasks while neither is running.
+    ///      With equal arguments, a task that has a checkpoint *continues*: it keeps the checkpoint and its due time,
+    ///      and the call also creates a successor, even in a full queue. Later calls change both tasks while neither is
+    ///      running.
     /// 3. If the queue has reached its depth limit, the task is refused with [`Refusal::Full`]. The depth counts
     ///    the backlog. The limit does not apply to retries, requeues and tasks of schedules.
     /// 4. Otherwise the task is stored with its keys, as `queued`, or as `delayed` if it is not due. Event: `Queued`.
@@ -62,25 +65,27 @@ pub trait TaskStore: Send + Sync {
 
     /// Claims ready tasks of one queue for a worker: highest priority first, then oldest first.
     ///
-    /// Within a priority, the groups are served round-robin. A turn is one task, or [one batch](super::DeclaredLimits::batch_size),
-    /// which the worker's next claims complete. Together the groups alternate with the other tasks of that priority: while both
-    /// kinds are ready, each gets half of the starts. A reclaimed task does not wait for a turn.
+    /// Within a priority, the groups are served round-robin. A turn is one task, or [one
+    /// batch](super::DeclaredLimits::batch_size), which the worker's next claims complete. Together the groups
+    /// alternate with the other tasks of that priority: while both kinds are ready, each gets half of the starts. A
+    /// reclaimed task does not wait for a turn.
     ///
-    /// In a paused queue only phase 2 applies, and [`ClaimReply::paused`] is true. Delayed tasks, schedules and lost tasks
-    /// are processed after the queue is resumed.
+    /// In a paused queue only phase 2 applies, and [`ClaimReply::paused`] is true. Delayed tasks, schedules and lost
+    /// tasks are processed after the queue is resumed.
     ///
     /// One transition performs these phases in order:
-    /// 1. Promotes due `delayed`, `retrying` and `waiting` tasks to `queued` (at most [`BATCH`] of each). A promoted retry's attempt
-    ///    increases by one. Event: `Retried` for a retry, `Queued` for a delayed task. If more may be due, it begins with a further batch
-    ///    of *urgent* tasks: the delayed and retrying ones above the default priority.
-    /// 2. If `Claim::owned_leases` is set, redelivers tasks of this queue that the worker owns but does not list there. They
-    ///    keep their attempt and get a new lease (at most [`BATCH`]). No event, because no attempt began.
+    /// 1. Promotes due `delayed`, `retrying` and `waiting` tasks to `queued` (at most [`BATCH`] of each). A promoted
+    ///    retry's attempt increases by one. Event: `Retried` for a retry, `Queued` for a delayed task. If more may be
+    ///    due, it begins with a further batch of *urgent* tasks: the delayed and retrying ones above the default
+    ///    priority.
+    /// 2. If `Claim::owned_leases` is set, redelivers tasks of this queue that the worker owns but does not list there.
+    ///    They keep their attempt and get a new lease (at most [`BATCH`]). No event, because no attempt began.
     /// 3. Reclaims running tasks whose lease has expired (at most [`BATCH`]).
     ///    The attempt increases by one, the lost attempt is recorded as `WorkerLost`, and the caller
     ///    gets the task with a new lease. Events: `Reclaimed`, then `Started`.
     ///
-    ///    A task without attempts or crashes left fails, as with [`Transition::Failed`] and `WorkerLost`. A task with a requested
-    ///    cancellation is cancelled. The phase applies only until [`Claim::reclaim_until`].
+    ///    A task without attempts or crashes left fails, as with [`Transition::Failed`] and `WorkerLost`. A task with a
+    ///    requested cancellation is cancelled. The phase applies only until [`Claim::reclaim_until`].
     ///
     ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one and
     ///    the limits permit its start. It stays a suspect if it is released.
@@ -100,13 +105,14 @@ pub trait TaskStore: Send + Sync {
     ///    [group limits](crate::types::DeclaredQueueLimits::groups), and otherwise one task name. The names in a scope
     ///    are served round-robin, so that none of them starves.
     ///
-    ///    For each priority, a claim skips or ends at most [`BATCH`] tasks with a group, and as many without. A task that had a
-    ///    group, a limit or a cooldown when it became ready is already set aside, so passing over it does not count.
-    /// 5. On Redis, removes duplicate stream entries, whose task is finished, unknown or queued under another entry. They are never
-    ///    delivered. Event: `DuplicateAbsorbed`.
+    ///    For each priority, a claim skips or ends at most [`BATCH`] tasks with a group, and as many without. A task
+    ///    that had a group, a limit or a cooldown when it became ready is already set aside, so passing over it does
+    ///    not count.
+    /// 5. On Redis, removes duplicate stream entries, whose task is finished, unknown or queued under another entry.
+    ///    They are never delivered. Event: `DuplicateAbsorbed`.
     ///
-    /// Phase 1 also processes schedules. A due schedule is returned in `ClaimReply::due_schedules` and hidden from other
-    /// claims for [`SCHEDULE_VISIBILITY_TIMEOUT`]. The worker that receives it computes the next run and calls
+    /// Phase 1 also processes schedules. A due schedule is returned in `ClaimReply::due_schedules` and hidden from
+    /// other claims for [`SCHEDULE_VISIBILITY_TIMEOUT`]. The worker that receives it computes the next run and calls
     /// [`ScheduleStore::run_schedules`]. A schedule in code that no worker has declared for [`DECLARATION_TTL`] is
     /// suspended, and deleted after [`UNDECLARED_RETENTION`].
     ///
@@ -116,21 +122,22 @@ pub trait TaskStore: Send + Sync {
     /// Settles attempts, in one transition per queue and [`BATCH`]. Replies are in the order of `settlements`.
     ///
     /// If the lease is current, the store writes the record, the result and the event, and acknowledges last. If the
-    /// lease is stale, nothing changes and the reply is [`SettleOutcome::Stale`]. The store then writes a `DuplicateAbsorbed`
-    /// event, unless the same settlement was applied before.
+    /// lease is stale, nothing changes and the reply is [`SettleOutcome::Stale`]. The store then writes a
+    /// `DuplicateAbsorbed` event, unless the same settlement was applied before.
     ///
-    /// If a task with a successor would fail or run again, here or after a reclaim, it is *superseded*: it ends as `cancelled`, and
-    /// the successor gets the higher priority, the earlier due time and the later expiry. The successor also gets the count of
-    /// crashes, and becomes a suspect from the second crash on. But a successor that waits for an instant keeps that and its expiry.
+    /// If a task with a successor would fail or run again, here or after a reclaim, it is *superseded*: it ends as
+    /// `cancelled`, and the successor gets the higher priority, the earlier due time and the later expiry. The
+    /// successor also gets the count of crashes, and becomes a suspect from the second crash on. But a successor that
+    /// waits for an instant keeps that and its expiry.
     ///
-    /// After [`Transition::Retry`], the successor becomes `retrying` with the superseded task's attempt, failure and delay.
-    /// Different arguments may cut the delay, as in [`enqueue`](Self::enqueue).
+    /// After [`Transition::Retry`], the successor becomes `retrying` with the superseded task's attempt, failure and
+    /// delay. Different arguments may cut the delay, as in [`enqueue`](Self::enqueue).
     ///
     /// These tasks are not superseded:
     /// - A task without crashes left.
     /// - A workflow with a history.
-    /// - A task that would run again, has a checkpoint, and has the same arguments as its successor. It continues with the
-    ///   successor's payload, whose secrets may be newer.
+    /// - A task that would run again, has a checkpoint, and has the same arguments as its successor. It continues with
+    ///   the successor's payload, whose secrets may be newer.
     ///
     /// The caller of a declared task does not know whether it is a workflow. The worker does, so after a [workflow's
     /// failure](Settlement::is_workflow_failure) the store gives the task the policy of a workflow.
@@ -139,15 +146,15 @@ pub trait TaskStore: Send + Sync {
     /// Renews leases for a full lease time from now. Replies are in the order of the leases.
     async fn renew(&self, renewal: Renewal) -> Result<Vec<RenewOutcome>>;
 
-    /// Returns for each queue the time until a claim has work: a task may start, something is due, or running tasks must be
-    /// checked. `None` means that nothing is planned. Changes nothing.
+    /// Returns for each queue the time until a claim has work: a task may start, something is due, or running tasks
+    /// must be checked. `None` means that nothing is planned. Changes nothing.
     ///
     /// This costs much less than a claim for each queue. The times may be too early.
     async fn next_work(&self, query: WorkQuery) -> Result<Vec<Option<Duration>>>;
 
-    /// Waits until a task of one of the queues may be ready, a queue is resumed, or the timeout passes. Returns the queues
-    /// to claim from, or none after the timeout. Later calls return the other queues with ready tasks. May return early. Changes
-    /// no task.
+    /// Waits until a task of one of the queues may be ready, a queue is resumed, or the timeout passes. Returns the
+    /// queues to claim from, or none after the timeout. Later calls return the other queues with ready tasks. May
+    /// return early. Changes no task.
     ///
     /// Dropping the future is safe. If the notified caller cannot use the notification, other workers check the
     /// queue after their own timeout at the latest.
@@ -211,13 +218,14 @@ pub enum ClaimKind {
     /// All tasks except resumptions.
     #[default]
     Tasks,
-    /// Workflows that have [started](super::WorkflowStore) and are ready again: first those whose cancellation was requested,
-    /// then the others, oldest first. Priorities and limits do not apply to them, and they count towards no limit.
+    /// Workflows that have [started](super::WorkflowStore) and are ready again: first those whose cancellation was
+    /// requested, then the others, oldest first. Priorities and limits do not apply to them, and they count towards no
+    /// limit.
     ///
-    /// The claim promotes and redelivers only such workflows. It reclaims nothing and ignores schedules. In a paused queue it
-    /// delivers only workflows whose cancellation was requested, and none of their timers fires. A workflow whose name is in
-    /// [`Claim::unknown`] moves to the end of its priority level, where claims of the other kind find it. They also deliver
-    /// workflows that are suspects.
+    /// The claim promotes and redelivers only such workflows. It reclaims nothing and ignores schedules. In a paused
+    /// queue it delivers only workflows whose cancellation was requested, and none of their timers fires. A workflow
+    /// whose name is in [`Claim::unknown`] moves to the end of its priority level, where claims of the other kind find
+    /// it. They also deliver workflows that are suspects.
     Resumptions,
 }
 
@@ -300,13 +308,13 @@ pub struct Quota {
 pub struct ClaimReply {
     /// Attempts to run now.
     pub deliveries: Vec<Delivery>,
-    /// True if the worker should claim again without waiting, usually because more tasks could start than were delivered.
-    /// Suspects do not count.
+    /// True if the worker should claim again without waiting, usually because more tasks could start than were
+    /// delivered. Suspects do not count.
     pub more: bool,
     /// True if [suspects](Delivery::suspect) are waiting in the queue.
     pub has_suspects: bool,
-    /// Time until the next delayed or retrying task, or the next run of a schedule, of this queue is due, or until a rate
-    /// permits the next start. A store may add a second while another idle worker waits for it.
+    /// Time until the next delayed or retrying task, or the next run of a schedule, of this queue is due, or until a
+    /// rate permits the next start. A store may add a second while another idle worker waits for it.
     pub next_due: Option<Duration>,
     /// Time until the store needs another claim for its own work: to reclaim a task whose lease may expire,
     /// or to continue deleting expired records. `None` if there is no such work, or if enough other idle workers claim
@@ -351,7 +359,8 @@ pub struct Settlement {
 }
 
 impl Settlement {
-    /// Returns true if a workflow's attempt has failed. A store records this, because a producer may not know that it is a workflow.
+    /// Returns true if a workflow's attempt has failed. A store records this, because a producer may not know that it
+    /// is a workflow.
     pub fn is_workflow_failure(&self) -> bool {
         self.delivery.policy.workflow && self.transition.failure().is_some()
     }
@@ -367,7 +376,8 @@ pub enum Transition {
         result: Option<Bytes>,
     },
     /// `running` to `retrying`. The task is due after `delay`; the attempt then increases by one. Event:
-    /// `RetryScheduled`. A workflow is due at once if its cancellation was requested during the attempt, which may have missed it.
+    /// `RetryScheduled`. A workflow is due at once if its cancellation was requested during the attempt, which may have
+    /// missed it.
     Retry {
         /// Time until the next attempt.
         delay: Duration,
@@ -387,22 +397,23 @@ pub enum Transition {
         /// What the worker lacks.
         failure: Failure,
     },
-    /// `running` to `queued`, with the same attempt number. The record keeps the failure. Until `delay` has passed, no task of
-    /// the same group starts, or no task with this name if the task has no group. If a cooldown has already begun, the later end counts.
-    /// Then the task is the first of its group and priority, or the first of all if it has no group. Event: `Released`.
+    /// `running` to `queued`, with the same attempt number. The record keeps the failure. Until `delay` has passed, no
+    /// task of the same group starts, or no task with this name if the task has no group. If a cooldown has already
+    /// begun, the later end counts. Then the task is the first of its group and priority, or the first of all if it has
+    /// no group. Event: `Released`.
     RateLimited {
         /// The length of the cooldown.
         delay: Duration,
         /// Why the attempt failed.
         failure: Failure,
     },
-    /// `running` to `waiting`: a workflow waits. It is due at the given time, or when an entry of its history resumes it. Its
-    /// attempts count from 1 again. Event: `Suspended`.
+    /// `running` to `waiting`: a workflow waits. It is due at the given time, or when an entry of its history resumes
+    /// it. Its attempts count from 1 again. Event: `Suspended`.
     Suspend(Suspension),
-    /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters. A step that is a workflow, and whose
-    /// cancellation was requested, always becomes a dead letter. So does a started workflow that is unknown, has committed or
-    /// has a failed cleanup. The same transition enqueues its [`NewTask::on_failure`] task, whatever
-    /// the depth limit is.
+    /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters. A step that is a workflow, and
+    /// whose cancellation was requested, always becomes a dead letter. So does a started workflow that is unknown, has
+    /// committed or has a failed cleanup. The same transition enqueues its [`NewTask::on_failure`] task, whatever the
+    /// depth limit is.
     Failed {
         /// Why the attempt failed.
         failure: Failure,

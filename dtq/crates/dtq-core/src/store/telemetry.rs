@@ -30,14 +30,16 @@ pub trait TelemetryStore: Send + Sync {
 pub struct QueueStatus {
     /// The task counts.
     pub stats: QueueStats,
-    /// When the oldest ready task became ready. The store examines the first tasks of each priority, including skipped ones.
+    /// When the oldest ready task became ready. The store examines the first tasks of each priority, including skipped
+    /// ones.
     pub oldest_ready: Option<Timestamp>,
-    /// When the task that has been failing longest first failed. A task is failing from its first retry, crash, rate limit or
-    /// postponement until it finishes, snoozes or is suspended. A successor inherits this time.
+    /// When the task that has been failing longest first failed. A task is failing from its first retry, crash, rate
+    /// limit or postponement until it finishes, snoozes or is suspended. A successor inherits this time.
     pub failing_since: Option<Timestamp>,
     /// The time until a claim has to promote a task or to process a schedule; zero if that is overdue.
     ///
-    /// In a paused queue, only cancelled workflows run. There it is zero if one of them needs a worker, and otherwise `None`.
+    /// In a paused queue, only cancelled workflows run. There it is zero if one of them needs a worker, and otherwise
+    /// `None`.
     pub next_due: Option<Duration>,
 }
 

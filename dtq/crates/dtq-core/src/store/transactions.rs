@@ -9,27 +9,28 @@ use crate::types::{Actor, Lease, NewTask, QueueName, TaskId};
 
 /// Lets the application make requests on its own connection, at any isolation level.
 ///
-/// - The requests of a transaction take effect at its commit, in their order. Every later call of the store sees their effects.
-///   Delays and times to live count from the request.
+/// - The requests of a transaction take effect at its commit, in their order. Every later call of the store sees their
+///   effects. Delays and times to live count from the request.
 /// - Until its commit, a transaction holds no lock that a call of the store or another request needs.
 /// - If a key of a new task is taken, its id leads to the task that owns the key, for as long as that has a record.
 #[async_trait]
 pub trait TransactionStore: Send + Sync {
-    /// Returns a query and its parameter until the store knows that its tables exist. The caller runs it before each request, and
-    /// calls [`Self::create_tables`] if it yields no row.
+    /// Returns a query and its parameter until the store knows that its tables exist. The caller runs it before each
+    /// request, and calls [`Self::create_tables`] if it yields no row.
     fn table_check(&self) -> Option<(&'static str, String)>;
 
     /// Creates or upgrades the tables on the store's own connection. Only the first call waits. It needs no runtime.
     async fn create_tables(&self);
 
-    /// Returns the statement for a request, and its only parameter. Once the store has reached its own database, the statement
-    /// fails in that of another store.
+    /// Returns the statement for a request, and its only parameter. Once the store has reached its own database, the
+    /// statement fails in that of another store.
     fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String);
 
     /// Reads the only value that this statement returns.
     fn outcome(&self, queue: &QueueName, reply: &str) -> Result<TransactionOutcome>;
 
-    /// Returns whether an attempt has committed a [completion](TransactionRequest::Complete), or `None` if its task is deleted.
+    /// Returns whether an attempt has committed a [completion](TransactionRequest::Complete), or `None` if its task is
+    /// deleted.
     async fn has_completed(&self, lease: &Lease) -> Result<Option<bool>>;
 }
 
@@ -44,8 +45,8 @@ pub enum TransactionRequest {
     Change(Selection, CheckedChanges, Actor),
     /// Sends the signal with this name and value.
     Signal(Selection, String, Box<RawValue>),
-    /// Lets a task succeed with this result. Both the statement and the commit fail unless the lease is current. Afterwards, the
-    /// attempt can still renew and report, and its settlement changes nothing.
+    /// Lets a task succeed with this result. Both the statement and the commit fail unless the lease is current.
+    /// Afterwards, the attempt can still renew and report, and its settlement changes nothing.
     Complete(Lease, Option<Bytes>),
 }
 
@@ -81,7 +82,8 @@ pub enum TransactionOutcome {
     Enqueued {
         /// The id of each call.
         ids: Vec<TaskId>,
-        /// The ascending indexes of those whose idempotency key is taken with other arguments, as far as the transaction can see.
+        /// The ascending indexes of those whose idempotency key is taken with other arguments, as far as the
+        /// transaction can see.
         differing: Vec<usize>,
     },
     /// The tasks would exceed the depth limit.

@@ -27,8 +27,8 @@ pub trait WorkerStore: Send + Sync {
     /// Stores a part of a worker's manifest. A task name that no current manifest mentions keeps its stored definition
     /// and limits.
     ///
-    /// If workers disagree about a definition or a schedule, the one that started last wins. An older one takes over when the
-    /// stored value has not been declared for [`DECLARATION_TTL`](super::DECLARATION_TTL).
+    /// If workers disagree about a definition or a schedule, the one that started last wins. An older one takes over
+    /// when the stored value has not been declared for [`DECLARATION_TTL`](super::DECLARATION_TTL).
     ///
     /// If they disagree about a limit, the [strictest](super::Strictest) applies. If one gives the queue group limits,
     /// the group limits that the others give to its tasks count as the queue's. Strays do not contribute.
@@ -39,8 +39,8 @@ pub trait WorkerStore: Send + Sync {
     /// which was valid at 0:00. A's next call, at 5:10, removes B unless B has returned by then.
     async fn declare(&self, declaration: Declaration) -> Result<DeclareReply>;
 
-    /// Ends a declaration early. The limits of the remaining manifests apply at once, and their definitions and schedules
-    /// with their next declaration.
+    /// Ends a declaration early. The limits of the remaining manifests apply at once, and their definitions and
+    /// schedules with their next declaration.
     async fn withdraw(&self, declaration: Declaration) -> Result<()>;
 
     /// Returns the definition that is stored for a task name, or all definitions.

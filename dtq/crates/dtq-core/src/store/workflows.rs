@@ -18,13 +18,13 @@ pub const MAX_STEPS_PER_TASK: u64 = 1000;
 
 /// The operations that a workflow needs in addition to those of a task.
 ///
-/// A workflow has *started* with its first [`advance`](StepStore::advance). From then on it has no time to live and no limit of
-/// attempts, and it is claimed as a [resumption](super::ClaimKind::Resumptions). Only a worker ends it, unless its cancellation is
-/// forced while it is not running and has no unfinished steps.
+/// A workflow has *started* with its first [`advance`](StepStore::advance). From then on it has no time to live and no
+/// limit of attempts, and it is claimed as a [resumption](super::ClaimKind::Resumptions). Only a worker ends it, unless
+/// its cancellation is forced while it is not running and has no unfinished steps.
 #[async_trait]
 pub trait WorkflowStore: Send + Sync {
-    /// Returns the entries of a workflow's history that follow a cursor. Returns all entries if the history no longer contains
-    /// the cursor, because it was replaced or a failover lost writes. The history of an unknown task is empty.
+    /// Returns the entries of a workflow's history that follow a cursor. Returns all entries if the history no longer
+    /// contains the cursor, because it was replaced or a failover lost writes. The history of an unknown task is empty.
     async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History>;
 
     /// Adds a signal to the history of an unfinished workflow or a dead letter. Resumes the workflow if it is waiting.
@@ -33,49 +33,53 @@ pub trait WorkflowStore: Send + Sync {
     /// Returns up to `limit` unfinished workflows whose latest write had [`AdvanceRequest::has_unreadable_signals`].
     async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>>;
 
-    /// Returns up to [`BATCH`](super::BATCH) [kept steps](KeptStep) of a queue whose check is due, and schedules their next check.
+    /// Returns up to [`BATCH`](super::BATCH) [kept steps](KeptStep) of a queue whose check is due, and schedules their
+    /// next check.
     async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>>;
 
-    /// Deletes the records of steps that [`due_kept_steps`](Self::due_kept_steps) has returned, unless they have been requeued
-    /// since. No event.
+    /// Deletes the records of steps that [`due_kept_steps`](Self::due_kept_steps) has returned, unless they have been
+    /// requeued since. No event.
     async fn delete_kept_steps(&self, queue: &QueueName, steps: Vec<KeptStep>) -> Result<()>;
 }
 
 /// The operations that start, list and cancel the steps of a workflow.
 #[async_trait]
 pub trait StepStore: Send + Sync {
-    /// Adds a worker's entry to the history and enqueues tasks, in one transition. A depth limit does not apply to them.
+    /// Adds a worker's entry to the history and enqueues tasks, in one transition. A depth limit does not apply to
+    /// them.
     ///
-    /// Returns false, and changes nothing, if the lease is not current, if the history has lost entries that the worker knows,
-    /// if the workflow was cancelled before it started, or because of [`AdvanceRequest::unless_cancelled`] or
+    /// Returns false, and changes nothing, if the lease is not current, if the history has lost entries that the worker
+    /// knows, if the workflow was cancelled before it started, or because of [`AdvanceRequest::unless_cancelled`] or
     /// [`AdvanceRequest::closes_after`].
     ///
-    /// The end of a step, whatever the cause, adds a [`HistoryEntry::Step`]. It resumes the workflow unless another task with the
-    /// same number is unfinished. If another task owns a key of the step, the step waits for that task and ends as it does. The
-    /// step fails instead if that task has other arguments, or if either of the two is [undoable](crate::types::StepKind::Undoable).
+    /// The end of a step, whatever the cause, adds a [`HistoryEntry::Step`]. It resumes the workflow unless another
+    /// task with the same number is unfinished. If another task owns a key of the step, the step waits for that task
+    /// and ends as it does. The step fails instead if that task has other arguments, or if either of the two is
+    /// [undoable](crate::types::StepKind::Undoable).
     async fn advance(&self, advance: AdvanceRequest) -> Result<bool>;
 
-    /// Returns the unfinished steps of a workflow: the number of the step, and its task. On a cluster, a step is left out until
-    /// the queue of its task has reported the id.
+    /// Returns the unfinished steps of a workflow: the number of the step, and its task. On a cluster, a step is left
+    /// out until the queue of its task has reported the id.
     async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>>;
 
     /// Cancels unfinished steps, in one transition for each [`BATCH`](super::BATCH). The audit log gets no entry.
     ///
-    /// A task lives while anyone needs it. If another step waits for it, or a caller outside of a step has enqueued or requeued it,
-    /// the step ends as cancelled and the task continues. Otherwise the step *drops* the task, which is then cancelled. When a
-    /// dropped task ends as cancelled, it releases its idempotency key. If a new call has joined it meanwhile, it runs again
-    /// instead. Neither applies once an operator has cancelled it too, or if it is a workflow that has compensated: a second run would
-    /// skip its steps with keys, although they were undone.
+    /// A task lives while anyone needs it. If another step waits for it, or a caller outside of a step has enqueued or
+    /// requeued it, the step ends as cancelled and the task continues. Otherwise the step *drops* the task, which is
+    /// then cancelled. When a dropped task ends as cancelled, it releases its idempotency key. If a new call has joined
+    /// it meanwhile, it runs again instead. Neither applies once an operator has cancelled it too, or if it is a
+    /// workflow that has compensated: a second run would skip its steps with keys, although they were undone.
     ///
     /// Unless this is forced, a pivot and an undoable step keep waiting for a task that someone else needs, because
-    /// their workflow must learn its outcome. An enqueue does not protect the task of an undoable step, which its workflow may undo.
+    /// their workflow must learn its outcome. An enqueue does not protect the task of an undoable step, which its
+    /// workflow may undo.
     ///
     /// Changes nothing if the lease is not current, because the steps may then belong to a later attempt.
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()>;
 }
 
-/// A finished step whose record is kept for as long as a dead letter, because a requeue of its workflow may need it: a child
-/// workflow that did not succeed, or a step that succeeded after a requeue.
+/// A finished step whose record is kept for as long as a dead letter, because a requeue of its workflow may need it: a
+/// child workflow that did not succeed, or a step that succeeded after a requeue.
 ///
 /// A periodic *check* finds out whether the record can be deleted early.
 /// The first check is due when its own retention ends. The time until the next one is the age of the record, within
@@ -174,8 +178,8 @@ pub enum HistoryEntry {
 }
 
 impl HistoryEntry {
-    /// Parses a stored entry. A damaged one is returned as an entry of a worker that no worker can read. It then blocks its
-    /// workflow, whose forced cancellation is still found.
+    /// Parses a stored entry. A damaged one is returned as an entry of a worker that no worker can read. It then blocks
+    /// its workflow, whose forced cancellation is still found.
     pub fn read(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_else(|_| Self::Worker(RawValue::NULL.to_owned()))
     }
@@ -214,8 +218,8 @@ impl StepEnd {
 pub enum FailureStage {
     /// The step got no task, or no worker has claimed it.
     NeverStarted,
-    /// It may have had its effect: it has started, and has neither returned a permanent error nor cancelled itself. A workflow is in
-    /// doubt if it has not finished its cleanups, or was cancelled by force.
+    /// It may have had its effect: it has started, and has neither returned a permanent error nor cancelled itself. A
+    /// workflow is in doubt if it has not finished its cleanups, or was cancelled by force.
     InDoubt,
     /// It is a workflow that had [committed](Milestone::Committed).
     Committed,
@@ -225,8 +229,8 @@ pub enum FailureStage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Milestone {
-    /// It undoes nothing any more, so a cancellation is [too late](super::ActionOutcome::TooLate). This lasts until it is restarted
-    /// or continues as new.
+    /// It undoes nothing any more, so a cancellation is [too late](super::ActionOutcome::TooLate). This lasts until it
+    /// is restarted or continues as new.
     Committed,
     /// It has begun to undo its steps, and no longer counts as [dropped](StepStore::cancel_steps).
     Compensating,
@@ -248,9 +252,9 @@ pub struct AdvanceRequest {
     /// True to refuse the request if the workflow's cancellation was requested. A worker sets it while it knows of no
     /// cancellation.
     pub unless_cancelled: bool,
-    /// Set once the function can receive no further signal, to the [`History::signals`] that the worker has read. The request is
-    /// refused if there are more. Otherwise the workflow is *closed*: it refuses signals until a requeue or a request without this
-    /// field, except as a dead letter.
+    /// Set once the function can receive no further signal, to the [`History::signals`] that the worker has read. The
+    /// request is refused if there are more. Otherwise the workflow is *closed*: it refuses signals until a requeue or
+    /// a request without this field, except as a dead letter.
     pub closes_after: Option<u64>,
     /// What the workflow reaches with this entry.
     pub milestone: Option<Milestone>,
@@ -328,8 +332,8 @@ pub struct SignalRequest {
 pub enum SignalOutcome {
     /// The signal is stored.
     Stored,
-    /// The workflow has this status. It has ended or is [closed](AdvanceRequest::closes_after), and is not in the list of dead letters.
-    /// A dead letter refuses signals too if it has an error of the kind `cleanup` or `undone`.
+    /// The workflow has this status. It has ended or is [closed](AdvanceRequest::closes_after), and is not in the list
+    /// of dead letters. A dead letter refuses signals too if it has an error of the kind `cleanup` or `undone`.
     Finished(Status),
     /// The workflow has [`MAX_UNREAD_SIGNALS`] unread signals.
     TooMany,

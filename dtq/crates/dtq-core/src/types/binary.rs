@@ -12,9 +12,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Binary data as an argument or a result. It is cheap to clone.
 ///
-/// It is stored as a Base64 string (RFC 4648, with padding), so about 750 KiB fit into the default payload limit of 1 MiB. A `Vec<u8>` is
-/// stored as an array of numbers, which is almost three times as large. This type also reads such an array, so you can change an
-/// argument from `Vec<u8>` to `Bytes` while tasks are queued.
+/// It is stored as a Base64 string (RFC 4648, with padding), so about 750 KiB fit into the default payload limit of 1
+/// MiB. A `Vec<u8>` is stored as an array of numbers, which is almost three times as large. This type also reads such
+/// an array, so you can change an argument from `Vec<u8>` to `Bytes` while tasks are queued.
 ///
 /// ```
 /// let image = dtq::Bytes::from(vec![1, 2, 3]);

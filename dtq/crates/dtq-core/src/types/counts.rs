@@ -49,7 +49,8 @@ impl Histogram {
     pub fn quantile(&self, share: f64) -> Option<Duration> {
         let mut rank = share.clamp(0.0, 1.0) * self.count() as f64;
         let mut lower = 0.0;
-        // Estimates the sum of the remaining buckets, by assuming that each earlier duration is in the middle of its bucket.
+        // Estimates the sum of the remaining buckets, by assuming that each earlier duration is in the middle of its
+        // bucket.
         let mut sum_above = self.sum.as_secs_f64();
         let [limited @ .., longer] = self.buckets.map(|count| count as f64);
         for (count, &upper) in limited.into_iter().zip(Self::BOUNDS) {

@@ -180,7 +180,8 @@ impl EventCursor {
     /// cursors that follow [`EventCursor::end`] would read it from its end.
     #[doc(hidden)]
     pub fn with_new_queues(&self) -> Self {
-        // A Redis cursor looks like `$;default=1796025140123-4`. The `$` makes queues without a position start at their end.
+        // A Redis cursor looks like `$;default=1796025140123-4`. The `$` makes queues without a position start at their
+        // end.
         Self::from_text(self.0.strip_prefix("$;").unwrap_or(&self.0))
     }
 }

@@ -12,8 +12,8 @@ use super::name::{NameError, Priority, QueueName};
 /// The id of a task, such as `high:5-1796025140123-7`: the queue, the priority at enqueue time, the enqueue time in
 /// milliseconds since the Unix epoch, and a number.
 ///
-/// The store creates the id when it stores the task. Ids are ordered by time, then by number. An id is never reused, unless
-/// a Redis server has lost its task in a failover or a power failure while its clock was also set back.
+/// The store creates the id when it stores the task. Ids are ordered by time, then by number. An id is never reused,
+/// unless a Redis server has lost its task in a failover or a power failure while its clock was also set back.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TaskId {
     queue: QueueName,

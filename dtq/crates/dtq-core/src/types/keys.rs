@@ -48,8 +48,8 @@ impl Idempotency {
     }
 }
 
-/// A unique key, which combines the calls that ask for the same work. Keys belong to a queue and a task name: `order-17` of the
-/// task `charge` and `order-17` of the task `ship` are different keys.
+/// A unique key, which combines the calls that ask for the same work. Keys belong to a queue and a task name:
+/// `order-17` of the task `charge` and `order-17` of the task `ship` are different keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -69,17 +69,17 @@ impl Unique {
 
 /// How calls with the same unique key are combined.
 ///
-/// The first two modes *merge* a call into the task that waits, and the last two *skip* it. A call in a merging mode ignores the
-/// tasks in a skipping mode, and the other way round.
+/// The first two modes *merge* a call into the task that waits, and the last two *skip* it. A call in a merging mode
+/// ignores the tasks in a skipping mode, and the other way round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum UniqueMode {
     /// At most one task runs and at most one waits, and the latest call always runs last.
     ///
-    /// The pending task gets the arguments of each call, the higher priority, the earlier due time and the later expiry. If an
-    /// attempt does not succeed while another task waits, that task supersedes it. A task with a checkpoint continues instead if the
-    /// arguments are equal.
+    /// The pending task gets the arguments of each call, the higher priority, the earlier due time and the later
+    /// expiry. If an attempt does not succeed while another task waits, that task supersedes it. A task with a
+    /// checkpoint continues instead if the arguments are equal.
     #[default]
     Latest,
     /// Like [`Latest`](Self::Latest), but each call postpones the pending task.

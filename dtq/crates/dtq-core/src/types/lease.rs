@@ -20,8 +20,8 @@ pub struct Lease {
     /// The fencing token: opaque, and different for each lease of the same attempt. See Kleppmann, *Designing
     /// Data-Intensive Applications*, 1st edition, chapter 8. Unlike the tokens there, these are not ordered.
     pub token: String,
-    /// Identifies what was claimed. A Redis failover can lose a claim and deliver the same entry again. The worker then owns two
-    /// leases with one grant, and must drop the older one.
+    /// Identifies what was claimed. A Redis failover can lose a claim and deliver the same entry again. The worker then
+    /// owns two leases with one grant, and must drop the older one.
     pub grant: u64,
 }
 
@@ -72,7 +72,8 @@ pub struct Delivery {
     pub crashes: u32,
     /// True when the task's record has a checkpoint.
     pub resumes: bool,
-    /// True for a cleanup, a pivot, and a task that [inherits their protection](super::WorkflowStep::inherits_protection).
+    /// True for a cleanup, a pivot, and a task that [inherits their
+    /// protection](super::WorkflowStep::inherits_protection).
     pub protects_steps: bool,
     /// The metadata.
     pub metadata: Metadata,

@@ -310,7 +310,8 @@ buildable!(
 );
 
 impl GroupOverride {
-    /// Returns the limits that apply to a task in this group, given its declared ones. A pause is a concurrency limit of zero.
+    /// Returns the limits that apply to a task in this group, given its declared ones. A pause is a concurrency limit
+    /// of zero.
     pub fn limits_of(&self, task: &str, declared: GroupLimits) -> GroupLimits {
         let concurrency = match self.paused {
             Some(_) => Some(Limit::AtMost(0)),
@@ -347,7 +348,8 @@ buildable!(
         pub group: String,
         /// The number of ready tasks in the group that have not started.
         pub queued: u64,
-        /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has imposed on this group.
+        /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has
+        /// imposed on this group.
         pub rate_limited_until: Option<Timestamp>,
     }
 );
@@ -393,18 +395,18 @@ buildable!(
         pub rate_override: Option<Limit<Rate>>,
         /// The limits that it declares for each of its groups, if it has any. See [`QueueLimits::of_groups`].
         pub groups: Option<GroupLimits>,
-        /// The number of its groups with queued tasks. A group counts once for each priority of these tasks. The SQL stores
-        /// stop counting at 100,000.
+        /// The number of its groups with queued tasks. A group counts once for each priority of these tasks. The SQL
+        /// stores stop counting at 100,000.
         pub queued_groups: u64,
         /// The groups with the most queued tasks, 20 at most.
         pub busiest_groups: Vec<QueuedGroup>,
-        /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has imposed on tasks with
-        /// this name.
+        /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has
+        /// imposed on tasks with this name.
         pub rate_limited_until: Option<Timestamp>,
         /// The number of running tasks.
         pub running: u64,
-        /// The number of ready tasks that wait because of a limit, without those that have a group. The `queued` count of
-        /// the queue includes them.
+        /// The number of ready tasks that wait because of a limit, without those that have a group. The `queued` count
+        /// of the queue includes them.
         pub throttled: u64,
     }
 );
@@ -475,8 +477,8 @@ impl QueueLimits {
         if self.declared.groups.has_any() { "" } else { task }
     }
 
-    /// Returns how many ready tasks are known to wait for something other than a worker: the sum of [`TaskLimit::throttled`],
-    /// and the tasks of [`paused_groups`](Self::paused_groups).
+    /// Returns how many ready tasks are known to wait for something other than a worker: the sum of
+    /// [`TaskLimit::throttled`], and the tasks of [`paused_groups`](Self::paused_groups).
     pub fn throttled(&self) -> u64 {
         let of_groups = self.paused_groups.iter().map(|group| group.queued);
         self.tasks.iter().map(|task| task.throttled).chain(of_groups).sum()

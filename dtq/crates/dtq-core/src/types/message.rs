@@ -41,8 +41,8 @@ pub struct Incoming {
     pub delivery_id: u64,
     /// How often the server has delivered the message, this delivery included; 1 where the server does not count.
     pub deliveries: u32,
-    /// True if the message may have crashed a worker: its previous attempt was lost, and this one is at least its third,
-    /// or its last. A worker handles one suspect at a time.
+    /// True if the message may have crashed a worker: its previous attempt was lost, and this one is at least its
+    /// third, or its last. A worker handles one suspect at a time.
     pub suspect: bool,
 }
 

@@ -30,8 +30,8 @@ buildable!(
         pub at: Timestamp,
         /// The attempts that workers reported in the interval. They report every 10 s.
         pub counts: AttemptCounts,
-        /// The maximum of each number in the samples of the interval. Workers and `dtq serve` sample a queue once a minute
-        /// while it has unfinished tasks.
+        /// The maximum of each number in the samples of the interval. Workers and `dtq serve` sample a queue once a
+        /// minute while it has unfinished tasks.
         pub sample: Option<QueueSample>,
     }
 );

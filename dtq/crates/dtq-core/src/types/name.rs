@@ -78,8 +78,8 @@ impl FromStr for QueueName {
     }
 }
 
-/// Checks a task name. The rule is that of [`QueueName`], but `:` and a leading `_` are also allowed, so that names can be
-/// Rust paths.
+/// Checks a task name. The rule is that of [`QueueName`], but `:` and a leading `_` are also allowed, so that names can
+/// be Rust paths.
 ///
 /// # Errors
 /// Returns an error when the name breaks the rule.

@@ -98,8 +98,8 @@ buildable!(
         pub unique: Option<Unique>,
         /// The group, if the task has one. Groups are served round-robin.
         pub group: Option<String>,
-        /// Set if the task starts only after all earlier ordered tasks with its name and group have finished. Until then,
-        /// its status is [`Waiting`](super::Status::Waiting).
+        /// Set if the task starts only after all earlier ordered tasks with its name and group have finished. Until
+        /// then, its status is [`Waiting`](super::Status::Waiting).
         pub ordered: Option<OnDeadLetter>,
         /// True if its name has a concurrency limit or a rate, which no worker may have declared yet.
         #[doc(hidden)]

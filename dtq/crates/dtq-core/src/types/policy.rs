@@ -14,7 +14,8 @@ buildable!(
     /// The options that are stored with each task. The store and the worker enforce them.
     ///
     /// Start with [`Policy::DEFAULT`] and set its fields. In JSON, durations are milliseconds.
-    // Definitions, schedules, outbox rows and `on_failure` options all store this JSON, so a new field must be optional.
+    // Definitions, schedules, outbox rows and `on_failure` options all store this JSON, so a new field must be
+    // optional.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
     #[cfg_attr(
         feature = "web",
@@ -24,11 +25,12 @@ buildable!(
     #[non_exhaustive]
     pub struct Policy {
         /// The maximum number of attempts, if there is a limit; at least 1.
-        // `deserialize_with` makes the field required. Otherwise serde would read a missing field as unlimited attempts.
+        // `deserialize_with` makes the field required. Otherwise serde would read a missing field as unlimited
+        // attempts.
         #[serde(deserialize_with = "Option::deserialize")]
         pub max_attempts: Option<u32>,
-        /// The task fails permanently when this many attempts have ended with the loss of their worker; at least 1. This does not apply
-        /// to a workflow.
+        /// The task fails permanently when this many attempts have ended with the loss of their worker; at least 1.
+        /// This does not apply to a workflow.
         #[serde(default = "default_max_crashes")]
         pub max_crashes: u32,
         /// The time limit of one attempt, or of a whole workflow, if there is one.

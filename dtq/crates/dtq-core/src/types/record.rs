@@ -44,7 +44,8 @@ pub enum ErrorKind {
     WorkerLost,
     /// A subscriber requested a retry.
     Retry,
-    /// An external service rate-limited the task. See [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited).
+    /// An external service rate-limited the task. See
+    /// [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited).
     RateLimited,
     /// The task was cancelled.
     Cancelled,
@@ -53,8 +54,8 @@ pub enum ErrorKind {
     ///
     /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
     Blocked,
-    /// A workflow could not finish its compensations or final steps, or has a step whose effect is in doubt. It is a dead letter
-    /// whatever its policy says.
+    /// A workflow could not finish its compensations or final steps, or has a step whose effect is in doubt. It is a
+    /// dead letter whatever its policy says.
     Cleanup,
     /// A workflow has failed, and its compensations have undone it. It owes nothing, and only a restart runs it again.
     Undone,
@@ -282,7 +283,8 @@ buildable!(
         pub status: Status,
         /// The current or last attempt. It is 1 before the task starts.
         pub attempt: u32,
-        /// How many attempts were lost with their worker, and count towards [`Policy::max_crashes`]. A requeue resets it.
+        /// How many attempts were lost with their worker, and count towards [`Policy::max_crashes`]. A requeue resets
+        /// it.
         pub crashes: u32,
         /// The priority.
         pub priority: Priority,
@@ -307,7 +309,8 @@ buildable!(
         pub parent: Option<TaskId>,
         /// While it waits in an ordered group or for its unique key: the task whose turn it is.
         pub blocked_by: Option<TaskId>,
-        /// True if a step that did not create this task has waited for it or received its failure, because they have the same key.
+        /// True if a step that did not create this task has waited for it or received its failure, because they have
+        /// the same key.
         pub is_shared: bool,
         /// The part that it plays in a saga. `None` for an ordinary step or task.
         pub step_kind: Option<StepKind>,
@@ -393,8 +396,8 @@ buildable!(
     pub struct RequeueInfo {
         /// How often it was requeued.
         pub times: u32,
-        /// The number of attempts before the last requeue. [`Record::attempt`] counts only those since. If the task was cancelled
-        /// or expired while it waited for an attempt, that attempt is included.
+        /// The number of attempts before the last requeue. [`Record::attempt`] counts only those since. If the task was
+        /// cancelled or expired while it waited for an attempt, that attempt is included.
         pub attempts: u32,
         /// When it was last requeued. The time to live starts here.
         pub at: Timestamp,
@@ -472,7 +475,8 @@ impl Record {
 buildable!(
     /// The task counts of one queue, as returned by [`Queue::stats`].
     ///
-    /// The fields from `delayed` to `dead_letters` are current counts. The others are totals since the queue was created.
+    /// The fields from `delayed` to `dead_letters` are current counts. The others are totals since the queue was
+    /// created.
     ///
     /// [`Queue::stats`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.stats
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -8,8 +8,8 @@ use crate::types::{
     Attempt, LogLine, Metadata, Priority, Progress, QueueName, Record, Status, TaskId, Timestamp, stored_secrets,
 };
 
-/// Serializes the record as one flat JSON object. Arguments, result and checkpoint are JSON values without secrets, times are
-/// RFC 3339 texts in UTC, and durations are milliseconds.
+/// Serializes the record as one flat JSON object. Arguments, result and checkpoint are JSON values without secrets,
+/// times are RFC 3339 texts in UTC, and durations are milliseconds.
 impl Serialize for Record {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         RecordJson::new(self).serialize(serializer)

@@ -272,8 +272,8 @@ buildable!(
         pub revision: u64,
         /// True while the schedule is paused. It enqueues no tasks until it is resumed.
         pub paused: bool,
-        /// False for a schedule in code that no worker declares any more. It enqueues no tasks until a worker declares it
-        /// again.
+        /// False for a schedule in code that no worker declares any more. It enqueues no tasks until a worker declares
+        /// it again.
         pub declared: bool,
         /// When the schedule was created, changed or resumed. The first run comes after this time.
         pub since: Timestamp,

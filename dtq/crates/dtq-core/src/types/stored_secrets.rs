@@ -1,8 +1,8 @@
 //! Finds the [secrets] in stored JSON. This needs neither their types nor their keys.
 //!
-//! A secret is stored as `{"$secret":"<key id>:<data>"}`, where the data is Base64. The key id is empty if the data is not
-//! encrypted. No JSON string can imitate this form, because its quotes would be escaped. Serde merges the field into
-//! the enclosing object if the secret is flattened, or is the content of an internally tagged enum.
+//! A secret is stored as `{"$secret":"<key id>:<data>"}`, where the data is Base64. The key id is empty if the data is
+//! not encrypted. No JSON string can imitate this form, because its quotes would be escaped. Serde merges the field
+//! into the enclosing object if the secret is flattened, or is the content of an internally tagged enum.
 //!
 //! [secrets]: https://docs.rs/dtq/latest/dtq/struct.Secret.html
 
@@ -38,9 +38,11 @@ pub fn any(json: &[u8]) -> bool {
     find(json).is_some()
 }
 
-/// Returns an error if JSON from outside has the field of a stored secret. It could name any key, or skip the encryption.
+/// Returns an error if JSON from outside has the field of a stored secret. It could name any key, or skip the
+/// encryption.
 ///
-/// JSON that a decoder might read differently is an error too: text that cannot be parsed in full, and duplicate fields.
+/// JSON that a decoder might read differently is an error too: text that cannot be parsed in full, and duplicate
+/// fields.
 pub fn reject(json: &[u8]) -> Result<(), String> {
     serde_json::from_slice(json).map(|Plain| ()).map_err(|error| error.to_string())
 }
@@ -106,7 +108,8 @@ impl<'de> Visitor<'de> for Plain {
     }
 }
 
-/// Replaces each secret with the JSON that `replacement` returns for the text in its field. The last secret may be truncated.
+/// Replaces each secret with the JSON that `replacement` returns for the text in its field. The last secret may be
+/// truncated.
 pub fn replace(json: &[u8], mut replacement: impl FnMut(&str) -> String) -> Cow<'_, [u8]> {
     let mut replaced = Vec::new();
     let mut rest = json;
@@ -146,8 +149,8 @@ pub fn replace(json: &[u8], mut replacement: impl FnMut(&str) -> String) -> Cow<
 
 /// Replaces each secret with the JSON string `"[redacted]"`.
 ///
-/// Payloads with the same task key are compared in this form, because a secret is encrypted with a new nonce each time, and a store
-/// has no keys.
+/// Payloads with the same task key are compared in this form, because a secret is encrypted with a new nonce each time,
+/// and a store has no keys.
 pub fn redact(json: &[u8]) -> Cow<'_, [u8]> {
     replace(json, |_| format!("\"{REDACTED}\""))
 }

@@ -95,8 +95,8 @@ buildable!(
         pub name: &'static str,
         /// The kind of the message source.
         pub form: SubscriptionForm,
-        /// The stream, list, channel or pattern. Producers push to the left end of a list (`LPUSH`), and dtq reads from its
-        /// right end.
+        /// The stream, list, channel or pattern. Producers push to the left end of a list (`LPUSH`), and dtq reads from
+        /// its right end.
         pub source: &'static str,
         /// The consumer group of a stream, which is created when it does not exist.
         pub group: &'static str,
@@ -126,8 +126,8 @@ buildable!(
         /// A key template. Messages with the same key are handled one after the other, in the order in which they
         /// were read. A message keeps its place while it waits for a retry.
         pub ordered_by: Option<&'static str>,
-        /// The maximum number of messages that one worker handles at once for this subscriber. The default is the worker's
-        /// concurrency, or twice its threads for a plain function.
+        /// The maximum number of messages that one worker handles at once for this subscriber. The default is the
+        /// worker's concurrency, or twice its threads for a plain function.
         pub concurrency: Option<u32>,
         /// True if the handler's return type can request an action that needs an acknowledgement.
         pub needs_ack: bool,

@@ -121,8 +121,8 @@ impl TaskError {
         self.0.type_name
     }
 
-    /// Returns where the error became a `TaskError`: at its `?`, or when the task returned it. With the `anyhow` feature, an
-    /// `anyhow::Error` keeps its own backtrace.
+    /// Returns where the error became a `TaskError`: at its `?`, or when the task returned it. With the `anyhow`
+    /// feature, an `anyhow::Error` keeps its own backtrace.
     ///
     /// It is captured only if `RUST_BACKTRACE` or `RUST_LIB_BACKTRACE` is set, see [`Backtrace::capture`].
     pub fn backtrace(&self) -> &Backtrace {
@@ -226,16 +226,16 @@ impl From<TaskError> for anyhow::Error {
 ///
 /// [`ResultExt`] and some methods of [`Context`] return it. It keeps its retry behaviour inside any other
 /// error that has it in its chain of [sources](StdError::source), such as a boxed error, an `anyhow::Error`, an
-/// `eyre::Report`, or an enum of `thiserror` with `#[from]`, `#[source]` or `#[error(transparent)]`. If a chain has several,
-/// the outermost one applies.
+/// `eyre::Report`, or an enum of `thiserror` with `#[from]`, `#[source]` or `#[error(transparent)]`. If a chain has
+/// several, the outermost one applies.
 ///
 /// [`Context`]: https://docs.rs/dtq/latest/dtq/struct.Context.html
 pub struct ClassifiedError(Box<Mark>);
 
 /// An error with its directive.
 ///
-/// It is the source of a [`ClassifiedError`] and has the same text. A transparent wrapper hides the type of the error that it
-/// wraps, but returns the source of that error, so only this type can always be found in a chain.
+/// It is the source of a [`ClassifiedError`] and has the same text. A transparent wrapper hides the type of the error
+/// that it wraps, but returns the source of that error, so only this type can always be found in a chain.
 struct Mark {
     directive: Directive,
     type_name: &'static str,
@@ -337,8 +337,8 @@ impl<T, E: Into<BoxError>> ResultExt<T> for Result<T, E> {
     }
 }
 
-/// Error types that a task may return: [`TaskError`], and everything that converts into a [`BoxError`]. That includes the
-/// errors of anyhow, eyre and miette.
+/// Error types that a task may return: [`TaskError`], and everything that converts into a [`BoxError`]. That includes
+/// the errors of anyhow, eyre and miette.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the error of a task",
     label = "not an error that a task can return",

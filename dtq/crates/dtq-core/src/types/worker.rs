@@ -79,7 +79,8 @@ buildable!(
         ///
         /// [`WorkerConfig::version`]: https://docs.rs/dtq/latest/dtq/struct.WorkerConfig.html#method.version
         pub version: String,
-        /// The tasks that it has been running for the longest time, the longest first; [`WorkerInfo::MAX_LONGEST`] at most.
+        /// The tasks that it has been running for the longest time, the longest first; [`WorkerInfo::MAX_LONGEST`] at
+        /// most.
         pub longest_running: Vec<RunningTask>,
         /// The time of its first heartbeat, by the store's clock. The store ignores the value that a worker sends.
         pub started_at: Timestamp,

@@ -14,18 +14,20 @@ pub struct WorkflowStep {
     pub number: u32,
     /// The position of the task, from 0, if the step has many tasks.
     pub part: Option<u32>,
-    /// The task that performed the step before a requeue reopened it. If that task has been requeued by hand, the step waits
-    /// for it. If it is a failed workflow, it is requeued with its own arguments. Otherwise the step gets a new task.
+    /// The task that performed the step before a requeue reopened it. If that task has been requeued by hand, the step
+    /// waits for it. If it is a failed workflow, it is requeued with its own arguments. Otherwise the step gets a new
+    /// task.
     pub previous: Option<TaskId>,
-    /// The first number that the workflow used after its latest requeue. Its failed tasks with a lower number give up their
-    /// keys to this one. For an undoable step and a cleanup, so do those that have succeeded.
+    /// The first number that the workflow used after its latest requeue. Its failed tasks with a lower number give up
+    /// their keys to this one. For an undoable step and a cleanup, so do those that have succeeded.
     pub first_after_requeue: u32,
-    /// For a cleanup: when it was declared. A task that had ended before then gives up its idempotency key, because it cannot have
-    /// undone anything that happened later.
+    /// For a cleanup: when it was declared. A task that had ended before then gives up its idempotency key, because it
+    /// cannot have undone anything that happened later.
     pub declared_at: Option<Timestamp>,
     /// What the workflow wants from the task.
     pub kind: StepKind,
-    /// True if the workflow is a cleanup or a pivot, or part of one. An operator then needs force to cancel this task, too.
+    /// True if the workflow is a cleanup or a pivot, or part of one. An operator then needs force to cancel this task,
+    /// too.
     pub inherits_protection: bool,
 }
 

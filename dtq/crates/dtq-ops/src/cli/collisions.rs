@@ -9,7 +9,8 @@ pub(super) fn all_arguments(command: &Command) -> Vec<&Arg> {
     command.get_arguments().chain(command.get_subcommands().flat_map(all_arguments)).collect()
 }
 
-/// Returns a flag or an environment variable of the program's arguments that belongs to `dtq` or to one of its subcommands.
+/// Returns a flag or an environment variable of the program's arguments that belongs to `dtq` or to one of its
+/// subcommands.
 pub(super) fn find<'a>(own: impl IntoIterator<Item = &'a Arg>, dtq: &Command) -> Option<String> {
     let taken: Vec<_> = all_arguments(dtq).into_iter().flat_map(spellings).collect();
     own.into_iter().flat_map(spellings).find(|name| name.starts_with("DTQ_") || taken.contains(name))

@@ -35,8 +35,8 @@ impl Write for EscapedJson {
     }
 }
 
-/// Replaces the panic hook of the standard library, which prints a message as it is. Call it before the set-up function,
-/// which may install a hook of its own.
+/// Replaces the panic hook of the standard library, which prints a message as it is. Call it before the set-up
+/// function, which may install a hook of its own.
 pub(super) fn escape_panics() {
     std::panic::set_hook(Box::new(print_panic));
 }

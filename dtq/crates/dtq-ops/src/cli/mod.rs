@@ -247,7 +247,8 @@ fn with_session(
 }
 
 /// Calls `work` with the program's tasks, for commands other than the worker. The set-up function may enqueue tasks
-/// and open connections. It runs only if `force_set_up` is true, or if the program has no other tasks than those that it registers.
+/// and open connections. It runs only if `force_set_up` is true, or if the program has no other tasks than those that
+/// it registers.
 fn with_app<T>(
     store: &StoreSettings,
     set_up: SetUpFn<'_>,

@@ -21,12 +21,12 @@ const WORDS: &str = "dtq-command";
 /// A hidden argument whose default is the name of the subcommand.
 const MOUNT: &str = "dtq-mount";
 
-/// The worker and the commands of [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html), as a subcommand of a program that has
-/// its own `main` and its own [clap] command line.
+/// The worker and the commands of [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html), as a subcommand of a
+/// program that has its own `main` and its own [clap] command line.
 ///
-/// dtq parses everything from its command on, so write the program's global flags first, as in `shop --verbose jobs status`. If one
-/// of them is also a flag of dtq, such as `--config` or `-y`, or reads a `DTQ_*` variable, parsing the subcommand fails with an
-/// error that names it.
+/// dtq parses everything from its command on, so write the program's global flags first, as in
+/// `shop --verbose jobs status`. If one of them is also a flag of dtq, such as `--config` or `-y`, or reads a `DTQ_*`
+/// variable, parsing the subcommand fails with an error that names it.
 ///
 /// To set the store in code, call [`Client::make_current`] before you run any of the program's subcommands.
 ///
@@ -63,8 +63,8 @@ pub struct Cli {
 }
 
 impl Cli {
-    /// Sets the command that help texts and remedies show, such as `shop admin jobs`. The default is the name of the executable and
-    /// that of the subcommand.
+    /// Sets the command that help texts and remedies show, such as `shop admin jobs`. The default is the name of the
+    /// executable and that of the subcommand.
     pub fn name(self, name: impl Into<String>) -> Self {
         Self { name: name.into(), ..self }
     }
@@ -76,8 +76,8 @@ impl Cli {
 
     /// Runs the command, prints its errors, and returns its exit code.
     ///
-    /// `set_up` is like the function under `#[dtq::main]`: it returns `()` or a `Result`, and runs only if the command needs it. The
-    /// command has its own threads and its own Tokio runtime, so dropping this future does not stop it.
+    /// `set_up` is like the function under `#[dtq::main]`: it returns `()` or a `Result`, and runs only if the command
+    /// needs it. The command has its own threads and its own Tokio runtime, so dropping this future does not stop it.
     pub async fn run<R: SetUpResult<M>, M>(self, set_up: impl AsyncFnOnce(&mut App) -> R + Send + 'static) -> ExitCode {
         const MAIN_STACK_SIZE: usize = 8 << 20;
         let name = self.name.clone();
@@ -134,8 +134,8 @@ impl std::fmt::Debug for Cli {
 
 /// Refuses a subcommand in which the program would consume a flag that is meant for dtq.
 ///
-/// It parses the default of [`MOUNT`], because only a value parser sees the finished subcommand, with the global flags of its
-/// parents and the flags that were added after mounting.
+/// It parses the default of [`MOUNT`], because only a value parser sees the finished subcommand, with the global flags
+/// of its parents and the flags that were added after mounting.
 #[derive(Clone)]
 struct CollisionCheck;
 
@@ -151,8 +151,8 @@ impl TypedValueParser for CollisionCheck {
     }
 }
 
-/// Refuses a flag of dtq that the program has consumed before the subcommand. clap does not show a subcommand the flags of its
-/// parents unless they are global, so this reads the command line of the process.
+/// Refuses a flag of dtq that the program has consumed before the subcommand. clap does not show a subcommand the flags
+/// of its parents unless they are global, so this reads the command line of the process.
 fn check_earlier_flags(mount: &str, words: &[OsString]) -> Result<(), clap::Error> {
     let all: Vec<_> = std::env::args_os().skip(1).collect();
     // The program may have parsed other arguments than those of the process. Then there is nothing to check.

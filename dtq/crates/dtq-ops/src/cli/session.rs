@@ -76,8 +76,8 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the tasks with a key, newest first, among the tasks of these queues and with this name. Without queues, it
-    /// searches all of them. A key that does not select exactly one task name and queue is an error.
+    /// Returns the tasks with a key, newest first, among the tasks of these queues and with this name. Without queues,
+    /// it searches all of them. A key that does not select exactly one task name and queue is an error.
     pub(super) async fn ids_by_key(
         &self,
         key: &str,

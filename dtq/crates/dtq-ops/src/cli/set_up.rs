@@ -15,15 +15,15 @@ use super::settings::install_logging;
 /// The future of the set-up function.
 pub type SetUp<'a> = Pin<Box<dyn Future<Output = Result<SetUpValue, BoxError>> + 'a>>;
 
-/// The set-up function. It is boxed, because each program would otherwise compile its own copy of the command line and the
-/// worker.
+/// The set-up function. It is boxed, because each program would otherwise compile its own copy of the command line and
+/// the worker.
 pub(super) type SetUpFn<'f> = Box<dyn for<'a> FnOnce(&'a mut App) -> SetUp<'a> + 'f>;
 
 /// How long the set-up function may run before a warning is logged.
 const SLOW_SET_UP: Duration = Duration::from_secs(5);
 
-/// Runs the set-up function. Then `logging` becomes the program's `tracing` subscriber, unless the function has installed
-/// one.
+/// Runs the set-up function. Then `logging` becomes the program's `tracing` subscriber, unless the function has
+/// installed one.
 pub(super) async fn run(set_up: SetUp<'_>, logging: Dispatch) -> Result<SetUpValue, BoxError> {
     let mut set_up = pin!(warn_if_long(set_up));
     let done = std::future::poll_fn(|cx| {

@@ -249,8 +249,8 @@ pub(super) fn logging(format: LogFormat, task_log_level: Option<Level>) -> Dispa
     }
 }
 
-/// Makes `logging` the global subscriber, and sends it the records of the `log` crate. A subscriber or a logger that the program
-/// has installed stays in place.
+/// Makes `logging` the global subscriber, and sends it the records of the `log` crate. A subscriber or a logger that
+/// the program has installed stays in place.
 pub(super) fn install_logging(logging: Dispatch) {
     let _ = tracing::dispatcher::set_global_default(logging);
     let _ = LogTracer::init_with_filter(LevelFilter::current().as_log());

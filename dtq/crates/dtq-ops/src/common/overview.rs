@@ -41,8 +41,8 @@ pub(crate) struct Overview {
     pub(crate) queues: Vec<QueueState>,
     /// The queues whose data is damaged, or whose cluster node is down. They are not in `queues`.
     pub(crate) unreadable: Vec<(QueueName, StoreError)>,
-    /// Set if the node with the lists of queues and workers is down. There are then no workers, relays and versions, and the other
-    /// queues of that node are missing.
+    /// Set if the node with the lists of queues and workers is down. There are then no workers, relays and versions,
+    /// and the other queues of that node are missing.
     pub(crate) fleet_error: Option<StoreError>,
     pub(crate) workers: Vec<WorkerInfo>,
     pub(crate) relays: Vec<RelayInfo>,
@@ -118,8 +118,8 @@ impl Overview {
                 CheckDepth::Light => (200 / names.len().max(1)).clamp(1, 100),
             },
         };
-        // An outage of the whole store becomes the outer error, which ends the reads. Damaged data and the outage of one cluster
-        // node stay in the inner result, so that they do not hide the other queues.
+        // An outage of the whole store becomes the outer error, which ends the reads. Damaged data and the outage of
+        // one cluster node stay in the inner result, so that they do not hide the other queues.
         let is_outage = |error: &StoreError| error.is_transient() && !client.is_node_outage(error);
         let split_errors = |state| match state {
             Err(error) if is_outage(&error) => Err(error),
@@ -183,8 +183,8 @@ impl Overview {
         self.store.now
     }
 
-    /// Returns the largest numbers that any relay reports, because the relays of one outbox count the same rows. Returns `None` if no
-    /// relay has counted its rows.
+    /// Returns the largest numbers that any relay reports, because the relays of one outbox count the same rows.
+    /// Returns `None` if no relay has counted its rows.
     pub(crate) fn backlog(&self) -> Option<Backlog> {
         let largest = |one: Backlog, other: Backlog| {
             build!(Backlog {
@@ -214,8 +214,8 @@ impl Overview {
     }
 }
 
-/// Calls `read` for each item, several at the same time. Returns the results in order. They end early if the store does not
-/// reply.
+/// Calls `read` for each item, several at the same time. Returns the results in order. They end early if the store does
+/// not reply.
 pub(crate) async fn read_each<'a, I, T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
     items: &'a [I],
     read: impl Fn(&'a I) -> F,

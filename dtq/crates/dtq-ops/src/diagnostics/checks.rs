@@ -35,8 +35,8 @@ pub(crate) async fn find(
     Ok(found)
 }
 
-/// Returns true if the store rejects the writes of all its users. Workers can then neither send heartbeats nor claim tasks,
-/// although they may be running.
+/// Returns true if the store rejects the writes of all its users. Workers can then neither send heartbeats nor claim
+/// tasks, although they may be running.
 pub(super) fn rejects_all_writes(findings: &[Finding]) -> bool {
     findings.iter().any(|finding| finding.kind == Kind::RejectedWrites)
 }

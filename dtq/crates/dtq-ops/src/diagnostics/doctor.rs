@@ -168,7 +168,8 @@ fn settings(store: &StoreInfo) -> Option<CheckResult> {
     if settings.is_empty() { None } else { Some(CheckResult::ok("settings", settings.join(", "))) }
 }
 
-/// Reports a worker with some slots that are blocked by hanging functions. If all are blocked, it has a finding instead.
+/// Reports a worker with some slots that are blocked by hanging functions. If all are blocked, it has a finding
+/// instead.
 fn hanging(worker: &WorkerInfo) -> Option<CheckResult> {
     let WorkerInfo { id, hanging, concurrency, .. } = worker;
     if *hanging == 0 || hanging >= concurrency {

@@ -54,7 +54,8 @@ fn stopped(queue: &QueueState, LimitedGroup { own, task, queued, .. }: &LimitedG
     let has_task_limit = own.task_concurrency.contains_key(task);
     Finding {
         group: Some(own.group.clone()),
-        // The remedy must lift the limit that is 0: the one for this task name if it is set, otherwise that of the whole group.
+        // The remedy must lift the limit that is 0: the one for this task name if it is set, otherwise that of the
+        // whole group.
         task: if has_task_limit { Some(task.clone()) } else { None },
         ..Finding::new(Kind::StoppedGroup, headline, still_queued(*queued))
     }

@@ -135,7 +135,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Most stored tasks have succeeded, so a program without encryption reads only the results that later calls can receive.
+    /// Most stored tasks have succeeded, so a program without encryption reads only the results that later calls can
+    /// receive.
     fn reads_result_of(&self, task: &TaskSummary) -> bool {
         let has_result = self.registry.get(&task.task).is_some_and(Registration::has_result);
         has_result && (task.key().is_some() || self.client.with_secrets(secret::has_keys))
@@ -194,8 +195,8 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// Returns why the program could not run a task at all, or else all of the task's other issues. A dead letter is checked only
-    /// for its data and its history.
+    /// Returns why the program could not run a task at all, or else all of the task's other issues. A dead letter is
+    /// checked only for its data and its history.
     async fn check_task(&self, id: &TaskId) -> Result<Vec<Issue>, StoreError> {
         let Some(task) = self.client.get(id).await? else { return Ok(Vec::new()) };
         if task.status == Status::Succeeded {
@@ -227,7 +228,8 @@ impl Checker<'_> {
         Some(Issue::Warning(reason))
     }
 
-    /// Later calls and steps receive the result of a task with a key. Other results are read only through their handles.
+    /// Later calls and steps receive the result of a task with a key. Other results are read only through their
+    /// handles.
     fn check_result(&self, task: &Record) -> Option<Issue> {
         let reason = format!("in its result: {}", self.secret_problem(task.result.as_ref()?)?);
         let has_key = task.idempotency_key.is_some() || task.unique_key.is_some();

@@ -47,7 +47,8 @@ pub(crate) fn group_limits(limits: GroupLimits) -> Option<String> {
     if parts.is_empty() { None } else { Some(list(&parts)) }
 }
 
-/// Describes the limits that an operator has set for a group, such as `concurrency 5, rate 1/s for charge`, if there are any.
+/// Describes the limits that an operator has set for a group, such as `concurrency 5, rate 1/s for charge`, if there
+/// are any.
 pub(crate) fn own_limits(own: &GroupOverride) -> Option<String> {
     let mut parts = Vec::from_iter(own.concurrency.map(|max| limit("concurrency", &max)));
     parts.extend(own.rate.map(|rate| limit("rate", &rate)));

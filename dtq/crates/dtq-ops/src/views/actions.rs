@@ -38,7 +38,8 @@ pub(crate) struct BulkReportView {
     done: u64,
     /// The number of running tasks and workflows whose cancellation was requested.
     requested: u64,
-    /// The number of tasks that only force cancels: workflows after their pivot, compensations, final steps and started pivots.
+    /// The number of tasks that only force cancels: workflows after their pivot, compensations, final steps and started
+    /// pivots.
     need_force: u64,
     /// The number of tasks that the action no longer applied to, usually because their status had changed.
     skipped: u64,

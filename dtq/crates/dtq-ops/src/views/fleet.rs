@@ -16,7 +16,8 @@ pub(crate) struct OverviewView {
     /// The store's current time.
     at: Timestamp,
     queues: Vec<QueueOverviewView>,
-    /// The queues that could not be read. `@fleet` means that the list of queues is unavailable, so others may be missing, too.
+    /// The queues that could not be read. `@fleet` means that the list of queues is unavailable, so others may be
+    /// missing, too.
     unavailable: Vec<String>,
     workers: Vec<WorkerView>,
     relays: Vec<RelayView>,

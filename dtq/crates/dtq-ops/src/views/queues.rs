@@ -48,7 +48,8 @@ pub(crate) struct LimitsView {
     /// The number of tasks that count towards `max_depth`.
     depth: u64,
     max_depth: Option<u32>,
-    /// The limits of the queue in the code of its workers. The effective ones differ if an operator has overridden them.
+    /// The limits of the queue in the code of its workers. The effective ones differ if an operator has overridden
+    /// them.
     declared: DeclaredView,
     running: u64,
     concurrency: Option<u32>,

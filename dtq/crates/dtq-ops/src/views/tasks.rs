@@ -100,8 +100,8 @@ impl EnqueuedView {
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Cancellation))]
 pub(crate) struct CancellationView {
     id: TaskId,
-    /// `cancelled`, `requested`, `already_finished` or `not_found`. Only force cancels a workflow after its pivot (`too_late`), and a
-    /// compensation, a final step or a started pivot (`protected`).
+    /// `cancelled`, `requested`, `already_finished` or `not_found`. Only force cancels a workflow after its pivot
+    /// (`too_late`), and a compensation, a final step or a started pivot (`protected`).
     outcome: &'static str,
     /// The status of a task that was already finished.
     status: Option<Status>,

@@ -80,8 +80,8 @@ impl Access {
         Self { tasks: Some(tasks.into_iter().map(Into::into).collect()), ..Self::new(name, Role::Submit) }
     }
 
-    /// Restricts the visitor to enqueuing tasks in these groups, and so also sets the [`Role::Submit`] role. A name that
-    /// ends in `*` stands for all groups that start with the text before it.
+    /// Restricts the visitor to enqueuing tasks in these groups, and so also sets the [`Role::Submit`] role. A name
+    /// that ends in `*` stands for all groups that start with the text before it.
     ///
     /// All callers share the limits and the order of a group. Without this restriction, one tenant can fill another
     /// tenant's group, or hold it with a dead letter. With it, the visitor cannot enqueue a task that has no group, or
@@ -302,7 +302,8 @@ fn bearer_token(request: &Parts) -> Option<&str> {
 
 /// Returns true if a request shows any sign of having passed through a proxy.
 fn is_proxied(request: &Parts) -> bool {
-    // Besides the standard headers, this covers families such as `X-Forwarded-Host`, `X-Real-IP` and `CF-Connecting-IP`.
+    // Besides the standard headers, this covers families such as `X-Forwarded-Host`, `X-Real-IP` and
+    // `CF-Connecting-IP`.
     let is_proxy_header = |name: &str| {
         matches!(name, "via" | "cdn-loop")
             || name.contains("forwarded")

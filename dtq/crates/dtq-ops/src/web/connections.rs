@@ -1,7 +1,8 @@
 //! Limits the open connections of the built-in server, so that slow clients cannot lock out probes and other visitors.
 //!
-//! When all slots are in use, a new connection takes the slot of the oldest unprotected one. A connection becomes protected
-//! when a request on it is authenticated. Some slots are never protected, so a new connection always gets one.
+//! When all slots are in use, a new connection takes the slot of the oldest unprotected one. A connection becomes
+//! protected when a request on it is authenticated. Some slots are never protected, so a new connection always gets
+//! one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,5 @@
-//! A server for the HTTP API. It has a thread of its own, so that handlers that block the worker's threads do not delay it.
+//! A server for the HTTP API. It has a thread of its own, so that handlers that block the worker's threads do not delay
+//! it.
 
 use std::net::TcpListener as StdListener;
 use std::pin::pin;
@@ -117,8 +118,8 @@ async fn run(listener: &TcpListener, router: Router, stopping: &CancellationToke
     let _ = tokio::time::timeout(STOP_TIMEOUT, open.wait()).await;
 }
 
-/// Answers the requests of one connection. Errors concern this client alone: it closed the connection, or it does not speak
-/// HTTP.
+/// Answers the requests of one connection. Errors concern this client alone: it closed the connection, or it does not
+/// speak HTTP.
 async fn serve(stream: TcpStream, router: Router, slot: &Arc<Slot>, stopping: &CancellationToken) {
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: Request<Incoming>| {

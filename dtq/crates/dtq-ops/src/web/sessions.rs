@@ -1,9 +1,9 @@
 //! The login sessions of the dashboard.
 //!
 //! A browser's cookie is `OWNER.TOKEN`: an id of the API key, and a random token. The store has a hash of the token, so
-//! every server recognizes the session, and logging out ends it on all of them. Neither the cookie nor the store reveals
-//! the key, and neither the store nor the settings reveal a cookie. The role always comes from the server's current keys,
-//! so removing a key ends its sessions.
+//! every server recognizes the session, and logging out ends it on all of them. Neither the cookie nor the store
+//! reveals the key, and neither the store nor the settings reveal a cookie. The role always comes from the server's
+//! current keys, so removing a key ends its sessions.
 
 use std::time::Duration;
 

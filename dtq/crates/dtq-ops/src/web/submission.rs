@@ -1,7 +1,8 @@
 //! Enqueues tasks for remote callers, who may repeat a request and may not trust each other.
 //!
-//! A task without an idempotency key gets one from the token of its request, so a repeated request creates no second task.
-//! Every submitted task therefore has an idempotency key, and the [`Namespace`] of that key identifies its submitter.
+//! A task without an idempotency key gets one from the token of its request, so a repeated request creates no second
+//! task. Every submitted task therefore has an idempotency key, and the [`Namespace`] of that key identifies its
+//! submitter.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ const TOKEN_RETENTION: Duration = Duration::from_secs(300);
 
 /// The prefix of one submitter's idempotency keys and unique keys.
 ///
-/// Keys of different namespaces never collide, so a submitter cannot find, replace or suppress another caller's task. The
-/// client refuses all other keys with such a prefix, so a task with one was enqueued by that submitter.
+/// Keys of different namespaces never collide, so a submitter cannot find, replace or suppress another caller's task.
+/// The client refuses all other keys with such a prefix, so a task with one was enqueued by that submitter.
 pub(crate) struct Namespace(String);
 
 impl Namespace {

@@ -1,7 +1,8 @@
 -- `AdminStore::act`.
 --
--- For each task, `act` asks `refusal` whether the action applies, and then calls `apply_action`. A dry run only asks. An outcome
--- is an object such as {"outcome": "unchangeable", "other": "reclaimed"}. Its name may be a status to which the action does not apply.
+-- For each task, `act` asks `refusal` whether the action applies, and then calls `apply_action`. A dry run only asks.
+-- An outcome is an object such as {"outcome": "unchangeable", "other": "reclaimed"}. Its name may be a status to which
+-- the action does not apply.
 
 -- A `TaskAction`, as `action_fields` in dtq-core writes it. It applies only to tasks that have one of `statuses`.
 CREATE TYPE action AS (
@@ -12,7 +13,8 @@ CREATE TYPE action AS (
 CREATE FUNCTION outcome(_name text, _other text DEFAULT NULL) RETURNS jsonb STABLE
 RETURN jsonb_build_object('outcome', _name, 'other', _other);
 
--- Returns why a task cannot be requeued, or NULL if it can. `payload_hash` is set only if the requeue brings new arguments.
+-- Returns why a task cannot be requeued, or NULL if it can. `payload_hash` is set only if the requeue brings new
+-- arguments.
 CREATE FUNCTION refusal_of_requeue(_task tasks, _action action) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _merges boolean := _task.ordering IS NOT DISTINCT FROM 'merge';

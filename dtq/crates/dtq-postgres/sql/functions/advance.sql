@@ -1,8 +1,8 @@
 -- `StepStore::advance`, which states the rules.
 --
--- `advance` appends a workflow's new commands to its history, and enqueues their steps. A step usually creates its task. If
--- another task owns its key, the step *shares* that task, or fails. `steps` records which steps wait for a task, and `parents`
--- which step created it.
+-- `advance` appends a workflow's new commands to its history, and enqueues their steps. A step usually creates its
+-- task. If another task owns its key, the step *shares* that task, or fails. `steps` records which steps wait for a
+-- task, and `parents` which step created it.
 
 -- A `WorkflowStep`.
 CREATE TYPE new_step AS (
@@ -142,7 +142,8 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- A *plain* batch has new steps in one queue, without keys or orders. Any other batch has one call. See `batch_json` in steps.rs.
+-- A *plain* batch has new steps in one queue, without keys or orders. Any other batch has one call. See `batch_json` in
+-- steps.rs.
 CREATE FUNCTION enqueue_steps(_batches jsonb, _payloads bytea[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _batch record;
@@ -171,8 +172,8 @@ BEGIN
     PERFORM record_ends(_ends);
 END $$;
 
--- Returns false if the write is refused, because the worker has lost its lease, has an outdated history, or has missed a
--- cancellation or a signal. Returns NULL if another queue is locked, and the entry point then repeats the call.
+-- Returns false if the write is refused, because the worker has lost its lease, has an outdated history, or has missed
+-- a cancellation or a signal. Returns NULL if another queue is locked, and the entry point then repeats the call.
 CREATE FUNCTION advance(_queue queues, _request jsonb, _attachments bytea[]) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _lease lease := jsonb_populate_record(NULL::lease, _request);

@@ -29,7 +29,8 @@ BEGIN
     RETURN CASE WHEN jsonb_typeof(_value) <> _kind THEN 'a JSON ' || _kind END;
 END $$;
 
--- Matches a call's arguments to the task's definition, or raises an error. The messages quote no value, because the server logs them.
+-- Matches a call's arguments to the task's definition, or raises an error. The messages quote no value, because the
+-- server logs them.
 CREATE FUNCTION checked_arguments(_definition jsonb, _given jsonb, OUT _arguments argument[]) LANGUAGE plpgsql AS $$
 DECLARE
     _max_payload constant int := 1 << 20;  -- the default of `ClientLimits::max_payload`
@@ -62,7 +63,8 @@ BEGIN
     END LOOP;
 END $$;
 
--- Returns why arguments or a signal cannot be stored, or NULL if they can. See `stored_secrets::reject` and `codec::MAX_DEPTH`.
+-- Returns why arguments or a signal cannot be stored, or NULL if they can. See `stored_secrets::reject` and
+-- `codec::MAX_DEPTH`.
 CREATE FUNCTION json_error(_value jsonb, _max_bytes int) RETURNS text IMMUTABLE
 RETURN CASE WHEN octet_length(_value::text) > _max_bytes THEN format('the JSON exceeds %s bytes; store the data in a table, and pass its id', _max_bytes)
             WHEN _value @? 'strict $.**{120}' THEN 'the JSON is nested 120 levels deep; flatten it'
@@ -93,7 +95,8 @@ BEGIN
     RETURN _value::text;
 END $$;
 
--- Like `canonical::payload_hash`. This is FNV-1a, whose prime is 2^40 + 435, in two halves because a `bigint` does not wrap.
+-- Like `canonical::payload_hash`. This is FNV-1a, whose prime is 2^40 + 435, in two halves because a `bigint` does not
+-- wrap.
 CREATE FUNCTION payload_hash(_arguments jsonb) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _mask constant bigint := (1::bigint << 32) - 1;
@@ -137,7 +140,8 @@ BEGIN
     END IF;
     FOR _index IN 2..cardinality(_parts) BY 2 LOOP
         _text := value #>> '{}' FROM unnest(_arguments) WHERE _parts[_index] IN (name, '_' || name) AND is_plain_type(type);
-        -- Every value but the last escapes the character that follows it, so that different arguments yield different keys.
+        -- Every value but the last escapes the character that follows it, so that different arguments yield different
+        -- keys.
         IF _index + 1 < cardinality(_parts) THEN
             _separator := replace(left(_parts[_index + 1], 1), _backslash, '');
             _text := replace(replace(_text, _backslash, _backslash || _backslash), _separator, _backslash || _separator);

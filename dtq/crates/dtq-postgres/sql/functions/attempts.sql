@@ -6,7 +6,8 @@ CREATE FUNCTION leased_task(_lease lease) RETURNS SETOF tasks LANGUAGE sql STABL
     SELECT * FROM tasks WHERE id = id_of(_lease.id) AND (public_id, lease, attempt) = (_lease.id, _lease.lease, _lease.attempt)
 $$;
 
--- Waits for no lock. Returns NULL for a lease that is lost. One that is not `renewed` was locked, and must be sent again.
+-- Waits for no lock. Returns NULL for a lease that is lost. One that is not `renewed` was locked, and must be sent
+-- again.
 CREATE FUNCTION renew(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _lease_ms bigint := _request -> 'lease_ms';
@@ -15,8 +16,8 @@ DECLARE
     _replies json[] := '{}';
 BEGIN
     FOR _own IN SELECT * FROM jsonb_populate_recordset(NULL::lease, _request -> 'leases') LOOP
-        -- No lease may end before the queue's mark (bounds.sql). That matters only after the clock was set back, and `restart_waits`
-        -- then shortens the lease.
+        -- No lease may end before the queue's mark (bounds.sql). That matters only after the clock was set back, and
+        -- `restart_waits` then shortens the lease.
         UPDATE tasks SET lease_ms = _lease_ms, lease_until = greatest(clock() + millis(_lease_ms), (SELECT (mark).at FROM queue_with_id(queue)))
         WHERE id = (SELECT id FROM tasks WHERE id = id_of(_own.id)
                     AND (public_id, lease, attempt, worker) = (_own.id, _own.lease, _own.attempt, _request ->> 'worker')
@@ -29,7 +30,8 @@ BEGIN
     RETURN to_json(_replies);
 END $$;
 
--- `TransactionStore::has_completed`: NULL if the task is deleted. It is STABLE, so all its statements have one snapshot.
+-- `TransactionStore::has_completed`: NULL if the task is deleted. It is STABLE, so all its statements have one
+-- snapshot.
 CREATE FUNCTION has_completed(_lease lease) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
     IF was_completed(_lease.id, _lease.lease) OR EXISTS (SELECT FROM requests WHERE (task, lease) = (_lease.id, _lease.lease)) THEN
@@ -50,7 +52,8 @@ BEGIN
         FROM jsonb_to_recordset(_attempts) AS attempt (lease lease)));
 END $$;
 
--- Returns the running tasks whose cancellation was requested. `after` has the last number that the caller saw in each queue.
+-- Returns the running tasks whose cancellation was requested. `after` has the last number that the caller saw in each
+-- queue.
 CREATE FUNCTION read_cancellations(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN coalesce(json_agg(page), '[]') FROM queues, LATERAL (

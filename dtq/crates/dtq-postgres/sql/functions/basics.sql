@@ -2,10 +2,13 @@
 --
 -- All files use these idioms:
 --
--- - Statuses are ordered. `< 'queued'` is delayed, retrying or waiting, `<= 'running'` is unfinished, `> 'running'` is finished.
--- - A NULL limit means no limit. `least` and `greatest` ignore NULL, whereas `int8larger` and its relatives return NULL.
+-- - Statuses are ordered. `< 'queued'` is delayed, retrying or waiting, `<= 'running'` is unfinished, `> 'running'` is
+--   finished.
+-- - A NULL limit means no limit. `least` and `greatest` ignore NULL, whereas `int8larger` and its relatives return
+--   NULL.
 -- - A STRICT function does nothing if an argument is NULL.
--- - `(SELECT true .. LIMIT 1)` is an EXISTS that the planner cannot turn into a join. `OFFSET 0` keeps a subquery separate, too.
+-- - `(SELECT true .. LIMIT 1)` is an EXISTS that the planner cannot turn into a join. `OFFSET 0` keeps a subquery
+--   separate, too.
 -- - An expression such as `nullif(name, '')` or `coalesce(position, 0)` selects the index on that expression.
 -- - `#>> '{}'` converts a JSON string to text. Elsewhere, `'{}'` is an empty array or object.
 -- - `_value := expression FROM ..` and `RETURN expression FROM ..` are queries, which yield NULL if there is no row.
@@ -13,11 +16,13 @@
 --
 -- contracts.sql lists the settings, error codes, locks and constants that connect the files.
 
--- Returns the store's time, in whole milliseconds. Read it after taking a lock, so that successive holders see the time advance.
+-- Returns the store's time, in whole milliseconds. Read it after taking a lock, so that successive holders see the time
+-- advance.
 CREATE FUNCTION clock() RETURNS timestamptz
 RETURN coalesce(nullif(current_setting('dtq.test_time', true), '')::timestamptz, date_bin('1 ms', clock_timestamp(), 'epoch'));
 
--- Converts a time of a row in `requests` to that clock, and NULL to the present. A test's clock stands still until the row is applied.
+-- Converts a time of a row in `requests` to that clock, and NULL to the present. A test's clock stands still until the
+-- row is applied.
 CREATE FUNCTION time_of(_at timestamptz) RETURNS timestamptz
 RETURN CASE WHEN current_setting('dtq.test_time', true) <> '' THEN clock() ELSE least(_at, clock()) END;
 

@@ -1,22 +1,23 @@
 -- Keeps claims fast while vacuum cannot remove dead rows, such as during a backup or a long transaction.
 --
--- Each task leaves dead entries at the front of the indexes that claims read. So while there are many, the cleanup records in the row
--- of a busy queue where the live entries begin, and scans start at these *bounds*:
+-- Each task leaves dead entries at the front of the indexes that claims read. So while there are many, the cleanup
+-- records in the row of a busy queue where the live entries begin, and scans start at these *bounds*:
 --
 --   `min_positions`  the queued tasks of each level; a group has its own bound in `turns`
 --   `min_by_name`    the queued tasks of each frequent name, so that its backlog does not keep the bounds of others low
 --   `min_time`       the ends of leases, timers, resumptions, and the deletion of records and keys
 --   `min_change`     the rows of `changes` and `requests`
 --
--- No live row may be below a bound. So these positions come from `numbers`, and no transition writes a time from before its call,
--- apart from a `resume_at` of '-infinity', which has its own scan. But calls without the queue's lock commit in any order, so a bound
--- rises in two phases. One cleanup records a *mark*: the time, the value of `numbers`, and the calls that are running. Once those calls
--- have ended, nothing can write below the mark, and a later cleanup raises the bounds at most to it.
+-- No live row may be below a bound. So these positions come from `numbers`, and no transition writes a time from before
+-- its call, apart from a `resume_at` of '-infinity', which has its own scan. But calls without the queue's lock commit
+-- in any order, so a bound rises in two phases. One cleanup records a *mark*: the time, the value of `numbers`, and the
+-- calls that are running. Once those calls have ended, nothing can write below the mark, and a later cleanup raises the
+-- bounds at most to it.
 --
 -- `turns` has no such order. Its few live rows move to a new *generation* instead, which leaves the dead ones behind.
 
--- Returns true if `tasks` has many dead rows. Reads the statistics only every ten seconds, because Postgres 14 has to ask another
--- process for them.
+-- Returns true if `tasks` has many dead rows. Reads the statistics only every ten seconds, because Postgres 14 has to
+-- ask another process for them.
 CREATE FUNCTION needs_bounds(_queue queues) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF date_bin('10 s', cleanup_time(_queue.id), 'epoch') = date_bin('10 s', clock(), 'epoch') THEN
@@ -39,12 +40,13 @@ RETURN CASE WHEN _queue.min_positions IS NULL THEN last_level() - first_level() 
 CREATE FUNCTION min_position_of_name(_queue queues, _level int, _name text) RETURNS bigint IMMUTABLE
 RETURN greatest(min_position(_queue, _level), (_queue.min_by_name -> _name ->> _level::text)::bigint);
 
--- Returns how far ahead to look for timers. A task that starts before its time to live ends leaves a dead entry in the future,
--- so a queue with a recent mark looks only a few seconds ahead.
+-- Returns how far ahead to look for timers. A task that starts before its time to live ends leaves a dead entry in the
+-- future, so a queue with a recent mark looks only a few seconds ahead.
 CREATE FUNCTION horizon(_queue queues, _now timestamptz) RETURNS timestamptz STABLE
 RETURN CASE WHEN _now < (_queue.mark).at + interval '5 s' THEN (_queue.mark).at + interval '10 s' ELSE 'infinity' END;
 
--- Each mark and each cleanup leaves a dead version of its row. Reading the index backwards usually finds the latest one first.
+-- Each mark and each cleanup leaves a dead version of its row. Reading the index backwards usually finds the latest one
+-- first.
 CREATE FUNCTION queue_with_id(_id int) RETURNS SETOF queues LANGUAGE sql STABLE AS $$
     SELECT * FROM queues WHERE id BETWEEN _id AND _id ORDER BY id DESC LIMIT 1
 $$;
@@ -84,13 +86,15 @@ CREATE FUNCTION timer_of(_due_at timestamptz, _expires_at timestamptz, _earliest
 RETURN least(_due_at, timestamptz_larger(_expires_at, _earliest));
 
 -- Returns the other calls that may write without the lock of their queue. They hold a table lock that blocks nothing.
--- An application's transaction keeps that lock when it is prepared, but has no process then, so it is listed as 'prepared'.
+-- An application's transaction keeps that lock when it is prepared, but has no process then, so it is listed as
+-- 'prepared'.
 CREATE FUNCTION running_calls() RETURNS text[]
 RETURN ARRAY(SELECT DISTINCT CASE WHEN pid IS NULL THEN 'prepared' ELSE virtualtransaction END FROM pg_locks
              WHERE relation = to_regclass('cleanups') AND mode = 'RowShareLock' AND pid IS DISTINCT FROM pg_backend_pid()
                AND database = (SELECT oid FROM pg_database WHERE datname = current_database()));
 
--- Returns the position of the first queued task of each level, or at most the mark. Only the tasks that take no turns count.
+-- Returns the position of the first queued task of each level, or at most the mark. Only the tasks that take no turns
+-- count.
 CREATE FUNCTION first_positions(_queue queues) RETURNS bigint[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
@@ -99,7 +103,8 @@ BEGIN
         FROM generate_series(first_level(), last_level()) AS own);
 END $$;
 
--- Returns the new `min_by_name`, for the levels that have a backlog. It finds frequent names by sampling a task from each recent change.
+-- Returns the new `min_by_name`, for the levels that have a backlog. It finds frequent names by sampling a task from
+-- each recent change.
 CREATE FUNCTION first_positions_by_name(_queue queues) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _max_names constant int := 64;
@@ -128,8 +133,8 @@ BEGIN
         (SELECT expires_at FROM keys WHERE queue = _queue.id AND expires_at BETWEEN _queue.min_time AND _until ORDER BY expires_at LIMIT 1));
 END $$;
 
--- Moves the turns of a queue to a new generation if the move is cheap compared with its recent work, and fits into one call.
--- Returns their generation, which is the queue's event count at their last move.
+-- Moves the turns of a queue to a new generation if the move is cheap compared with its recent work, and fits into one
+-- call. Returns their generation, which is the queue's event count at their last move.
 CREATE FUNCTION next_generation(_queue queues, _events bigint) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
     _events_per_turn constant int := 16;

@@ -1,7 +1,7 @@
 -- Cancels tasks, workflows and steps.
 --
--- A cancelled step *leaves* a task that another caller needs, and the task continues. Otherwise the step *drops* the task, which
--- cancels it. If a new caller joins before that cancellation is complete, the task is *revived*.
+-- A cancelled step *leaves* a task that another caller needs, and the task continues. Otherwise the step *drops* the
+-- task, which cancels it. If a new caller joins before that cancellation is complete, the task is *revived*.
 
 -- Returns true for a cleanup, and for a pivot that has started.
 CREATE FUNCTION is_protected(_task tasks, _parent parents) RETURNS boolean IMMUTABLE
@@ -53,7 +53,8 @@ BEGIN
     RETURN finish(add_failure(_task, failure_of(_task, 'cancelled', _reason)), 'cancelled');
 END $$;
 
--- A started workflow learns of the request from its history. It then cancels its steps, and compensates unless it is forced.
+-- A started workflow learns of the request from its history. It then cancels its steps, and compensates unless it is
+-- forced.
 CREATE FUNCTION cancel_workflow(_task tasks, _reason text, _force boolean) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     _is_first_request boolean := _task.cancel_reason IS NULL;
@@ -109,7 +110,8 @@ DECLARE
                                     OR EXISTS (SELECT FROM steps WHERE task = _step.task AND position <> _step.position);
     _needs_outcome boolean := _step.is_pivot OR _mode = 'unless_started';
 BEGIN
-    -- The task continues for its other callers. A pivot or an undoable step keeps waiting for the outcome, unless it is forced.
+    -- The task continues for its other callers. A pivot or an undoable step keeps waiting for the outcome, unless it is
+    -- forced.
     IF _is_needed_by_others AND NOT _step.has_dropped THEN
         IF _mode = 'force' OR NOT _step.is_pivot AND _parent.kind IS DISTINCT FROM 'undoable' THEN
             PERFORM leave_task(_step, _task, _reason);

@@ -1,10 +1,11 @@
 -- Counts and events, without a row that every transaction writes.
 --
 -- A transition only inserts into `changes`. Now and then, one transaction moves the committed changes to `totals` and
--- `event_batches`. Events get their numbers there, so a cursor misses none, although transactions commit in any order. Nothing
--- depends on transaction ids, which a restore would change.
+-- `event_batches`. Events get their numbers there, so a cursor misses none, although transactions commit in any order.
+-- Nothing depends on transaction ids, which a restore would change.
 
--- Records that a task has left the count `_was` and joined the count `_became`. Either may be NULL, and so may `_event`.
+-- Records that a task has left the count `_was` and joined the count `_became`. Either may be NULL, and so may
+-- `_event`.
 CREATE FUNCTION record_change(_task tasks, _event text, _was status DEFAULT NULL, _became status DEFAULT NULL,
                               _prunable_bytes bigint DEFAULT NULL) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -48,8 +49,8 @@ BEGIN
     RETURN coalesce(sum(value::bigint), 0) FROM jsonb_each(counts_of(_queue)) WHERE key IN ('delayed', 'retrying', 'waiting', 'queued');
 END $$;
 
--- Moves a batch of changes to `totals` and `event_batches`, and trims the event log. Returns false if changes may be left. Queue
--- 0 is the log of worker events.
+-- Moves a batch of changes to `totals` and `event_batches`, and trims the event log. Returns false if changes may be
+-- left. Queue 0 is the log of worker events.
 CREATE FUNCTION sum_up_changes(_queue int, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _max_changes constant int := 4096;

@@ -1,7 +1,8 @@
 -- A *chore* is work that a call does for others, with the lock of its queue. No single item can stop that queue.
 --
--- Chores get a small part of the call's time, and the next call continues them. If one fails or outlasts the call, its items are tried
--- one by one. An item that fails alone is *set aside*: all scans skip it, `probe` reports it, and a later cleanup brings it back.
+-- Chores get a small part of the call's time, and the next call continues them. If one fails or outlasts the call, its
+-- items are tried one by one. An item that fails alone is *set aside*: all scans skip it, `probe` reports it, and a
+-- later cleanup brings it back.
 
 -- The items are the ids of tasks, or the numbers of requests. The cleanup has the item 0.
 CREATE TYPE chore AS (kind text, items bigint[]);

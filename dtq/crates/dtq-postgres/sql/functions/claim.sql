@@ -1,10 +1,11 @@
 -- `TaskStore::claim` and `TaskStore::next_work`. Claims also do the chores of their queue, so there is no leader.
 --
--- `claim` takes no queue lock if it only has to start the first tasks, so such claims run in parallel. Anything else goes through
--- `claim_with_lock`: redeliveries, timers, reclaims, limits, groups and suspects. selection.sql chooses the tasks.
+-- `claim` takes no queue lock if it only has to start the first tasks, so such claims run in parallel. Anything else
+-- goes through `claim_with_lock`: redeliveries, timers, reclaims, limits, groups and suspects. selection.sql chooses
+-- the tasks.
 
--- Returns when a claim must next promote a task, let one expire, return a schedule, or release a group that a dead letter holds.
--- The result is at most `_until`. It is NULL instead of 'infinity'.
+-- Returns when a claim must next promote a task, let one expire, return a schedule, or release a group that a dead
+-- letter holds. The result is at most `_until`. It is NULL instead of 'infinity'.
 CREATE FUNCTION first_timer(_queue queues, _until timestamptz) RETURNS timestamptz LANGUAGE plpgsql AS $$
 BEGIN
     RETURN least(min(timer_at), nullif(_until, 'infinity'),
@@ -127,7 +128,8 @@ END $$;
 -- How often a worker with free slots looks at lost tasks and suspects that it could not take.
 CREATE FUNCTION reclaim_interval_ms() RETURNS int IMMUTABLE RETURN 1000;
 
--- Returns NULL if the claim must be rolled back, because a cancellation or a change of one of its tasks is not applied yet.
+-- Returns NULL if the claim must be rolled back, because a cancellation or a change of one of its tasks is not applied
+-- yet.
 CREATE FUNCTION claim_reply(_queue queues, _claim claim, _report claim_report) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _tasks json;
@@ -232,7 +234,8 @@ BEGIN
     END IF;
 
     _claim := note_restrictions(_claim, _queue);
-    -- More timers are due. Selection by name ends the expired tasks that it meets, which every claim would otherwise read past.
+    -- More timers are due. Selection by name ends the expired tasks that it meets, which every claim would otherwise
+    -- read past.
     IF _timer <= clock() THEN
         _claim.by_name := true;
     END IF;
@@ -294,7 +297,8 @@ BEGIN
     _reply := claim_reply(_queue, _claim, _report);
 END $$;
 
--- Returns when a claim that skips some names has work. `_with_checks` adds the checks for lost tasks, suspects and items set aside.
+-- Returns when a claim that skips some names has work. `_with_checks` adds the checks for lost tasks, suspects and
+-- items set aside.
 CREATE FUNCTION next_work_in(_queue queues, _unknown text[], _with_checks boolean) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _next_check timestamptz := clock() + millis(reclaim_interval_ms());

@@ -128,13 +128,15 @@ BEGIN
     RETURN cleaned_at FROM last_cleanup(_queue);
 END $$;
 
--- Cleans up if a pause has passed since the last time. `_cleaned_at` is from the start of the call, and usually saves reading that again.
+-- Cleans up if a pause has passed since the last time. `_cleaned_at` is from the start of the call, and usually saves
+-- reading that again.
 CREATE FUNCTION clean_up_after(_pause interval, _queue int, _cleaned_at timestamptz, _events_to_keep bigint,
                                _deletes_records boolean DEFAULT true) RETURNS boolean
 RETURN is_within(_pause, _cleaned_at) OR is_within(_pause, cleanup_time(_queue)) OR clean_up(_queue, _events_to_keep, _deletes_records);
 
--- A queue may have no worker, so the calls that add tasks also clean up. The pause is short under a depth limit, because each enqueue
--- then reads all changes since the last cleanup. A plain enqueue leaves the records to others, because they can take long.
+-- A queue may have no worker, so the calls that add tasks also clean up. The pause is short under a depth limit,
+-- because each enqueue then reads all changes since the last cleanup. A plain enqueue leaves the records to others,
+-- because they can take long.
 CREATE FUNCTION clean_up_after_enqueue(_queue queues, _cleaned_at timestamptz, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _pause interval := CASE WHEN _queue.max_depth IS NULL THEN interval '5 s' ELSE '200 ms' END;
@@ -150,8 +152,9 @@ CREATE FUNCTION prunable_records(_queue int, _from timestamptz) RETURNS SETOF ta
     ORDER BY coalesce(delete_at, 'infinity'), id
 $$;
 
--- Returns the `delete_at` of the first prunable record. That index has no bound, because a new record may have a shorter
--- retention than all others. So a queue with many dead rows continues from its last result, and starts over once a minute.
+-- Returns the `delete_at` of the first prunable record. That index has no bound, because a new record may have a
+-- shorter retention than all others. So a queue with many dead rows continues from its last result, and starts over
+-- once a minute.
 CREATE FUNCTION first_to_prune(_queue queues) RETURNS timestamptz LANGUAGE plpgsql AS $$
 DECLARE
     _last timestamptz := (SELECT pruned_from FROM cleanups WHERE queue = _queue.id AND (_queue.mark).at IS NOT NULL
@@ -161,8 +164,8 @@ BEGIN
                     (SELECT delete_at FROM prunable_records(_queue.id, '-infinity') LIMIT 1));
 END $$;
 
--- Frees a batch of finished records while they exceed `keep` bytes. A task with a key loses only its payload, because duplicate
--- calls need its record.
+-- Frees a batch of finished records while they exceed `keep` bytes. A task with a key loses only its payload, because
+-- duplicate calls need its record.
 CREATE FUNCTION prune(_queue queues, _request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz;
@@ -179,7 +182,8 @@ BEGIN
         RETURN json_build_object('tasks', 0, 'freed_bytes', 0, 'kept_bytes', greatest(_before, 0));
     END IF;
     -- This may have to pass many dead entries, so it comes before the lock.
-    -- An operator expects an exact result, while a worker prunes again soon, and can take the shortcut of `first_to_prune`.
+    -- An operator expects an exact result, while a worker prunes again soon, and can take the shortcut of
+    -- `first_to_prune`.
     _first := CASE WHEN _request ? 'audit' THEN '-infinity' ELSE first_to_prune(_queue) END;
     _queue := lock_queue(_queue.id);
     _now := clock();

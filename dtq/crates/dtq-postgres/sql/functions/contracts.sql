@@ -23,13 +23,14 @@
 --   object_in_use                     It returns `Refused`, too.
 --   transaction_resolution_unknown    It returns `Unreachable`, and reports that the call may have been applied.
 --
--- The errors of transactions.sql and interface.sql, such as DQ002 for a rejected completion, go to the application's driver instead.
+-- The errors of transactions.sql and interface.sql, such as DQ002 for a rejected completion, go to the application's
+-- driver instead.
 --
 -- queues.sql has the order of locks. These locks have a counterpart in another file:
 --
 --   a running task  `commit_request` takes FOR KEY SHARE while a completion commits. Before a lease ends, `try_lock_lease`,
---                   `reclaim_if_lost` and `settle_successes` take FOR UPDATE, which conflicts with it. `lock_task` and `renew` take
---                   FOR NO KEY UPDATE, which does not.
+--                   `reclaim_if_lost` and `settle_successes` take FOR UPDATE, which conflicts with it. `lock_task` and
+--                   `renew` take FOR NO KEY UPDATE, which does not.
 --   cleanups        `begin_without_lock` and `commit_request` take ROW SHARE on the table, only so that `running_calls` finds them.
 
 -- The constants of dtq-core. Days are written as hours, because the length of a day depends on the time zone.

@@ -1,7 +1,7 @@
 -- `TaskStore::enqueue`.
 --
--- Calls are inserted together, in one statement. Only those that may meet another task or the depth limit are handled one by one.
--- The *outcome* of a call is one of these JSON values:
+-- Calls are inserted together, in one statement. Only those that may meet another task or the depth limit are handled
+-- one by one. The *outcome* of a call is one of these JSON values:
 --
 --   "default:5-1700000000000-17"                              the id of its new task
 --   {"owner": .., "other_arguments": .., "in_progress": ..}  the task that owns its key
@@ -27,7 +27,8 @@ RETURN greatest(_now, _now + millis(_call.delay_ms), from_millis(_call.due_at_ms
 CREATE FUNCTION expiry_of(_call call, _now timestamptz) RETURNS timestamptz STABLE
 RETURN _now + millis(_call.ttl_ms - coalesce(_call.age_ms, 0));
 
--- Inserts tasks whose keys are free, and returns their ids. With `_must_wait`, they wait for an earlier task (order.sql).
+-- Inserts tasks whose keys are free, and returns their ids. With `_must_wait`, they wait for an earlier task
+-- (order.sql).
 CREATE FUNCTION insert_tasks(_queue queues, _calls call[], _payloads bytea[], _must_wait boolean DEFAULT false) RETURNS text[]
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -87,7 +88,8 @@ DECLARE
     _now timestamptz := clock();
     _must_wait boolean := false;
 BEGIN
-    -- A merging call with a delay is `delayed` first, and `promote` lets it wait. Without an order, both comparisons are NULL.
+    -- A merging call with a delay is `delayed` first, and `promote` lets it wait. Without an order, both comparisons
+    -- are NULL.
     IF _call.ordering <> 'merge' OR _call.ordering = 'merge' AND due_time(_call, _now) = _now THEN
         _must_wait := last_in_order(_queue.id, _call.ordering, order_key(_call.ordering, _call.unique_key, coalesce(_call.group_name, '')),
                                 _call.name) IS NOT NULL;
@@ -138,8 +140,9 @@ BEGIN
                 WHERE (queue, merges, key) = (_queue, ordering = 'merge', order_key(ordering, unique_key, coalesce(group_name, ''))) LIMIT 1)));
 END $$;
 
--- Returns the outcome of each call. `_one_by_one` has the ascending indexes of the calls that need their own checks. `_depth` is
--- the depth of the queue, or NULL if no depth limit applies. After `_deadline`, the remaining calls are left out.
+-- Returns the outcome of each call. `_one_by_one` has the ascending indexes of the calls that need their own checks.
+-- `_depth` is the depth of the queue, or NULL if no depth limit applies. After `_deadline`, the remaining calls are
+-- left out.
 CREATE FUNCTION insert_calls(_queue queues, _calls call[], _payloads bytea[], _one_by_one int[], _depth bigint,
                              _deadline timestamptz DEFAULT NULL) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE

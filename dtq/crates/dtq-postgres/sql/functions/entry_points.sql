@@ -1,5 +1,6 @@
--- Each operation of the store has an *entry point*, such as the procedure `run_claim`, and each call is one `CALL` of it. The entry
--- points are made from one template, at the end of this file. contracts.sql explains their settings and their error codes.
+-- Each operation of the store has an *entry point*, such as the procedure `run_claim`, and each call is one `CALL` of
+-- it. The entry points are made from one template, at the end of this file. contracts.sql explains their settings and
+-- their error codes.
 
 -- A program can use the store if its own schema version is between this one and `installed_version`.
 CREATE FUNCTION oldest_version() RETURNS int RETURN @oldest_version@;
@@ -15,7 +16,8 @@ BEGIN
     ELSIF _version < oldest_version() THEN
         RAISE 'it has schema version @version@, which no longer serves this version of dtq; upgrade this program' USING ERRCODE = 'DQ000';
     ELSIF current_setting('statement_timeout') <> '0' THEN
-        -- A lock must time out before the statement does, because only a lock timeout tells the client that nothing was changed.
+        -- A lock must time out before the statement does, because only a lock timeout tells the client that nothing was
+        -- changed.
         _time_limit_ms := least(_time_limit_ms, date_part('epoch', current_setting('statement_timeout')::interval) * 750);
     END IF;
     _unused := ARRAY[set_config('lock_timeout', _time_limit_ms::text, true), set_test_time(_test_time)];
@@ -112,9 +114,9 @@ FOR _operation IN SELECT * FROM (VALUES
 ) AS operations (names, queues, statements), string_to_table(names, ' ') AS name
 LOOP
 
--- An entry point commits before it replies, so no lock waits for the client. It has one transaction for each queue in which it
--- catches up, and a last one for its operation. With `must_wait`, the operation has not run, and the client sends the call again.
--- `work` has the messages for the workers in the caller's process.
+-- An entry point commits before it replies, so no lock waits for the client. It has one transaction for each queue in
+-- which it catches up, and a last one for its operation. With `must_wait`, the operation has not run, and the client
+-- sends the call again. `work` has the messages for the workers in the caller's process.
 --
 -- From each commit until `begin_call`, the search path is the caller's, so names are qualified there.
 EXECUTE format($template$

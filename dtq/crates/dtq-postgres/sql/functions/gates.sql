@@ -1,12 +1,13 @@
--- Evaluates limits. A *gate* is what the concurrency limit, the rate limit and the cooldown of one queue, task name or group together
--- permit at this moment.
+-- Evaluates limits. A *gate* is what the concurrency limit, the rate limit and the cooldown of one queue, task name or
+-- group together permit at this moment.
 --
--- Permits are counted, not stored. Only the holder of the queue's lock starts a limited task, and a concurrent settlement can only
--- lower a count.
+-- Permits are counted, not stored. Only the holder of the queue's lock starts a limited task, and a concurrent
+-- settlement can only lower a count.
 --
--- Rates use the generic cell rate algorithm (ITU-T Recommendation I.371), like `Rate` in dtq-core. `rate_used_to` is its theoretical
--- arrival time: when the next task would start if all starts were evenly spaced. `rate_used_at` is the time of the last start, and
--- `rate_interval` is the number of microseconds between two starts under the rate of that time.
+-- Rates use the generic cell rate algorithm (ITU-T Recommendation I.371), like `Rate` in dtq-core. `rate_used_to` is
+-- its theoretical arrival time: when the next task would start if all starts were evenly spaced. `rate_used_at` is the
+-- time of the last start, and `rate_interval` is the number of microseconds between two starts under the rate of that
+-- time.
 
 CREATE TYPE gate AS (
     capacity     bigint,       -- how many tasks may start now; NULL for any number
@@ -56,7 +57,8 @@ BEGIN
         _size := (_rate -> 2)::bigint * _interval;
         _used := least(div(micros_between(_rate_used_at, _rate_used_to) * _interval, _rate_interval), _size)
                  - micros_between(_rate_used_at, _now);
-        -- The result is NULL before the first start, negative after an idle period, and too large if the clock was set back.
+        -- The result is NULL before the first start, negative after an idle period, and too large if the clock was set
+        -- back.
         _used := CASE WHEN _used BETWEEN 0 AND _size THEN _used ELSE 0 END;
 
         _gate.rate := _rate;

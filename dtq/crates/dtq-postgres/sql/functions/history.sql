@@ -34,7 +34,8 @@ END $$;
 CREATE FUNCTION has_cursor(_workflow bigint, _cursor jsonb) RETURNS boolean STABLE
 RETURN cursor_at(_workflow, (_cursor -> 'position')::bigint) = _cursor;
 
--- Returns the entries after a cursor, or all if the cursor is outdated. It is STABLE, so all its statements have one snapshot.
+-- Returns the entries after a cursor, or all if the cursor is outdated. It is STABLE, so all its statements have one
+-- snapshot.
 CREATE FUNCTION read_history(_request jsonb, _now timestamptz, OUT _reply reply) LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _own workflows := workflow_of((SELECT id FROM find_task(resolve_id(_request ->> 'workflow'), _now)));
@@ -79,7 +80,8 @@ BEGIN
     END IF;
 END $$;
 
--- Suspends a workflow. If a result or a signal has arrived since its worker read the history, it is due at once instead.
+-- Suspends a workflow. If a result or a signal has arrived since its worker read the history, it is due at once
+-- instead.
 CREATE FUNCTION suspend(_task tasks, _suspension jsonb) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _own workflows := workflow_of(_task.id);

@@ -22,8 +22,8 @@ BEGIN
     EXECUTE (SELECT string_agg('DELETE FROM ' || own, '; ') FROM unnest(_tables) AS own);
 END $$;
 
--- Inserts the rows that export.rs of dtq-sqlite has written, and returns their number. The fields of the first row name the columns.
--- Instants and durations arrive as milliseconds, and bytes as hexadecimal text.
+-- Inserts the rows that export.rs of dtq-sqlite has written, and returns their number. The fields of the first row name
+-- the columns. Instants and durations arrive as milliseconds, and bytes as hexadecimal text.
 CREATE FUNCTION import_rows(_table regclass, _rows jsonb, OUT _count bigint) LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE (

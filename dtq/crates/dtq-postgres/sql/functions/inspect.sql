@@ -7,7 +7,8 @@ RETURN json_build_object(
     'retention_ms', _task.retention_ms, 'ttl_ms', _task.ttl_ms, 'dead_letter', _task.dead_letter, 'workflow', _task.workflow,
     'group', nullif(_task.group_name, ''), 'idempotency_key', _task.idempotency_key, 'unique_key', _task.unique_key,
     'ordering', _task.ordering, 'metadata', _task.metadata, 'worker', _task.worker,
-    -- The column has the fields of a `call`. The reply needs the name as `task`, and a `max_attempts` even if it is null.
+    -- The column has the fields of a `call`. The reply needs the name as `task`, and a `max_attempts` even if it is
+    -- null.
     'on_failure', _task.on_failure || jsonb_build_object('task', _task.on_failure -> 'name', 'max_attempts', _task.on_failure -> 'max_attempts'),
     'waiting_since', to_millis(_task.waiting_since), 'timer_at', to_millis(_task.timer_at), 'started_at', to_millis(_task.started_at),
     'finished_at', to_millis(_task.finished_at), 'discarded_at', to_millis(_task.discarded_at),
@@ -30,7 +31,8 @@ BEGIN
            bool_or(finished_at IS NOT NULL)
     INTO _reply.body, _reply.attachments, _has_finished_task
     FROM unnest(_ids) AS wanted, task_with_id(wanted) AS own LEFT JOIN reports ON task = id;
-    -- Other calls see a transition before it is durable, but a caller may act on a result. So the reply must wait for the disk first.
+    -- Other calls see a transition before it is durable, but a caller may act on a result. So the reply must wait for
+    -- the disk first.
     IF _has_finished_task AND has_sequence_privilege('flushes', 'UPDATE') THEN
         PERFORM set_config('dtq.needs_flush', 'on', true);
     END IF;
@@ -43,7 +45,8 @@ BEGIN
     RETURN read_records(ARRAY(SELECT id FROM find_task(_id, _now)));
 END $$;
 
--- Returns a query for the ids of a `TaskSearch`. It has a part for each range of an index, and each part ends with `_tail`.
+-- Returns a query for the ids of a `TaskSearch`. It has a part for each range of an index, and each part ends with
+-- `_tail`.
 CREATE FUNCTION search_query(_queue int, _search jsonb, _tail text) RETURNS text LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _names text[] := nullif(texts(_search -> 'names'), '{}');
@@ -94,7 +97,8 @@ BEGIN
 END $$;
 
 -- Returns the ids and the positions of a page. The order and its direction vary, so the statement is put together here.
--- Its parameters: $1 the queue, $2 the status, $3 now, $4 the cursor, $5 the limit, $6 `min_time`, $7 the tasks of the group.
+-- Its parameters: $1 the queue, $2 the status, $3 now, $4 the cursor, $5 the limit, $6 `min_time`, $7 the tasks of the
+-- group.
 CREATE FUNCTION page_of(_queue queues, _request jsonb, _after tasks, _now timestamptz) RETURNS TABLE (_id bigint, _position text)
 LANGUAGE plpgsql STABLE SET timezone = 'UTC' AS $$
 DECLARE

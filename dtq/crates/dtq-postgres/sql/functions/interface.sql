@@ -2,8 +2,9 @@
 --
 -- They run with the rights of their owner, so that each needs only its own grant. Their callers are not trusted.
 --
--- Every function that they or `commit_request` reach names the schema of its variables' types. A session resolves these only once, so
--- a caller could otherwise compile the function first, with a type of its own whose check would then run as the owner.
+-- Every function that they or `commit_request` reach names the schema of its variables' types. A session resolves these
+-- only once, so a caller could otherwise compile the function first, with a type of its own whose check would then run
+-- as the owner.
 --
 -- `reject(NULL)` does nothing, so `PERFORM reject(prefix || problem)` raises an error only if there is a problem.
 
@@ -86,8 +87,8 @@ CREATE FUNCTION checked_call(_options call, _definition jsonb, _given jsonb, OUT
 DECLARE
     _arguments @schema@.argument[] := checked_arguments(_definition, _given);
 BEGIN
-    -- A definition has the priority and the policy under the same names. Both also have a `schedule`, but in a call that is the
-    -- schedule that created it.
+    -- A definition has the priority and the policy under the same names. Both also have a `schedule`, but in a call
+    -- that is the schedule that created it.
     _call := jsonb_populate_record(_options, _definition - '{name,schedule}'::text[]);
     _call.priority := coalesce(_options.priority, _call.priority);
     -- A definition has the name of the failure handler in `task`, and a call has it in `name`.
@@ -99,8 +100,8 @@ BEGIN
     PERFORM reject(format('task "%s": ', _call.name) || call_error(_call, _definition));
 END $$;
 
--- A trigger does not change together with the workers, so a call is accepted if it fits any version of its task. But what has
--- become a secret is never stored as plain text.
+-- A trigger does not change together with the workers, so a call is accepted if it fits any version of its task. But
+-- what has become a secret is never stored as plain text.
 CREATE FUNCTION call_for_any_version(_options call, _definition jsonb, _given jsonb) RETURNS call LANGUAGE plpgsql AS $$
 DECLARE
     _other pg_catalog.jsonb;
@@ -155,7 +156,8 @@ BEGIN
     RETURN _outcome #>> '{enqueued,0}';
 END $$;
 
--- Returns a request for the task's queue, and one for each queue in which another version has left tasks with the key or the group.
+-- Returns a request for the task's queue, and one for each queue in which another version has left tasks with the key
+-- or the group.
 CREATE FUNCTION requests_for(_kind text, _id text, _task text, _key text, _group text) RETURNS SETOF requests LANGUAGE plpgsql AS $$
 DECLARE
     _request @schema@.requests;

@@ -1,8 +1,8 @@
 -- `WorkerStore::declare` and `WorkerStore::withdraw`.
 --
--- During a deployment, workers with different code declare different limits. The store keeps each manifest while workers still
--- declare it, and applies the strictest limits. For definitions and schedules, the newest worker wins: its *stamp* is the time of
--- its first declaration.
+-- During a deployment, workers with different code declare different limits. The store keeps each manifest while
+-- workers still declare it, and applies the strictest limits. For definitions and schedules, the newest worker wins:
+-- its *stamp* is the time of its first declaration.
 
 -- Returns limits that permit nothing that either of these forbids, like `Strictest` in dtq-core.
 CREATE FUNCTION stricter(_one jsonb, _other jsonb) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE STRICT AS $$
@@ -27,8 +27,8 @@ CREATE FUNCTION declared_task_limits(_queue text) RETURNS TABLE (name text, decl
     SELECT key, strictest(value ORDER BY hash) FROM manifests, jsonb_each(task_limits) WHERE queue = _queue GROUP BY key
 $$;
 
--- Locks a queue, applies the strictest declared limits, and returns its id. A missing queue is created only if it gets a limit, or
--- with `_creates_queue`.
+-- Locks a queue, applies the strictest declared limits, and returns its id. A missing queue is created only if it gets
+-- a limit, or with `_creates_queue`.
 CREATE FUNCTION apply_manifests(_name text, _creates_queue boolean) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
     _of_queue jsonb := (SELECT strictest(queue_limits ORDER BY hash) FROM manifests WHERE queue = _name);
@@ -37,7 +37,8 @@ DECLARE
     _has_changed boolean;
 BEGIN
     IF _of_queue ?| '{group_concurrency,group_rate}' THEN
-        -- Another version may give the queue's tasks group limits of their own. A manifest without `queue_limits` has only strays.
+        -- Another version may give the queue's tasks group limits of their own. A manifest without `queue_limits` has
+        -- only strays.
         _of_queue := stricter(_of_queue, coalesce(strictest(value - '{concurrency,rate,has_groups,batch_size}'::text[]), '{}'))
         FROM manifests, jsonb_each(task_limits) WHERE queue = _name AND queue_limits IS NOT NULL;
     END IF;
@@ -70,7 +71,8 @@ BEGIN
     -- The clock may have been set back.
     UPDATE manifests SET declared_at = _now WHERE queue = _queue AND declared_at > _now;
     DELETE FROM manifests WHERE queue = _queue AND hash = _hash RETURNING declared_at INTO _previous;
-    -- Expiry is measured at this manifest's previous declaration, so that an outage of the store does not expire the others.
+    -- Expiry is measured at this manifest's previous declaration, so that an outage of the store does not expire the
+    -- others.
     DELETE FROM manifests WHERE queue = _queue AND declared_at <= coalesce(_previous, _now) - declaration_ttl();
     INSERT INTO manifests (queue, hash, declared_at, queue_limits, task_limits)
     SELECT _queue, _hash, _now, _request #> '{limits,queue}', _request #> '{limits,tasks}' WHERE _declares;

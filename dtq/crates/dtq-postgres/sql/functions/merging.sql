@@ -1,7 +1,8 @@
 -- Unique keys that merge calls. A key has at most two unfinished tasks: one that has started, and its *successor*.
 -- `TaskStore::enqueue` and `TaskStore::settle` state the rules.
 
--- Returns the longest backoff if the next attempt has other arguments: 1, 2, 4, .. up to 60 seconds. Otherwise returns NULL.
+-- Returns the longest backoff if the next attempt has other arguments: 1, 2, 4, .. up to 60 seconds. Otherwise returns
+-- NULL.
 CREATE FUNCTION max_backoff(_failed tasks, _payload_hash bigint, _has_secrets boolean) RETURNS interval IMMUTABLE
 RETURN CASE WHEN _has_secrets OR _payload_hash <> _failed.payload_hash
             THEN least(2 ^ least(_failed.attempt - 1, 6), 60) * interval '1 s' END;
@@ -18,7 +19,8 @@ BEGIN
     END IF;
 END $$;
 
--- Returns when a task that is not retrying would become ready without a further call: 'infinity' if it would expire first.
+-- Returns when a task that is not retrying would become ready without a further call: 'infinity' if it would expire
+-- first.
 CREATE FUNCTION own_due_time(_task tasks, _now timestamptz) RETURNS timestamptz IMMUTABLE
 RETURN CASE WHEN _task.status <> 'delayed' THEN _now
             WHEN _task.expires_at <= _task.due_at THEN 'infinity'
@@ -104,7 +106,8 @@ BEGIN
     IF _last.id IS NULL OR _last.status = 'running' OR _last.workflow_started THEN
         RETURN NULL;
     END IF;
-    -- If the last task is a successor, the earlier task gets the new arguments too, provided that it is back in the backlog.
+    -- If the last task is a successor, the earlier task gets the new arguments too, provided that it is back in the
+    -- backlog.
     IF _last.status IN ('waiting', 'delayed') THEN
         PERFORM merge_into(earlier, _call, _payload)
         FROM lock_task(first_in_order(_queue.id, _call.unique_key, _call.name, _merges => true)) AS earlier
@@ -135,7 +138,8 @@ BEGIN
     IF _successor.id IS NULL OR _successor.status >= 'queued' THEN
         RETURN NULL;
     ELSIF has_expired(_successor) THEN
-        -- End it now. Otherwise a later call could extend its time to live while the earlier task is back in the backlog.
+        -- End it now. Otherwise a later call could extend its time to live while the earlier task is back in the
+        -- backlog.
         PERFORM finish(_successor, 'expired');
         RETURN NULL;
     ELSIF _would_run_again AND _task.has_checkpoint AND _task.payload_hash = _successor.payload_hash THEN

@@ -1,11 +1,13 @@
--- Tells idle workers of new work. Its *kind* is `tasks`, `resumptions` or `cancellations`. src/notifications.rs is the other side.
+-- Tells idle workers of new work. Its *kind* is `tasks`, `resumptions` or `cancellations`. src/notifications.rs is the
+-- other side.
 --
--- A transaction with a NOTIFY holds a lock of the whole server until its commit is on disk, and wakes every listener. So at most one
--- transaction of a store notifies at a time, and a busy store falls *silent* for half a second, during which its workers poll.
--- A sequence for each kind has the end of the silence, or else the time of the last message. Unlike a row, it takes no lock, can be
--- written at any isolation level, and is visible before the commit.
+-- A transaction with a NOTIFY holds a lock of the whole server until its commit is on disk, and wakes every listener.
+-- So at most one transaction of a store notifies at a time, and a busy store falls *silent* for half a second, during
+-- which its workers poll. A sequence for each kind has the end of the silence, or else the time of the last message.
+-- Unlike a row, it takes no lock, can be written at any isolation level, and is visible before the commit.
 
--- Notes that a worker may find more to do after this transaction, now or at a new time. 0 stands for a queue that is new.
+-- Notes that a worker may find more to do after this transaction, now or at a new time. 0 stands for a queue that is
+-- new.
 CREATE FUNCTION note_work(_queue int, _kind text DEFAULT 'tasks') RETURNS text
 RETURN add_item('dtq.work', concat(_kind, ' ', coalesce(_queue, 0)));
 
@@ -41,7 +43,8 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Announces what this transaction has noted. Returns it too, because a process wakes its own workers even during a silence.
+-- Announces what this transaction has noted. Returns it too, because a process wakes its own workers even during a
+-- silence.
 CREATE FUNCTION announce_work(_own queues, OUT _messages json[]) LANGUAGE plpgsql AS $$
 DECLARE
     _note pg_catalog.text;

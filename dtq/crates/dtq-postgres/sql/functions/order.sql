@@ -1,8 +1,8 @@
--- Tasks that run one after another. Only the first is ready, running or delayed. The others are `waiting`, so no retry, release or
--- reclaim can change the order.
+-- Tasks that run one after another. Only the first is ready, running or delayed. The others are `waiting`, so no retry,
+-- release or reclaim can change the order.
 --
--- `tasks.ordering` is `release` or `hold` in an ordered group: with `hold`, no task starts after a dead letter. It is `merge` for the
--- tasks with a unique key that merges calls.
+-- `tasks.ordering` is `release` or `hold` in an ordered group: with `hold`, no task starts after a dead letter. It is
+-- `merge` for the tasks with a unique key that merges calls.
 
 CREATE FUNCTION order_key(_ordering text, _unique_key text, _group text) RETURNS text IMMUTABLE
 RETURN CASE _ordering WHEN 'merge' THEN _unique_key ELSE _group END;

@@ -1,4 +1,5 @@
--- `OutboxStore::relay`, which states the rules. A *receipt* records that the row with a token was applied, so that it is applied once.
+-- `OutboxStore::relay`, which states the rules. A *receipt* records that the row with a token was applied, so that it
+-- is applied once.
 
 -- Returns the age of a receipt in milliseconds, or NULL if there is none.
 CREATE FUNCTION receipt_age(_queue int, _token text) RETURNS bigint LANGUAGE plpgsql AS $$

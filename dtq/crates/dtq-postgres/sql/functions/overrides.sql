@@ -1,6 +1,7 @@
 -- `AdminStore::change_queue`.
 
--- A change without a `task` is for the whole queue or group. Its `value` of -1 lifts the limit, and NULL removes the override.
+-- A change without a `task` is for the whole queue or group. Its `value` of -1 lifts the limit, and NULL removes the
+-- override.
 CREATE TYPE limit_change AS (field text, task text, value jsonb);
 
 CREATE FUNCTION with_override(_overrides jsonb, _key text, _value jsonb) RETURNS jsonb STABLE

@@ -1,4 +1,5 @@
--- `Store::probe` and `Store::describe`: the settings and conditions of the server that endanger tasks or slow them down.
+-- `Store::probe` and `Store::describe`: the settings and conditions of the server that endanger tasks or slow them
+-- down.
 
 CREATE FUNCTION own_tables() RETURNS TABLE (id oid, name text) LANGUAGE sql STABLE AS $$
     SELECT oid, format('%I.%I', current_schema, relname) FROM pg_class
@@ -53,8 +54,9 @@ CREATE FUNCTION scarce_connections(_needed bigint) RETURNS TABLE (message text, 
     WHERE most >= 0 AND most - used < _needed
 $$;
 
--- The age is counted in transactions, because an ordinary user cannot see when those of others began. Every snapshot is as old as the
--- oldest transaction that has written, so that transaction is the cause. Adding 1 to its age makes it win the tie.
+-- The age is counted in transactions, because an ordinary user cannot see when those of others began. Every snapshot is
+-- as old as the oldest transaction that has written, so that transaction is the cause. Adding 1 to its age makes it win
+-- the tie.
 CREATE FUNCTION old_snapshots() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
     SELECT format('%s holds a snapshot that is %s transactions old: vacuum cannot remove newer dead rows, so dtq''s tables grow and claims '
                   'slow down', holder, lag), how_to_release
@@ -71,8 +73,8 @@ CREATE FUNCTION old_snapshots() RETURNS TABLE (message text, remedy text) LANGUA
     WHERE lag > 20000 ORDER BY lag DESC LIMIT 1
 $$;
 
--- A task leaves two dead rows before it finishes, so only five times the live rows count as bloat. `changes` and `requests` have
--- hardly any live rows, and would always seem bloated.
+-- A task leaves two dead rows before it finishes, so only five times the live rows count as bloat. `changes` and
+-- `requests` have hardly any live rows, and would always seem bloated.
 CREATE FUNCTION bloat() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
     SELECT format('the table %s has %s dead rows and %s live ones', name, dead, live),
            format('if this lasts for minutes, end old transactions, check that autovacuum keeps up, and run VACUUM %s', name)

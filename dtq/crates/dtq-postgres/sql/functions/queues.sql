@@ -1,6 +1,7 @@
 -- The locks. None outlasts a call, so none is held during a round trip, and a frozen client holds none.
 --
--- Transitions take the lock of their queue, so that the rules which relate tasks run one at a time. These need no such lock:
+-- Transitions take the lock of their queue, so that the rules which relate tasks run one at a time. These need no such
+-- lock:
 --   - an enqueue without a key, a group or a depth limit
 --   - a claim while no queued task has a group or a limit, and nothing is due
 --   - a success without a key, an order or a step
@@ -24,7 +25,8 @@ BEGIN
     _queue := drop_future_bounds(_queue);
 END $$;
 
--- Call this before writing without the lock of the queue. The lock on the table only makes the call visible to `running_calls`.
+-- Call this before writing without the lock of the queue. The lock on the table only makes the call visible to
+-- `running_calls`.
 CREATE FUNCTION begin_without_lock(_queue queues) RETURNS queues LANGUAGE plpgsql AS $$
 BEGIN
     LOCK cleanups IN ROW SHARE MODE;
@@ -34,8 +36,9 @@ END $$;
 -- Returns the queue that `lock_queue` has locked in this transaction, or NULL.
 CREATE FUNCTION own_queue() RETURNS int RETURN nullif(current_setting('dtq.own_queue', true), '')::int;
 
--- Locks a further queue, because a workflow and its steps may be in different ones. Waiting could deadlock, so this returns false
--- if another transaction holds the lock. The caller then skips that queue, and the entry point repeats the whole call.
+-- Locks a further queue, because a workflow and its steps may be in different ones. Waiting could deadlock, so this
+-- returns false if another transaction holds the lock. The caller then skips that queue, and the entry point repeats
+-- the whole call.
 CREATE FUNCTION also_lock(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF _queue = own_queue() THEN
@@ -49,8 +52,8 @@ BEGIN
     RETURN false;
 END $$;
 
--- Calls `also_lock` for each name, and creates missing queues. Two calls that create the same queues wait for each other, so the
--- names must be sorted to prevent a deadlock.
+-- Calls `also_lock` for each name, and creates missing queues. Two calls that create the same queues wait for each
+-- other, so the names must be sorted to prevent a deadlock.
 CREATE FUNCTION also_lock_all(_names jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     RETURN bool_and(also_lock((create_queue(name)).id)) IS NOT FALSE FROM jsonb_array_elements_text(_names) AS name;
@@ -69,8 +72,9 @@ BEGIN
     RETURN lock_task((SELECT id FROM find_task(_public_id, _now)));
 END $$;
 
--- Call this after `lock_task`, before ending a lease. Returns false while the attempt commits its completion: FOR UPDATE conflicts
--- with the FOR KEY SHARE in `commit_request`. That commit can be slow, so a call with the queue's lock must not wait for it.
+-- Call this after `lock_task`, before ending a lease. Returns false while the attempt commits its completion: FOR
+-- UPDATE conflicts with the FOR KEY SHARE in `commit_request`. That commit can be slow, so a call with the queue's lock
+-- must not wait for it.
 CREATE FUNCTION try_lock_lease(_id bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     RETURN EXISTS (SELECT FROM tasks WHERE id = _id FOR UPDATE SKIP LOCKED);
@@ -89,7 +93,8 @@ BEGIN
     INSERT INTO totals VALUES (_queue) ON CONFLICT DO NOTHING;
 END $$;
 
--- Returns a queue, which it creates if necessary. It loops because the next ids may be taken after an import or logical replication.
+-- Returns a queue, which it creates if necessary. It loops because the next ids may be taken after an import or logical
+-- replication.
 CREATE FUNCTION create_queue(_name text, OUT _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     LOOP
@@ -105,7 +110,8 @@ END $$;
 CREATE FUNCTION create_and_lock(_queue queues, _creates boolean DEFAULT true) RETURNS queues
 RETURN lock_queue(CASE WHEN _queue.id IS NULL AND _creates THEN (create_queue(_queue.name)).id ELSE _queue.id END);
 
--- Call this after a pause, a limit or a cooldown has changed. A claim without the lock then starts nothing under the old rules.
+-- Call this after a pause, a limit or a cooldown has changed. A claim without the lock then starts nothing under the
+-- old rules.
 CREATE FUNCTION rules_changed(_queue int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE queues SET revision = revision + 1 WHERE id = _queue;

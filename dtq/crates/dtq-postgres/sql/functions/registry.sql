@@ -17,8 +17,8 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Records that a version of the program has started. Skips the latest recorded version, and any that this worker or a live one
--- has already reported.
+-- Records that a version of the program has started. Skips the latest recorded version, and any that this worker or a
+-- live one has already reported.
 CREATE FUNCTION record_version(_worker text, _version text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO versions (name, since) SELECT _version, clock()

@@ -1,7 +1,7 @@
 -- Recovers from changes that dtq did not make.
 
--- Moves the sequence `numbers` past the stored ids and `_known`, because logical replication copies rows but not sequences.
--- Positions and leases can be higher than the last id, so this leaves a wide gap.
+-- Moves the sequence `numbers` past the stored ids and `_known`, because logical replication copies rows but not
+-- sequences. Positions and leases can be higher than the last id, so this leaves a wide gap.
 CREATE FUNCTION catch_up_numbers(_known bigint DEFAULT NULL) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _last_id bigint := greatest(_known, coalesce(
@@ -13,8 +13,8 @@ BEGIN
     END IF;
 END $$;
 
--- Reads the queue of a call. Only its name is set if it does not exist yet. A recent cleanup shows that the sequence is not behind,
--- so a busy queue skips `catch_up_numbers`.
+-- Reads the queue of a call. Only its name is set if it does not exist yet. A recent cleanup shows that the sequence is
+-- not behind, so a busy queue skips `catch_up_numbers`.
 CREATE FUNCTION open_queue(_name text, _reads_requests boolean, OUT _queue queues, OUT _cleaned_at timestamptz) LANGUAGE plpgsql AS $$
 DECLARE
     _found pg_catalog.record;
@@ -29,7 +29,8 @@ BEGIN
     END IF;
 END $$;
 
--- Returns the actual counts of a queue minus the stored ones. Every transition changes both alike, so this needs no lock.
+-- Returns the actual counts of a queue minus the stored ones. Every transition changes both alike, so this needs no
+-- lock.
 CREATE FUNCTION count_errors(_queue int) RETURNS TABLE (name text, error numeric) LANGUAGE sql STABLE AS $$
     WITH actual AS (
         SELECT count(*) FILTER (WHERE status = 'delayed') AS delayed, count(*) FILTER (WHERE status = 'retrying') AS retrying,

@@ -1,7 +1,8 @@
 -- Applies the requests that transactions.sql has recorded, in the order of their commits.
 --
--- A call that looks at the tasks of a queue first *catches up*: it applies requests as chores, in a transaction of its own. That is
--- usually all of them. Claims work off the rest of a large commit, and another call waits only if it depends on those that are left.
+-- A call that looks at the tasks of a queue first *catches up*: it applies requests as chores, in a transaction of its
+-- own. That is usually all of them. Claims work off the rest of a large commit, and another call waits only if it
+-- depends on those that are left.
 
 -- `_name` is for a queue that has no row yet.
 CREATE FUNCTION committed_requests(_queue queues, _name text DEFAULT NULL) RETURNS SETOF requests LANGUAGE sql STABLE AS $$
@@ -29,7 +30,8 @@ LANGUAGE sql STABLE AS $$
     ) AS mentions WHERE queue = _queue
 $$;
 
--- Returns true if a cancellation or a change of one of these tasks may not be applied yet. It may name a call that will be merged.
+-- Returns true if a cancellation or a change of one of these tasks may not be applied yet. It may name a call that will
+-- be merged.
 CREATE FUNCTION have_pending_actions(_queue queues, _ids bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF NOT has_actions(_queue) THEN
@@ -42,7 +44,8 @@ BEGIN
                WHERE kind <> 'signal' AND (own.name = ANY (names)) IS NOT FALSE AND NOT is_set_aside(_queue, number) LIMIT 1));
 END $$;
 
--- Returns the tasks with one of two keys under any of these names, the oldest first. As in `KeyLookup`, an idempotency key takes precedence.
+-- Returns the tasks with one of two keys under any of these names, the oldest first. As in `KeyLookup`, an idempotency
+-- key takes precedence.
 CREATE FUNCTION owners_of(_queue int, _names text[], _idempotency_key text, _unique_key text, _at timestamptz) RETURNS SETOF bigint
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -56,8 +59,8 @@ BEGIN
     RETURN QUERY SELECT task FROM unnest(_names) AS own, members_of(_queue, _unique_key, own, _merges => true) ORDER BY position;
 END $$;
 
--- Returns the tasks that a request names by an id or a key. If a key has a running task and a successor, a signal goes to the former
--- and a change to the latter. A cancellation ends the successor first, so that it never becomes ready.
+-- Returns the tasks that a request names by an id or a key. If a key has a running task and a successor, a signal goes
+-- to the former and a change to the latter. A cancellation ends the successor first, so that it never becomes ready.
 CREATE FUNCTION named_targets(_queue int, _request requests) RETURNS bigint[] LANGUAGE plpgsql AS $$
 DECLARE
     _at pg_catalog.timestamptz := time_of(_request.committed_at);
@@ -71,8 +74,8 @@ BEGIN
                  LIMIT CASE WHEN _request.kind <> 'cancel' THEN 1 END);
 END $$;
 
--- Returns the next batch of unfinished tasks for a request that names a group. They come newest first, so that an ordered group does
--- not advance. The expression selects the index `tasks_unfinished_in_groups`.
+-- Returns the next batch of unfinished tasks for a request that names a group. They come newest first, so that an
+-- ordered group does not advance. The expression selects the index `tasks_unfinished_in_groups`.
 CREATE FUNCTION group_targets(_queue int, _request requests) RETURNS bigint[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
@@ -99,9 +102,11 @@ BEGIN
     _call.is_repeated := _is_repeated;
 END $$;
 
--- Enqueues consecutive requests together. They may come from different clients, so only the store can find repeated keys.
+-- Enqueues consecutive requests together. They may come from different clients, so only the store can find repeated
+-- keys.
 --
--- Of the calls with the same keys and options, only the first and the last can have an effect. The others just get the last one's task.
+-- Of the calls with the same keys and options, only the first and the last can have an effect. The others just get the
+-- last one's task.
 CREATE FUNCTION apply_calls(_queue queues, _numbers bigint[], _deadline timestamptz) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _own record;
@@ -162,8 +167,8 @@ BEGIN
     RETURN cardinality(_applied) = cardinality(_calls);
 END $$;
 
--- Applies any other request. Returns false if it has not reached all tasks of its group yet. Its caller has gone, so the audit log
--- gets what a task has refused.
+-- Applies any other request. Returns false if it has not reached all tasks of its group yet. Its caller has gone, so
+-- the audit log gets what a task has refused.
 CREATE FUNCTION apply_request(_queue int, _number bigint, _deadline timestamptz) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _request requests := requests FROM requests WHERE number = _number;
@@ -223,8 +228,8 @@ END $$;
 
 CREATE FUNCTION requests_per_call() RETURNS int IMMUTABLE RETURN 512;
 
--- Sets aside the next requests that share a task, a key or a group with one that is set aside, so that they keep their order. New
--- tasks do not wait for each other in a group without an order. Returns true if there were any.
+-- Sets aside the next requests that share a task, a key or a group with one that is set aside, so that they keep their
+-- order. New tasks do not wait for each other in a group without an order. Returns true if there were any.
 CREATE FUNCTION set_followers_aside(_queue queues, _now timestamptz) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     WITH other AS MATERIALIZED (
@@ -280,8 +285,9 @@ BEGIN
            WHERE NOT current_setting('transaction_read_only')::boolean AND has_table_privilege('requests', 'DELETE') LIMIT 1);
 END $$;
 
--- Returns true if a request may concern a task that a call names. Any text in the call may be an id, a key or a group, and a request
--- may name the same task in another way. A new task in a group concerns only the calls that list that group, or that follow it.
+-- Returns true if a request may concern a task that a call names. Any text in the call may be an id, a key or a group,
+-- and a request may name the same task in another way. A new task in a group concerns only the calls that list that
+-- group, or that follow it.
 CREATE FUNCTION are_mentioned(_queue queues, _input jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _kinds text[] := '{cancel,change,signal}'::text[]

@@ -1,8 +1,8 @@
--- The claim of started workflows, see `ClaimKind::Resumptions`. They have their own levels and their own index of due times, so they
--- never wait behind other tasks.
+-- The claim of started workflows, see `ClaimKind::Resumptions`. They have their own levels and their own index of due
+-- times, so they never wait behind other tasks.
 
--- Call this whenever the status or the due time of a started workflow has changed. That also ends its suspension or its attempt.
--- A cancelled workflow that is due gets the time '-infinity', so that a paused queue finds it, too.
+-- Call this whenever the status or the due time of a started workflow has changed. That also ends its suspension or its
+-- attempt. A cancelled workflow that is due gets the time '-infinity', so that a paused queue finds it, too.
 CREATE FUNCTION track_resumption(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE workflows

@@ -1,4 +1,5 @@
--- Recurring tasks. Workers compute the times of runs, and the store applies each run once. The caller holds the lock of the queue.
+-- Recurring tasks. Workers compute the times of runs, and the store applies each run once. The caller holds the lock of
+-- the queue.
 
 -- Returns true if a live worker has the schedule in its code.
 CREATE FUNCTION is_declared(_schedule schedules) RETURNS boolean RETURN (_schedule.declared_until > clock()) IS TRUE;
@@ -46,7 +47,8 @@ BEGIN
     PERFORM restart_schedule(_queue, _name);
 END $$;
 
--- Returns the name of a `DeclareOutcome`. manifests.sql explains `_stamp`. A schedule without `declared_until` belongs to a client.
+-- Returns the name of a `DeclareOutcome`. manifests.sql explains `_stamp`. A schedule without `declared_until` belongs
+-- to a client.
 CREATE FUNCTION declare_schedule(_queue int, _name text, _spec text, _payload bytea, _stamp timestamptz) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -113,8 +115,8 @@ BEGIN
     RETURN 'done';
 END $$;
 
--- Returns the due schedules, and hides them from other claims for a moment. A schedule that no worker declares any more is
--- suspended instead, and deleted later.
+-- Returns the due schedules, and hides them from other claims for a moment. A schedule that no worker declares any more
+-- is suspended instead, and deleted later.
 CREATE FUNCTION take_due_schedules(_queue int, OUT _due schedules[]) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -179,7 +181,8 @@ BEGIN
         WHERE id = id_of(_ids[1]);
         PERFORM supersede_run(_previous, _ids[1]);
     ELSIF _count > 0 THEN
-        -- With any overlap policy, skip the run while a limit delays the previous one, unless the schedule has changed since.
+        -- With any overlap policy, skip the run while a limit delays the previous one, unless the schedule has changed
+        -- since.
         IF _previous.status <= 'running' AND NOT _is_by_hand THEN
             -- Postgres cannot parse JSON that contains U+0000.
             _is_skipped := replace(_own.spec, E'\\u0000', E'\\u0001')::json ->> 'overlap' = 'skip'

@@ -6,9 +6,9 @@
 --   `first_of_each_name`  without a group, otherwise: the first tasks of each name that has capacity
 --   `start_round`         with a group: round-robin, see turns.sql
 --
--- The last two read *candidates* without locking them, and `start_candidates` then starts those that fit the limits together. A
--- *capacity* is how many more tasks a limit lets start, or NULL for any number. A *lane* is the queued tasks with one name, group
--- and level.
+-- The last two read *candidates* without locking them, and `start_candidates` then starts those that fit the limits
+-- together. A *capacity* is how many more tasks a limit lets start, or NULL for any number. A *lane* is the queued
+-- tasks with one name, group and level.
 
 -- A `Claim` and its progress. `slots`, `quota`, `bytes_left` and `skips_left` count down.
 CREATE TYPE claim AS (
@@ -63,13 +63,14 @@ CREATE FUNCTION ungrouped(_queue queues, _level int, _name text) RETURNS SETOF t
     WHERE NOT is_set_aside(_queue, id)
 $$;
 
--- The queued tasks with a name and no group, apart from suspects and resumptions. They are unordered, and no bound applies.
+-- The queued tasks with a name and no group, apart from suspects and resumptions. They are unordered, and no bound
+-- applies.
 CREATE FUNCTION queued_with_name(_queue int, _name text) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM tasks WHERE queue = _queue AND status = 'queued' AND group_name = '' AND name = _name AND level >= front_level()
 $$;
 
--- Returns the level and the name of each lane without a group. The frequent names are known from `min_by_name` (bounds.sql), and a
--- loose index scan finds the names between them.
+-- Returns the level and the name of each lane without a group. The frequent names are known from `min_by_name`
+-- (bounds.sql), and a loose index scan finds the names between them.
 CREATE FUNCTION ungrouped_lanes(_queue queues) RETURNS TABLE (level int, name text) LANGUAGE sql STABLE AS $$
     WITH RECURSIVE found (name, next_frequent) AS (
         SELECT name, lead(name, 1, after_all_names()) OVER (ORDER BY name)
@@ -85,8 +86,9 @@ CREATE FUNCTION ungrouped_lanes(_queue queues) RETURNS TABLE (level int, name te
     WHERE (SELECT true FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1)
 $$;
 
--- Reads how many tasks each restricted name may start. A limit can open during a claim, because time passes and a success needs no
--- lock. If a claim saw that, it could give the capacity to a low priority after it has passed a higher one.
+-- Reads how many tasks each restricted name may start. A limit can open during a claim, because time passes and a
+-- success needs no lock. If a claim saw that, it could give the capacity to a low priority after it has passed a higher
+-- one.
 CREATE FUNCTION measure_capacities(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     _claim.counted := '{}';
@@ -109,8 +111,8 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- While a large commit is being applied, the tasks that it may cancel or change must not hold up the others. Skipping many takes
--- long, so a scan gives up after a moment, and `claim_reply` then rolls the claim back.
+-- While a large commit is being applied, the tasks that it may cancel or change must not hold up the others. Skipping
+-- many takes long, so a scan gives up after a moment, and `claim_reply` then rolls the claim back.
 CREATE FUNCTION should_skip(_queue queues, _scan_began timestamptz, _ids bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     RETURN clock() < _scan_began + interval '50 ms' AND have_pending_actions(_queue, _ids);
@@ -189,7 +191,8 @@ BEGIN
     RETURN (group_gate(_queue, _limits, _group)).start_at;
 END $$;
 
--- Counts tasks towards their rates, and moves their groups to the back. A worker keeps the turn if it lacks tasks for its batch.
+-- Counts tasks towards their rates, and moves their groups to the back. A worker keeps the turn if it lacks tasks for
+-- its batch.
 CREATE FUNCTION count_starts(_claim claim, _queue queues, _started candidate[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _now timestamptz := clock();
@@ -280,8 +283,8 @@ BEGIN
         ORDER BY task.level, task.position LIMIT _count);
 END $$;
 
--- Returns the turn of a batch that the worker can continue, or else the next turns of groups with a free permit. Few groups are
--- skipped, because each one without a permit has a running task.
+-- Returns the turn of a batch that the worker can continue, or else the next turns of groups with a free permit. Few
+-- groups are skipped, because each one without a permit has a running task.
 CREATE FUNCTION next_turns(_claim claim, _queue queues, _level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -316,8 +319,8 @@ BEGIN
         ORDER BY turn.start_at, turn.position LIMIT _count);
 END $$;
 
--- Starts one task of each of the next groups in turn. If there are more slots than groups, the rotation repeats. A group whose tasks
--- run in batches gets one whole batch instead.
+-- Starts one task of each of the next groups in turn. If there are more slots than groups, the rotation repeats. A
+-- group whose tasks run in batches gets one whole batch instead.
 CREATE FUNCTION start_round(INOUT _claim claim, _queue queues, _level int, _count int) LANGUAGE plpgsql AS $$
 DECLARE
     _turns candidate[] := next_turns(_claim, _queue, _level, _count);
@@ -384,8 +387,8 @@ BEGIN
     END LOOP;
 END $$;
 
--- Splits the slots between the tasks of a level with and without a group. One kind gets half of the slots, the other kind the
--- rest, and the first kind whatever is still free. The kind that goes first alternates between claims.
+-- Splits the slots between the tasks of a level with and without a group. One kind gets half of the slots, the other
+-- kind the rest, and the first kind whatever is still free. The kind that goes first alternates between claims.
 CREATE FUNCTION share_level(INOUT _claim claim, _queue queues, _level int) LANGUAGE plpgsql AS $$
 DECLARE
     _groups_first boolean := (SELECT _level <> ALL (groups_second) FROM claim_states WHERE queue = _queue.id);
@@ -436,7 +439,8 @@ BEGIN
     END IF;
 END $$;
 
--- Returns when the rates and cooldowns let the queued tasks of each name start. Leaves out tasks that wait for a concurrency permit.
+-- Returns when the rates and cooldowns let the queued tasks of each name start. Leaves out tasks that wait for a
+-- concurrency permit.
 CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _start_at timestamptz) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     IF NOT has_ungrouped(_queue) AND NOT has_turns(_queue) THEN

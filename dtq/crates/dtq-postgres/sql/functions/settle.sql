@@ -1,7 +1,8 @@
 -- The ends of attempts: `TaskStore::settle`, and the reclaim of expired leases.
 --
--- `settle_successes` handles the common case in one statement, and `settle_one` the rest. A *completion* is a success that the
--- attempt has committed in the application's transaction. It takes precedence over any other end of that lease.
+-- `settle_successes` handles the common case in one statement, and `settle_one` the rest. A *completion* is a success
+-- that the attempt has committed in the application's transaction. It takes precedence over any other end of that
+-- lease.
 
 -- `outcome` names a `Transition`.
 CREATE TYPE settlement AS (
@@ -49,8 +50,9 @@ BEGIN
         _task := add_failure(_task, _failure);
         _task.failing_since := least(_task.failing_since, clock());
     END IF;
-    -- A rate-limited task is queued at once, because the cooldown already delays it. Without a group, it goes before all
-    -- priorities. With one, it goes to the front of its lane, unless it is a started workflow, which returns as a resumption.
+    -- A rate-limited task is queued at once, because the cooldown already delays it. Without a group, it goes before
+    -- all priorities. With one, it goes to the front of its lane, unless it is a started workflow, which returns as a
+    -- resumption.
     IF _outcome <> 'rate_limited' THEN
         RETURN delay(_task, CASE _outcome WHEN 'retry' THEN 'retrying' ELSE 'delayed'::status END, _due_at, 'retry_scheduled');
     END IF;
@@ -63,7 +65,8 @@ BEGIN
     RETURN set_status(_task, 'queued', 'released', _position => CASE WHEN NOT _task.workflow_started THEN nextval('numbers') - (1::bigint << 62) END);
 END $$;
 
--- Lets a task succeed if its attempt has committed a completion. Call this after `try_lock_lease`, before a lease ends in any other way.
+-- Lets a task succeed if its attempt has committed a completion. Call this after `try_lock_lease`, before a lease ends
+-- in any other way.
 CREATE FUNCTION finish_if_completed(_task tasks) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     SELECT payload INTO _task.result FROM requests WHERE (task, lease) = (_task.public_id, _task.lease);
@@ -123,12 +126,13 @@ BEGIN
     RETURN follow_up(_task, _settlement);
 END $$;
 
--- Returns true if the end of a task can affect other tasks, through a key, an order or a step. It then needs the queue's lock.
+-- Returns true if the end of a task can affect other tasks, through a key, an order or a step. It then needs the
+-- queue's lock.
 CREATE FUNCTION concerns_others(_has_key_or_order boolean, _is_step boolean, _is_shared boolean) RETURNS boolean IMMUTABLE
 RETURN _has_key_or_order OR _is_step OR _is_shared;
 
--- Does what `finish` does for many successes at once. Skips locked tasks, shared and kept steps, and without the queue's lock those
--- that concern other tasks. Returns the positions of the settlements that it has applied.
+-- Does what `finish` does for many successes at once. Skips locked tasks, shared and kept steps, and without the
+-- queue's lock those that concern other tasks. Returns the positions of the settlements that it has applied.
 CREATE FUNCTION settle_successes(_queue int, _settlements jsonb, _results bytea[], _has_lock boolean) RETURNS bigint[]
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -181,8 +185,9 @@ BEGIN
            OR (SELECT concurrency IS NOT NULL FROM limits WHERE queue = _queue.id AND name = task.name));
 END $$;
 
--- Returns the status of each task, or NULL if its lease is stale. `running` means that the task was skipped, and the client
--- sends it again with `locks`. Either it needs that lock, or the time is up, since thousands of steps may wait for each task.
+-- Returns the status of each task, or NULL if its lease is stale. `running` means that the task was skipped, and the
+-- client sends it again with `locks`. Either it needs that lock, or the time is up, since thousands of steps may wait
+-- for each task.
 CREATE FUNCTION settle(_queue queues, _request jsonb, _results bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _settlements jsonb := _request -> 'settlements';

@@ -11,8 +11,8 @@ BEGIN
     RETURN EXISTS (SELECT FROM suspects(_queue));
 END $$;
 
--- Returns the first suspect that the worker can run and the limits permit, or else when a rate or a cooldown lets one start. Examines
--- a batch of them. If none may start, the next claim continues after those.
+-- Returns the first suspect that the worker can run and the limits permit, or else when a rate or a cooldown lets one
+-- start. Examines a batch of them. If none may start, the next claim continues after those.
 CREATE FUNCTION next_suspect(_claim claim, _queue queues, OUT _found candidate[], OUT _start_at timestamptz) LANGUAGE plpgsql AS $$
 DECLARE
     _after bigint := (SELECT suspects_after FROM claim_states WHERE queue = _claim.queue);

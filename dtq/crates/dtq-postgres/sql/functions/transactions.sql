@@ -1,7 +1,8 @@
 -- What runs in the application's transactions, at any isolation level. See `TransactionStore`.
 --
--- Such a transaction can stay open for long, so it locks nothing. It only inserts *requests*, which requests.sql applies after the
--- commit. It reads other requests only as a last resort, because serializable transactions would then abort each other.
+-- Such a transaction can stay open for long, so it locks nothing. It only inserts *requests*, which requests.sql
+-- applies after the commit. It reads other requests only as a last resort, because serializable transactions would then
+-- abort each other.
 --
 -- Each function that the application calls has a SET clause for `synchronous_commit`, which undoes any `unlock_early`.
 -- contracts.sql lists the settings and the locks.
@@ -19,7 +20,8 @@ BEGIN
     _queue.name := _name;
 END $$;
 
--- Returns a `QueueFull` if these calls exceed the depth limit. A call whose key has a task adds none, unless it becomes a successor.
+-- Returns a `QueueFull` if these calls exceed the depth limit. A call whose key has a task adds none, unless it becomes
+-- a successor.
 CREATE FUNCTION refusal_of_depth(_queue queues, _calls jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _depth bigint := depth_of(_queue);
@@ -73,8 +75,8 @@ BEGIN
                AND queue = _queue.name AND body ->> 'name' = call.name LIMIT 1)));
 END $$;
 
--- Returns a `SignalOutcome` if the workflow cannot receive a signal. A request may be applied at any moment, so after looking
--- for one, this looks for its task again.
+-- Returns a `SignalOutcome` if the workflow cannot receive a signal. A request may be applied at any moment, so after
+-- looking for one, this looks for its task again.
 CREATE FUNCTION refusal_of_signal(_signal requests) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _pending bigint := 0;
@@ -201,8 +203,9 @@ BEGIN
     RETURN coalesce(submit_action(_queue, _action), 'null');
 END $$;
 
--- Runs for each request while its transaction commits, so its locks never wait for a client. It gives them all one position,
--- and wakes the workers. The committing user may have no other right than to call a function of interface.sql.
+-- Runs for each request while its transaction commits, so its locks never wait for a client. It gives them all one
+-- position, and wakes the workers. The committing user may have no other right than to call a function of
+-- interface.sql.
 CREATE FUNCTION commit_request() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
 AS $$
@@ -210,10 +213,12 @@ DECLARE
     _position bigint := nullif(current_setting('dtq.position', true), '');
 BEGIN
     IF TG_RELID <> to_regclass('requests') THEN
-        -- Default privileges may let others attach this function. The casts of their columns would then run with its rights.
+        -- Default privileges may let others attach this function. The casts of their columns would then run with its
+        -- rights.
         RAISE insufficient_privilege USING MESSAGE = 'commit_request works only on dtq''s own table';
     ELSIF _position IS NULL AND current_query() ~* 'set[[:space:]]+constraints' AND NEW.committed_at IS DISTINCT FROM statement_timestamp() THEN
-        -- SET CONSTRAINTS fires the trigger early, so this schedules it again. It does so only once, because the query may also commit.
+        -- SET CONSTRAINTS fires the trigger early, so this schedules it again. It does so only once, because the query
+        -- may also commit.
         SET CONSTRAINTS commit_request DEFERRED;
         UPDATE requests SET kind = kind, committed_at = statement_timestamp() WHERE ctid = NEW.ctid;
         RETURN NULL;
@@ -226,8 +231,8 @@ BEGIN
     WHERE ctid = NEW.ctid;
 
     IF NEW.kind = 'complete' THEN
-        -- `lease` is part of the unique index `tasks_by_public_id`, so Postgres treats it as a key. This lock therefore conflicts with
-        -- the end of the lease (`try_lock_lease`), even after an old snapshot, but not with a renewal.
+        -- `lease` is part of the unique index `tasks_by_public_id`, so Postgres treats it as a key. This lock therefore
+        -- conflicts with the end of the lease (`try_lock_lease`), even after an old snapshot, but not with a renewal.
         PERFORM FROM tasks WHERE (public_id, lease) = (NEW.task, NEW.lease) FOR KEY SHARE;
         IF NOT FOUND THEN
             PERFORM reject_completion(NEW.task);

@@ -15,7 +15,8 @@ RETURN CASE _task.status WHEN 'retrying' THEN _task.attempt ELSE _task.attempt -
 -- A reclaimed task does not expire, because it had started in time.
 CREATE FUNCTION has_expired(_task tasks) RETURNS boolean RETURN NOT _task.is_reclaimed AND (_task.expires_at <= clock()) IS TRUE;
 
--- Writes what a transition can change. The payload, `has_checkpoint` and the flags of steps and workflows are updated directly.
+-- Writes what a transition can change. The payload, `has_checkpoint` and the flags of steps and workflows are updated
+-- directly.
 CREATE FUNCTION save(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE tasks
@@ -46,7 +47,8 @@ BEGIN
     _task.position := NULL;
 END $$;
 
--- Saves a task with a new status, and ends its lease. Also updates the counts and the turns, and writes `_event` unless it is NULL.
+-- Saves a task with a new status, and ends its lease. Also updates the counts and the turns, and writes `_event` unless
+-- it is NULL.
 CREATE FUNCTION set_status(_task tasks, _status status, _event text, _level int DEFAULT NULL, _position bigint DEFAULT NULL)
 RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
@@ -122,8 +124,8 @@ BEGIN
 END $$;
 
 -- Returns how many bytes `prune` can free, or NULL for none.
--- A task with a key loses only its payload, because a duplicate call needs its record. The rest of a row, its index entries and the
--- free space around them take about 700 bytes.
+-- A task with a key loses only its payload, because a duplicate call needs its record. The rest of a row, its index
+-- entries and the free space around them take about 700 bytes.
 CREATE FUNCTION prunable_size(_has_key boolean, _payload bytea, _result bytea) RETURNS bigint IMMUTABLE
 RETURN CASE WHEN NOT _has_key THEN length(_payload) + coalesce(length(_result), 0) + 700
             WHEN length(_payload) > small_payload() THEN length(_payload) END;
@@ -132,8 +134,8 @@ RETURN CASE WHEN NOT _has_key THEN length(_payload) + coalesce(length(_result), 
 CREATE FUNCTION is_kept_step(_task tasks, _status status) RETURNS boolean IMMUTABLE
 RETURN _task.is_step AND CASE _status WHEN 'succeeded' THEN _task.requeues > 0 ELSE _task.workflow_started END;
 
--- Gives a task its final status, and starts its retention. Then ends the steps that wait for it, enqueues its failure handler,
--- and releases its order and its keys.
+-- Gives a task its final status, and starts its retention. Then ends the steps that wait for it, enqueues its failure
+-- handler, and releases its order and its keys.
 CREATE FUNCTION finish(_task tasks, _status status) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _has_key boolean := coalesce(_task.idempotency_key, _task.unique_key) IS NOT NULL;

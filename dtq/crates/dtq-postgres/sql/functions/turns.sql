@@ -1,9 +1,10 @@
 -- Serves groups round-robin, so that one group's backlog cannot starve the others.
 --
--- The groups of one level and task name form a *rotation*, in the order of `start_at` and `position`. A group that joins or has
--- started a task moves to the back: its `start_at` becomes the current time, or a later one if its rate or a cooldown requires that.
--- That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. A turn that
--- is deferred keeps its position, so that it precedes the one that has used up the rate.
+-- The groups of one level and task name form a *rotation*, in the order of `start_at` and `position`. A group that
+-- joins or has started a task moves to the back: its `start_at` becomes the current time, or a later one if its rate or
+-- a cooldown requires that. That time can be too early, because the group also starts tasks in other rotations, so each
+-- turn checks the limits. A turn that is deferred keeps its position, so that it precedes the one that has used up the
+-- rate.
 
 -- Where a queued task of a group waits.
 CREATE TYPE lane AS (name text COLLATE "C", group_name text COLLATE "C", level int, position bigint);
@@ -59,7 +60,8 @@ BEGIN
     WHERE (queue, generation, group_name) = (_id, _queue.generation, _group);
 END $$;
 
--- Rechecks the next batch of groups. Setting `recheck_after` to '' begins a recheck. After a partial batch it becomes NULL.
+-- Rechecks the next batch of groups. Setting `recheck_after` to '' begins a recheck. After a partial batch it becomes
+-- NULL.
 CREATE FUNCTION continue_recheck(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _groups text[] := ARRAY(SELECT group_name FROM turns_of(_queue) WHERE group_name > _queue.recheck_after

@@ -1,7 +1,8 @@
--- The stable view `task_records`, see docs/reference/sql.md. The application's own views may depend on it, so an upgrade keeps it
--- and its function, and a migration may only add columns.
+-- The stable view `task_records`, see docs/reference/sql.md. The application's own views may depend on it, so an
+-- upgrade keeps it and its function, and a migration may only add columns.
 
--- Like `stored_secrets::redact`. Returns NULL for what `jsonb` cannot represent, such as U+0000, so that one task cannot fail a query.
+-- Like `stored_secrets::redact`. Returns NULL for what `jsonb` cannot represent, such as U+0000, so that one task
+-- cannot fail a query.
 CREATE OR REPLACE FUNCTION redacted_json(_stored bytea) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE STRICT SET search_path FROM CURRENT AS $$
 DECLARE
     _field constant pg_catalog.text := '"[$]secret":"[^"]*"';
@@ -13,10 +14,11 @@ EXCEPTION WHEN data_exception OR statement_too_complex THEN
 END $$;
 GRANT EXECUTE ON FUNCTION redacted_json TO PUBLIC;
 
--- One row for each id that a caller may have: of a task, of a request that is not applied yet, or of a call that was merged into
--- another task. Of the requests, it shows only enqueues and completions, because nothing can refuse those.
+-- One row for each id that a caller may have: of a task, of a request that is not applied yet, or of a call that was
+-- merged into another task. Of the requests, it shows only enqueues and completions, because nothing can refuse those.
 --
--- The parts of the union have equal types and neither joins nor conditions, because only then do joins and limits reach their indexes.
+-- The parts of the union have equal types and neither joins nor conditions, because only then do joins and limits reach
+-- their indexes.
 CREATE OR REPLACE VIEW task_records AS
 SELECT own.id, own.number, split_part(own.id, ':', 1) AS queue, own.name AS task, own.status,
        redacted_json(coalesce(other.payload, own.payload)) AS arguments,
@@ -73,5 +75,6 @@ FROM (
 -- The keys of these joins are NULL for most rows, which then read nothing here.
 LEFT JOIN tasks AS other ON other.id = own.other_task
 LEFT JOIN reports AS report ON report.task = own.reporter
--- The planner expects nearly all rows to pass `IS NOT NULL`. If it expected few, it would sort them instead of stopping at a limit.
+-- The planner expects nearly all rows to pass `IS NOT NULL`. If it expected few, it would sort them instead of stopping
+-- at a limit.
 WHERE nullif(own.is_shown, false) IS NOT NULL AND NOT EXISTS (SELECT FROM requests WHERE (task, lease) = (own.id, own.lease));

@@ -24,8 +24,8 @@ pub(crate) fn detail(error: &Error) -> String {
     }
 }
 
-/// Returns true if a call may have been committed before it failed. A pooler reports a lost server connection with the class 08, and
-/// the class 57 is for cancelled statements and ended sessions.
+/// Returns true if a call may have been committed before it failed. A pooler reports a lost server connection with the
+/// class 08, and the class 57 is for cancelled statements and ended sessions.
 pub(crate) fn is_in_doubt(error: &Error) -> bool {
     error.as_db_error().is_none_or(|error| {
         error.parsed_severity() != Some(Severity::Error) || matches!(error.code().code().get(..2), Some("08" | "57"))
@@ -101,7 +101,8 @@ pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> St
         _ => match code.code().get(..2).unwrap_or_default() {
             // A connection exception, or an invalid transaction state.
             "08" | "25" => unreachable(),
-            // A rollback, a lack of resources, an object that is not ready, an operator's intervention, or a system error.
+            // A rollback, a lack of resources, an object that is not ready, an operator's intervention, or a system
+            // error.
             "40" | "53" | "55" | "57" | "58" => refused(""),
             // An internal error, such as corrupted data.
             "XX" => StoreError::corrupt(operation, store.to_owned(), detail),

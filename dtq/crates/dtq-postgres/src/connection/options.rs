@@ -59,16 +59,16 @@ impl PostgresOptions {
         Self::default()
     }
 
-    /// Sets the schema of dtq's tables. Each application needs its own, with no other tables in it. The name has up to 59
-    /// lowercase letters, digits and underscores. It must not precede another schema in a search path, as the name of a role does
-    /// by default. Default: `dtq`.
+    /// Sets the schema of dtq's tables. Each application needs its own, with no other tables in it. The name has up to
+    /// 59 lowercase letters, digits and underscores. It must not precede another schema in a search path, as the name
+    /// of a role does by default. Default: `dtq`.
     #[must_use]
     pub fn schema(self, schema: impl Into<String>) -> Self {
         Self { schema: schema.into(), ..self }
     }
 
-    /// Sets the maximum number of connections for calls, at least 2. A process that waits for tasks or results has one more, for
-    /// notifications. Default: 5.
+    /// Sets the maximum number of connections for calls, at least 2. A process that waits for tasks or results has one
+    /// more, for notifications. Default: 5.
     #[must_use]
     pub fn pool_size(self, pool_size: usize) -> Self {
         Self { pool_size, ..self }
@@ -86,14 +86,15 @@ impl PostgresOptions {
         Self { response_timeout, ..self }
     }
 
-    /// Sets a callback that returns the login for each new connection, for passwords and tokens that change. The URL must then have no
-    /// `password_file`. Default: the login of the URL.
+    /// Sets a callback that returns the login for each new connection, for passwords and tokens that change. The URL
+    /// must then have no `password_file`. Default: the login of the URL.
     #[must_use]
     pub fn credentials(self, credentials: CredentialsProvider) -> Self {
         Self { credentials: Some(credentials), ..self }
     }
 
-    /// Sets how often a waiting call checks the store if it gets no notifications, such as behind a pooler. Default: 1 second.
+    /// Sets how often a waiting call checks the store if it gets no notifications, such as behind a pooler. Default: 1
+    /// second.
     #[must_use]
     pub fn poll_interval(self, poll_interval: Duration) -> Self {
         Self { poll_interval, ..self }

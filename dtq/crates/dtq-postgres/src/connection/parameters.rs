@@ -1,8 +1,8 @@
 //! Collects the connection parameters from a URL and from the environment, as libpq does: see "Connection URIs" and
 //! "Environment Variables" in the PostgreSQL manual.
 //!
-//! A wrong separator moves the password into another part of the URL, which errors and logs would show. Such a URL is rejected
-//! here, and is not quoted.
+//! A wrong separator moves the password into another part of the URL, which errors and logs would show. Such a URL is
+//! rejected here, and is not quoted.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -61,7 +61,8 @@ const ALIASES: [(&str, &str); 6] = [
     ("ssl-key", "sslkey"),
 ];
 
-/// The parameters of other clients and of hosting providers that protect nothing, so that an application's URL works unchanged.
+/// The parameters of other clients and of hosting providers that protect nothing, so that an application's URL works
+/// unchanged.
 const IGNORED: [&str; 9] = [
     "client_encoding",
     "connection_limit",

@@ -43,7 +43,8 @@ pub(crate) enum Urgency {
     Ordinary,
     /// Periodic calls that wait for no queue. They run one at a time, so that an idle worker needs few connections.
     Poll,
-    /// Calls that wait for the requests of a large commit. They also run one at a time, so that other queues get connections.
+    /// Calls that wait for the requests of a large commit. They also run one at a time, so that other queues get
+    /// connections.
     Repeat,
 }
 
@@ -103,7 +104,8 @@ impl Pool {
         }
     }
 
-    /// Removes a connection that has failed. The others are checked before their next use, because each could fail another call.
+    /// Removes a connection that has failed. The others are checked before their next use, because each could fail
+    /// another call.
     pub(crate) fn discard(&self, borrowed: Borrowed<'_>) -> Session {
         *lock(&self.sessions.manager().failed_at) = Some(Instant::now());
         Object::take(borrowed.session)

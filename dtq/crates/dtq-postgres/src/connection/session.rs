@@ -43,7 +43,8 @@ impl ConnectError {
 }
 
 impl Session {
-    /// Tries each host. The driver could do this too, but it would wait forever for a host that accepts the socket and does not reply.
+    /// Tries each host. The driver could do this too, but it would wait forever for a host that accepts the socket and
+    /// does not reply.
     pub(crate) async fn open(target: &Target, application_name: &str) -> Result<Self, ConnectError> {
         let limit = target.options.connect_timeout;
         let mut best_error = ConnectError::timeout("reply", limit);
@@ -111,7 +112,8 @@ impl Session {
         }
     }
 
-    /// Cancels the current statement, and then closes the connection. Closing alone would not stop a waiting server process.
+    /// Cancels the current statement, and then closes the connection. Closing alone would not stop a waiting server
+    /// process.
     pub(crate) fn abandon(self, target: &Target) {
         let tls = target.tls.clone();
         let limit = target.options.connect_timeout;

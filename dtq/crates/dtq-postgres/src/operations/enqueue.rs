@@ -24,7 +24,8 @@ impl PostgresStore {
         let mut seen = HashSet::new();
         let mut calls = Vec::new();
         for task in &tasks {
-            // The store looks up the keys of a batch before it inserts any task, so it would miss a duplicate within the batch.
+            // The store looks up the keys of a batch before it inserts any task, so it would miss a duplicate within
+            // the batch.
             let mut is_repeated = None;
             for key in keys_of(task) {
                 if !seen.insert(key) {

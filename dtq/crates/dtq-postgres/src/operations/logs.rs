@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use crate::PostgresStore;
 use crate::json::{Time, bigint, object};
 
-/// Nearly every transaction has events, so they are not announced. A reader polls with pauses that grow between these two.
+/// Nearly every transaction has events, so they are not announced. A reader polls with pauses that grow between these
+/// two.
 const MIN_EVENT_PAUSE: Duration = Duration::from_millis(10);
 const MAX_EVENT_PAUSE: Duration = Duration::from_millis(250);
 

@@ -1,4 +1,5 @@
-//! The calls of the store contract that Postgres does not share with Redis. The others are in `dtq_core::store::remote`.
+//! The calls of the store contract that Postgres does not share with Redis. The others are in
+//! `dtq_core::store::remote`.
 
 mod claim;
 mod enqueue;

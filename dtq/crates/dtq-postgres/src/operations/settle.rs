@@ -16,7 +16,8 @@ use crate::json::{bigint, merge, millis, object};
 const SKIPPED: Option<Status> = Some(Status::Running);
 
 impl PostgresStore {
-    /// Settles a batch without the queue's lock if it has only plain successes. Those that the store skips are sent again with the lock.
+    /// Settles a batch without the queue's lock if it has only plain successes. Those that the store skips are sent
+    /// again with the lock.
     pub(super) async fn settle_batch(&self, queue: &QueueName, batch: Vec<&Settlement>) -> Result<Vec<SettleOutcome>> {
         let locks = batch.iter().copied().any(needs_lock) || has_repeats(&batch);
         let mut statuses = self.send_settlements(queue, &batch, locks).await?;

@@ -47,8 +47,8 @@ impl StepStore for PostgresStore {
         let request =
             merge(lease_with_queues(lease, tasks.iter().map(|task| &task.queue).chain(previous_queues)), progress);
 
-        // The store expects the new arguments or NULL, the new entry, and then either the entries that a replacement keeps or
-        // the payloads of the tasks.
+        // The store expects the new arguments or NULL, the new entry, and then either the entries that a replacement
+        // keeps or the payloads of the tasks.
         let mut attachments = vec![encode_entry(&HistoryEntry::Worker(advance.entry.clone()))];
         let arguments = advance.replace.as_ref().and_then(|new| new.payload.as_ref());
         let changes = if let Some(new) = &advance.replace {

@@ -1,8 +1,8 @@
 //! Sends each call to the node of a cluster that has its queue.
 //!
-//! A call follows MOVED, but never ASK. While a slot is moved key by key, neither node has the whole queue. The old node
-//! replies ASK to each Lua call, because its only declared key is the root of the queue, which is never stored. The new
-//! node would run the call on a part of the queue. So the queue has an outage until the move ends.
+//! A call follows MOVED, but never ASK. While a slot is moved key by key, neither node has the whole queue. The old
+//! node replies ASK to each Lua call, because its only declared key is the root of the queue, which is never stored.
+//! The new node would run the call on a part of the queue. So the queue has an outage until the move ends.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
@@ -125,8 +125,8 @@ impl Cluster {
         is_due
     }
 
-    /// Asks the nodes for the slots until one replies. After `first` their order is random, because a node that is cut off
-    /// from the others keeps its old slots.
+    /// Asks the nodes for the slots until one replies. After `first` their order is random, because a node that is cut
+    /// off from the others keeps its old slots.
     async fn read_slots(&self, operation: &'static str, first: Option<&Host>) -> Result<()> {
         let mut nodes: Vec<_> = lock(&self.state).nodes.values().cloned().collect();
         fastrand::shuffle(&mut nodes);
@@ -192,8 +192,8 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Runs `call` on this node. After a timeout, calls fail at once until the node replies to a PING. Otherwise a worker
-    /// would spend its time on this node, and not claim from the others.
+    /// Runs `call` on this node. After a timeout, calls fail at once until the node replies to a PING. Otherwise a
+    /// worker would spend its time on this node, and not claim from the others.
     pub(crate) async fn send<T, F: Future<Output = Result<T>>>(
         &self,
         operation: &'static str,

@@ -76,7 +76,8 @@ pub(crate) fn breaks_connection(error: &RedisError) -> bool {
         || matches!(error.code(), Some("NOAUTH" | "WRONGPASS"))
 }
 
-/// Replaces an error of a new connection if the server has quoted its password. Callers know only the password of the URL.
+/// Replaces an error of a new connection if the server has quoted its password. Callers know only the password of the
+/// URL.
 pub(crate) fn without_password(address: &Address, error: RedisError) -> RedisError {
     let text = error.to_string();
     let kind = error.kind();

@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use redis::{ErrorKind, RedisError};
 
-/// Returns the timeout argument of a blocking command. It is at least 2 ms, because a server may round less to zero, which blocks
-/// without a limit.
+/// Returns the timeout argument of a blocking command. It is at least 2 ms, because a server may round less to zero,
+/// which blocks without a limit.
 pub(crate) fn timeout_seconds(block: Duration) -> f64 {
     block.as_secs_f64().max(0.002)
 }

@@ -178,8 +178,8 @@ impl Sentinels {
         vec![None; self.addresses.len()]
     }
 
-    /// Returns the server that most sentinels name, or several after a tie. A single sentinel may have missed a failover.
-    /// `grace` limits the wait after the first reply.
+    /// Returns the server that most sentinels name, or several after a tie. A single sentinel may have missed a
+    /// failover. `grace` limits the wait after the first reply.
     async fn ask_all(
         &self,
         links: &mut [Option<Connection>],

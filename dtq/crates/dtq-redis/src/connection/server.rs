@@ -1,7 +1,7 @@
 //! Connections to a server: one that all callers on a runtime share, and others for commands that block.
 //!
-//! A connection works only while its Tokio runtime runs, and closes when that ends. So no runtime uses the connection of
-//! another one, which may be idle or blocked.
+//! A connection works only while its Tokio runtime runs, and closes when that ends. So no runtime uses the connection
+//! of another one, which may be idle or blocked.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -138,7 +138,8 @@ impl Connections {
         self.settings.runtime()
     }
 
-    /// Returns a setting that INFO lacks, if it can be read. A denied command is not repeated, because the server logs each denial.
+    /// Returns a setting that INFO lacks, if it can be read. A denied command is not repeated, because the server logs
+    /// each denial.
     pub(crate) async fn config(&self, operation: &'static str, name: &str) -> Option<String> {
         if self.without_config.load(Ordering::Relaxed) {
             return None;
@@ -180,8 +181,8 @@ impl Connections {
                 self.functions.disable();
                 return Ok(None);
             }
-            // The error for an unknown command quotes the start of its arguments, and can end within a character. That reply
-            // cannot be parsed. The next call uses a script, which works on every server.
+            // The error for an unknown command quotes the start of its arguments, and can end within a character. That
+            // reply cannot be parsed. The next call uses a script, which works on every server.
             Err(error) if error.kind() == ErrorKind::Parse => {
                 self.functions.disable();
                 return Err(error);

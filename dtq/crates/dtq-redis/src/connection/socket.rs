@@ -125,8 +125,8 @@ impl Connection {
         self.driver.closer.get_or_init(|| AbortOnDropHandle::new(tokio::spawn(boxed(end.map(move |()| task.abort())))));
     }
 
-    /// Waits up to `limit` until so many replicas have all writes of this connection. Concurrent callers share a WAIT, because
-    /// the server would run theirs one after the other.
+    /// Waits up to `limit` until so many replicas have all writes of this connection. Concurrent callers share a WAIT,
+    /// because the server would run theirs one after the other.
     pub(crate) async fn await_replicas(self, replicas: u32, limit: Duration) -> RedisResult<()> {
         // In a task of its own, because a caller that is no longer polled would keep the lock.
         let confirmation = self.driver.runtime.clone().spawn(boxed(self.confirm_writes(replicas, limit)));

@@ -1,9 +1,10 @@
 //! Lets one caller send the Lua code that a server lacks, while the others repeat their calls.
 //!
-//! After a restart, a failover or a deployment, all calls in progress fail together. The code has hundreds of kilobytes,
-//! so a copy from each caller could occupy the shared connection until they time out.
+//! After a restart, a failover or a deployment, all calls in progress fail together. The code has hundreds of
+//! kilobytes, so a copy from each caller could occupy the shared connection until they time out.
 //!
-//! No caller waits for another one. A connection keeps the order of its commands, so a repeated call arrives after the code.
+//! No caller waits for another one. A connection keeps the order of its commands, so a repeated call arrives after the
+//! code.
 
 use std::collections::HashMap;
 use std::sync::Mutex;

@@ -134,7 +134,8 @@ impl Url {
     }
 }
 
-/// Returns true if an option, which may be a password, has become a part of the address or of another option. Errors show those.
+/// Returns true if an option, which may be a password, has become a part of the address or of another option. Errors
+/// show those.
 fn has_wrong_separator(url: &str) -> bool {
     let (address, query) = url.split_once('?').unwrap_or((url, ""));
     let (login, without_login) = address.rsplit_once('@').unwrap_or(("", address));

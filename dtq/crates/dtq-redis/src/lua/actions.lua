@@ -7,8 +7,8 @@
 -- Reply    a list of `{ outcome, other }`. `other` is the id of a task that owns a conflicting key, that of the later call for
 --          `superseded` and `obsolete`, or the reason for `unchangeable`.
 --
--- Each action has its own outcomes. All share `not_found`, `changed` (the task has finished again meanwhile), and the name of a
--- status to which the action does not apply.
+-- Each action has its own outcomes. All share `not_found`, `changed` (the task has finished again meanwhile), and the
+-- name of a status to which the action does not apply.
 
 local dead = require('dead')
 local queue = require('queue')
@@ -27,10 +27,10 @@ local function refusal_of(action, task, seen_ended)
   return action.refusal(task)
 end
 
--- Applies an action to the targets, or to the first ones if the payloads are large. Writes the audit log, and returns the reply.
--- An action has `refusal(task)`, which changes nothing, and `apply(task)`. Both return an outcome. Only `done` and
--- `requested` count as a change. `refusal` may also return an `other`. The refusal `obsolete` means that a later call has
--- superseded a dead letter, which is then discarded.
+-- Applies an action to the targets, or to the first ones if the payloads are large. Writes the audit log, and returns
+-- the reply. An action has `refusal(task)`, which changes nothing, and `apply(task)`. Both return an outcome. Only
+-- `done` and `requested` count as a change. `refusal` may also return an `other`. The refusal `obsolete` means that a
+-- later call has superseded a dead letter, which is then discarded.
 function actions.apply(q, action, request)
   local outcomes = {}
   local changed = 0

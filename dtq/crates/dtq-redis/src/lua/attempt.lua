@@ -1,10 +1,11 @@
 -- attempt.lua: ends attempts, and finishes tasks.
 --
--- `attempt.close`, at the end of this file, decides what follows an attempt: the task finishes, returns to the backlog, or is
--- superseded by a later task. `attempt.finish` writes a final status, and updates everything that depends on the task.
+-- `attempt.close`, at the end of this file, decides what follows an attempt: the task finishes, returns to the backlog,
+-- or is superseded by a later task. `attempt.finish` writes a final status, and updates everything that depends on the
+-- task.
 --
--- A *dropped* task is one that a workflow's step has cancelled because no other caller needed it. If another caller needs the
--- task before the cancellation takes effect, the task is *revived*: it runs again.
+-- A *dropped* task is one that a workflow's step has cancelled because no other caller needed it. If another caller
+-- needs the task before the cancellation takes effect, the task is *revived*: it runs again.
 
 local backlog = require('backlog')
 local failing = require('failing')
@@ -88,7 +89,8 @@ end
 -- Suspends a workflow until a time. For the other arguments see `Suspension` in workflows.rs.
 local function suspend(q, task, time, wakes, writes, waits_for)
   local counters = redis.call('HMGET', q.root .. 'flow:' .. task.id, 'wakes', 'writes')
-  -- If the history has changed since the worker read it, the workflow is due at once. Otherwise it would miss its wake-up.
+  -- If the history has changed since the worker read it, the workflow is due at once. Otherwise it would miss its
+  -- wake-up.
   local has_new_entries = (counters[1] or '0') ~= wakes or (counters[2] or '0') ~= writes
   task.attempt = 1 -- The workflow has made progress, so its next failure counts as the first.
   failing.remove(q, task)
@@ -199,7 +201,8 @@ local function may_be_awaited(options)
   return options.step or options.was_step or options.idempotency_key or options.unique_key
 end
 
--- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and `task.worker`.
+-- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and
+-- `task.worker`.
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind       the kind of the failure, or empty. A snooze may have a failure, too.
@@ -235,7 +238,8 @@ function attempt.close(q, task, outcome, delay, kind, text)
   local has_expired = successor and tasks.is_expired(q, successor)
   local status = follow_up(q, task, not has_expired and successor, outcome, delay, kind ~= '')
   if has_expired then
-    -- Expire the successor now. Otherwise a merged call could extend its time to live while the earlier task is in the backlog.
+    -- Expire the successor now. Otherwise a merged call could extend its time to live while the earlier task is in the
+    -- backlog.
     backlog.withdraw(q, successor)
     attempt.expire(q, successor)
   end

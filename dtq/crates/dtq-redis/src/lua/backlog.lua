@@ -1,5 +1,5 @@
--- backlog.lua: adds tasks to the backlog, and moves them within it. A task is either in a stream (see ready.lua), or has a due
--- time (see due.lua).
+-- backlog.lua: adds tasks to the backlog, and moves them within it. A task is either in a stream (see ready.lua), or
+-- has a due time (see due.lua).
 
 local due = require('due')
 local flags = require('flags')
@@ -18,11 +18,11 @@ local function add_fields(q, add, priority, name, payload, options, text)
   return add(q, priority, head, payload, 'id', options.id or '', 'attempt', queue.digits(options.attempt or 1))
 end
 
--- Adds an entry for a task, and returns its name. A task with a group or a limit goes straight to its lane. `text`: the options
--- as JSON, if there are any.
+-- Adds an entry for a task, and returns its name. A task with a group or a limit goes straight to its lane. `text`: the
+-- options as JSON, if there are any.
 --
--- Readers take the time at which a task became ready from its entry's name. After the clock was set back, that time is in the
--- future. The entry is then added again, with the true time in its options.
+-- Readers take the time at which a task became ready from its entry's name. After the clock was set back, that time is
+-- in the future. The entry is then added again, with the true time in its options.
 function backlog.add_entry(q, priority, name, payload, options, text)
   local is_parked = ready.PARKED[priority] and not options.reclaimed and (options.group or limits.parks(q, name))
   local add = is_parked and ready.add_parked or ready.add
@@ -62,7 +62,8 @@ function backlog.make_ready(q, task, priority, time)
 end
 
 -- Stores a task until it is due. A task that expires before it is due is checked when it expires.
--- status: `delayed`, `retrying` or `waiting`. delay: the length of the wait in ms, or nil if the task waits for an instant.
+-- status: `delayed`, `retrying` or `waiting`. delay: the length of the wait in ms, or nil if the task waits for an
+-- instant.
 function backlog.delay(q, task, status, time, delay)
   time = math.min(time, tasks.deadline(task) or time)
   tasks.write_delayed(q, task, status, time, delay)
@@ -97,7 +98,8 @@ function backlog.promote(q, task)
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
 end
 
--- Withdraws ready tasks whose time to live has ended, up to a batch and a number of bytes. Calls `expire(q, task)` for each.
+-- Withdraws ready tasks whose time to live has ended, up to a batch and a number of bytes. Calls `expire(q, task)` for
+-- each.
 function backlog.expire_ready(q, expire)
   local bytes = 0
   due.take_expiries(q, function(id)

@@ -60,7 +60,8 @@ local function request_of_workflow(q, task, reason, force)
 end
 
 -- Cancels an unfinished task. `force`: a workflow ends without compensation. `is_purge`: a task that ends at once
--- is deleted. Returns `done`, `requested`, or `requested_before` for a repeated request, which the audit log does not count.
+-- is deleted. Returns `done`, `requested`, or `requested_before` for a repeated request, which the audit log does not
+-- count.
 function cancellation.apply(q, task, reason, force, is_purge)
   -- If a damaged record has lost the entry, the claim or the settlement that finds it applies the request.
   local must_wait = task.status == 'running' or (task.status == 'queued' and not task.entry)

@@ -1,7 +1,8 @@
 -- clock_changes.lua: restarts waits after the clock was set back.
 --
--- The store keeps the length of each wait beside its end. A wait with more time left than its length began in the future,
--- so it begins again now. This never shortens a wait, however often and in whichever direction the clock changes.
+-- The store keeps the length of each wait beside its end. A wait with more time left than its length began in the
+-- future, so it begins again now. This never shortens a wait, however often and in whichever direction the clock
+-- changes.
 --
 --   clock        see queue.lua. A claim that finds it in the future restarts the waits.
 --   restarting   `schedules` or a status, and a cursor in that hash or set (see due.lua), while claims restart a batch each
@@ -36,7 +37,8 @@ local function restart_leases(q, priorities)
       if page.err then break end
       for _, pending in ipairs(page) do
         local id, consumer, idle = unpack(pending)
-        -- Claiming an entry resets its idle time. 0 is the minimum idle time, and JUSTID omits the fields from the reply.
+        -- Claiming an entry resets its idle time. 0 is the minimum idle time, and JUSTID omits the fields from the
+        -- reply.
         if idle <= 0 then redis.call('XCLAIM', stream, ready.GROUP, consumer, 0, id, 'JUSTID') end
         from = '(' .. id
       end
@@ -44,7 +46,8 @@ local function restart_leases(q, priorities)
   end
 end
 
--- Makes a worker compute the next run of a schedule again. The new revision rejects a run that was computed with the old clock.
+-- Makes a worker compute the next run of a schedule again. The new revision rejects a run that was computed with the
+-- old clock.
 local function restart_schedule(q, name)
   local schedule = schedules.read(q, name)
   if not schedule then return end

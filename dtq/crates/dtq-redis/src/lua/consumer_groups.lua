@@ -1,9 +1,9 @@
--- consumer_groups.lua: replaces consumer groups that another program has deleted. The tasks that were running must start again.
--- In most streams they do, because a new consumer group reads all entries. Parked tasks must return to their lanes.
--- The same rebuild restores lanes that another program has deleted.
+-- consumer_groups.lua: replaces consumer groups that another program has deleted. The tasks that were running must
+-- start again. In most streams they do, because a new consumer group reads all entries. Parked tasks must return to
+-- their lanes. The same rebuild restores lanes that another program has deleted.
 --
--- Claims rebuild the lanes in batches. Meanwhile, the `rebuilding` field of the configuration maps each stream to the id at
--- which the next batch begins.
+-- Claims rebuild the lanes in batches. Meanwhile, the `rebuilding` field of the configuration maps each stream to the
+-- id at which the next batch begins.
 
 local config = require('limits/config')
 local eligible = require('limits/eligible')

@@ -27,7 +27,8 @@ local function existing(word, owner, payload, options, id)
   return word .. (is_other and '_other ' or ' ') .. id
 end
 
--- Returns the reply if a call is merged into another task. Otherwise returns nil, and true if that task needs a successor.
+-- Returns the reply if a call is merged into another task. Otherwise returns nil, and true if that task needs a
+-- successor.
 local function merge(q, priority, name, payload, options, how)
   local task, continues = merging.merge(q, name, {
     payload = payload, options = options, priority = tonumber(priority),
@@ -52,8 +53,8 @@ local function is_being_cancelled(q, task)
   return task.record.cancel and not task.record.dropped and not workflows.has_committed(q, task)
 end
 
--- Returns the reply if another task has the unique key of the new task. Otherwise returns nil, and whether the new task is
--- the successor of a task that continues from its checkpoint. The depth limit does not apply to such a successor.
+-- Returns the reply if another task has the unique key of the new task. Otherwise returns nil, and whether the new task
+-- is the successor of a task that continues from its checkpoint. The depth limit does not apply to such a successor.
 -- `tail`: see `order.tail`.
 local function conflict(q, priority, name, payload, options, how, tail)
   if options.merges then

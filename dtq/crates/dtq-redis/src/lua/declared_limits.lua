@@ -6,8 +6,8 @@
 --                       tasks        by task name, the fields of `OF_TASK`
 --                       has_limits   true if claims with this manifest need its declaration
 --
--- The `manifests` field of the configuration lists the manifests with `has_limits`. operations/claim.lua starts no task for a
--- worker whose manifest has limits but is missing there.
+-- The `manifests` field of the configuration lists the manifests with `has_limits`. operations/claim.lua starts no task
+-- for a worker whose manifest has limits but is missing there.
 
 local config = require('limits/config')
 local limit_changes = require('limit_changes')

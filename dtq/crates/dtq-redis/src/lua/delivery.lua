@@ -6,8 +6,8 @@
 --   it is parked    because a limit stops it, or because the worker does not know its name (see limits.lua)
 --   it is removed   because it has expired, is damaged, or is a duplicate
 --
--- The last two use one of `claim.skips_left`, which bounds the work of a claim. A task name is *free* if no limit concerns it. A
--- *member* is the text that stands for an entry in a lane, see limits/parked.lua.
+-- The last two use one of `claim.skips_left`, which bounds the work of a claim. A task name is *free* if no limit
+-- concerns it. A *member* is the text that stands for an entry in a lane, see limits/parked.lua.
 
 local attempt = require('attempt')
 local backlog = require('backlog')
@@ -61,7 +61,8 @@ local function deliver_task(q, claim, task, fields, has_changed)
   deliver(q, claim, task.entry, task.name, head, task.payload)
 end
 
--- Removes an entry that must not run: a duplicate, one with a defect, or one past its time to live. Returns false for all others.
+-- Removes an entry that must not run: a duplicate, one with a defect, or one past its time to live. Returns false for
+-- all others.
 local function drop_if_unusable(q, task)
   local is_duplicate = tasks.check_duplicate(q, task)
   if not is_duplicate and not task.defect and not tasks.is_expired(q, task) then return false end
@@ -92,8 +93,8 @@ end
 -- Parks a task that may not start, and takes it off the pending list. Returns false if it may start.
 local function park_if_blocked(q, claim, task, was_parked)
   local is_unknown = claim.unknown[task.name]
-  -- The limits were checked when the task was taken out of its lane. That check is outdated if a task has since started out of
-  -- turn.
+  -- The limits were checked when the task was taken out of its lane. That check is outdated if a task has since started
+  -- out of turn.
   local is_checked = was_parked and not claim.rechecks
   if not is_unknown and (is_checked or limits.may_start(q, task)) then return false end
 
@@ -104,8 +105,8 @@ local function park_if_blocked(q, claim, task, was_parked)
   return true
 end
 
--- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started. `lane`: the one
--- that it was taken from, if it was parked.
+-- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started. `lane`:
+-- the one that it was taken from, if it was parked.
 local function try_start(q, claim, entry, fields, lane)
   local task = tasks.open(entry, fields)
   if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
@@ -126,7 +127,8 @@ local function try_start(q, claim, entry, fields, lane)
   return true
 end
 
--- The fast path: starts a task of a free name without decoding it. Returns false if the claim must decode it, see ready.lua.
+-- The fast path: starts a task of a free name without decoding it. Returns false if the claim must decode it, see
+-- ready.lua.
 local function start_undecoded(q, claim, entry, first_id, name, fields)
   local id = first_id
   local number = 1
@@ -167,8 +169,8 @@ function delivery.byte_limit(claim, count)
   return false
 end
 
--- Reads entries that were never delivered, and puts them on the pending list. If the consumer group was deleted, a new one
--- starts with all entries.
+-- Reads entries that were never delivered, and puts them on the pending list. If the consumer group was deleted, a new
+-- one starts with all entries.
 local function read_new(q, claim, priority, count)
   local stream = q.root .. 'p' .. priority
   local found = consumer_groups.call(q, priority,
@@ -190,8 +192,8 @@ local function restore_excess(q, claim, members, lanes)
   end
 end
 
--- Puts the entries of members on the pending list, with one command for each stream. Returns their names as a list, and their
--- fields by name.
+-- Puts the entries of members on the pending list, with one command for each stream. Returns their names as a list, and
+-- their fields by name.
 local function claim_members(q, claim, members, lanes)
   local entries = {}
   local ids_by_stream = {}
@@ -254,7 +256,8 @@ function delivery.start_members(q, claim, members, lanes)
   end
 end
 
--- Calls `start(entry, fields)` for the new entries of a stream. Returns false if the claim is full before it has read them all.
+-- Calls `start(entry, fields)` for the new entries of a stream. Returns false if the claim is full before it has read
+-- them all.
 local function each_new(q, claim, priority, start)
   local prefix = priority .. '-'
   repeat
@@ -287,8 +290,8 @@ function delivery.start_new(q, claim, priority)
   end)
 end
 
--- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims again
--- then.
+-- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims
+-- again then.
 local function start_first_suspect(q, claim)
   local earliest = math.huge
   local task, fields = suspects.take(q, claim, function(suspect)
@@ -315,8 +318,9 @@ function delivery.start_suspect(q, claim)
   return suspects.any_queued(q), claim.slots < slots
 end
 
--- Starts the workflows of some streams of resumptions. No limit applies to them. A workflow that the worker does not know moves
--- to the stream of its priority, where it blocks no other task. Returns false if the claim is full before it has read them all.
+-- Starts the workflows of some streams of resumptions. No limit applies to them. A workflow that the worker does not
+-- know moves to the stream of its priority, where it blocks no other task. Returns false if the claim is full before it
+-- has read them all.
 function delivery.start_resumptions(q, claim, priorities)
   local function start(entry, fields)
     local task = tasks.load(q, entry, fields)
@@ -338,7 +342,8 @@ function delivery.start_resumptions(q, claim, priorities)
   return true
 end
 
--- Redelivers the tasks that the worker owns but does not know of. Returns false if the claim is full before that is done.
+-- Redelivers the tasks that the worker owns but does not know of. Returns false if the claim is full before that is
+-- done.
 function delivery.redeliver(q, claim, priorities)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
@@ -352,7 +357,8 @@ function delivery.redeliver(q, claim, priorities)
         local fields = not claim.running[entry] and ready.read(q, entry)
         if fields then
           if claim.slots == 0 or claim.bytes <= 0 then return false end
-          -- Claiming an entry resets its idle time. 0 is the minimum idle time, and JUSTID omits the fields from the reply.
+          -- Claiming an entry resets its idle time. 0 is the minimum idle time, and JUSTID omits the fields from the
+          -- reply.
           redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, 0, pending[1], 'JUSTID')
           local task = tasks.load(q, entry, fields)
           task.options.checkpoint = flags.has(task, flags.CHECKPOINT) or nil

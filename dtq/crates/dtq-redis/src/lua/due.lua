@@ -17,7 +17,8 @@ local queue = require('queue')
 -- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
 local due = { NEVER = 99999999999999 }
 
--- The former time of a member, if the caller does not know it. It may have been the earliest, so `next` is computed again.
+-- The former time of a member, if the caller does not know it. It may have been the earliest, so `next` is computed
+-- again.
 local UNKNOWN_TIME = 0
 
 local OTHERS = 'due'
@@ -32,7 +33,8 @@ local SETS = queue.extend({ OTHERS, EXPIRY, SCHEDULES }, TASK_SETS)
 -- The kinds of members that are not tasks, by their first character.
 local KINDS = { ['~'] = 'limit', ['!'] = 'hold_end' }
 
--- Returns the member for a task name that waits for a time, or without a name for a queue that does. See limits/eligible.lua.
+-- Returns the member for a task name that waits for a time, or without a name for a queue that does. See
+-- limits/eligible.lua.
 function due.limit(name) return '~' .. (name or '') end
 
 -- Returns the member for the expiry of a dead letter that holds an ordered group, see order.lua.
@@ -56,8 +58,9 @@ function due.find(q, id)
   end
 end
 
--- Updates `next`, given the earliest times that were added and removed. Idle workers sleep until the old `next`, so one is
--- notified if the new one is earlier. That is unnecessary after `due.watch`, whose caller sends the new time in its reply.
+-- Updates `next`, given the earliest times that were added and removed. Idle workers sleep until the old `next`, so one
+-- is notified if the new one is earlier. That is unnecessary after `due.watch`, whose caller sends the new time in its
+-- reply.
 local function update_next(q, added, removed)
   local before = tonumber(redis.call('GET', q.root .. 'next')) or due.NEVER
   local first = math.min(before, added)
@@ -161,8 +164,8 @@ function due.set_timer(q, task, time)
   if is_due or redis.call('ZRANGE', q.root .. 'timers', 0, 0)[1] == task.id then queue.notify_resumptions(q) end
 end
 
--- Returns the first time after the changes of this call, for a worker that learns of it from the reply. `stored`: the value of
--- `next` that the call has read.
+-- Returns the first time after the changes of this call, for a worker that learns of it from the reply. `stored`: the
+-- value of `next` that the call has read.
 function due.watch(q, stored)
   if not q.due then return stored or due.NEVER end
   q.is_watched = true

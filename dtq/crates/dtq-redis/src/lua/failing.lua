@@ -36,7 +36,8 @@ function failing.pass_on(q, task, successor, has_failed)
 end
 
 function failing.remove(q, task)
-  -- This saves a command for most tasks. Through `pass_on`, a successor or a schedule's run can be in the set without failures.
+  -- This saves a command for most tasks. Through `pass_on`, a successor or a schedule's run can be in the set without
+  -- failures.
   local may_be_failing = task.record.failures or task.record.damaged or task.options.merges or task.options.schedule
   if may_be_failing then change(q, task.id, false) end
 end

@@ -3,8 +3,9 @@
 --   prunable:<status>   sorted set, by the end of the retention (ms): the records that may be pruned before then
 --   finished:<status>   sorted set, in the same order: the records that may not be pruned
 --
--- A member is a *batch* of tasks that finished in one call: their prunable size in bytes, `@` and the time of the call, and
--- their ids, such as `412@1796025140500 5-1796025140123-0 5-1796025140123-1`. The counter `retained` is the sum of the sizes.
+-- A member is a *batch* of tasks that finished in one call: their prunable size in bytes, `@` and the time of the call,
+-- and their ids, such as `412@1796025140500 5-1796025140123-0 5-1796025140123-1`. The counter `retained` is the sum of
+-- the sizes.
 --
 -- Pruning deletes a record. If the task has a key, it deletes only the payload, because duplicate calls need the rest.
 
@@ -110,7 +111,8 @@ function finished.remove(q, task)
   end
 end
 
--- Removes some batches whose records have expired by themselves. Returns their size in bytes, and whether more are left.
+-- Removes some batches whose records have expired by themselves. Returns their size in bytes, and whether more are
+-- left.
 function finished.remove_expired(q)
   local bytes = 0
   local has_more = false
@@ -125,8 +127,8 @@ function finished.remove_expired(q)
   return bytes, has_more
 end
 
--- Returns the first time after `from` at which records with a status expire, or with `is_reverse` the last time before it.
--- `from` may be nil. Returns nil if there is no such time.
+-- Returns the first time after `from` at which records with a status expire, or with `is_reverse` the last time before
+-- it. `from` may be nil. Returns nil if there is no such time.
 function finished.next_expiry(q, status, from, is_reverse)
   local command, first, last, closest
   if is_reverse then
@@ -183,7 +185,8 @@ local function prune_batch(q, batch)
   return count
 end
 
--- Moves a cursor in a prunable set to the first batch that is at least `min_age` ms old. `expiry` is infinite at the end.
+-- Moves a cursor in a prunable set to the first batch that is at least `min_age` ms old. `expiry` is infinite at the
+-- end.
 local function seek(q, cursor, min_age)
   while true do
     local batch, expiry = unpack(redis.call('ZRANGE', cursor.key, cursor.skipped, cursor.skipped, 'WITHSCORES'))
@@ -196,8 +199,8 @@ local function seek(q, cursor, min_age)
   end
 end
 
--- Prunes about `excess` bytes of records, those that expire first. Returns their number, their size, and whether the sets
--- are empty.
+-- Prunes about `excess` bytes of records, those that expire first. Returns their number, their size, and whether the
+-- sets are empty.
 local function prune_first(q, excess, min_age)
   local cursors = {}
   for i, status in ipairs(STATUSES) do cursors[i] = seek(q, { key = prunable_key(q, status), skipped = 0 }, min_age) end
@@ -229,13 +232,13 @@ function finished.prunable_bytes(q)
   return math.max(0, bytes)
 end
 
--- Prunes records that are at least `min_age` ms old, while all records use more than `keep` bytes. Returns their number,
--- their size, and the size of the others.
+-- Prunes records that are at least `min_age` ms old, while all records use more than `keep` bytes. Returns their
+-- number, their size, and the size of the others.
 function finished.prune(q, keep, min_age)
   local expired, has_more = finished.remove_expired(q)
   local total = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0) - expired
-  -- While expired batches are left, `total` may be too high, so no record is pruned yet. The client calls again only if this
-  -- call has freed some bytes.
+  -- While expired batches are left, `total` may be too high, so no record is pruned yet. The client calls again only if
+  -- this call has freed some bytes.
   if (has_more and expired > 0) or total <= keep then return 0, expired, math.max(0, total) end
 
   local count, freed, is_empty = prune_first(q, total - keep, min_age)

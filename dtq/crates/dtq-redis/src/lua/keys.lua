@@ -5,7 +5,8 @@
 --   unique:<name>/<key>        a unique key that skips calls: until the task finishes, or for `unique_period` ms
 --   keyed                      set: the task names that have had a key, which operations/find_by_key.lua searches
 --
--- Options: idempotency_key, key_retention, unique_key, unique_period, merges. A task releases only keys that contain its own id.
+-- Options: idempotency_key, key_retention, unique_key, unique_period, merges. A task releases only keys that contain
+-- its own id.
 
 local queue = require('queue')
 local tasks = require('tasks')
@@ -30,8 +31,8 @@ function keys.find(q, name, key)
   if task and (task.options.idempotency_key == key or redis.call('PTTL', stored) > 0) then return task end
 end
 
--- Returns the unfinished task that owns a unique key, and its id. Returns nil and the id if the task has finished but its
--- `unique_period` continues. Returns nothing if the key is free.
+-- Returns the unfinished task that owns a unique key, and its id. Returns nil and the id if the task has finished but
+-- its `unique_period` continues. Returns nothing if the key is free.
 function keys.unique_owner(q, name, options)
   local key = unique(q, name, options.unique_key)
   local id = redis.call('GET', key)
@@ -85,7 +86,8 @@ function keys.release_idempotency(q, task)
   return true
 end
 
--- Called when a task finishes. `retention`: for how many ms its record is kept, or 0 to release its idempotency key now.
+-- Called when a task finishes. `retention`: for how many ms its record is kept, or 0 to release its idempotency key
+-- now.
 function keys.finish(q, task, status, retention)
   local options = task.options
   local is_released = options.unique_key and not options.merges and not (options.unique_period and status == 'succeeded')

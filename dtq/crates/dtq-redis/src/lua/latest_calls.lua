@@ -1,5 +1,5 @@
--- latest_calls.lua: remembers which task has the latest call for a unique key that merges calls, so that a requeue cannot run
--- outdated arguments.
+-- latest_calls.lua: remembers which task has the latest call for a unique key that merges calls, so that a requeue
+-- cannot run outdated arguments.
 --
 --   latest:<name>/<key>   string: `<expires at> <id of its task>`. It does not expire while the key has unfinished tasks, and is
 --                         then kept at least as long as their records.
@@ -7,7 +7,8 @@
 local queue = require('queue')
 local tasks = require('tasks')
 
--- The ms by which a key outlasts the retention of its task. This saves `latest_calls.finish` a write if the task finishes soon.
+-- The ms by which a key outlasts the retention of its task. This saves `latest_calls.finish` a write if the task
+-- finishes soon.
 local MARGIN = 600000
 
 local latest_calls = {}

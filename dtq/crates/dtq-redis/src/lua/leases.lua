@@ -19,15 +19,16 @@ function leases.parse(name)
   return worker or name, tonumber(lease)
 end
 
--- Returns whether a worker owns the entry of its lease. That the entry exists is not enough: a server that has lost its last
--- writes may have delivered it to another worker, or may even have given its name to a new task.
+-- Returns whether a worker owns the entry of its lease. That the entry exists is not enough: a server that has lost its
+-- last writes may have delivered it to another worker, or may even have given its name to a new task.
 function leases.is_owned(q, lease)
   local owner = ready.owner(q, lease.entry)
   return owner ~= nil and leases.parse(owner) == lease.worker
 end
 
--- Returns the set of positions in a sorted list of ids whose entries a worker does not own. It walks through the ids and the
--- pending list side by side, because both are sorted. An item of that list is `{ id, consumer, idle time, deliveries }`.
+-- Returns the set of positions in a sorted list of ids whose entries a worker does not own. It walks through the ids
+-- and the pending list side by side, because both are sorted. An item of that list is
+-- `{ id, consumer, idle time, deliveries }`.
 function leases.not_owned(stream, ids, worker)
   local missing = {}
   local own_name -- The worker's consumer name, once it was seen. This saves parsing it for each entry.
@@ -63,15 +64,15 @@ function leases.older_than(owner, age, count)
   return redis.call('XPENDING', owner.stream, ready.GROUP, 'IDLE', queue.digits(age), '-', '+', count, owner.consumer)
 end
 
--- Returns the worker and the lease of a consumer. The consumer of another program has no lease length in its name, so the
--- claiming worker's length applies.
+-- Returns the worker and the lease of a consumer. The consumer of another program has no lease length in its name, so
+-- the claiming worker's length applies.
 local function parse_owner(name, claim)
   local worker, length = leases.parse(name)
   return worker, length or select(2, leases.parse(claim.consumer))
 end
 
--- Returns the consumers that own entries of a stream, as XPENDING lists them, or none if no lease is old enough to be overdue.
--- That saves a command for each worker.
+-- Returns the consumers that own entries of a stream, as XPENDING lists them, or none if no lease is old enough to be
+-- overdue. That saves a command for each worker.
 local function consumers_to_check(stream, claim)
   -- The fourth item lists the consumers. The error for a missing stream or group has no items.
   local consumers = redis.pcall('XPENDING', stream, ready.GROUP)[4]
@@ -82,8 +83,8 @@ local function consumers_to_check(stream, claim)
   return old[1] and consumers or {}
 end
 
--- Returns the owners of overdue leases in the streams of a claim. Each has its `priority`, `stream`, `consumer` and `worker`, the
--- `length` of its leases, and up to BATCH + 1 `overdue` entries.
+-- Returns the owners of overdue leases in the streams of a claim. Each has its `priority`, `stream`, `consumer` and
+-- `worker`, the `length` of its leases, and up to BATCH + 1 `overdue` entries.
 function leases.overdue_owners(q, claim)
   local owners = {}
   for priority in string.gmatch(claim.streams, '%d+') do

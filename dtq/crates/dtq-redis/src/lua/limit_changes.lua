@@ -1,7 +1,8 @@
 -- limit_changes.lua: changes limits. Running tasks continue, and count towards the new limits.
 --
--- A change has a `field` of limits/config.lua, a `task` if that field is by task name, and the new `limit`, or none to remove it.
--- For the whole queue, it has `is_declared` if it comes from a worker. An operator's -1 lifts the declared limit.
+-- A change has a `field` of limits/config.lua, a `task` if that field is by task name, and the new `limit`, or none to
+-- remove it. For the whole queue, it has `is_declared` if it comes from a worker. An operator's -1 lifts the declared
+-- limit.
 
 local config = require('limits/config')
 local cooldowns = require('limits/cooldowns')

@@ -1,8 +1,8 @@
 -- limits.lua: keeps the limits of a queue up to date when a task is parked, starts or ends.
 --
--- A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that may not
--- start is *parked* in its lane, so that it blocks no other task. A task with a group or a limit is parked as soon as it is
--- ready, unless it was reclaimed.
+-- A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that
+-- may not start is *parked* in its lane, so that it blocks no other task. A task with a group or a limit is parked as
+-- soon as it is ready, unless it was reclaimed.
 --
 -- Each file in limits/ owns its keys and its part of the call's state, and uses only the files above it in this list:
 --
@@ -131,8 +131,8 @@ function limits.is_stopped(q, task)
   return group and (cooldowns.group_until(q, task.name, group) > q.now or overrides.limits_of(q, task.name, group) == 0)
 end
 
--- Returns when a task that is not parked may start by the limits of its name and its group; nil if it needs a permit first.
--- Reclaimed tasks and suspects bypass the round-robin.
+-- Returns when a task that is not parked may start by the limits of its name and its group; nil if it needs a permit
+-- first. Reclaimed tasks and suspects bypass the round-robin.
 function limits.start_time(q, task)
   local name = task.name
   local group = task.options.group

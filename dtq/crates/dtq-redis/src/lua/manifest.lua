@@ -1,10 +1,11 @@
--- manifest.lua: decides when a worker sends its manifest, and whose declarations apply. See manifest.rs in the store contract.
+-- manifest.lua: decides when a worker sends its manifest, and whose declarations apply. See manifest.rs in the store
+-- contract.
 --
 --   manifest:<hash>   string: when the store last asked for this manifest
 --   declarations      hash, by subject: `<time of its latest declaration> <highest stamp> <digest of its value>`
 --
--- A *subject* is what workers can disagree about: `definition <task name>` or `schedule <name>`. A worker's *stamp* is the time
--- of its first declaration. The highest stamp wins, so a new deployment replaces the values of the old one.
+-- A *subject* is what workers can disagree about: `definition <task name>` or `schedule <name>`. A worker's *stamp* is
+-- the time of its first declaration. The highest stamp wins, so a new deployment replaces the values of the old one.
 
 local queue = require('queue')
 
@@ -19,8 +20,8 @@ function manifest.is_needed(q, hash)
   return true
 end
 
--- Returns the current declarations by subject, and deletes the others. If the clock was set back, a declaration whose time is in
--- the future counts from now.
+-- Returns the current declarations by subject, and deletes the others. If the clock was set back, a declaration whose
+-- time is in the future counts from now.
 local function read_current(q, key)
   local current = {}
   for subject, text in pairs(queue.read_hash(key)) do

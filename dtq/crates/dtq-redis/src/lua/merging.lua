@@ -1,5 +1,6 @@
--- merging.lua: unique keys that merge calls. Their tasks have the `merges` option, and form an ordered group (see order.lua) of
--- at most two: one that has started, and its *successor*. `TaskStore::enqueue` and `TaskStore::settle` state the rules.
+-- merging.lua: unique keys that merge calls. Their tasks have the `merges` option, and form an ordered group (see
+-- order.lua) of at most two: one that has started, and its *successor*. `TaskStore::enqueue` and `TaskStore::settle`
+-- state the rules.
 
 local backlog = require('backlog')
 local due = require('due')
@@ -11,7 +12,8 @@ local ready = require('ready')
 local reports = require('reports')
 local tasks = require('tasks')
 
--- If the arguments of a task have changed since it failed, its backoff is capped. The cap doubles between these bounds, in ms.
+-- If the arguments of a task have changed since it failed, its backoff is capped. The cap doubles between these bounds,
+-- in ms.
 local MIN_CHANGED_BACKOFF = 1000
 local MAX_CHANGED_BACKOFF = 60000
 
@@ -48,7 +50,8 @@ function merging.continue_before(task, successor)
   return true
 end
 
--- Returns the longest backoff after the failed attempt of a task, if the next one has the arguments of a call or a successor.
+-- Returns the longest backoff after the failed attempt of a task, if the next one has the arguments of a call or a
+-- successor.
 local function max_backoff(task, call)
   local may_differ = tasks.has_secrets(call.payload) or not tasks.has_payload(task, call.payload, call.options)
   if not may_differ then return math.huge end
@@ -66,8 +69,8 @@ local function raise_priority(task, priority)
   if priority > tasks.own_priority(task) then task.options.priority = priority end
 end
 
--- Returns when a task that is not retrying is due. Returns infinity if the task expires first, because its record then contains
--- the expiry instead of the due time.
+-- Returns when a task that is not retrying is due. Returns infinity if the task expires first, because its record then
+-- contains the expiry instead of the due time.
 local function own_due_time(q, task)
   if task.status ~= 'delayed' then return q.now end
   if task.record.due == tasks.deadline(task) then return math.huge end
@@ -168,8 +171,8 @@ end
 -- Merges a call into the tasks that wait with its key. Returns the newest of them, or nil if there are none. The second
 -- result is true if that task continues from its checkpoint, in which case the caller must also create a successor.
 --
--- `call` has `payload`, `options`, `priority` and its due `time`, which `is_fixed` if it is a future instant. It may have `delay`
--- and `max_wait`, see operations/enqueue.lua.
+-- `call` has `payload`, `options`, `priority` and its due `time`, which `is_fixed` if it is a future instant. It may
+-- have `delay` and `max_wait`, see operations/enqueue.lua.
 function merging.merge(q, name, call)
   local members = order.members(q, name, call.options)
   local last = find_changeable(q, members[1])
@@ -179,7 +182,8 @@ function merging.merge(q, name, call)
   return last, merge_into(q, last, call)
 end
 
--- Lets a successor take over from a task. See `attempt.close` for `outcome` and `delay`. `has_failed`: the attempt has an error.
+-- Lets a successor take over from a task. See `attempt.close` for `outcome` and `delay`. `has_failed`: the attempt has
+-- an error.
 function merging.take_over(q, task, successor, outcome, delay, has_failed)
   local own_due = own_due_time(q, successor)
   raise_priority(successor, tasks.own_priority(task))

@@ -1,4 +1,5 @@
--- on_failure.lua: enqueues the task that handles a failure or an expiry. `FailureHandler::task_for` does the same in Rust.
+-- on_failure.lua: enqueues the task that handles a failure or an expiry. `FailureHandler::task_for` does the same in
+-- Rust.
 --
 -- The `on_failure` option has the `name`, `priority` and `options` of that task, and the name of its `argument`.
 
@@ -21,7 +22,8 @@ return function(q, task, kind, message)
   local payload = payload_for(q, task, handler.argument, kind, message)
   local how = '' -- No delay or other instructions for the enqueue.
   local id = create.enqueue(q, handler.priority, handler.name, payload, options, options_json, how)
-  -- The history of a workflow links to its handler. Without retention it was just deleted, and must not be created again.
+  -- The history of a workflow links to its handler. Without retention it was just deleted, and must not be created
+  -- again.
   if tasks.is_started_workflow(task) and redis.call('EXISTS', workflows.counters_key(q, task.id)) == 1 then
     workflows.append(q, task.id, cjson.encode({ on_failure = { name = handler.name, task = queue.full_id(q, id) } }))
   end

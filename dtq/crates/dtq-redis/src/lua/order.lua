@@ -1,8 +1,9 @@
--- order.lua: ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are
--- `waiting` and have no entry, so no retry, release or reclaim can change the order.
+-- order.lua: ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others
+-- are `waiting` and have no entry, so no retry, release or reclaim can change the order.
 --
--- The `ordered` option says what follows a dead letter. With `release`, the next task starts. With `hold`, the dead letter stays
--- first and *holds* the group, until it is requeued or discarded, or until its retention ends (see `due.hold_end`).
+-- The `ordered` option says what follows a dead letter. With `release`, the next task starts. With `hold`, the dead
+-- letter stays first and *holds* the group, until it is requeued or discarded, or until its retention ends (see
+-- `due.hold_end`).
 --
 --   order:<name> <group>   sorted set: the ids of the group's unfinished tasks and of the dead letter that holds it, by position
 --   order:<name>/<key>     sorted set: the unfinished tasks with a unique key that merges calls, see merging.lua
@@ -88,7 +89,8 @@ end
 local function start_first(q, task, group_key, name, options)
   if not task.record.due or math.min(task.record.due, tasks.deadline(task) or math.huge) <= q.now then return end
   if not is_member(q, task, group_key) then
-    -- The record is damaged. It gets the group's options, so that the dead letter that it becomes holds or leaves this group.
+    -- The record is damaged. It gets the group's options, so that the dead letter that it becomes holds or leaves this
+    -- group.
     tasks.set_damaged(task)
     task.name = name
     task.options = {
@@ -185,7 +187,8 @@ function order.release(q, id)
   if hold then leave(q, id, hold.name, { group = hold.group, ordered = 'hold' }) end
 end
 
--- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may start.
+-- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may
+-- start.
 function order.rejoin(q, task)
   end_hold(q, task.id)
   if task.options.merges then latest_calls.reopen(q, task) end

@@ -1,6 +1,6 @@
--- parse.lua: parses stored JSON, which another program may have written or damaged. A value of the wrong type would raise an
--- error in the middle of a call, and harm the other tasks in it. Each function returns nil for an invalid text. Unknown fields
--- are kept, because a later version may have written them.
+-- parse.lua: parses stored JSON, which another program may have written or damaged. A value of the wrong type would
+-- raise an error in the middle of a call, and harm the other tasks in it. Each function returns nil for an invalid
+-- text. Unknown fields are kept, because a later version may have written them.
 --
 -- tasks.lua describes options and records, and schedules.lua describes schedules.
 
@@ -24,8 +24,8 @@ local function is_period(value) return is_below(value, MILLIS) and value > 0 end
 
 local function matches(value, pattern) return is_text(value) and string.find(value, pattern) ~= nil end
 
--- Returns whether a value matches a pattern for the id of a stream entry, whose numbers have 64 bits. The pattern captures the
--- positions at which they begin.
+-- Returns whether a value matches a pattern for the id of a stream entry, whose numbers have 64 bits. The pattern
+-- captures the positions at which they begin.
 local function has_stream_id(value, pattern)
   if type(value) ~= 'string' then return false end
   local time_at, number_at = string.match(value, pattern)

@@ -1,8 +1,8 @@
--- protocol.lua: how operations receive requests and return replies. `dtq_core::store::remote` describes them, and builds most of
--- them. Only enqueue, claim and settle have positional arguments, because they run for every task.
+-- protocol.lua: how operations receive requests and return replies. `dtq_core::store::remote` describes them, and
+-- builds most of them. Only enqueue, claim and settle have positional arguments, because they run for every task.
 --
--- KEYS[1] is the root of the keys. ARGV has the attachments, and then the request as JSON. A reply has the same order. A field
--- that is marked "(attached)" contains the position of its attachment.
+-- KEYS[1] is the root of the keys. ARGV has the attachments, and then the request as JSON. A reply has the same order.
+-- A field that is marked "(attached)" contains the position of its attachment.
 --
 -- Several requests have these objects:
 --
@@ -10,8 +10,9 @@
 --   audit   `action`, `target`, `actor` and `reason` for the audit log
 --   task    `priority`, `name`, `options`, `how` (see operations/enqueue.lua) and `payload` (attached) of a new task
 --
--- With the `replicas` option, the client sends WAIT after an enqueue, a signal or a relay's call. WAIT covers only what precedes
--- the last write of its connection. So a call that is repeated on a new connection must write, even if it has nothing to change.
+-- With the `replicas` option, the client sends WAIT after an enqueue, a signal or a relay's call. WAIT covers only what
+-- precedes the last write of its connection. So a call that is repeated on a new connection must write, even if it has
+-- nothing to change.
 
 local queue = require('queue')
 

@@ -1,12 +1,12 @@
 -- queue.lua: the state that a call reads from its queue, and the writes at the end of the call.
 --
--- A *call* is one execution of an operation. Its state is the table `q`, which `queue.open` returns and most functions take
--- first. `q.root` is the prefix of the queue's keys, and `q.now` is the time of the call in ms.
+-- A *call* is one execution of an operation. Its state is the table `q`, which `queue.open` returns and most functions
+-- take first. `q.root` is the prefix of the queue's keys, and `q.now` is the time of the call in ms.
 --
 -- The end of a call writes in the order of the contract: records of finished tasks, events and counters, task keys and
 -- due times, notification, acknowledgement. Functions of this library collect these in `q` for `queue.close`, and write
--- everything else immediately. The order matters because Redis does not roll back: no other command runs during a call, but
--- if one of its commands fails, the earlier writes stay.
+-- everything else immediately. The order matters because Redis does not roll back: no other command runs during a call,
+-- but if one of its commands fails, the earlier writes stay.
 --
 --   events     stream, an entry for each call: pairs of a kind of event and task ids. `/2` after an id is the
 --              attempt, if not 1.
@@ -26,7 +26,8 @@ local MAX_UNPACK = 4096
 -- How often the time is recorded, in ms. A smaller change of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
 
--- The texts of the integers up to MAX_SMALL that were formatted so far, and of the last large one. A batch repeats them.
+-- The texts of the integers up to MAX_SMALL that were formatted so far, and of the last large one. A batch repeats
+-- them.
 local MAX_SMALL = 255
 local small_integers = {}
 local last_large, last_digits
@@ -54,8 +55,8 @@ function queue.decode(text)
   return cjson.decode(string.sub(text, 1, line_end - 1)), string.sub(text, line_end + 1)
 end
 
--- Starts a call. `max_events`: approximate maximum length of the stream of events. Most calls use few of the collections, so each
--- is false until it has an item. Reading a nil field would call `clock.__index`.
+-- Starts a call. `max_events`: approximate maximum length of the stream of events. Most calls use few of the
+-- collections, so each is false until it has an item. Reading a nil field would call `clock.__index`.
 --
 -- These fields are nil until a file sets them:
 --   clock                see `queue.record_time`
@@ -125,8 +126,8 @@ function queue.extend(list, more)
   return list
 end
 
--- Records the time, so that clock_changes.lua notices if the clock is set back. A call that starts a wait, such as a delay or
--- a lease, must do so. `q.clock`: the recorded time, if the call has read it.
+-- Records the time, so that clock_changes.lua notices if the clock is set back. A call that starts a wait, such as a
+-- delay or a lease, must do so. `q.clock`: the recorded time, if the call has read it.
 function queue.record_time(q)
   q.clock = q.clock or tonumber(redis.call('GET', q.root .. 'clock') or 0)
   if q.now < q.clock + CLOCK_INTERVAL then return end
@@ -139,7 +140,8 @@ function queue.name(q)
   return string.match(q.root, '{(.*)}')
 end
 
--- Converts between the ids in keys and those that clients know, which begin with the name of the queue. `id` may be nil.
+-- Converts between the ids in keys and those that clients know, which begin with the name of the queue. `id` may be
+-- nil.
 function queue.full_id(q, id) return id and queue.name(q) .. ':' .. id end
 function queue.local_id(id) return string.match(id, ':(.*)') end
 
@@ -264,7 +266,8 @@ function queue.close(q)
   return is_untaken
 end
 
--- Like `close`, for a call that continues. The notifications and `write_lanes` stay set, because repeating them is harmless.
+-- Like `close`, for a call that continues. The notifications and `write_lanes` stay set, because repeating them is
+-- harmless.
 function queue.flush(q)
   queue.close(q)
   q.finished = false

@@ -11,13 +11,14 @@
 --   large        the largest of these sizes
 --   large_ids    sorted set: the same entries in the order of their streams, so that a claim need not read past them
 --
--- An entry is named after its stream and its id in it, such as `5-1796025140123-7`. The *head* of a task is its name, and if it
--- has options (see tasks.lua), a space and their JSON. An entry has one of three forms, which tell a claim how much work it
--- needs:
+-- An entry is named after its stream and its id in it, such as `5-1796025140123-7`. The *head* of a task is its name,
+-- and if it has options (see tasks.lua), a space and their JSON. An entry has one of three forms, which tell a claim
+-- how much work it needs:
 --
 --   <head> <payload>                         The claim starts the task without reading anything else.
 --   <head> <payload> id <id> attempt <n>     The claim checks whether the record has changed. This form is for a task's later
---                                            entries, and with an empty id for the first entry of a task that merges calls.
+--                                            entries, and with an empty id for the first entry of a task that merges
+--                                            calls.
 --   <name> <payload> options <JSON>          The claim decodes the options, because the task has a time to live.
 --
 -- Throughout the library, `priority` often means the number of any of these streams, as text.
@@ -67,8 +68,8 @@ end
 local LENGTHS = {}
 for length = 1, 20 do LENGTHS[length] = '' .. 10 + length end
 
--- Returns a text that sorts in the order of the ids, and names the entry. It begins with `prefixes[stream]`, two digits.
--- With the prefix `15`, the entry `5-1796025140123-7` becomes `15` `23` `1796025140123` `-` `11` `7` ` 5`.
+-- Returns a text that sorts in the order of the ids, and names the entry. It begins with `prefixes[stream]`, two
+-- digits. With the prefix `15`, the entry `5-1796025140123-7` becomes `15` `23` `1796025140123` `-` `11` `7` ` 5`.
 function ready.sortable(entry, prefixes)
   local priority, time, number = string.match(entry, '^(%d+)%-(%d+)%-(%d+)$')
   return prefixes[priority] .. LENGTHS[#time] .. time .. '-' .. LENGTHS[#number] .. number .. ' ' .. priority
@@ -95,8 +96,9 @@ function ready.time(entry)
   return tonumber(string.match(entry, '^%d+%-(%d+)'))
 end
 
--- Returns whether the time in the name of a new entry is in the future. After the clock was set back, a stream keeps the time
--- of its last id and only raises the sequence number. So the usual id, which ends in 0, needs no look at the clock.
+-- Returns whether the time in the name of a new entry is in the future. After the clock was set back, a stream keeps
+-- the time of its last id and only raises the sequence number. So the usual id, which ends in 0, needs no look at the
+-- clock.
 function ready.is_ahead(q, priority, entry)
   -- The time of a stream cannot get ahead during a call.
   if q.checked_stream == priority or string.sub(entry, -2) == '-0' then return false end
@@ -118,7 +120,8 @@ function ready.refresh(q)
   return priorities
 end
 
--- Divides a list of streams into those of ordinary tasks and those of resumptions: `13 12 10 5` into `10 5` and `13 12`.
+-- Divides a list of streams into those of ordinary tasks and those of resumptions: `13 12 10 5` into `10 5` and
+-- `13 12`.
 function ready.split(priorities)
   local resumptions, others = string.match(priorities, '^(.*1[23]) ?(.*)$')
   return others or priorities, resumptions or ''
@@ -169,9 +172,9 @@ local function next_id(sequence)
   return sequence.time .. '-' .. queue.integer(sequence.number)
 end
 
--- Reserves an id of a stream. From then on the call numbers the entries of that stream itself, so that further reservations need
--- no command. `q.sequences[priority]` has the `time` and `number` of the last id. `unwritten` is that id if the stream has not
--- seen it yet. `write_reservations` then uses it up, so that no later call gets it.
+-- Reserves an id of a stream. From then on the call numbers the entries of that stream itself, so that further
+-- reservations need no command. `q.sequences[priority]` has the `time` and `number` of the last id. `unwritten` is that
+-- id if the stream has not seen it yet. `write_reservations` then uses it up, so that no later call gets it.
 local function reserve_id(q, priority)
   if not q.sequences then
     q.sequences = {}
@@ -221,7 +224,8 @@ function ready.forget_size(q, entry, payload)
   update_largest(q)
 end
 
--- Adds up the large payloads of a list of sortable texts. Returns the position at which the sum reaches `bytes`, or nil.
+-- Adds up the large payloads of a list of sortable texts. Returns the position at which the sum reaches `bytes`, or
+-- nil.
 function ready.position_reaching(q, texts, bytes)
   if #texts == 0 then return nil end
   local entries = {}
@@ -250,8 +254,8 @@ function ready.add_parked(q, priority, name, payload, ...)
   return entry, priority .. '-' .. id
 end
 
--- Adds an entry with this head for each of `payloads[first]` to `payloads[last]`, and appends their names to a list. The stream
--- must exist.
+-- Adds an entry with this head for each of `payloads[first]` to `payloads[last]`, and appends their names to a list.
+-- The stream must exist.
 function ready.add_simple(q, priority, head, payloads, first, last, entries)
   local call = redis.call
   local stream = q.root .. 'p' .. priority
@@ -322,8 +326,8 @@ function ready.read_many(q, entries)
   return found
 end
 
--- Returns the name in the consumer group of the worker that owns an entry, and the ms since its lease began. Returns nil if the
--- entry is not pending.
+-- Returns the name in the consumer group of the worker that owns an entry, and the ms since its lease began. Returns
+-- nil if the entry is not pending.
 function ready.owner(q, entry)
   local stream, id = ready.locate(q, entry)
   -- Fails if the stream or its consumer group is missing, in which case no entry is pending.
@@ -343,8 +347,8 @@ function ready.group(stream)
   end
 end
 
--- Returns the names of the first `count` entries of a stream that were never delivered. `bytes`: if set, the list ends where
--- its large payloads reach this size.
+-- Returns the names of the first `count` entries of a stream that were never delivered. `bytes`: if set, the list ends
+-- where its large payloads reach this size.
 function ready.peek(q, priority, count, bytes)
   local stream = q.root .. 'p' .. priority
   local group = redis.call('XLEN', stream) > 0 and ready.group(stream)
@@ -387,7 +391,8 @@ function ready.depth(q, priorities)
   return queued, running
 end
 
--- Returns whether there are tasks that were never delivered. `last_read`: the entry that this call has read last, if any.
+-- Returns whether there are tasks that were never delivered. `last_read`: the entry that this call has read last, if
+-- any.
 function ready.has_unread(q, priorities, last_read)
   local read_stream, read_id
   if last_read then read_stream, read_id = ready.locate(q, last_read) end

@@ -29,8 +29,8 @@ local reclaim = { INTERVAL = 500, CONSUMER_RETENTION = 600000, CLEANUP_INTERVAL 
 -- Ends a lost attempt, and adds it to `lost`. Returns the size of the payload.
 local function close(q, entry, worker, reason, idle, lost)
   local fields = ready.read(q, entry)
-  -- If another program has deleted the entry, the dead letter has an empty name and payload, and the entry's name as its id. That
-  -- is the task's id only for its first entry: a later one had the id among its fields.
+  -- If another program has deleted the entry, the dead letter has an empty name and payload, and the entry's name as
+  -- its id. That is the task's id only for its first entry: a later one had the id among its fields.
   local task = tasks.load(q, entry, fields or { '', '' })
   task.started = task.record.started or q.now - idle
   task.worker = worker
@@ -66,8 +66,8 @@ local function close_expired(q, owner, budget, lost)
   end
 end
 
--- Checks a batch of waiting tasks for stuck ones: their record is damaged, or the task that they wait for is gone. The next call
--- continues after them. Tasks with a due time are left out, because they do not wait forever.
+-- Checks a batch of waiting tasks for stuck ones: their record is damaged, or the task that they wait for is gone. The
+-- next call continues after them. Tasks with a due time are left out, because they do not wait forever.
 local function check_some_waiting(q)
   local count = redis.call('ZCOUNT', due.key(q, 'waiting'), due.NEVER, '+inf')
   if count == 0 then return end
@@ -94,8 +94,8 @@ local function check_some_waiting(q)
   redis.call('SET', q.root .. 'order_checked', checked, 'PX', POSITION_RETENTION)
 end
 
--- Removes old dead letters, the index entries of expired records, and the names of workers that own nothing and have been
--- gone for long. Their names are never used again.
+-- Removes old dead letters, the index entries of expired records, and the names of workers that own nothing and have
+-- been gone for long. Their names are never used again.
 local function clean_up(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
   check_some_waiting(q)
@@ -117,8 +117,9 @@ local function clean_up(q, priorities, consumer)
   redis.call('SET', q.root .. 'cleanup', has_more and q.now or q.now + reclaim.CLEANUP_INTERVAL)
 end
 
--- Ends lost attempts. Their tasks are ready or finished afterwards. Sets `claim.lost`, which has for each: task id, task name,
--- attempt, new status, reason, metadata. Updates `sweep` and `expiry` in `state`, and returns whether anything else has changed.
+-- Ends lost attempts. Their tasks are ready or finished afterwards. Sets `claim.lost`, which has for each: task id,
+-- task name, attempt, new status, reason, metadata. Updates `sweep` and `expiry` in `state`, and returns whether
+-- anything else has changed.
 function reclaim.run(q, claim, state)
   local owners = leases.overdue_owners(q, claim)
   local budget = { tasks = queue.BATCH, bytes = ready.BYTES }

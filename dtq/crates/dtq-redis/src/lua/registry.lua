@@ -1,4 +1,5 @@
--- registry.lua: the fleet, which is the live workers and relays. The keys belong to no queue. A *kind* is `workers` or `relays`.
+-- registry.lua: the fleet, which is the live workers and relays. The keys belong to no queue. A *kind* is `workers` or
+-- `relays`.
 --
 --   <kind>         hash, by id: `<started> <ms for which a heartbeat counts> <report>`
 --   alive:<kind>   sorted set: the ids, by the time at which their heartbeat expires
@@ -43,12 +44,14 @@ local function live_ids(q, kind)
   return redis.call('ZRANGEBYSCORE', alive, '(' .. q.now, '+inf', 'WITHSCORES')
 end
 
--- Returns a member with its `id`, `is_worker`, `started_at`, `seen_at` and `report`, or nil if its heartbeat does not count.
+-- Returns a member with its `id`, `is_worker`, `started_at`, `seen_at` and `report`, or nil if its heartbeat does not
+-- count.
 local function read_member(q, kind, id, expires_at)
   local entries = keys_of(q, kind)
   local started, ttl, report = string.match(redis.call('HGET', entries, id) or '', '^(%d+) (%d+) (.*)$')
   local seen_at = started and expires_at - ttl
-  -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
+  -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout
+  -- ahead.
   if not seen_at or seen_at >= q.now + ttl then return nil end
   return { id = id, is_worker = kind == 'workers', started_at = tonumber(started), seen_at = seen_at, report = report }
 end

@@ -4,7 +4,8 @@
 --                  last line, and how many bytes the latest attempt has written, followed by its entry)
 --   log:<id>       list of chunks: `<position> <time> <attempt> <content>`, see `LogChunk` in dtq-core
 --
--- The flags of a task say which of these keys it has. Like those of a workflow, they expire if and only if the task is finished.
+-- The flags of a task say which of these keys it has. Like those of a workflow, they expire if and only if the task is
+-- finished.
 
 local flags = require('flags')
 local queue = require('queue')

@@ -1,5 +1,6 @@
--- resumptions.lua: the claim of started workflows. They have their own streams (see ready.lua), due times (`timers` in due.lua)
--- and notification (`resume` in queue.lua), so that they never wait behind other tasks. operations/claim.lua describes `claim`.
+-- resumptions.lua: the claim of started workflows. They have their own streams (see ready.lua), due times (`timers` in
+-- due.lua) and notification (`resume` in queue.lua), so that they never wait behind other tasks. operations/claim.lua
+-- describes `claim`.
 
 local backlog = require('backlog')
 local config = require('limits/config')

@@ -117,7 +117,8 @@ local function check(q, name)
     due.set_schedule(q, name, q.now + schedules.VISIBILITY_TIMEOUT)
     return schedules.describe(q, name, schedule)
   elseif not schedule.undeclared then
-    -- No worker declares the schedule any more. It is deleted at its next check, unless a worker declares it before then.
+    -- No worker declares the schedule any more. It is deleted at its next check, unless a worker declares it before
+    -- then.
     schedule.undeclared = true
     schedules.write(q, name, schedule)
     due.set_schedule(q, name, q.now + schedules.UNDECLARED_RETENTION)

@@ -1,8 +1,9 @@
--- selection.lua: chooses the tasks of a claim, in the order that `TaskStore::claim` states. operations/claim.lua describes the
--- argument `claim`.
+-- selection.lua: chooses the tasks of a claim, in the order that `TaskStore::claim` states. operations/claim.lua
+-- describes the argument `claim`.
 --
--- Priorities are served from the highest down. Within a priority, tasks without a group start oldest first, whether they are
--- parked or not, and groups are served round-robin. If a priority has both kinds of tasks, they share the slots.
+-- Priorities are served from the highest down. Within a priority, tasks without a group start oldest first, whether
+-- they are parked or not, and groups are served round-robin. If a priority has both kinds of tasks, they share the
+-- slots.
 --
 --   turn   a digit for each priority at which the tasks without a group go first in the next claim
 
@@ -37,7 +38,8 @@ local function allowances(q, claim, test, priority)
   return found
 end
 
--- Returns the first `count` parked tasks without a group, down to a priority: their members, and the lane of each by member.
+-- Returns the first `count` parked tasks without a group, down to a priority: their members, and the lane of each by
+-- member.
 local function oldest_parked(q, allowed, priority, count)
   local members = {}
   local lane_of = {}
@@ -57,8 +59,8 @@ local function oldest_parked(q, allowed, priority, count)
   return members, lane_of
 end
 
--- Takes the oldest parked tasks out of their lanes, and merges them with the older ones in the stream of the priority. Returns
--- the arguments of `delivery.start_members`, or nil if no parked task may start.
+-- Takes the oldest parked tasks out of their lanes, and merges them with the older ones in the stream of the priority.
+-- Returns the arguments of `delivery.start_members`, or nil if no parked task may start.
 local function take_oldest(q, claim, priority)
   local allowed = allowances(q, claim, has_own_lane)
   if not allowed then return nil end
@@ -126,9 +128,10 @@ local function start_grouped(q, claim, priority)
   until #round == 0
 end
 
--- Shares the slots of a priority between two sides: the tasks with a group, and those without. The first side gets half of the
--- slots, then the second side gets the rest, and then the first side gets any that remain. The sides alternate in going first.
--- Returns false if the first side has used up `claim.skips_left`, and so may still have tasks that could start.
+-- Shares the slots of a priority between two sides: the tasks with a group, and those without. The first side gets half
+-- of the slots, then the second side gets the rest, and then the first side gets any that remain. The sides alternate
+-- in going first. Returns false if the first side has used up `claim.skips_left`, and so may still have tasks that
+-- could start.
 local function take_turns(q, claim, priority)
   local first = start_grouped
   local second = start_ungrouped

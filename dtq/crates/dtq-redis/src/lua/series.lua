@@ -8,8 +8,8 @@
 
 local series = {}
 
--- Returns the key of a series. `span` has its `name`, its number of `points`, and the `interval_ms` between them. `task`
--- is empty for the whole queue.
+-- Returns the key of a series. `span` has its `name`, its number of `points`, and the `interval_ms` between them.
+-- `task` is empty for the whole queue.
 local function key_of(q, span, task)
   return q.root .. 'series:' .. span.name .. (task ~= '' and ':' .. task or '')
 end
@@ -48,8 +48,8 @@ function series.add(q, span, task, more, maxima)
   if task ~= '' then list_name(q.root .. 'counted:' .. span.name, task, start, span.interval_ms * span.points) end
 end
 
--- Returns the series of one task name, or of each if `task` is nil: its `task` and its `values`. They include those of the latest
--- `count` points, and false for missing ones.
+-- Returns the series of one task name, or of each if `task` is nil: its `task` and its `values`. They include those of
+-- the latest `count` points, and false for missing ones.
 function series.read(q, span, count, task)
   if task then return { { task = task, values = redis.call('HVALS', key_of(q, span, task)) } } end
   local found = {}

@@ -1,7 +1,8 @@
 -- steps.lua: enqueues and cancels the tasks of a workflow's steps. workflows.lua describes steps and links.
 --
--- A step usually creates its own task. If another task owns its key, the step *shares* that task and ends with it, or is refused.
--- The functions that find a task for a step return the step's link, or nil and a history entry if the step has already ended.
+-- A step usually creates its own task. If another task owns its key, the step *shares* that task and ends with it, or
+-- is refused. The functions that find a task for a step return the step's link, or nil and a history entry if the step
+-- has already ended.
 
 local cancellation = require('cancellation')
 local create = require('create')
@@ -55,7 +56,8 @@ local function has_lost_key(q, task, call)
   return owner and owner.id ~= task.id
 end
 
--- Continues a reopened step with its previous task, see `WorkflowStep::previous`. Returns nothing if it needs a new task.
+-- Continues a reopened step with its previous task, see `WorkflowStep::previous`. Returns nothing if it needs a new
+-- task.
 local function continue_previous(q, call, step, how)
   local to = workflows.queue(q, how.previous[1])
   local id = how.previous[2]
@@ -120,8 +122,9 @@ local function create_detached(q, call, step)
   create_task(q, call)
 end
 
--- Enqueues a task of a workflow in the queue `name`. `call` has the arguments of `create.enqueue`. Returns the step, and then its
--- link, or nil and its entry if it has already ended. Returns nothing for a detached task, unless it is refused.
+-- Enqueues a task of a workflow in the queue `name`. `call` has the arguments of `create.enqueue`. Returns the step,
+-- and then its link, or nil and its entry if it has already ended. Returns nothing for a detached task, unless it is
+-- refused.
 function steps.enqueue(q, name, call)
   local step = call.options.step
   local how = tasks.decode(call.how)
@@ -141,8 +144,9 @@ local function drop(q, task, step, reason, force)
   cancellation.apply(q, task, reason, force)
 end
 
--- Cancels a step whose task is in the queue `q`. It drops the task, unless somebody else needs that task or has already dropped
--- it. `cancel`: the reason, the `CancelMode`, and whether the step is a pivot. `task` is nil if it has finished.
+-- Cancels a step whose task is in the queue `q`. It drops the task, unless somebody else needs that task or has already
+-- dropped it. `cancel`: the reason, the `CancelMode`, and whether the step is a pivot. `task` is nil if it has
+-- finished.
 function steps.cancel_task(q, step, task, cancel)
   if not task then return end
   local has_dropped = cjson.encode(task.record.dropped) == cjson.encode(step)

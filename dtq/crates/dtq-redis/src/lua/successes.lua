@@ -4,12 +4,13 @@
 -- task_format.rs. This file checks the lease, and adds the time and earlier failures. It leaves the same state as
 -- `attempt.close`, which tests/standard/redis_store/fast_path.rs checks.
 --
--- The tasks of a *run* share `worker`, `priority` (their stream), `attempt`, `retention` (ms) and `has_keys` (a key or an order).
--- `has_first_entries` is true if each task is still at its first entry, so that its id follows from the entry's name.
+-- The tasks of a *run* share `worker`, `priority` (their stream), `attempt`, `retention` (ms) and `has_keys` (a key or
+-- an order). `has_first_entries` is true if each task is still at its first entry, so that its id follows from the
+-- entry's name.
 --
--- A run has three lists, in the order of the stream: `ids`, `stream_ids` and `records` (see tasks.lua). Each record lacks its
--- *opening*, `{"ended":<time>,`, because only the store knows that time. If the retention is zero, the records are not stored and
--- have no payloads.
+-- A run has three lists, in the order of the stream: `ids`, `stream_ids` and `records` (see tasks.lua). Each record
+-- lacks its *opening*, `{"ended":<time>,`, because only the store knows that time. If the retention is zero, the
+-- records are not stored and have no payloads.
 
 local failing = require('failing')
 local finished = require('finished')
@@ -24,8 +25,8 @@ local tasks = require('tasks')
 
 local successes = {}
 
--- Applies the record that a task had while it ran. Returns false, and changes nothing, if the task has reports or a damaged
--- record: these and workflows need the general path.
+-- Applies the record that a task had while it ran. Returns false, and changes nothing, if the task has reports or a
+-- damaged record: these and workflows need the general path.
 local function close_record(q, run, at, text)
   local entry = run.priority .. '-' .. run.stream_ids[at]
   local _, has_only_entry = tasks.is_fresh(text, entry)

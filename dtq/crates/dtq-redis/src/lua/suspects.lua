@@ -1,5 +1,5 @@
--- suspects.lua: reclaimed tasks that may have crashed their worker. A worker runs one of them at a time, so that a poison
--- task cannot use up the attempts of the others.
+-- suspects.lua: reclaimed tasks that may have crashed their worker. A worker runs one of them at a time, so that a
+-- poison task cannot use up the attempts of the others.
 --
 -- Suspects are the entries of the stream `p11` (see ready.lua), and have the `suspect` option. Claims do not read this
 -- stream in order: they choose an entry, and add it to the pending list.

@@ -1,9 +1,9 @@
 -- tasks.lua: the state of a task, and the format of its record. Only this file encodes records, except that workers
 -- encode most of the record of a task that succeeded (see successes.lua).
 --
--- The id of a task comes from the name of its first entry (see ready.lua). A task without a record is in its first attempt,
--- at that entry: running if the entry is pending, else queued. A record is a JSON object, then a line break and the
--- payload, if it has one:
+-- The id of a task comes from the name of its first entry (see ready.lua). A task without a record is in its first
+-- attempt, at that entry: running if the entry is pending, else queued. A record is a JSON object, then a line break
+-- and the payload, if it has one:
 --
 --   tasks         hash: the records of unfinished tasks
 --                   status         `delayed`, `retrying` or `waiting`: the record has the payload, `name`, `options` and `due`
@@ -27,10 +27,10 @@
 --                   started, worker   of the attempt that succeeded
 --                   dead, discarded   its entry in the stream of dead letters, or when it was discarded
 --
--- A record begins with `{ "entry"`, with that space, until it first changes after its task got that entry: see `tasks.is_fresh`.
--- All records may have: `failures`, a list of texts, see `tasks.add_failure`; `flags`, see flags.lua;
--- `from`, the entry of the attempt whose settlement led here, which is left out after a first attempt that succeeded. Times
--- are in ms.
+-- A record begins with `{ "entry"`, with that space, until it first changes after its task got that entry: see
+-- `tasks.is_fresh`. All records may have: `failures`, a list of texts, see `tasks.add_failure`; `flags`, see flags.lua;
+-- `from`, the entry of the attempt whose settlement led here, which is left out after a first attempt that succeeded.
+-- Times are in ms.
 --
 -- Options are a JSON object, too. An entry has them if any differs from the default:
 --   id, attempt, reclaimed, checkpoint     of later entries than the first
@@ -53,8 +53,8 @@
 --   merges                                 see merging.lua
 --   payload_hash                           of a task with a key: equal arguments have the same one, see canonical.rs
 --
--- A task with a damaged record has a `defect`, like one with an invalid entry. It does not start again: the claim or the
--- settlement that finds it makes it a dead letter.
+-- A task with a damaged record has a `defect`, like one with an invalid entry. It does not start again: the claim or
+-- the settlement that finds it makes it a dead letter.
 
 local due = require('due')
 local flags = require('flags')
@@ -164,8 +164,8 @@ function tasks.text(q, id)
   return redis.call('HGET', q.root .. 'tasks', id)
 end
 
--- Returns the start of a *fresh* record: one that is unchanged since its task got this entry. A claim need not decode such a
--- record. The space marks it, because cjson writes no spaces when it encodes a changed record.
+-- Returns the start of a *fresh* record: one that is unchanged since its task got this entry. A claim need not decode
+-- such a record. The space marks it, because cjson writes no spaces when it encodes a changed record.
 local function fresh_start(entry)
   return '{ "entry":"' .. entry .. '"'
 end
@@ -177,7 +177,8 @@ function tasks.is_fresh(text, entry)
   return is_fresh, is_fresh and #text == #start + 1
 end
 
--- Returns the record of an unfinished task from its text, and its payload if it has one. The record is empty without a text.
+-- Returns the record of an unfinished task from its text, and its payload if it has one. The record is empty without a
+-- text.
 local function decode_record(text)
   if not text then return {} end
   local record, payload = parse.record(text)
@@ -212,8 +213,8 @@ function tasks.update_merged(q, task)
   tasks.update(q, task)
 end
 
--- Records when a running attempt began. Until the first renewal, the lease contains that time. Returns the reason of a requested
--- cancellation.
+-- Records when a running attempt began. Until the first renewal, the lease contains that time. Returns the reason of a
+-- requested cancellation.
 function tasks.record_start(q, id, entry, text, started)
   local record, payload = decode_record(text)
   if not record.started then
@@ -251,8 +252,8 @@ function tasks.is_pruned(task)
   return task.ended and task.status ~= 'dead_lettered' and string.find(task.payload, '^"pruned:%x+"$') ~= nil
 end
 
--- Returns whether a task has the arguments of a call, or had them before it was pruned. `options`: those of the call. A damaged
--- record may have had any arguments.
+-- Returns whether a task has the arguments of a call, or had them before it was pruned. `options`: those of the call. A
+-- damaged record may have had any arguments.
 function tasks.has_payload(task, payload, options)
   if task.record.damaged then return true end
   if task.payload == payload then return true end
@@ -327,7 +328,8 @@ end
 function tasks.find_unfinished(q, id)
   local text = tasks.text(q, id)
   local record, payload = decode_record(text)
-  -- A damaged record may not say where its task is. The task is then looked up among the due times, and at its first entry.
+  -- A damaged record may not say where its task is. The task is then looked up among the due times, and at its first
+  -- entry.
   local is_misplaced = record.damaged and not record.status and not record.entry
   local replacement = is_misplaced and replace_delayed(q, id)
   if replacement then
@@ -366,8 +368,8 @@ function tasks.is_unfinished(q, id)
   return (fields or tasks.find_unfinished(q, id)) ~= nil
 end
 
--- Returns whether an entry repeats a task that is elsewhere or has finished. If the record names a place where the task is not,
--- this marks it as damaged instead.
+-- Returns whether an entry repeats a task that is elsewhere or has finished. If the record names a place where the task
+-- is not, this marks it as damaged instead.
 function tasks.check_duplicate(q, task)
   if not task.options.id or task.record.entry == task.entry or task.record.damaged then return false end
   if not task.record.entry or tasks.find_unfinished(q, task.id) then return true end
@@ -375,8 +377,8 @@ function tasks.check_duplicate(q, task)
   return false
 end
 
--- Returns the key of the records of the tasks that were enqueued in the same tenth of a second: `done:17960251401` for the task
--- `5-1796025140123-7`.
+-- Returns the key of the records of the tasks that were enqueued in the same tenth of a second: `done:17960251401` for
+-- the task `5-1796025140123-7`.
 local function finished_key(q, id)
   return q.root .. 'done:' .. string.sub(id, 3, string.find(id, '-', 3, true) - 3)
 end
@@ -416,8 +418,8 @@ function tasks.decode_finished(id, text)
   return finished_task(id, queue.decode(text))
 end
 
--- Returns a finished task from its stored record. Returns nil if its retention is over, and nil and true if the record is
--- damaged.
+-- Returns a finished task from its stored record. Returns nil if its retention is over, and nil and true if the record
+-- is damaged.
 local function open_finished(q, id, text)
   local record, body = parse.finished(text)
   if not record then return nil, true end
@@ -426,7 +428,8 @@ local function open_finished(q, id, text)
   return task
 end
 
--- Searches the dead letters since a task was enqueued, and returns the id of its entry. Only a damaged record needs this.
+-- Searches the dead letters since a task was enqueued, and returns the id of its entry. Only a damaged record needs
+-- this.
 function tasks.find_dead_entry(q, id)
   local from = queue.digits(ready.time(id))
   repeat
@@ -439,8 +442,8 @@ function tasks.find_dead_entry(q, id)
   until #page < queue.BATCH
 end
 
--- Returns a finished task; nil if the task is unknown or unfinished. If its record is damaged, it counts as a dead letter if it
--- is in their list, and else as failed.
+-- Returns a finished task; nil if the task is unknown or unfinished. If its record is damaged, it counts as a dead
+-- letter if it is in their list, and else as failed.
 function tasks.find_finished(q, id)
   local hashed = redis.call('HGET', finished_key(q, id), id)
   local text = hashed or redis.call('GET', q.root .. 'done:' .. id)
@@ -470,8 +473,8 @@ end
 
 -- Adds a failure to the record of a task. If an attempt failed, `task.started` and `task.worker` describe it.
 --
--- A failure is the text `<attempt> <start> <end> <kind> <length of worker> <worker><message>`. It is not an object, because each
--- later attempt decodes and encodes it several times, and cjson is much slower with numbers.
+-- A failure is the text `<attempt> <start> <end> <kind> <length of worker> <worker><message>`. It is not an object,
+-- because each later attempt decodes and encodes it several times, and cjson is much slower with numbers.
 -- `superseded_by` is the full id of a task, or nil. It follows the kind, as in `superseded=default:5-1700000000000-0`.
 function tasks.add_failure(q, task, kind, message, superseded_by)
   local failures = task.record.failures or {}
@@ -546,14 +549,15 @@ function tasks.describe(task, failures)
   })
 end
 
--- Returns a task as listings show it: its description with the latest failure, a line break, and the start of the payload.
+-- Returns a task as listings show it: its description with the latest failure, a line break, and the start of the
+-- payload.
 function tasks.summary(task)
   local failures = task.record.failures
   return tasks.describe(task, failures and { failures[#failures] }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_PREVIEW)
 end
 
--- Adds a dead letter to the list, and returns the id of its entry there. The entry has the summary, so that a listing reads
--- no payloads.
+-- Adds a dead letter to the list, and returns the id of its entry there. The entry has the summary, so that a listing
+-- reads no payloads.
 local function add_dead_letter(q, task)
   local summary = tasks.summary({
     status = 'dead_lettered', name = task.name, options = tasks.own_options(task) or {}, payload = task.payload,

@@ -1,5 +1,5 @@
--- transfers.lua: on a cluster, a call can use the keys of only one queue. If a workflow and its step are in two queues, a call
--- stores a *transfer* for the other queue, its *peer*. transfers.rs passes it on, and exchange.lua applies it.
+-- transfers.lua: on a cluster, a call can use the keys of only one queue. If a workflow and its step are in two queues,
+-- a call stores a *transfer* for the other queue, its *peer*. transfers.rs passes it on, and exchange.lua applies it.
 --
 --   outbox:<peer>   stream: the transfers for a peer, each as a line of JSON and a payload
 --   peers           hash, by peer: id of its last transfer that this queue has applied
@@ -11,9 +11,10 @@
 -- Transfers are applied once and in order. If a failover loses their effect, it also resets `peers`, so that they are
 -- sent again. That is why a transfer stays in the outbox for RETENTION ms after it was applied.
 --
--- A failover can also lose transfers that the peer has applied. If the clock of the new primary is behind, later transfers
--- then get lower ids than the peer expects. The queue notices that the peer is ahead of `passed`, and sends the transfer
--- `rewind`, whose id is that of `passed`. The peer continues from there, and skips the transfers in `applied`.
+-- A failover can also lose transfers that the peer has applied. If the clock of the new primary is behind, later
+-- transfers then get lower ids than the peer expects. The queue notices that the peer is ahead of `passed`, and sends
+-- the transfer `rewind`, whose id is that of `passed`. The peer continues from there, and skips the transfers in
+-- `applied`.
 --
 -- A step takes three transfers, and a fourth if it is cancelled. workflows.lua describes steps and links.
 --
@@ -27,9 +28,10 @@
 --
 -- If the step ends at once, there is no `enqueued`, and `ended` has the id of the first transfer in place of a task id.
 --
--- An *orphan* is a task whose step was lost in a failover of the workflow's queue. It is cancelled, because the workflow calls
--- the step again. If the orphan has a key, that call adopts it, so it is cancelled only when the workflow has ended.
--- A failover of the step's queue can also create an orphan, by repeating the `enqueue` of a step that has ended.
+-- An *orphan* is a task whose step was lost in a failover of the workflow's queue. It is cancelled, because the
+-- workflow calls the step again. If the orphan has a key, that call adopts it, so it is cancelled only when the
+-- workflow has ended. A failover of the step's queue can also create an orphan, by repeating the `enqueue` of a step
+-- that has ended.
 
 local flags = require('flags')
 local parse = require('parse')

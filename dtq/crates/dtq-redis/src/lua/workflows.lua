@@ -1,5 +1,5 @@
--- workflows.lua: workflows. A workflow is a task that calls other tasks, its steps, and waits for them. While it waits, it is
--- *suspended*: a `waiting` task that a new entry of its history resumes, or its due time if there is one.
+-- workflows.lua: workflows. A workflow is a task that calls other tasks, its steps, and waits for them. While it waits,
+-- it is *suspended*: a `waiting` task that a new entry of its history resumes, or its due time if there is one.
 --
 --   history:<id>    list: the entries of `HistoryEntry` in workflows.rs, each after its time in ms
 --   flow:<id>       hash:
@@ -20,12 +20,12 @@
 --                   See `KeptStep` in workflows.rs.
 --
 -- A link is a JSON object with the `queue` and the `id` of the task, and `shared` if the step only waits for it. It has
--- `pivot` if the step is a saga's pivot. On a cluster it may also have `transfer`, the id of the transfer that enqueues the
--- task, and `cancel`, the arguments of its cancellation.
+-- `pivot` if the step is a saga's pivot. On a cluster it may also have `transfer`, the id of the transfer that enqueues
+-- the task, and `cancel`, the arguments of its cancellation.
 --
--- A *step* is the list `{ workflow's queue, workflow's id, number, position }`. It has a position only if the step has many
--- tasks. The task that a step creates stores this list in its `step` option. The flags of a task say which of the keys above
--- exist, and who needs the task.
+-- A *step* is the list `{ workflow's queue, workflow's id, number, position }`. It has a position only if the step has
+-- many tasks. The task that a step creates stores this list in its `step` option. The flags of a task say which of the
+-- keys above exist, and who needs the task.
 
 local due = require('due')
 local flags = require('flags')
@@ -87,8 +87,8 @@ function workflows.append(q, id, entry)
   redis.call('RPUSH', history, q.now .. ' ' .. entry)
 end
 
--- Adds an entry to a history, and resumes the workflow if it is suspended. If it is running, `suspend` in attempt.lua notices
--- the changed `wakes`.
+-- Adds an entry to a history, and resumes the workflow if it is suspended. If it is running, `suspend` in attempt.lua
+-- notices the changed `wakes`.
 function workflows.append_and_wake(q, id, entry)
   local counters, history = workflows.keys(q, id)
   redis.call('RPUSH', history, q.now .. ' ' .. entry)
@@ -149,8 +149,8 @@ function workflows.has_unreadable_signals(q, task)
   return redis.call('ZSCORE', q.root .. 'unreadable', task.id) ~= false
 end
 
--- Returns the `q` of the queue with this name, which is closed at the end of the call. A call opens each queue only once, because
--- `q` buffers writes.
+-- Returns the `q` of the queue with this name, which is closed at the end of the call. A call opens each queue only
+-- once, because `q` buffers writes.
 function workflows.queue(q, name)
   local root = string.gsub(q.root, '{.*}', '{' .. name .. '}')
   local first = q.opened_by or q
@@ -183,8 +183,8 @@ function workflows.set_link(q, step, link)
   if is_new and step[4] then redis.call('HINCRBY', q.root .. 'flow:' .. step[2], 'open:' .. step[3], 1) end
 end
 
--- Returns the entry for the end of a step. `link`: its task, or nil if there is none. `value`: JSON, the result or the error
--- message. `stage`: a `FailureStage`, or nil.
+-- Returns the entry for the end of a step. `link`: its task, or nil if there is none. `value`: JSON, the result or the
+-- error message. `stage`: a `FailureStage`, or nil.
 function workflows.step_entry(step, link, status, value, stage)
   local task = link and '"' .. link.queue .. ':' .. link.id .. '"' or 'null'
   return '{"step":{"number":' .. step[3] .. ',"part":' .. (step[4] or 'null') .. ',"task":' .. task
@@ -249,7 +249,8 @@ function workflows.end_step(q, step, entry)
   redis.call('HDEL', field(q, step))
 end
 
--- Returns the link of an unfinished step, if there is one. A damaged link fails its step, because nothing else leads to the task.
+-- Returns the link of an unfinished step, if there is one. A damaged link fails its step, because nothing else leads to
+-- the task.
 function workflows.link(q, step)
   local text = redis.call('HGET', field(q, step))
   local link = text and parse.link(text)
@@ -259,7 +260,8 @@ function workflows.link(q, step)
   return link
 end
 
--- Ends some steps of a workflow whose tasks are gone without notifying it, because a record was damaged or an entry deleted.
+-- Ends some steps of a workflow whose tasks are gone without notifying it, because a record was damaged or an entry
+-- deleted.
 function workflows.end_lost_steps(q, id)
   local links = redis.call('HSCAN', q.root .. 'steps:' .. id, 0, 'COUNT', CHECKED_STEPS)[2]
   for i = 1, math.min(#links, 2 * CHECKED_STEPS), 2 do

@@ -70,7 +70,8 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
     // order.
     let mut next = calls.iter();
     let mut in_progress = FuturesOrdered::new();
-    // Calls that are repeated after a broken connection may overtake each other, which ordered and merged tasks must not.
+    // Calls that are repeated after a broken connection may overtake each other, which ordered and merged tasks must
+    // not.
     let must_keep_order = tasks.iter().any(|task| task.ordered.is_some() || task.merge_key().is_some());
     let concurrent_calls = if must_keep_order { 1 } else { CONCURRENT_CALLS };
     let mut is_first = true;

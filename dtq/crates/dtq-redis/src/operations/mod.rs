@@ -1,4 +1,5 @@
-//! The calls of the store contract that Redis does not share with Postgres. The others are in `dtq_core::store::remote`.
+//! The calls of the store contract that Redis does not share with Postgres. The others are in
+//! `dtq_core::store::remote`.
 //!
 //! Most of them call a function in `lua/operations/`, and parse its reply.
 

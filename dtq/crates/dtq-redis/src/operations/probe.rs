@@ -76,8 +76,8 @@ async fn info(operation: &'static str, server: Arc<Connections>) -> Result<(Arc<
     Ok((server, text))
 }
 
-/// Returns the text of a reply to INFO. dtq does not need the command, so the text is empty if the user has no permission for
-/// it, or if it was renamed or disabled.
+/// Returns the text of a reply to INFO. dtq does not need the command, so the text is empty if the user has no
+/// permission for it, or if it was renamed or disabled.
 pub(super) fn info_text(answer: Result<Value>) -> Result<String> {
     match answer {
         Err(StoreError::Unusable { detail, .. }) if detail.contains("NOPERM") || detail.contains("unknown command") => {
@@ -141,8 +141,8 @@ pub(super) async fn describe(store: &RedisStore) -> Result<StoreInfo> {
     Ok(StoreInfo { product, version: version.to_owned(), now, settings })
 }
 
-/// Returns the time of the server that has the registry of workers. If that node of a cluster is down, returns the time of
-/// another primary.
+/// Returns the time of the server that has the registry of workers. If that node of a cluster is down, returns the time
+/// of another primary.
 pub(super) async fn now(store: &RedisStore) -> Result<Timestamp> {
     match inspect::now(store, &store.keys.fleet()).await {
         Err(error) if store.router.is_cluster() && error.is_transient() => {

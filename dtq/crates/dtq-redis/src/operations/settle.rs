@@ -18,7 +18,8 @@ use crate::{RedisStore, reply};
 
 const OPERATION: &str = "settle";
 
-/// The largest payload that a worker sends back to the server as part of a record. The server reads larger ones from its stream.
+/// The largest payload that a worker sends back to the server as part of a record. The server reads larger ones from
+/// its stream.
 const MAX_RESENT_PAYLOAD: usize = 8192;
 
 pub(super) async fn settle(store: &RedisStore, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>> {

@@ -8,9 +8,9 @@
 //! one the reply of the other. Several processes may do that at once, because a queue applies each transfer once and in
 //! order. See `lua/transfers.lua`.
 //!
-//! An exchange runs in the background, so that the outage of one queue does not delay calls to the other. It starts after
-//! a workflow has called steps, and after a step was settled. The heartbeats of both queues start one, too. That covers
-//! steps that end without a settlement, processes that died, and failovers.
+//! An exchange runs in the background, so that the outage of one queue does not delay calls to the other. It starts
+//! after a workflow has called steps, and after a step was settled. The heartbeats of both queues start one, too. That
+//! covers steps that end without a settlement, processes that died, and failovers.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::AtomicBool;
@@ -85,8 +85,8 @@ impl Exchanges {
         }));
     }
 
-    /// Exchanges the transfers for some peers, and waits for that up to [`FLUSH_TIMEOUT`]. The rest follows in the background,
-    /// so that a peer that is down does not stop the caller.
+    /// Exchanges the transfers for some peers, and waits for that up to [`FLUSH_TIMEOUT`]. The rest follows in the
+    /// background, so that a peer that is down does not stop the caller.
     pub(crate) async fn flush(self: &Arc<Self>, queue: &QueueName, peers: &BTreeSet<QueueName>) {
         let exchanges = join_boxed(peers.iter().map(|peer| self.drain(queue, peer)));
         if tokio::time::timeout(FLUSH_TIMEOUT, exchanges).await.is_err() {

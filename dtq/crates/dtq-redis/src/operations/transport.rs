@@ -1,4 +1,5 @@
-//! Sends the operations that Redis shares with Postgres, and keeps the index of queues and the transfers of a cluster up to date.
+//! Sends the operations that Redis shares with Postgres, and keeps the index of queues and the transfers of a cluster
+//! up to date.
 
 use async_trait::async_trait;
 use dtq_core::internal::lock;

@@ -2,14 +2,16 @@
 //!
 //! When tasks of a queue may be ready, the queue's `wake` set has one member: the notification. For each set of queues
 //! that this handle waits for, a watcher task pops it with BZPOPMIN on its own connection. The watcher passes it to one
-//! waiting call. The cost of that command grows with its keys, so a watcher has at most [`MAX_QUEUES`]. On a cluster, it has one.
+//! waiting call. The cost of that command grows with its keys, so a watcher has at most [`MAX_QUEUES`]. On a cluster,
+//! it has one.
 //!
 //! The watcher repeats the command at least every ten seconds, and stops when no call is waiting. The command continues
 //! when a call times out, because servers end a block up to 100 ms late. A notification without a waiting call is
 //! returned to the server.
 //!
 //! Tasks that some workers do not know have their own notification, `others`. A worker that finds only such tasks
-//! ignores it for a second, so that another worker can take it. Resumptions have their own notification and their own watchers.
+//! ignores it for a second, so that another worker can take it. Resumptions have their own notification and their own
+//! watchers.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -183,7 +185,8 @@ struct WatchedQueue {
 #[derive(Debug)]
 struct Watcher {
     queues: Vec<WatchedQueue>,
-    /// The position of the queue whose notification takes precedence. It rotates, so that a busy queue cannot starve the others.
+    /// The position of the queue whose notification takes precedence. It rotates, so that a busy queue cannot starve
+    /// the others.
     first: AtomicUsize,
     ignored: Arc<Ignored>,
     waiters: Mutex<VecDeque<oneshot::Sender<Outcome>>>,

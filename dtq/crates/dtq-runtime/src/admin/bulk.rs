@@ -1,7 +1,8 @@
 //! Applies an action to all tasks that match a filter. Every front end uses [`BulkAction`].
 //!
-//! An action reads and changes one page at a time, while producers and workers continue. So it must leave out tasks that match only
-//! after it has begun (see `Snapshot`), and find tasks that move to a part of the listing that it has already read (see `Passes`).
+//! An action reads and changes one page at a time, while producers and workers continue. So it must leave out tasks
+//! that match only after it has begun (see `Snapshot`), and find tasks that move to a part of the listing that it has
+//! already read (see `Passes`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -161,7 +162,8 @@ pub struct BulkReport {
     pub skipped_steps: u64,
     /// How many of the requeued tasks had already enqueued their `on_failure` task. A requeue does not undo its work.
     pub after_on_failure: u64,
-    /// The number of tasks that were not requeued, because their unique key has a later call. See [`ActionOutcome::Superseded`].
+    /// The number of tasks that were not requeued, because their unique key has a later call. See
+    /// [`ActionOutcome::Superseded`].
     pub superseded: u64,
     /// How many of those were dead letters that are now discarded.
     pub discarded: u64,
@@ -370,7 +372,8 @@ impl BulkAction {
                 // Each pass finds the tasks that the action has left unchanged. Only the first pass counts them.
                 report.need_force = need_force_before;
                 report.refused.truncate(refused_before);
-                // A cancellation skips only tasks that have left the selection, so a later pass does not count them again.
+                // A cancellation skips only tasks that have left the selection, so a later pass does not count them
+                // again.
                 if !self.action.cancels() {
                     report.skipped = skipped_before;
                     report.skip_reasons = skip_reasons_before;
@@ -456,8 +459,8 @@ impl BulkAction {
         Ok(changed)
     }
 
-    /// Removes the steps that a requeue leaves to their workflows, and returns their number. A step is a dead letter only if
-    /// it needs attention of its own, such as a child whose compensation has failed.
+    /// Removes the steps that a requeue leaves to their workflows, and returns their number. A step is a dead letter
+    /// only if it needs attention of its own, such as a child whose compensation has failed.
     fn remove_steps(&self, tasks: &mut Vec<TaskSummary>) -> u64 {
         let before = tasks.len();
         if self.action == Action::Requeue {
@@ -471,7 +474,8 @@ impl BulkAction {
     fn store_action(&self, listed_status: Status) -> TaskAction {
         let selected = &self.tasks.filter.status;
         match self.action {
-            // A status that is not selected is that of `includes_batches`. Its tasks are cancelled whatever their status.
+            // A status that is not selected is that of `includes_batches`. Its tasks are cancelled whatever their
+            // status.
             Action::Cancel if selected.contains(&listed_status) => {
                 TaskAction::Cancel { statuses: selected.clone(), force: false }
             }
@@ -513,7 +517,8 @@ impl Passes {
         if needs_repeating { Self { current: 0, last: 1 } } else { Self { current: 0, last: 0 } }
     }
 
-    /// Records that this pass has changed a task. Unless it is the first pass, that task had been missed, so more passes follow.
+    /// Records that this pass has changed a task. Unless it is the first pass, that task had been missed, so more
+    /// passes follow.
     fn extend(&mut self) {
         if self.current > 0 {
             self.last = self.current.saturating_add(Self::EXTRA).min(Self::MAX).max(self.current);
@@ -529,8 +534,8 @@ impl Passes {
         has_next
     }
 
-    /// Splits the cursor of a bulk action into its passes and the cursor of its scan. `1+2 queued mail ..` is in pass 1, with two
-    /// more to come.
+    /// Splits the cursor of a bulk action into its passes and the cursor of its scan. `1+2 queued mail ..` is in pass
+    /// 1, with two more to come.
     fn split_off(cursor: &str) -> Option<(Self, Option<&str>)> {
         let (passes, scan) = cursor.split_once(' ')?;
         let (current, remaining) = passes.split_once('+')?;

@@ -20,7 +20,8 @@ use crate::registry::{Registration, Registry, linked};
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequeueError {
-    /// More than one of [`restart`](Requeue::restart), [`cancel`](Requeue::cancel) and [`skip_failed`](Requeue::skip_failed) is set.
+    /// More than one of [`restart`](Requeue::restart), [`cancel`](Requeue::cancel) and
+    /// [`skip_failed`](Requeue::skip_failed) is set.
     #[error("`restart`, `cancel` and `skip_failed` cannot be combined: choose one")]
     ConflictingOptions,
     /// The new arguments are not JSON.
@@ -103,24 +104,24 @@ impl Requeue {
     /// Makes the tasks start from the beginning. An ordinary task loses its [checkpoint](crate::Context::checkpoint).
     ///
     /// A [workflow](crate::Flow) discards its history, so that all steps run again. Unread signals are kept. A step
-    /// with an idempotency key and no compensation does not run again while a succeeded task owns that key. If the workflow
-    /// has started any task, the restart needs [`force`](Requeue::force).
+    /// with an idempotency key and no compensation does not run again while a succeeded task owns that key. If the
+    /// workflow has started any task, the restart needs [`force`](Requeue::force).
     pub fn restart(mut self) -> Self {
         self.modes.insert(RequeueMode::Restart);
         self
     }
 
-    /// Cancels the tasks as they are requeued. A [workflow](crate::Flow) then runs the [compensations](crate::Step#sagas) and final
-    /// steps that it has left, such as after a forced cancellation, and no other step. If a child workflow has some left too, the
-    /// requeue is refused and names that child.
+    /// Cancels the tasks as they are requeued. A [workflow](crate::Flow) then runs the
+    /// [compensations](crate::Step#sagas) and final steps that it has left, such as after a forced cancellation, and no
+    /// other step. If a child workflow has some left too, the requeue is refused and names that child.
     pub fn cancel(mut self) -> Self {
         self.modes.insert(RequeueMode::Cancel);
         self
     }
 
-    /// Says that you have dealt by hand with what has stopped a [saga](crate::Step#sagas). It continues without its failed
-    /// compensations and final steps. If it has none, it assumes that its [steps in doubt](crate::Step#steps-in-doubt) have left no
-    /// effect, and undoes the others.
+    /// Says that you have dealt by hand with what has stopped a [saga](crate::Step#sagas). It continues without its
+    /// failed compensations and final steps. If it has none, it assumes that its [steps in
+    /// doubt](crate::Step#steps-in-doubt) have left no effect, and undoes the others.
     ///
     /// For any other task, the outcome is [`ActionOutcome::CannotContinue`].
     pub fn skip_failed(mut self) -> Self {
@@ -128,9 +129,9 @@ impl Requeue {
         self
     }
 
-    /// Requeues the tasks even if the outcome would be [`ActionOutcome::NeedsForce`]: a [workflow](crate::Flow) that has started
-    /// tasks after a step that would run again, or a step without its workflow. Such a task may be a refund, so
-    /// read the refusal first.
+    /// Requeues the tasks even if the outcome would be [`ActionOutcome::NeedsForce`]: a [workflow](crate::Flow) that
+    /// has started tasks after a step that would run again, or a step without its workflow. Such a task may be a
+    /// refund, so read the refusal first.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
@@ -211,7 +212,8 @@ impl Requeue {
 }
 
 impl Client {
-    /// Changes the priority, the due time or the attempts of a task that is waiting to run. It keeps its id and its keys.
+    /// Changes the priority, the due time or the attempts of a task that is waiting to run. It keeps its id and its
+    /// keys.
     ///
     /// ```
     /// use std::time::Duration;
@@ -227,13 +229,13 @@ impl Client {
     /// # Ok(()) }
     /// ```
     ///
-    /// The task gets all of the options or none. A queued task that changes goes to the end of its priority. The outcome is
-    /// [`ActionOutcome::InvalidStatus`] if the task is running or finished, and [`ActionOutcome::Unchangeable`] if an option
-    /// conflicts with one that it has.
+    /// The task gets all of the options or none. A queued task that changes goes to the end of its priority. The
+    /// outcome is [`ActionOutcome::InvalidStatus`] if the task is running or finished, and
+    /// [`ActionOutcome::Unchangeable`] if an option conflicts with one that it has.
     ///
     /// # Errors
-    /// Returns [`ChangeError::InvalidChanges`] if no option is set or one is out of range, or [`ChangeError::Store`] if the
-    /// store fails.
+    /// Returns [`ChangeError::InvalidChanges`] if no option is set or one is out of range, or [`ChangeError::Store`] if
+    /// the store fails.
     pub fn change(
         &self,
         id: &TaskId,
@@ -287,8 +289,9 @@ impl Client {
         self.act_on(id, TaskAction::RunNow, reason).await
     }
 
-    /// Drops the signals of an unfinished [workflow](crate::Flow) that its workers could not decode or decrypt. They are otherwise
-    /// kept for a version that can. The next worker that resumes the workflow removes them, and notes that in its log.
+    /// Drops the signals of an unfinished [workflow](crate::Flow) that its workers could not decode or decrypt. They
+    /// are otherwise kept for a version that can. The next worker that resumes the workflow removes them, and notes
+    /// that in its log.
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.

@@ -1,7 +1,7 @@
 //! Counts the tasks to which an action would apply. The store decides, with the checks that it makes before the action.
 //!
-//! The store checks each task as if it were the only one. But of two requeued tasks with the same key, only the first would get that
-//! key, so this module tracks the keys.
+//! The store checks each task as if it were the only one. But of two requeued tasks with the same key, only the first
+//! would get that key, so this module tracks the keys.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -55,7 +55,8 @@ impl DryRun {
         Ok(applicable)
     }
 
-    /// Takes the outcome that a task would have alone. Returns a conflict instead if an earlier task would have taken one of its keys.
+    /// Takes the outcome that a task would have alone. Returns a conflict instead if an earlier task would have taken
+    /// one of its keys.
     fn after_earlier_tasks(
         &mut self,
         alone: ActionOutcome,

@@ -1,4 +1,5 @@
-//! The secrets in the new arguments of a requeue. An operator edits the arguments as they are shown, with their secrets redacted.
+//! The secrets in the new arguments of a requeue. An operator edits the arguments as they are shown, with their secrets
+//! redacted.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use crate::registry::payload_check;
 
 type Arguments<'a> = BTreeMap<String, &'a RawValue>;
 
-/// Returns the payload to store. An argument that is unchanged keeps its secrets, and new secrets get their stored form.
+/// Returns the payload to store. An argument that is unchanged keeps its secrets, and new secrets get their stored
+/// form.
 pub(super) fn merge_secrets(
     client: &Client,
     definition: &Definition,

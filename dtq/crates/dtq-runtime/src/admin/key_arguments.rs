@@ -99,7 +99,8 @@ impl Signature {
             if stored.is_none() || *stored == new {
                 continue;
             }
-            // If the deployed template or a bare `unique` reproduces the stored key, the caller did not choose that key.
+            // If the deployed template or a bare `unique` reproduces the stored key, the caller did not choose that
+            // key.
             let is_certain = template
                 .into_iter()
                 .chain([ALL_ARGUMENTS])

@@ -1,7 +1,7 @@
 //! Sends actions to the store, and holds back the requeues that a workflow's history forbids.
 //!
-//! The store checks statuses and keys, but does not interpret histories. So each workflow, and each task that a workflow has
-//! waited for, is [checked](Check) here first. Other tasks pass at once.
+//! The store checks statuses and keys, but does not interpret histories. So each workflow, and each task that a
+//! workflow has waited for, is [checked](Check) here first. Other tasks pass at once.
 
 use std::collections::HashSet;
 

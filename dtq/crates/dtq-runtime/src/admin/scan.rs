@@ -1,4 +1,5 @@
-//! Reads a selection of tasks from the store: one status after the other, and within a status one queue after the other.
+//! Reads a selection of tasks from the store: one status after the other, and within a status one queue after the
+//! other.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -129,7 +130,8 @@ impl<'a> Scan<'a> {
         })
     }
 
-    /// Makes the scan fail with [`StoreError::ClockBehind`] if it finds tasks in a queue whose clock has not reached `time`.
+    /// Makes the scan fail with [`StoreError::ClockBehind`] if it finds tasks in a queue whose clock has not reached
+    /// `time`.
     pub(super) fn not_before(self, time: Timestamp) -> Self {
         Self { earliest_time: Some(time), ..self }
     }
@@ -162,8 +164,8 @@ impl<'a> Scan<'a> {
         Ok(self)
     }
 
-    /// Returns the next tasks, about `limit` at most, or `None` at the end. They have the same status and queue, and there may be
-    /// none.
+    /// Returns the next tasks, about `limit` at most, or `None` at the end. They have the same status and queue, and
+    /// there may be none.
     pub(crate) fn next(&mut self, limit: usize) -> BoxFuture<'_, Result<Option<Vec<TaskSummary>>, StoreError>> {
         boxed(async move {
             let Some((status, queue)) = self.remaining.front().cloned() else { return Ok(None) };

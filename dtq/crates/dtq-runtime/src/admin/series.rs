@@ -19,8 +19,8 @@ impl Queue {
         self.points(SeriesSelector::Queue, span, span.points()).await
     }
 
-    /// Returns the attempts of one task name, like [`Queue::series`] but without samples. The intervals are 5 min for spans
-    /// up to eight hours, and 2 h for longer ones.
+    /// Returns the attempts of one task name, like [`Queue::series`] but without samples. The intervals are 5 min for
+    /// spans up to eight hours, and 2 h for longer ones.
     ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name or the task name is invalid, or another [`StoreError`] if the

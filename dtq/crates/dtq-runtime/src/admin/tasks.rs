@@ -38,8 +38,8 @@ use crate::client::{ActionCall, Client, Queue};
 pub struct Tasks {
     pub(super) client: Client,
     pub(super) filter: TaskFilter,
-    /// The search of the [`TaskList`](super::TaskList) that this selection was made from. A task must match it too, because `filter`
-    /// cannot express aliases or a key. The default matches every task.
+    /// The search of the [`TaskList`](super::TaskList) that this selection was made from. A task must match it too,
+    /// because `filter` cannot express aliases or a key. The default matches every task.
     pub(super) typed_search: TaskSearch,
     pub(super) order: ListOrder,
     /// An invalid queue name, which the first call to the store reports.
@@ -126,8 +126,8 @@ impl Tasks {
         self
     }
 
-    /// Selects tasks with this pair in their [metadata](dtq_core::types::Metadata). With several calls, a task must have
-    /// all pairs.
+    /// Selects tasks with this pair in their [metadata](dtq_core::types::Metadata). With several calls, a task must
+    /// have all pairs.
     pub fn meta(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.filter.meta.insert(key, value);
         self
@@ -257,8 +257,8 @@ impl Tasks {
         })
     }
 
-    /// Cancels the tasks like [`Tasks::cancel`], and deletes them, which frees their space and their keys. Without a status,
-    /// the selection is the [backlog](Tasks::backlog).
+    /// Cancels the tasks like [`Tasks::cancel`], and deletes them, which frees their space and their keys. Without a
+    /// status, the selection is the [backlog](Tasks::backlog).
     ///
     /// Running tasks and workflows that have started end later, and keep their records.
     ///
@@ -281,13 +281,13 @@ impl Tasks {
 
     /// Changes the tasks, as [`Client::change`] does. Without a status, the selection is the [backlog](Tasks::backlog).
     ///
-    /// Tasks that already have these options are not counted, and workflows that have started are skipped. Other tasks that
-    /// cannot have them are [refused](BulkReport::refused).
+    /// Tasks that already have these options are not counted, and workflows that have started are skipped. Other tasks
+    /// that cannot have them are [refused](BulkReport::refused).
     ///
     /// # Errors
-    /// Returns [`BulkError::InvalidChanges`] if no option is set or one is out of range, [`BulkError::InvalidStatus`] if the
-    /// action does not apply to the selection, or [`BulkError::Store`] if the store fails. Batches that finished before the
-    /// error stay applied.
+    /// Returns [`BulkError::InvalidChanges`] if no option is set or one is out of range, [`BulkError::InvalidStatus`]
+    /// if the action does not apply to the selection, or [`BulkError::Store`] if the store fails. Batches that finished
+    /// before the error stay applied.
     pub fn change(&self, changes: TaskChanges, reason: impl Into<String>) -> ActionCall<Result<BulkReport, BulkError>> {
         let tasks = self.clone();
         ActionCall::change(self.targets(), changes, reason.into(), |reason| async move {
@@ -298,7 +298,8 @@ impl Tasks {
     /// Returns the selection for an action in a transaction, which supports only one group of one queue.
     /// `to_selection` checks the task name, the group and the statuses.
     ///
-    /// `typed_search` is ignored: a `TaskList` has its own `targets`, and uses this selection only outside of transactions.
+    /// `typed_search` is ignored: a `TaskList` has its own `targets`, and uses this selection only outside of
+    /// transactions.
     fn targets(&self) -> Targets {
         // Moves the supported conditions out of `rest`. Any condition that remains is unsupported.
         let mut rest = self.filter.clone();

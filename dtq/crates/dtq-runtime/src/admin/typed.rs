@@ -37,9 +37,9 @@ use crate::workflow::{Signal, SignalCall};
 /// It includes the tasks that are stored under an alias, and finished tasks until their retention ends.
 ///
 /// # Cost
-/// SQLite and Postgres have indexes for the name, the group and the key, so a page costs about as much as its rows. They check the
-/// status of each task that they find. Redis has no such indexes: each page and each count reads all tasks of the queue that have the
-/// selected statuses.
+/// SQLite and Postgres have indexes for the name, the group and the key, so a page costs about as much as its rows.
+/// They check the status of each task that they find. Redis has no such indexes: each page and each count reads all
+/// tasks of the queue that have the selected statuses.
 #[must_use = "a list does nothing by itself"]
 pub struct TaskList<T> {
     place: Place,
@@ -144,8 +144,8 @@ impl<T: Task> TaskList<T> {
         })
     }
 
-    /// Sends a signal to each unfinished workflow, if there are any. See [`Client::signal`]. After an error, the earlier workflows
-    /// have received it.
+    /// Sends a signal to each unfinished workflow, if there are any. See [`Client::signal`]. After an error, the
+    /// earlier workflows have received it.
     pub fn signal<V: Serialize>(&self, signal: Signal<V>, value: V) -> SignalCall<V> {
         SignalCall::new(Recipient::Each(self.place.clone(), self.search.clone()), signal, value)
     }
@@ -195,8 +195,8 @@ impl<T: Task> TaskRow<T> {
     /// Returns the arguments.
     ///
     /// # Errors
-    /// Returns an error if another version has stored incompatible arguments, if they were [pruned](crate::Queue::prune), or if the
-    /// key of a secret is missing.
+    /// Returns an error if another version has stored incompatible arguments, if they were
+    /// [pruned](crate::Queue::prune), or if the key of a secret is missing.
     pub fn args(&self) -> Result<T, DecodeError> {
         self.decode(|| T::from_payload(&self.record.payload))
     }

@@ -13,7 +13,8 @@ use super::changes::TaskChanges;
 
 /// A cancellation or a change that has not been sent yet.
 ///
-/// Await it to apply it and get its result `R`, or use [`ActionCall::in_transaction`] to apply it when a database transaction commits.
+/// Await it to apply it and get its result `R`, or use [`ActionCall::in_transaction`] to apply it when a database
+/// transaction commits.
 #[must_use = "an action does nothing until it is awaited"]
 pub struct ActionCall<R> {
     direct: BoxFuture<'static, R>,

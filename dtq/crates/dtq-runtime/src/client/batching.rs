@@ -1,7 +1,7 @@
 //! Batches concurrent single-task enqueue calls: calls made while another call is in flight share the next round trip.
 //!
-//! The first call is sent at once by its own caller, so a lone call needs no timer and no Tokio task. If a second call arrives
-//! meanwhile, it spawns a [`Sender`], which sends one batch after the other until no call is pending.
+//! The first call is sent at once by its own caller, so a lone call needs no timer and no Tokio task. If a second call
+//! arrives meanwhile, it spawns a [`Sender`], which sends one batch after the other until no call is pending.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -48,9 +48,9 @@ impl Batcher {
         Arc::new(Self { store, call_queues: Mutex::default() })
     }
 
-    /// Enqueues tasks. A call of several tasks is sent alone, so that the store keeps them together. A call of one task is
-    /// sent at once when no other one is in flight. Otherwise it waits and joins the next batch. A call that is dropped
-    /// while it waits is not sent.
+    /// Enqueues tasks. A call of several tasks is sent alone, so that the store keeps them together. A call of one task
+    /// is sent at once when no other one is in flight. Otherwise it waits and joins the next batch. A call that is
+    /// dropped while it waits is not sent.
     pub(super) async fn enqueue(self: &Arc<Self>, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
         let task = match <[NewTask; 1]>::try_from(tasks) {
             Ok([task]) => task,
@@ -66,7 +66,8 @@ impl Batcher {
                 let reply = reply.await.unwrap_or_else(|_| {
                     let store = self.store.location().address.clone();
                     let detail = "the Tokio runtime of this call has shut down".into();
-                    // `true` means that the task may have been sent, because the runtime can shut down during its batch.
+                    // `true` means that the task may have been sent, because the runtime can shut down during its
+                    // batch.
                     Err(StoreError::unreachable("enqueue", store, detail, true))
                 });
                 Ok(vec![reply?])
@@ -150,8 +151,8 @@ impl Drop for FirstCallGuard<'_> {
     }
 }
 
-/// Completes the first call, and then sends the batches. It must not rely on the first caller, who may stop polling its call
-/// without dropping it, as a buffered stream does.
+/// Completes the first call, and then sends the batches. It must not rely on the first caller, who may stop polling its
+/// call without dropping it, as a buffered stream does.
 struct Sender {
     batcher: Arc<Batcher>,
     key: BatchKey,

@@ -16,11 +16,13 @@ use crate::task::definition::{Task, TaskDef};
 /// A lookup in flight. It is not generic over the task, so that it is compiled once.
 type Lookup = Pin<Box<dyn Future<Output = Result<Vec<Handle<()>>, StoreError>> + Send>>;
 
-/// A lookup of a task by its idempotency key or unique key, returned by the task's `by_key` and `by_arguments` functions.
+/// A lookup of a task by its idempotency key or unique key, returned by the task's `by_key` and `by_arguments`
+/// functions.
 ///
-/// Awaiting it returns a [`Handle`] to the task, or `None` if there is none. An idempotency key also finds a finished task, until the
-/// key expires. A unique key finds the task that waits, or else the one that runs, or whose `period` has not ended. But it
-/// finds a workflow that has started before its successor, because that is the one that waits for signals.
+/// Awaiting it returns a [`Handle`] to the task, or `None` if there is none. An idempotency key also finds a finished
+/// task, until the key expires. A unique key finds the task that waits, or else the one that runs, or whose `period`
+/// has not ended. But it finds a workflow that has started before its successor, because that is the one that waits for
+/// signals.
 ///
 /// ```
 /// #[dtq::task(idempotency_key = "order-{order}")]

@@ -216,8 +216,8 @@ macro_rules! option_methods {
 
         /// Sets the time to live: the task expires if it has not started this long after it was enqueued.
         ///
-        /// No retry starts after that time either. It includes any delay, and must be longer than that. By default a task never
-        /// expires.
+        /// No retry starts after that time either. It includes any delay, and must be longer than that. By default a
+        /// task never expires.
         pub fn ttl(mut self, ttl: Duration) -> Self {
             self.options.overrides.ttl = Some(ttl);
             self
@@ -275,8 +275,8 @@ macro_rules! option_methods {
             self
         }
 
-        /// Adds a pair to the task's [`Metadata`](dtq_core::types::Metadata). It replaces an inherited pair with the same key.
-        /// The enqueue fails with [`EnqueueError::Invalid`] if the metadata exceeds its limits.
+        /// Adds a pair to the task's [`Metadata`](dtq_core::types::Metadata). It replaces an inherited pair with the
+        /// same key. The enqueue fails with [`EnqueueError::Invalid`] if the metadata exceeds its limits.
         pub fn meta(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
             self.options.overrides.metadata.insert(key, value);
             self
@@ -298,9 +298,9 @@ macro_rules! option_methods {
 
 /// One call of a task that has not been enqueued yet.
 ///
-/// The `enqueue` function that [`#[dtq::task]`](https://docs.rs/dtq/latest/dtq/attr.task.html) generates returns a `Call`. It starts with the
-/// options in the task's attribute, and its methods override them for this call. Awaiting the call stores the task and
-/// returns a [`Handle`]. It does not wait for the task to run.
+/// The `enqueue` function that [`#[dtq::task]`](https://docs.rs/dtq/latest/dtq/attr.task.html) generates returns a
+/// `Call`. It starts with the options in the task's attribute, and its methods override them for this call. Awaiting
+/// the call stores the task and returns a [`Handle`]. It does not wait for the task to run.
 ///
 /// Instead of awaiting a call, you can pass it to [`Flow::run`](crate::Flow::run) as a workflow step, enqueue it with
 /// [`Call::in_transaction`], combine it with others in [`Client::enqueue_all`], or repeat it with a

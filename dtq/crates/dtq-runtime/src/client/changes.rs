@@ -9,8 +9,8 @@ use super::overrides::Overrides;
 use super::{ActionCall, Client, Handle, KeyLookup};
 use crate::task::definition::Task;
 
-/// New options for tasks that are waiting to run: see [`Client::change`] and [`Tasks::change`](crate::admin::Tasks::change). A task keeps
-/// the options that are not set.
+/// New options for tasks that are waiting to run: see [`Client::change`] and
+/// [`Tasks::change`](crate::admin::Tasks::change). A task keeps the options that are not set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[must_use = "pass the changes to `change`"]
 pub struct TaskChanges {
@@ -37,7 +37,8 @@ impl TaskChanges {
         Self { due: Delay::After(delay), ..self }
     }
 
-    /// Makes the task due at an instant of the store's clock, or at once if that has passed. This replaces [`TaskChanges::delay`].
+    /// Makes the task due at an instant of the store's clock, or at once if that has passed. This replaces
+    /// [`TaskChanges::delay`].
     pub fn at(self, instant: impl Into<Timestamp>) -> Self {
         Self { due: Delay::At(instant.into()), ..self }
     }
@@ -111,8 +112,8 @@ impl<T> Handle<T> {
 }
 
 impl<T: Task> KeyLookup<T> {
-    /// Changes the task with this key if it is waiting to run. See [`Client::change`]. The outcome is [`ActionOutcome::NotFound`] if no
-    /// task has the key.
+    /// Changes the task with this key if it is waiting to run. See [`Client::change`]. The outcome is
+    /// [`ActionOutcome::NotFound`] if no task has the key.
     pub fn change(
         self,
         changes: TaskChanges,

@@ -155,8 +155,8 @@ impl WatcherState {
         }
     }
 
-    /// Makes the waiters of all other queues check their records: tasks that ended before the first read are in no later
-    /// event.
+    /// Makes the waiters of all other queues check their records: tasks that ended before the first read are in no
+    /// later event.
     fn request_checks(&self, covered: &[QueueName]) {
         for (id, waiter) in &lock(&self.state).waiters {
             if !covered.contains(id.queue()) {

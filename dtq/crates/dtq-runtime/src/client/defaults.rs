@@ -1,8 +1,8 @@
 //! The client of a call that names none and runs outside of any scope.
 //!
-//! A future that a handler or a test spawns leaves its scope, but stays on its Tokio runtime. So each runtime remembers the
-//! clients of its workers and tests. A call for which several stores are possible fails, because a guess could run a task in
-//! the wrong store.
+//! A future that a handler or a test spawns leaves its scope, but stays on its Tokio runtime. So each runtime remembers
+//! the clients of its workers and tests. A call for which several stores are possible fails, because a guess could run
+//! a task in the wrong store.
 
 use std::sync::Mutex;
 
@@ -33,8 +33,8 @@ struct Defaults {
     process: Option<Candidates>,
     /// True if `process` is the client of `make_current`.
     is_chosen: bool,
-    /// The clients of all workers that were started. A worker that has stopped still counts, because the futures that its
-    /// handlers spawned may outlive it.
+    /// The clients of all workers that were started. A worker that has stopped still counts, because the futures that
+    /// its handlers spawned may outlive it.
     workers: Option<Candidates>,
     runtimes: Vec<Runtime>,
     /// True once a `TestApp` was created.
@@ -177,7 +177,8 @@ fn connect_as_configured(purpose: Purpose) -> Result<Client, StoreError> {
 }
 
 /// Returns the client whose settings apply to a call through an outbox, unless it would have to be created. The relay
-/// chooses the store for such a call, so workers on other runtimes make it ambiguous only if it has a secret to encrypt.
+/// chooses the store for such a call, so workers on other runtimes make it ambiguous only if it has a secret to
+/// encrypt.
 pub(super) fn for_encoding() -> Result<Option<Client>, StoreError> {
     let defaults = lock(&DEFAULTS);
     if let Some(client) = defaults.of_runtime(current_runtime())? {

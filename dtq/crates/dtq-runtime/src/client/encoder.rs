@@ -36,9 +36,9 @@ impl Encoder {
         }
     }
 
-    /// Returns the encoder of this client, or of the current one. If the process has no client yet, returns the encoder that its
-    /// client would have, and opens no store. Returns an error if the configured key ring is invalid, or if several
-    /// clients are possible.
+    /// Returns the encoder of this client, or of the current one. If the process has no client yet, returns the encoder
+    /// that its client would have, and opens no store. Returns an error if the configured key ring is invalid, or if
+    /// several clients are possible.
     pub(crate) fn of(client: Option<&super::Client>) -> Result<Self, String> {
         if let Some(client) = client {
             return Ok(client.encoder.clone());
@@ -63,8 +63,8 @@ impl Encoder {
         Ok(())
     }
 
-    /// Gives tasks the metadata of the surrounding scope, the client, the current span and the hook. Each of these takes precedence
-    /// over those before it, and the task's own pairs over all of them.
+    /// Gives tasks the metadata of the surrounding scope, the client, the current span and the hook. Each of these
+    /// takes precedence over those before it, and the task's own pairs over all of them.
     pub(super) fn complete_metadata(&self, tasks: &mut [NewTask]) {
         let mut inherited = current::scoped_metadata();
         inherited.merge(&self.metadata);

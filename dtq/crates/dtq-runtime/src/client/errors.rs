@@ -111,8 +111,8 @@ pub enum EnqueueError {
     },
     /// The task with this idempotency key is not finished.
     ///
-    /// A call that would be [skipped](dtq_core::types::UniqueMode) gets this error too, if a started workflow has its unique key and
-    /// is being cancelled.
+    /// A call that would be [skipped](dtq_core::types::UniqueMode) gets this error too, if a started workflow has its
+    /// unique key and is being cancelled.
     #[error(
         "task {task:?}: the key {key:?} is in use by task {id}, which has not finished; wait for that task, \
          or use another key"
@@ -145,8 +145,8 @@ pub enum EnqueueError {
         /// The store's error. It is part of this error's text, so it is not its `source` as well.
         cause: StoreError,
     },
-    /// [`Call::in_transaction`](super::Call::in_transaction) or [`Call::via_outbox`](super::Call::via_outbox) failed in the
-    /// application's database.
+    /// [`Call::in_transaction`](super::Call::in_transaction) or [`Call::via_outbox`](super::Call::via_outbox) failed in
+    /// the application's database.
     #[error(transparent)]
     Database(#[from] DatabaseError),
 }

@@ -8,8 +8,8 @@ use super::validation::has_valid_key_length;
 
 /// A handle to one group of a queue, such as a tenant, for pausing it and giving it its own limits.
 ///
-/// [`Queue::group`] returns it. A change applies to the tasks of every name that are in this group, including future ones. It
-/// is recorded in the queue's [audit log](Queue::audit), and survives deployments until you undo it.
+/// [`Queue::group`] returns it. A change applies to the tasks of every name that are in this group, including future
+/// ones. It is recorded in the queue's [audit log](Queue::audit), and survives deployments until you undo it.
 ///
 /// # Examples
 /// ```
@@ -28,7 +28,8 @@ pub struct Group {
 }
 
 impl Queue {
-    /// Returns a handle to the group with this name, such as `"7"` for `group = "{tenant}"`. It need not have any tasks.
+    /// Returns a handle to the group with this name, such as `"7"` for `group = "{tenant}"`. It need not have any
+    /// tasks.
     pub fn group(&self, name: impl Into<String>) -> Group {
         Group { queue: self.clone(), name: name.into() }
     }
@@ -63,20 +64,20 @@ impl Queue {
 impl Group {
     /// Pauses the group, so that workers start none of its tasks. The other groups continue.
     ///
-    /// Running tasks and started workflows finish, and new tasks can still be enqueued. Returns false, and keeps the first
-    /// reason, if the group was already paused.
+    /// Running tasks and started workflows finish, and new tasks can still be enqueued. Returns false, and keeps the
+    /// first reason, if the group was already paused.
     ///
     /// # Errors
-    /// Returns [`StoreError::Name`] or [`StoreError::InvalidGroup`] if a name is invalid, or another [`StoreError`] if the
-    /// store fails.
+    /// Returns [`StoreError::Name`] or [`StoreError::InvalidGroup`] if a name is invalid, or another [`StoreError`] if
+    /// the store fails.
     pub async fn pause(&self, reason: impl Into<String>) -> Result<bool, StoreError> {
         self.queue.change(Some(self.name()?), QueueChange::Paused(true), reason.into()).await
     }
 
     /// Resumes the group. It keeps its own limits.
     ///
-    /// This also lifts any delay that [`TaskError::rate_limited`](crate::TaskError::rate_limited) has imposed on the group.
-    /// Returns false if it was neither paused nor delayed in this way.
+    /// This also lifts any delay that [`TaskError::rate_limited`](crate::TaskError::rate_limited) has imposed on the
+    /// group. Returns false if it was neither paused nor delayed in this way.
     ///
     /// # Errors
     /// See [`Group::pause`].
@@ -86,10 +87,11 @@ impl Group {
 
     /// Changes the limits of the group, with immediate effect on all workers.
     ///
-    /// [`concurrency`](LimitChanges::concurrency) and [`rate`](LimitChanges::rate) replace the `group_concurrency` and the
-    /// `group_rate` of the queue. If it has neither, they replace those of every task, and each task name is counted
-    /// separately. [`task_concurrency`](LimitChanges::task_concurrency) and [`task_rate`](LimitChanges::task_rate) do
-    /// so for one task. The limits of task names and of the whole queue still apply.
+    /// [`concurrency`](LimitChanges::concurrency) and [`rate`](LimitChanges::rate) replace the `group_concurrency` and
+    /// the `group_rate` of the queue. If it has neither, they replace those of every task, and each task name is
+    /// counted separately. [`task_concurrency`](LimitChanges::task_concurrency) and
+    /// [`task_rate`](LimitChanges::task_rate) do so for one task. The limits of task names and of the whole queue still
+    /// apply.
     ///
     /// # Errors
     /// See [`Group::pause`]. [`StoreError::InvalidGroup`] refuses a depth limit, and a limit for one task if the queue

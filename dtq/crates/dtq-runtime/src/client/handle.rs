@@ -88,8 +88,8 @@ impl<T> Handle<T> {
 
     /// Returns true if the call found an existing task with the same key instead of creating one.
     ///
-    /// That task may have finished. This is also true for a handle from [`Client::handle`] or a `by_key` lookup. A call in a
-    /// transaction finds that task only at its commit, so use [`Handle::merged_into`] for it.
+    /// That task may have finished. This is also true for a handle from [`Client::handle`] or a `by_key` lookup. A call
+    /// in a transaction finds that task only at its commit, so use [`Handle::merged_into`] for it.
     pub fn is_duplicate(&self) -> bool {
         !self.created
     }
@@ -98,8 +98,8 @@ impl<T> Handle<T> {
     ///
     /// The call's own arguments were discarded, and the client has logged a warning. This is false for a merged call.
     ///
-    /// A call in a transaction knows this only of an idempotency key that the transaction can see. Any other difference shows after the
-    /// commit, and is logged by the process that applies the call.
+    /// A call in a transaction knows this only of an idempotency key that the transaction can see. Any other difference
+    /// shows after the commit, and is logged by the process that applies the call.
     pub fn payload_differs(&self) -> bool {
         self.other_arguments
     }
@@ -112,8 +112,9 @@ impl<T> Handle<T> {
         self.client.get(&self.id).await
     }
 
-    /// Returns the id of the task that has absorbed a [call in a transaction](crate::Call::in_transaction), because it had the same
-    /// key. All other methods then apply to that task. Returns `None` if the call has created a task, or has not committed.
+    /// Returns the id of the task that has absorbed a [call in a transaction](crate::Call::in_transaction), because it
+    /// had the same key. All other methods then apply to that task. Returns `None` if the call has created a task, or
+    /// has not committed.
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
@@ -273,7 +274,8 @@ fn wait_for_success(client: &Client, mut id: TaskId, timeout: Duration) -> BoxFu
     })
 }
 
-/// Returns the reply to a read, or `None` at the deadline. Even a read that starts after the deadline gets a moment to finish.
+/// Returns the reply to a read, or `None` at the deadline. Even a read that starts after the deadline gets a moment to
+/// finish.
 async fn read_by<T>(deadline: Option<Instant>, read: impl Future<Output = T>) -> Option<T> {
     const MIN_READ_TIME: Duration = Duration::from_millis(250);
     let Some(deadline) = deadline else { return Some(read.await) };
@@ -281,7 +283,8 @@ async fn read_by<T>(deadline: Option<Instant>, read: impl Future<Output = T>) ->
 }
 
 impl Handle<()> {
-    /// Waits for this task to end. `Continue` has the id of a task to wait for instead. `timeout` is only for the error message.
+    /// Waits for this task to end. `Continue` has the id of a task to wait for instead. `timeout` is only for the error
+    /// message.
     async fn success_or_successor(
         &self,
         timeout: Duration,
@@ -316,8 +319,8 @@ impl Handle<()> {
                     if seen.is_some() || is_past_deadline || has_awaited_event {
                         return success_without_record(self.id.clone(), seen).map(ControlFlow::Break);
                     }
-                    // With a retention of zero, the record is deleted when the task ends. The event of the end may still be
-                    // in flight.
+                    // With a retention of zero, the record is deleted when the task ends. The event of the end may
+                    // still be in flight.
                     has_awaited_event = true;
                     waiter.changed_soon(deadline).await;
                     continue;

@@ -164,11 +164,12 @@ impl Client {
         Self::opened(&format!("sqlite:{}", file.as_ref().display()), connect::sqlite(file.as_ref(), options)?)
     }
 
-    /// Creates a client for the Postgres database at `url`, with the given options. It connects on its first call, and then creates
-    /// missing tables.
+    /// Creates a client for the Postgres database at `url`, with the given options. It connects on its first call, and
+    /// then creates missing tables.
     ///
     /// # Errors
-    /// Returns a [`StoreError`] if the URL, an option or `DTQ_ENCRYPTION_KEYS` is invalid, or a certificate cannot be read.
+    /// Returns a [`StoreError`] if the URL, an option or `DTQ_ENCRYPTION_KEYS` is invalid, or a certificate cannot be
+    /// read.
     #[cfg(feature = "postgres")]
     pub fn postgres(url: &str, options: PostgresOptions) -> Result<Self, StoreError> {
         Self::opened(url, connect::postgres(url, options)?)
@@ -216,8 +217,8 @@ impl Client {
         &self.encoder.key_ring
     }
 
-    /// Creates the client of a test. It invokes a callback for each enqueued task, and sets a flag for each call through
-    /// an outbox.
+    /// Creates the client of a test. It invokes a callback for each enqueued task, and sets a flag for each call
+    /// through an outbox.
     #[cfg(feature = "sqlite")]
     pub(crate) fn recorded(
         store: Arc<dyn Store>,
@@ -268,10 +269,10 @@ impl Client {
     /// Returns [`StoreError::NoCurrentClient`] instead of guessing:
     ///
     /// - If rule 2 or 3 finds several workers that use different stores.
-    /// - If a worker uses a different store from the process-wide client. After `make_current`, only the workers on this
-    ///   runtime count.
-    /// - If the process has created a `TestApp`, and neither rule 1, rule 2 nor `make_current` provides a client. This keeps a
-    ///   test from reaching a real store by accident.
+    /// - If a worker uses a different store from the process-wide client. After `make_current`, only the workers on
+    ///   this runtime count.
+    /// - If the process has created a `TestApp`, and neither rule 1, rule 2 nor `make_current` provides a client. This
+    ///   keeps a test from reaching a real store by accident.
     ///
     /// Returns the errors of [`Client::connect`] if the client has to be created, and [`StoreError::Unusable`] if
     /// `dtq.toml` is needed but cannot be read.
@@ -279,12 +280,12 @@ impl Client {
         current::get(defaults::Purpose::Other)
     }
 
-    /// Sets the store of the whole program: of [`Client::current`], and of the worker and the commands of `dtq::Cli`. Call it at
-    /// the start of `main`.
+    /// Sets the store of the whole program: of [`Client::current`], and of the worker and the commands of `dtq::Cli`.
+    /// Call it at the start of `main`.
     ///
     /// # Errors
-    /// Returns [`StoreError::Unusable`] if the process already has a client, or if `DTQ_URL` or else the settings file has a
-    /// different URL from this client.
+    /// Returns [`StoreError::Unusable`] if the process already has a client, or if `DTQ_URL` or else the settings file
+    /// has a different URL from this client.
     pub fn make_current(&self) -> Result<(), StoreError> {
         // Without the `cli` feature, the file is not compared: `url_from_file` cannot read it, and fails if it exists.
         if let Some(url) = connect::url_from_variable()? {
@@ -330,12 +331,12 @@ impl Client {
 
     /// Creates or upgrades the tables of a Postgres store. The other stores need nothing.
     ///
-    /// Each call that reaches the store does this too, but `in_transaction` uses only your own connection. So call this where
-    /// your program applies its migrations. Many processes can do so at once.
+    /// Each call that reaches the store does this too, but `in_transaction` uses only your own connection. So call this
+    /// where your program applies its migrations. Many processes can do so at once.
     ///
     /// # Errors
-    /// Returns [`StoreError::Unusable`] if the user may not change the tables, or a [transient](StoreError::is_transient) error if
-    /// the store is unavailable.
+    /// Returns [`StoreError::Unusable`] if the user may not change the tables, or a
+    /// [transient](StoreError::is_transient) error if the store is unavailable.
     pub async fn migrate(&self) -> Result<(), StoreError> {
         // Any call makes the store migrate, and reading the time has no other effect.
         self.inner.store.now().await.map(drop)
@@ -381,12 +382,13 @@ impl Client {
     /// succeed. If it is still running after the [grace period](crate::WorkerConfig::cancel_grace), the worker drops
     /// its future. The reason is stored in the task's record and in the audit log.
     ///
-    /// The outcome is [`Done`](ActionOutcome::Done), [`Requested`](ActionOutcome::Requested), [`NotFound`](ActionOutcome::NotFound), or
-    /// [`InvalidStatus`](ActionOutcome::InvalidStatus) if the task has already finished.
+    /// The outcome is [`Done`](ActionOutcome::Done), [`Requested`](ActionOutcome::Requested),
+    /// [`NotFound`](ActionOutcome::NotFound), or [`InvalidStatus`](ActionOutcome::InvalidStatus) if the task has
+    /// already finished.
     ///
-    /// A workflow whose cancellation is `Requested` starts nothing more and [undoes its steps](crate::Step), unless a pivot that has
-    /// already started succeeds. After that the outcome is [`TooLate`](ActionOutcome::TooLate). Such a pivot, a compensation and a
-    /// final step are [`Protected`](ActionOutcome::Protected).
+    /// A workflow whose cancellation is `Requested` starts nothing more and [undoes its steps](crate::Step), unless a
+    /// pivot that has already started succeeds. After that the outcome is [`TooLate`](ActionOutcome::TooLate). Such a
+    /// pivot, a compensation and a final step are [`Protected`](ActionOutcome::Protected).
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
@@ -545,8 +547,8 @@ impl Client {
         Ok(replies::into_results(self, replies, names.as_ref()))
     }
 
-    /// Returns the record of a task when it is finished, or after `wait`. If the task ends without success and is deleted at once,
-    /// as in a purge, returns its earlier record with the final status.
+    /// Returns the record of a task when it is finished, or after `wait`. If the task ends without success and is
+    /// deleted at once, as in a purge, returns its earlier record with the final status.
     #[doc(hidden)]
     pub async fn get_after(&self, earlier: Record, wait: Duration) -> Result<Option<Record>, StoreError> {
         if wait.is_zero() || earlier.status.is_terminal() {

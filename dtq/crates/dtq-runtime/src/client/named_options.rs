@@ -1,5 +1,5 @@
-//! The options of a call by name. This table defines the flags of the command line, the fields of the HTTP API, and the `options`
-//! of an outbox row.
+//! The options of a call by name. This table defines the flags of the command line, the fields of the HTTP API, and the
+//! `options` of an outbox row.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -133,7 +133,8 @@ impl NamedOption {
     }
 }
 
-/// All options, in the order in which they are set. Some setters read an earlier option: `idempotency_keep` needs `idempotency_key`.
+/// All options, in the order in which they are set. Some setters read an earlier option: `idempotency_keep` needs
+/// `idempotency_key`.
 const OPTIONS: &[NamedOption] = &[
     NamedOption::new("queue", ValueKind::Queue, "The queue", |call, value| {
         let queue = QueueName::new(&text(value)?).map_err(|error| error.to_string())?;

@@ -13,8 +13,8 @@ use super::{Call, CallMany, Encoder, EnqueueError};
 use crate::task::definition::Task;
 use crate::task::keys::{ALL_ARGUMENTS, Keys, names_in};
 
-/// Returns an error if a task must not go through an outbox. `own` are the keys that its call has set, `template` is the
-/// unique key in its attribute, and `arguments` are the names of its function's arguments.
+/// Returns an error if a task must not go through an outbox. `own` are the keys that its call has set, `template` is
+/// the unique key in its attribute, and `arguments` are the names of its function's arguments.
 pub(crate) fn check(
     task: &NewTask,
     own: &Keys,
@@ -61,7 +61,8 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Returns true if calls with the same key have the same arguments. A struct's `Display` may leave out some of its fields.
+/// Returns true if calls with the same key have the same arguments. A struct's `Display` may leave out some of its
+/// fields.
 fn covers_all(template: &str, arguments: &[impl AsRef<str>], payload: &[u8]) -> bool {
     if template == ALL_ARGUMENTS {
         return true;

@@ -120,8 +120,8 @@ impl Queue {
 
     /// Changes the limits of the queue, with immediate effect on all workers.
     ///
-    /// Limits that `changes` does not mention keep their values. Lowering a limit does not interrupt running tasks. A limit
-    /// for a task applies to the tasks that are stored under that name.
+    /// Limits that `changes` does not mention keep their values. Lowering a limit does not interrupt running tasks. A
+    /// limit for a task applies to the tasks that are stored under that name.
     ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name or a task name is invalid, or another [`StoreError`] if the store

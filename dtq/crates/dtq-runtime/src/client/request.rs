@@ -25,7 +25,8 @@ thread_local! {
     static ON_CALL: RefCell<Option<Box<dyn Fn()>>> = const { RefCell::new(None) };
 }
 
-/// Forbids calls on this thread until it is dropped. A call that is awaited meanwhile enqueues nothing and never completes.
+/// Forbids calls on this thread until it is dropped. A call that is awaited meanwhile enqueues nothing and never
+/// completes.
 ///
 /// A workflow's function runs under this guard, because each replay would enqueue the task again.
 pub(crate) struct CallGuard(());

@@ -252,8 +252,8 @@ impl Schedules {
 
     /// Adds a schedule, or [changes](Schedules::change) the one with its name and queue. Returns its id.
     ///
-    /// Call this at every start for a schedule from your configuration. Any number of processes can do so at once, and the last
-    /// call wins. An identical schedule keeps its next run, and a paused one stays paused.
+    /// Call this at every start for a schedule from your configuration. Any number of processes can do so at once, and
+    /// the last call wins. An identical schedule keeps its next run, and a paused one stays paused.
     ///
     /// # Errors
     /// Returns [`ScheduleError::DeclaredInCode`] if a task declares a schedule with this name,

@@ -32,7 +32,8 @@ use tokio_util::sync::CancellationToken;
 /// - identify the attempt: [`task_id`](Self::task_id), [`attempt`](Self::attempt), [`meta`](Self::meta);
 /// - stop in time: [`cancelled`](Self::cancelled), [`is_cancelled`](Self::is_cancelled), [`deadline`](Self::deadline);
 /// - report to clients and operators: [`progress`](Self::progress), [`log`](Self::log);
-/// - avoid repeating work in a retry: [`checkpoint`](Self::checkpoint), [`once`](Self::once), [`complete_in`](Self::complete_in).
+/// - avoid repeating work in a retry: [`checkpoint`](Self::checkpoint), [`once`](Self::once),
+///   [`complete_in`](Self::complete_in).
 ///
 /// A context is cheap to clone. To call a task function directly in a unit test, pass [`Context::detached`].
 ///
@@ -298,8 +299,8 @@ impl Context {
     ///
     /// That is the case when the task's cancellation is requested, the attempt times out, the worker loses the lease,
     /// or the drain timeout of a shutdown ends. After a cancellation or a lost lease, an async function has the [grace
-    /// period](crate::WorkerConfig::cancel_grace), 10 s by default, before the worker drops it. A task that must run alone has
-    /// none after a lost lease.
+    /// period](crate::WorkerConfig::cancel_grace), 10 s by default, before the worker drops it. A task that must run
+    /// alone has none after a lost lease.
     ///
     /// # Cancel safety
     /// This method is cancel safe, and is meant to be used in `tokio::select!`.
@@ -344,9 +345,9 @@ impl Context {
     /// ```
     ///
     /// # Errors
-    /// Returns the error of `work`. Returns a permanent error if the key is empty or longer than 512 bytes, or the result
-    /// cannot be encoded. Returns a retryable error if this attempt has lost its lease, or if the stored result has a
-    /// different type.
+    /// Returns the error of `work`. Returns a permanent error if the key is empty or longer than 512 bytes, or the
+    /// result cannot be encoded. Returns a retryable error if this attempt has lost its lease, or if the stored result
+    /// has a different type.
     ///
     /// # Cancel safety
     /// This method is not cancel safe. If the future is dropped before the result is stored, a later attempt runs

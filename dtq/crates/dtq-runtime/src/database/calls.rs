@@ -20,15 +20,17 @@ use crate::workflow::signals::{EncodedSignal, signal_result};
 use crate::workflow::{SignalCall, SignalError};
 
 impl<T: Task> Call<T> {
-    /// Enqueues the task when a transaction commits, and returns its handle at once. The store must be in the same Postgres
-    /// database: see [`database`](crate::database). On a connection without a transaction, the call commits by itself.
+    /// Enqueues the task when a transaction commits, and returns its handle at once. The store must be in the same
+    /// Postgres database: see [`database`](crate::database). On a connection without a transaction, the call commits by
+    /// itself.
     ///
     /// Keys are checked at the commit. If another task has the key, the handle and its id lead to that task, and
     /// [`Handle::merged_into`] says so. The delay and the time to live count from this call.
     ///
     /// # Errors
-    /// Returns [`EnqueueError::Database`] if the store is elsewhere or the statement fails, and [`EnqueueError::QueueFull`] if the
-    /// committed tasks have reached the depth limit. If the call is invalid, no statement is run.
+    /// Returns [`EnqueueError::Database`] if the store is elsewhere or the statement fails, and
+    /// [`EnqueueError::QueueFull`] if the committed tasks have reached the depth limit. If the call is invalid, no
+    /// statement is run.
     pub fn in_transaction<'a, M>(
         self,
         transaction: impl Transaction<M> + 'a,
@@ -136,13 +138,14 @@ impl<R> ActionCall<R> {
     /// Cancels or changes the tasks when a transaction commits. The store must be in the same Postgres database: see
     /// [`database`](crate::database).
     ///
-    /// The tasks are selected at the commit, by their id, their key or their group, and it is no error if there are none. A task that
-    /// has not started by the commit of its cancellation never starts. A change skips running and finished tasks. The
-    /// [audit log](crate::Queue::audit) records the action, and any tasks that have refused it.
+    /// The tasks are selected at the commit, by their id, their key or their group, and it is no error if there are
+    /// none. A task that has not started by the commit of its cancellation never starts. A change skips running and
+    /// finished tasks. The [audit log](crate::Queue::audit) records the action, and any tasks that have refused it.
     ///
     /// # Errors
-    /// Returns [`ActionError::Unchangeable`] if a change conflicts with the task that it names, [`ActionError::Invalid`] for any other
-    /// kind of selection, and [`ActionError::Database`] if the store is elsewhere or the statement fails.
+    /// Returns [`ActionError::Unchangeable`] if a change conflicts with the task that it names,
+    /// [`ActionError::Invalid`] for any other kind of selection, and [`ActionError::Database`] if the store is
+    /// elsewhere or the statement fails.
     pub fn in_transaction<'a, M>(
         self,
         transaction: impl Transaction<M> + 'a,
@@ -195,11 +198,12 @@ impl<T: Serialize> SignalCall<T> {
     /// Sends the signal when a transaction commits. The store must be in the same Postgres database: see
     /// [`database`](crate::database).
     ///
-    /// The same transaction can enqueue the workflow first. If the workflow ends before the commit, the signal has no effect.
+    /// The same transaction can enqueue the workflow first. If the workflow ends before the commit, the signal has no
+    /// effect.
     ///
     /// # Errors
-    /// Returns the errors of [`Client::signal`], after which the transaction can continue, or [`SignalError::Database`] if the store
-    /// is elsewhere or the statement fails.
+    /// Returns the errors of [`Client::signal`], after which the transaction can continue, or [`SignalError::Database`]
+    /// if the store is elsewhere or the statement fails.
     pub fn in_transaction<'a, M>(
         self,
         transaction: impl Transaction<M> + 'a,

@@ -11,11 +11,12 @@ use crate::context::Context;
 use crate::task::outcome::Storable;
 
 impl Context {
-    /// Makes this task succeed when a transaction commits, so that the transaction's writes happen exactly once. The store must be
-    /// in the same Postgres database: see [`database`](crate::database).
+    /// Makes this task succeed when a transaction commits, so that the transaction's writes happen exactly once. The
+    /// store must be in the same Postgres database: see [`database`](crate::database).
     ///
-    /// `result` becomes the task's result, and is passed back for you to return. From the commit on, the task has succeeded,
-    /// whatever the function does next, so commit last. If the function returns `Ok` without that commit, the attempt fails.
+    /// `result` becomes the task's result, and is passed back for you to return. From the commit on, the task has
+    /// succeeded, whatever the function does next, so commit last. If the function returns `Ok` without that commit,
+    /// the attempt fails.
     ///
     /// ```
     /// use dtq::database::Transaction;
@@ -29,9 +30,9 @@ impl Context {
     /// It also works in a step of a workflow. With a [detached](Context::detached) context, it does nothing.
     ///
     /// # Errors
-    /// If the attempt has lost its lease, this call or the commit fails, and the transaction is rolled back. Also returns an error if
-    /// the store is elsewhere, or the connection is not in a transaction. The error is permanent if `result` is too large or is
-    /// not of the task's result type.
+    /// If the attempt has lost its lease, this call or the commit fails, and the transaction is rolled back. Also
+    /// returns an error if the store is elsewhere, or the connection is not in a transaction. The error is permanent if
+    /// `result` is too large or is not of the task's result type.
     pub fn complete_in<'a, M, R: Storable + Send + 'static>(
         &self,
         transaction: impl Transaction<M> + 'a,

@@ -227,8 +227,8 @@ macro_rules! driver {
         });
     };
 
-    // The rules that start with `@` are internal. Each driver defines a `texts` function, which runs a statement and returns its only
-    // column, and implements the traits with it.
+    // The rules that start with `@` are internal. Each driver defines a `texts` function, which runs a statement and
+    // returns its only column, and implements the traits with it.
     (@diesel_async_connection deadpool) => { ::diesel_async::pooled_connection::deadpool::Object<AsyncPgConnection> };
     (@diesel_async_connection bb8) => { ::diesel_async::pooled_connection::bb8::PooledConnection<'_, AsyncPgConnection> };
     (@diesel_is_open $connection:ty) => {

@@ -1,14 +1,15 @@
 //! Changes tasks together with your own data, in one database transaction.
 //!
-//! If the store is your application's Postgres database, name your driver once with [`driver!`](crate::driver). Then you can:
+//! If the store is your application's Postgres database, name your driver once with [`driver!`](crate::driver). Then
+//! you can:
 //!
 //! - enqueue with [`Call::in_transaction`](crate::Call::in_transaction), which returns the task's handle;
 //! - cancel and change tasks with [`ActionCall::in_transaction`](crate::ActionCall::in_transaction);
 //! - send signals with [`SignalCall::in_transaction`](crate::SignalCall::in_transaction);
 //! - commit a task's success together with its writes, with [`Context::complete_in`](crate::Context::complete_in).
 //!
-//! These calls take effect at the commit, in their order, and a rollback undoes them. They work at every isolation level, and hold
-//! no lock while the transaction is open.
+//! These calls take effect at the commit, in their order, and a rollback undoes them. They work at every isolation
+//! level, and hold no lock while the transaction is open.
 //!
 //! ```
 //! use dtq::database::Transaction;

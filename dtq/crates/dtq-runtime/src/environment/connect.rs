@@ -45,8 +45,8 @@ pub(crate) fn url_from_variable() -> Result<Option<String>, StoreError> {
 /// Returns [`DEFAULT_URL`].
 ///
 /// # Errors
-/// Returns an error if the program has the `postgres` feature and a Postgres database. Its tasks would go to a local file that no
-/// worker reads.
+/// Returns an error if the program has the `postgres` feature and a Postgres database. Its tasks would go to a local
+/// file that no worker reads.
 pub fn default_url() -> Result<String, StoreError> {
     if cfg!(feature = "postgres") && std::env::var("DATABASE_URL").is_ok_and(|url| is_postgres(&url)) {
         let detail = "it is only the default, and DATABASE_URL names a Postgres database; set DTQ_URL to the store that you want, \
@@ -97,8 +97,8 @@ pub(crate) fn reject_file_with_options() -> Result<(), String> {
 /// Opens the store at a URL.
 ///
 /// # Errors
-/// When the URL is invalid, or its file cannot be opened. The error does not contain an invalid URL, which may include a
-/// password.
+/// When the URL is invalid, or its file cannot be opened. The error does not contain an invalid URL, which may include
+/// a password.
 pub fn open(url: &str) -> Result<Arc<dyn Store>, StoreError> {
     let (scheme, rest) = url.split_once(':').unwrap_or_default();
     let scheme = scheme.to_ascii_lowercase();

@@ -1,7 +1,7 @@
 //! Signals that end the program: SIGINT and SIGTERM, and the console events of Windows.
 
-/// Waits for a request to shut down: SIGINT (Ctrl-C) or SIGTERM. On Windows, these are Ctrl-C, Ctrl-Break, the closing of
-/// the console, a logoff and a system shutdown.
+/// Waits for a request to shut down: SIGINT (Ctrl-C) or SIGTERM. On Windows, these are Ctrl-C, Ctrl-Break, the closing
+/// of the console, a logoff and a system shutdown.
 ///
 /// Use it in a program that starts its own [`Worker`](crate::Worker), to stop a web server and then the worker.
 /// `#[dtq::main]` handles these signals itself. Once this future has been polled, the signals no longer terminate the

@@ -14,8 +14,8 @@ const MISSED_HEARTBEATS: u32 = 4;
 /// The settings of a [`Worker`](crate::Worker).
 ///
 /// Start with [`WorkerConfig::new`] and chain the setters. [`Worker::new`](crate::Worker::new)
-/// validates the result. A [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html) program builds its settings from flags, environment
-/// variables and `dtq.toml` instead.
+/// validates the result. A [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html) program builds its settings
+/// from flags, environment variables and `dtq.toml` instead.
 ///
 /// # Examples
 /// ```
@@ -154,8 +154,8 @@ impl WorkerConfig {
         self
     }
 
-    /// Sets the duration of a lease, from 100 ms to 24 h; 10 s by default. The worker keeps renewing its leases, so this does not
-    /// limit how long a task may run.
+    /// Sets the duration of a lease, from 100 ms to 24 h; 10 s by default. The worker keeps renewing its leases, so
+    /// this does not limit how long a task may run.
     ///
     /// The tasks of a dead worker run again after about this time. A worker that is paused for less than two thirds of
     /// it keeps its tasks.
@@ -170,9 +170,9 @@ impl WorkerConfig {
 
     /// Sets the time between heartbeats, from 100 ms to 24 h; 2 s by default, and at most a quarter of the lease.
     ///
-    /// Heartbeats keep the worker in the list of live workers, which it leaves after four missed ones. That has no effect on its
-    /// tasks. After its start and after an outage, a worker reclaims no tasks for four intervals, so that the others can renew
-    /// their leases first.
+    /// Heartbeats keep the worker in the list of live workers, which it leaves after four missed ones. That has no
+    /// effect on its tasks. After its start and after an outage, a worker reclaims no tasks for four intervals, so that
+    /// the others can renew their leases first.
     pub fn heartbeat(mut self, interval: Duration) -> Self {
         self.heartbeat = interval;
         self
@@ -187,8 +187,8 @@ impl WorkerConfig {
         self
     }
 
-    /// Sets how long a graceful shutdown waits for running tasks. The default is 25 s, so that the whole shutdown fits into the 30 s
-    /// that Kubernetes allows.
+    /// Sets how long a graceful shutdown waits for running tasks. The default is 25 s, so that the whole shutdown fits
+    /// into the 30 s that Kubernetes allows.
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.drain_timeout = timeout;
         self

@@ -1,4 +1,5 @@
-//! The settings of a worker by name. This table defines their flags, their environment variables and their keys in dtq.toml.
+//! The settings of a worker by name. This table defines their flags, their environment variables and their keys in
+//! dtq.toml.
 
 use std::time::Duration;
 

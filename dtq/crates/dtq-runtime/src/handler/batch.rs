@@ -39,8 +39,8 @@ fn decode<T: Task>(payload: Bytes, others: Vec<Bytes>) -> (Vec<Option<AttemptOut
     (outcomes, calls)
 }
 
-/// Fills each `None` in `outcomes` from what the function `returned`, which is one outcome for all of these tasks or one
-/// for each.
+/// Fills each `None` in `outcomes` from what the function `returned`, which is one outcome for all of these tasks or
+/// one for each.
 fn assign(outcomes: Vec<Option<AttemptOutcome>>, returned: AttemptOutcome) -> AttemptOutcome {
     let called = outcomes.iter().filter(|outcome| outcome.is_none()).count();
     let mut returned = match returned {

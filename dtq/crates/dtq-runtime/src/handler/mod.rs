@@ -1,5 +1,5 @@
-//! Runs a task function: decodes its arguments, gives a plain function a thread, and catches panics. The code is generic
-//! over the task, so it is kept small.
+//! Runs a task function: decodes its arguments, gives a plain function a thread, and catches panics. The code is
+//! generic over the task, so it is kept small.
 
 pub(crate) mod batch;
 pub mod panics;

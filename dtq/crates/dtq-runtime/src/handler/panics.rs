@@ -21,7 +21,8 @@ tokio::task_local! {
     static IS_SILENT: bool;
 }
 
-/// Installs a panic hook that stores the location of a panic. It then calls the previous hook, unless the panic is silent.
+/// Installs a panic hook that stores the location of a panic. It then calls the previous hook, unless the panic is
+/// silent.
 pub(crate) fn install_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

@@ -62,8 +62,9 @@ impl Thread {
         Self { pool: self.pool.clone(), running: None }
     }
 
-    /// Runs the handler of a plain function within the current runtime and span, and with the current client. A panic in it becomes a
-    /// failed attempt. If the returned future is dropped before the function starts, the function never runs.
+    /// Runs the handler of a plain function within the current runtime and span, and with the current client. A panic
+    /// in it becomes a failed attempt. If the returned future is dropped before the function starts, the function never
+    /// runs.
     pub(crate) fn run(self, handler: HandlerFuture) -> HandlerFuture {
         Box::pin(async move {
             let program = Handle::current();

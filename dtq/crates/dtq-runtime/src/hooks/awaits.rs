@@ -1,6 +1,7 @@
 //! Drops the future of an attempt at a chosen `.await`.
 //!
-//! The task macro marks each `.await` in the function itself. Those in the functions that it calls show only as suspensions.
+//! The task macro marks each `.await` in the function itself. Those in the functions that it calls show only as
+//! suspensions.
 
 use std::future::poll_fn;
 use std::panic::Location;
@@ -15,7 +16,8 @@ use dtq_core::internal::lock;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Moment {
     Before,
-    /// The attempt was suspended, and has just been woken. What it waited for has then happened, and cannot race with the next attempt.
+    /// The attempt was suspended, and has just been woken. What it waited for has then happened, and cannot race with
+    /// the next attempt.
     During,
     After,
 }
@@ -52,7 +54,8 @@ impl Attempt {
     }
 }
 
-/// Runs a future, and calls `is_chosen` for each place that it reaches. If that returns true, it drops the future and returns `None`.
+/// Runs a future, and calls `is_chosen` for each place that it reaches. If that returns true, it drops the future and
+/// returns `None`.
 pub(crate) async fn run_until<F: Future>(
     future: F,
     is_chosen: impl Fn(Place) -> bool + Send + Sync + 'static,
@@ -86,7 +89,8 @@ pub(crate) async fn inside_once<F: Future>(work: F) -> F::Output {
     result
 }
 
-/// Marks an `.await`. Every type has the method, so that the compiler reports a value that is not a future as it usually does.
+/// Marks an `.await`. Every type has the method, so that the compiler reports a value that is not a future as it
+/// usually does.
 pub trait MarkAwait: Sized {
     /// Returns the value with the location of the caller.
     #[track_caller]

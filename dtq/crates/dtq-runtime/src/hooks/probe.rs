@@ -1,8 +1,8 @@
 //! Asks a type's `Deserialize` implementation about the JSON that it reads.
 //!
-//! A *probe* is a deserializer that follows a path into the type, asks one question there, and then fails. It therefore needs no
-//! valid values for the other fields. `serde-reflection` traces types in a similar way, but it stops at the first one that validates
-//! its input, such as a UUID, and sees neither defaults nor aliases.
+//! A *probe* is a deserializer that follows a path into the type, asks one question there, and then fails. It therefore
+//! needs no valid values for the other fields. `serde-reflection` traces types in a similar way, but it stops at the
+//! first one that validates its input, such as a UUID, and sees neither defaults nor aliases.
 //!
 //! For example, take `struct Order { note: Option<String> }`. The path `[Field("note"), Content]` pretends that the
 //! input has a `note` that is not null. The type then calls `deserialize_string`, which reveals a `String` there.
@@ -173,7 +173,8 @@ impl Probe<'_> {
         Err(end())
     }
 
-    /// Selects a field or a variant. Derived code turns its name into a variant of a private enum, which the aliases share.
+    /// Selects a field or a variant. Derived code turns its name into a variant of a private enum, which the aliases
+    /// share.
     fn select<S: DeserializeSeed<'static>>(seed: S, name: &'static str) -> Result<S::Value> {
         let member = seed.deserialize(BorrowedStrDeserializer::<Error>::new(name))?;
         record_member(type_name::<S::Value>(), &std::mem::discriminant(&member));

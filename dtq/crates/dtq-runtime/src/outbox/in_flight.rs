@@ -63,13 +63,15 @@ impl InFlight {
         }
     }
 
-    /// Returns the queues whose rows must not be read now: those with a delivery in progress, or one that has just failed.
+    /// Returns the queues whose rows must not be read now: those with a delivery in progress, or one that has just
+    /// failed.
     pub(super) fn omitted_queues(&mut self) -> Vec<&QueueName> {
         self.failed.retain(|_, failed_at| failed_at.elapsed() < RETRY_PAUSE);
         self.busy.iter().chain(self.failed.keys()).collect()
     }
 
-    /// Starts a delivery for each queue of a batch, and waits for them for a moment. Slower ones continue in the background.
+    /// Starts a delivery for each queue of a batch, and waits for them for a moment. Slower ones continue in the
+    /// background.
     pub(super) async fn deliver(&mut self, rows: Vec<DueRow>, read_at: Instant) {
         let (queues, invalid) = delivery::by_queue(rows);
         self.answered.extend(invalid);
@@ -131,8 +133,8 @@ impl InFlight {
     }
 }
 
-/// Returns the output of a future, or `None` at the deadline. Unlike a timeout, it never polls the future after the deadline, even
-/// if the process was paused.
+/// Returns the output of a future, or `None` at the deadline. Unlike a timeout, it never polls the future after the
+/// deadline, even if the process was paused.
 async fn before<T>(deadline: Instant, future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     let guarded =

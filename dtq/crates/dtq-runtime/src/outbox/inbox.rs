@@ -26,7 +26,8 @@ pub enum InboxError {
          use a hash"
     )]
     InvalidKey,
-    /// The key was created outside of a task or subscriber, and is not [shared](InboxKey::shared). No statement was run.
+    /// The key was created outside of a task or subscriber, and is not [shared](InboxKey::shared). No statement was
+    /// run.
     #[error(
         "an inbox key belongs to the running task, but this code runs outside of one; create the key with `InboxKey::new` before \
          you spawn a thread or a Tokio task, or use `InboxKey::shared`"
@@ -52,8 +53,8 @@ pub struct InboxKey {
 }
 
 impl InboxKey {
-    /// Creates a key that belongs to the running task function or subscriber, so that others can use the same text. It stays valid
-    /// if the task is renamed with an alias.
+    /// Creates a key that belongs to the running task function or subscriber, so that others can use the same text. It
+    /// stays valid if the task is renamed with an alias.
     pub fn new(key: impl Into<String>) -> Self {
         Self { key: key.into(), scopes: Client::handler_names().collect() }
     }
@@ -76,9 +77,9 @@ impl<T: AsRef<str>> From<T> for InboxKey {
 /// A task runs at least once. If its handler writes only when this function returns true, and in the same transaction,
 /// those writes happen exactly once. A concurrent attempt with the same key waits until that transaction ends.
 ///
-/// Build the key from an argument that no other call has, such as a payment id, and not from the task's id: a task that is restored after a
-/// failover has a new id. Each task function has its own keys, unless you pass [`InboxKey::shared`]. The key is
-/// remembered for at least `keep`, and then a relay deletes it.
+/// Build the key from an argument that no other call has, such as a payment id, and not from the task's id: a task that
+/// is restored after a failover has a new id. Each task function has its own keys, unless you pass
+/// [`InboxKey::shared`]. The key is remembered for at least `keep`, and then a relay deletes it.
 ///
 /// ```
 /// use std::time::Duration;

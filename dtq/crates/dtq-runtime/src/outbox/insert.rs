@@ -24,8 +24,8 @@ impl<T: Task> Call<T> {
     /// Returns [`EnqueueError::Database`] if the connection is not in a transaction, or if the statement fails.
     /// If the call is invalid, no statement is run.
     ///
-    /// A row can reach the store after later calls. So this returns [`EnqueueError::Invalid`] for an ordered task, for a
-    /// call that is merged by a key that leaves out an argument, and for a time to live beside a unique key.
+    /// A row can reach the store after later calls. So this returns [`EnqueueError::Invalid`] for an ordered task, for
+    /// a call that is merged by a key that leaves out an argument, and for a time to live beside a unique key.
     pub fn via_outbox<'a, M>(self, transaction: impl Transaction<M> + 'a) -> BoxFuture<'a, Result<(), EnqueueError>> {
         run(transaction, |connection| insert(connection, self.for_outbox()?))
     }

@@ -7,8 +7,8 @@
 //!
 //! If the store is your Postgres database, you need none of this: see [`database`](crate::database). Otherwise:
 //!
-//! 1. Enable the `outbox` feature, and create the tables with your own migration. `dtq store outbox-schema postgres` and
-//!    [`Dialect::schema`] have the statements.
+//! 1. Enable the `outbox` feature, and create the tables with your own migration. `dtq store outbox-schema postgres`
+//!    and [`Dialect::schema`] have the statements.
 //! 2. Name your database driver once in the program, with [`driver!`](crate::driver).
 //! 3. Give the worker a small connection pool of its own, with [`App::outbox`](crate::App::outbox).
 //!

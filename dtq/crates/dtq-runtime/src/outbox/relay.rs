@@ -1,7 +1,7 @@
 //! Moves committed rows from the outbox to the store.
 //!
-//! A relay needs no leader and no open transaction. It keeps no cursor, because rows commit out of order. Each round has four
-//! phases:
+//! A relay needs no leader and no open transaction. It keeps no cursor, because rows commit out of order. Each round
+//! has four phases:
 //!
 //! 1. Read a batch of due rows.
 //! 2. Send the rows of each queue in order. The store writes a receipt with each, and ignores rows that have one.
@@ -187,7 +187,8 @@ impl<'a> Rounds<'a> {
         let has_progressed = self.record(&answered).await?;
 
         Ok(if !answered.is_empty() && !has_progressed {
-            // Another relay has already handled these rows. This one backs off, so that they do not both send each batch.
+            // Another relay has already handled these rows. This one backs off, so that they do not both send each
+            // batch.
             RETRY_PAUSE.max(*poll_interval)
         } else if is_full {
             Duration::ZERO

@@ -120,8 +120,8 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// Rejects a row in another queue than that of its task, unless its options confirm that. A misspelled queue has no worker, and keys
-/// apply only within a queue.
+/// Rejects a row in another queue than that of its task, unless its options confirm that. A misspelled queue has no
+/// worker, and keys apply only within a queue.
 fn check_queue(queue: &str, call: &NamedCall, definition: &Definition) -> Result<(), ResolveError> {
     let expected = call.overrides.queue.as_ref().unwrap_or(&definition.queue);
     if queue == expected {
@@ -133,7 +133,8 @@ fn check_queue(queue: &str, call: &NamedCall, definition: &Definition) -> Result
     )))
 }
 
-/// Removes the value that a decoder has quoted. It may contain a secret, and the error is logged and reported to the store.
+/// Removes the value that a decoder has quoted. It may contain a secret, and the error is logged and reported to the
+/// store.
 fn without_value(error: CallError) -> CallError {
     match error {
         CallError::Payload(PayloadError::Type { name, detail }) => {

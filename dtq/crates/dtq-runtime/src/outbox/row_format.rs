@@ -1,7 +1,7 @@
 //! The content of an outbox row.
 //!
-//! A row that dtq writes is complete: its `options` column is `{"resolved": ..}`, and a relay needs no definition of its task. Any
-//! other row has [`Overrides`], and a relay completes it.
+//! A row that dtq writes is complete: its `options` column is `{"resolved": ..}`, and a relay needs no definition of
+//! its task. Any other row has [`Overrides`], and a relay completes it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -18,7 +18,8 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// The shortest time between two counts, and the pause after an error.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Statements that take longer are reported as a problem. A pool may try to connect for much longer before it returns an error.
+/// Statements that take longer are reported as a problem. A pool may try to connect for much longer before it returns
+/// an error.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 
 /// How long the relay waits for a statement before it abandons it.

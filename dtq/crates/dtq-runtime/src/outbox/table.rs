@@ -141,7 +141,8 @@ impl Outbox {
         self.database.query(sql, parameter).await.map_err(DatabaseError::new)
     }
 
-    /// Returns the first due rows, except for those of some queues. It does not load rows that far exceed `max_payload` bytes.
+    /// Returns the first due rows, except for those of some queues. It does not load rows that far exceed `max_payload`
+    /// bytes.
     pub(super) async fn read_due(&self, omitted: &[&QueueName], max_payload: usize) -> Result<Batch, DatabaseError> {
         let row_size = max_payload.saturating_add(MAX_OVERHEAD);
         let parameter = json!({ "queues": omitted, "row_size": row_size, "batch_size": MAX_BATCH_BYTES });

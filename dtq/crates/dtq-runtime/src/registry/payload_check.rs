@@ -64,8 +64,8 @@ pub(crate) fn check_names(payload: &[u8], arguments: &[&str], aliases: &[&str]) 
     }
 }
 
-/// Checks the new arguments of a stored task, so that a front end can point at the wrong value. The requeue rejects them too, but
-/// its error may be logged and quotes no value.
+/// Checks the new arguments of a stored task, so that a front end can point at the wrong value. The requeue rejects
+/// them too, but its error may be logged and quotes no value.
 ///
 /// If the task has secrets, only the requeue checks the types, after it has restored them.
 pub fn check_edited(task: &Signature, stored: &[u8], edited: &[u8]) -> Result<(), PayloadError> {

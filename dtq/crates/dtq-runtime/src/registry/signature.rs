@@ -25,7 +25,8 @@ impl Signature {
         Self { def: T::DEF, decode: erased::decode_boxed::<T> }
     }
 
-    /// Decodes a payload like an attempt, and returns the keys that the task's options build. The error may quote a value.
+    /// Decodes a payload like an attempt, and returns the keys that the task's options build. The error may quote a
+    /// value.
     pub fn keys(&self, payload: &[u8]) -> Result<Keys, String> {
         Ok((self.decode)(payload).map_err(|error| error.to_string())?.keys(None))
     }
@@ -50,7 +51,8 @@ impl Signature {
 
     /// Returns arguments that were written as JSON in their stored form. The client encrypts the secrets among them.
     ///
-    /// Arguments without secrets stay as they were written. They must decode, because only their types reveal the secrets.
+    /// Arguments without secrets stay as they were written. They must decode, because only their types reveal the
+    /// secrets.
     pub(crate) fn protect_secrets(&self, client: &Client, payload: Bytes) -> Result<Bytes, String> {
         let observer = Observer::start();
         let decoded = client.with_secrets(|| (self.decode)(&payload));

@@ -1,5 +1,5 @@
-//! Reports what happened to the secrets in a value while it was decoded. Serde cannot pass this on: its errors are only text,
-//! and an untagged enum discards them.
+//! Reports what happened to the secrets in a value while it was decoded. Serde cannot pass this on: its errors are only
+//! text, and an untagged enum discards them.
 
 use std::cell::RefCell;
 

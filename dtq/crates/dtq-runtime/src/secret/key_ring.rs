@@ -111,7 +111,8 @@ impl KeyRing {
         text.to_string_lossy().parse().map_err(|error| format!("{KEYS_VARIABLE} is invalid: {error}"))
     }
 
-    /// Returns true if secrets must be encrypted. An ambiguous ring also demands that, although it has no key to do it with.
+    /// Returns true if secrets must be encrypted. An ambiguous ring also demands that, although it has no key to do it
+    /// with.
     pub(crate) const fn has_keys(&self) -> bool {
         self.0.is_some()
     }

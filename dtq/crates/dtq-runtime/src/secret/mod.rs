@@ -141,7 +141,8 @@ fn plaintext(value: &Value) -> Result<Vec<u8>, String> {
     Ok(value.to_string().into_bytes())
 }
 
-/// Replaces the secrets in stored JSON with their values, including secrets within secrets. Uses the key ring of the scope.
+/// Replaces the secrets in stored JSON with their values, including secrets within secrets. Uses the key ring of the
+/// scope.
 pub fn reveal(json: &[u8]) -> Result<Cow<'_, [u8]>, OpenError> {
     let mut error = None;
     let revealed = stored_secrets::replace(json, |stored| {

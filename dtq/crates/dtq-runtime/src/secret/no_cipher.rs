@@ -1,4 +1,5 @@
-//! Replaces `cipher.rs` if the `encryption` feature is disabled. A program that is given keys then stores no secrets at all.
+//! Replaces `cipher.rs` if the `encryption` feature is disabled. A program that is given keys then stores no secrets at
+//! all.
 
 use super::key_ring::OpenError;
 

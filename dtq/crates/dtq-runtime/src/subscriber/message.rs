@@ -17,9 +17,9 @@ use crate::handler::threads::Thread;
 
 /// A message that was delivered to a subscriber, with its headers and attempt number. It is cheap to clone.
 ///
-/// A [`#[dtq::subscriber]`](https://docs.rs/dtq/latest/dtq/attr.subscriber.html) function receives it by declaring a `&Message` parameter. The
-/// function's return value normally settles the message. [`Message::ack`], [`Message::retry`] and [`Message::discard`]
-/// settle it earlier.
+/// A [`#[dtq::subscriber]`](https://docs.rs/dtq/latest/dtq/attr.subscriber.html) function receives it by declaring a
+/// `&Message` parameter. The function's return value normally settles the message. [`Message::ack`], [`Message::retry`]
+/// and [`Message::discard`] settle it earlier.
 #[derive(Clone)]
 pub struct Message {
     inner: Arc<Inner>,
@@ -186,8 +186,8 @@ impl Message {
         self.settle(Disposition::Ack).await
     }
 
-    /// Requests another attempt now. The handler's return value then has no effect. With `ordered_by`, this lets the next
-    /// message of the key go first.
+    /// Requests another attempt now. The handler's return value then has no effect. With `ordered_by`, this lets the
+    /// next message of the key go first.
     ///
     /// # Errors
     /// Returns the same errors as [`Message::ack`].

@@ -58,7 +58,8 @@ fn field(name: &str, json: Option<&RawValue>, message: &Incoming) -> Option<Stri
 
 /// Returns the value at a path such as `shop.id`. A string loses its quotes.
 fn json_field(json: &RawValue, path: &str) -> Option<String> {
-    // Only the field is parsed, because a handler may ignore other parts that no `Value` can represent, such as a huge number.
+    // Only the field is parsed, because a handler may ignore other parts that no `Value` can represent, such as a huge
+    // number.
     let field = path.split('.').try_fold(json, child)?;
     match serde_json::from_str::<Value>(field.get()).ok()? {
         Value::String(text) => Some(text),

@@ -16,7 +16,8 @@ use dtq_core::types::{
 use super::arguments::{Fields, Payload};
 use super::erased::{self, Arguments};
 
-/// The definition and arguments of a task. [`#[dtq::task]`](https://docs.rs/dtq/latest/dtq/attr.task.html) implements this trait.
+/// The definition and arguments of a task. [`#[dtq::task]`](https://docs.rs/dtq/latest/dtq/attr.task.html) implements
+/// this trait.
 ///
 /// The macro generates a struct with the function's name, whose fields are the payload arguments, so one value
 /// represents one call. Use the trait as a bound to write code that is generic over tasks.

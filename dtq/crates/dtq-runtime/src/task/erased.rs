@@ -1,8 +1,8 @@
 //! The arguments of a task as a trait object.
 //!
-//! Code that is generic over a task is compiled again for each task, in the user's crate, and so is each closure and combinator
-//! that it uses. Generic functions therefore only convert to these types, and leave the work to code that is compiled once.
-//! `ui-tests/tests/ui/code_size.rs` counts what remains.
+//! Code that is generic over a task is compiled again for each task, in the user's crate, and so is each closure and
+//! combinator that it uses. Generic functions therefore only convert to these types, and leave the work to code that is
+//! compiled once. `ui-tests/tests/ui/code_size.rs` counts what remains.
 
 use bytes::Bytes;
 use dtq_core::internal::codec::DecodingStored;
@@ -18,8 +18,8 @@ pub(crate) trait Arguments: 'static {
 
     /// Returns the keys that the task's options build from the arguments.
     ///
-    /// A caller that has just encoded them passes the result, so that a key of all arguments does not encode them again.
-    /// A payload from elsewhere will not do, because it may use aliases or omit defaults.
+    /// A caller that has just encoded them passes the result, so that a key of all arguments does not encode them
+    /// again. A payload from elsewhere will not do, because it may use aliases or omit defaults.
     fn keys(&self, encoded: Option<&[u8]>) -> Keys;
 }
 

@@ -9,7 +9,8 @@ use serde_json::value::RawValue;
 
 use super::definition::{Task, TaskDef};
 
-/// A task that has failed permanently or has expired. It is the only argument of the task that its `on_failure` option names.
+/// A task that has failed permanently or has expired. It is the only argument of the task that its `on_failure` option
+/// names.
 ///
 /// The store enqueues that task in the same transition that fails this one. So there is exactly one for each permanent
 /// failure, even if the last attempt was lost with its worker. There is none for a task that is cancelled.

@@ -1,4 +1,5 @@
-//! Sets the private fields of a [`TaskDef`] for generated code. These are not trait methods, because constants call them.
+//! Sets the private fields of a [`TaskDef`] for generated code. These are not trait methods, because constants call
+//! them.
 
 use std::panic::Location;
 

@@ -14,7 +14,8 @@ use crate::context::shared_state::StateType;
 /// The function that runs a task.
 ///
 /// `#[dtq::task]` implements this trait for the task itself if its function has a body. For a declaration,
-/// [`#[dtq::implement]`](https://docs.rs/dtq/latest/dtq/attr.implement.html) implements it for a type with the name of the implementing function.
+/// [`#[dtq::implement]`](https://docs.rs/dtq/latest/dtq/attr.implement.html) implements it for a type with the name of
+/// the implementing function.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a task function that a worker can run",
     label = "not a task with a body",

@@ -23,8 +23,8 @@ pub struct Keys {
 /// The macros check the template.
 ///
 /// Different arguments give different keys: an argument ends at the first character of the text that follows it in the
-/// template, so a backslash is inserted before that character, and before a backslash, in the argument. The last argument
-/// is not escaped, so a key with one argument has no escapes.
+/// template, so a backslash is inserted before that character, and before a backslash, in the argument. The last
+/// argument is not escaped, so a key with one argument has no escapes.
 ///
 /// The key is empty when an argument's `Display` failed, because a truncated key could equal that of another call. The
 /// client rejects an empty key.

@@ -5,8 +5,8 @@ use dtq_core::types::{DeclaredQueueLimits, GroupLimits, OnDeadLetter, Policy, Ra
 
 use super::definition::TaskDef;
 
-/// Options that many tasks share. [`dtq::policy!`](https://docs.rs/dtq/latest/dtq/macro.policy.html) creates it, and the `policy` option of a
-/// task applies it.
+/// Options that many tasks share. [`dtq::policy!`](https://docs.rs/dtq/latest/dtq/macro.policy.html) creates it, and
+/// the `policy` option of a task applies it.
 #[derive(Debug, Clone, Copy)]
 pub struct TaskPolicy(TaskDef);
 
@@ -20,8 +20,8 @@ pub const fn apply_policy(policy: TaskPolicy, def: &mut TaskDef) {
     *def = TaskDef { name: def.name, location: def.location, ..policy.0 };
 }
 
-/// A queue with its limits. [`dtq::queue!`](https://docs.rs/dtq/latest/dtq/macro.queue.html) creates it. Pass it as the `queue` of a task
-/// or of a call.
+/// A queue with its limits. [`dtq::queue!`](https://docs.rs/dtq/latest/dtq/macro.queue.html) creates it. Pass it as the
+/// `queue` of a task or of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueDef {
@@ -121,7 +121,8 @@ pub(super) const fn limits_attempts(def: &TaskDef) -> bool {
     !has_default_attempts || def.policy.max_crashes != Policy::DEFAULT.max_crashes
 }
 
-/// Returns a conflict between options that the macro cannot see, because they come from constants. The compiler reports it.
+/// Returns a conflict between options that the macro cannot see, because they come from constants. The compiler reports
+/// it.
 pub const fn constant_conflict(def: &TaskDef) -> Option<&'static str> {
     if def.workflow && limits_attempts(def) {
         Some("a workflow cannot use a `policy` with `max_attempts` or `max_crashes`: move `policy` to its steps")

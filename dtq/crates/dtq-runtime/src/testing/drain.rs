@@ -56,8 +56,8 @@ impl TestApp {
 
     /// Runs one attempt of the next ready task, and returns its report. Returns `None` if no task is ready.
     ///
-    /// Queues are served in the order of their names. Within a queue, tasks run in the order in which a worker claims them, and then the workflows
-    /// that can resume. A batch function gets only this one task.
+    /// Queues are served in the order of their names. Within a queue, tasks run in the order in which a worker claims
+    /// them, and then the workflows that can resume. A batch function gets only this one task.
     ///
     /// ```standalone_crate
     /// # use dtq::prelude::*;

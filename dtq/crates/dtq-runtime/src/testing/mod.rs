@@ -1,8 +1,8 @@
 //! Tools for testing tasks and workflows without a server.
 //!
-//! [`#[dtq::test]`](https://docs.rs/dtq/latest/dtq/attr.test.html) gives each test a [`TestApp`], which has an in-memory store, a clock that the
-//! test advances, and a worker that runs only on request. Running tasks returns a [`DrainReport`] to make assertions
-//! on.
+//! [`#[dtq::test]`](https://docs.rs/dtq/latest/dtq/attr.test.html) gives each test a [`TestApp`], which has an
+//! in-memory store, a clock that the test advances, and a worker that runs only on request. Running tasks returns a
+//! [`DrainReport`] to make assertions on.
 //!
 //! ```test_harness
 //! use dtq::prelude::*;
@@ -23,8 +23,8 @@
 //! To test only a task's logic, call its function directly with [`Context::detached`]. This module needs the `sqlite`
 //! feature, which you can enable for tests alone in `[dev-dependencies]`.
 //!
-//! The `test-util` feature adds two checks: `Interruptions` tests that tasks are safe to repeat, and `assert_snapshot` that they stay
-//! compatible with their stored calls.
+//! The `test-util` feature adds two checks: `Interruptions` tests that tasks are safe to repeat, and `assert_snapshot`
+//! that they stay compatible with their stored calls.
 
 mod drain;
 mod duration;
@@ -77,10 +77,11 @@ use crate::worker::declare_for_producers;
 
 /// The environment of one test: an in-memory store, a manual clock, and the program's tasks with their shared state.
 ///
-/// [`#[dtq::test]`](https://docs.rs/dtq/latest/dtq/attr.test.html) creates one for each test, and everything that the test enqueues goes to its
-/// store. Tasks run only when you call [`drain`](Self::drain) or [`run_to_end`](Self::run_to_end), with the same
-/// decoding, retries, limits and panic handling as on a worker. The store's clock moves only with
-/// [`advance`](Self::advance) and `run_to_end`. Timeouts and sleeps inside a task use real time.
+/// [`#[dtq::test]`](https://docs.rs/dtq/latest/dtq/attr.test.html) creates one for each test, and everything that the
+/// test enqueues goes to its store. Tasks run only when you call [`drain`](Self::drain) or
+/// [`run_to_end`](Self::run_to_end), with the same decoding, retries, limits and panic handling as on a worker. The
+/// store's clock moves only with [`advance`](Self::advance) and `run_to_end`. Timeouts and sleeps inside a task use
+/// real time.
 ///
 /// # Examples
 /// ```test_harness

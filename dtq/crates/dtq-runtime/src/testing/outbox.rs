@@ -11,7 +11,8 @@ const NO_OUTBOX: &str = "the test has no outbox: call `t.outbox(pool.clone())` f
 
 #[cfg(feature = "outbox")]
 impl TestApp {
-    /// Gives the test the [outbox](crate::outbox) of a database, like [`App::outbox`](crate::App::outbox). Each test needs its own.
+    /// Gives the test the [outbox](crate::outbox) of a database, like [`App::outbox`](crate::App::outbox). Each test
+    /// needs its own.
     pub fn outbox<M: 'static>(&self, pool: impl crate::outbox::Database<M>) -> &Self {
         lock(&self.app).outbox(pool);
         self

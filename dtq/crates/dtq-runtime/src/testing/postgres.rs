@@ -11,8 +11,9 @@ use crate::database::statement::block_on;
 
 #[allow(clippy::panic, reason = "a test fails by panicking")]
 impl TestApp {
-    /// Creates an app whose store is the Postgres database at `url`, to test code that uses [transactions](crate::database) or dtq's
-    /// SQL interface. It creates dtq's tables if they are missing. The clock and everything else work as with [`TestApp::new`].
+    /// Creates an app whose store is the Postgres database at `url`, to test code that uses
+    /// [transactions](crate::database) or dtq's SQL interface. It creates dtq's tables if they are missing. The clock
+    /// and everything else work as with [`TestApp::new`].
     ///
     /// Each test needs its own database, on which no worker runs.
     ///

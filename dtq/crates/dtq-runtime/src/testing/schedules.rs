@@ -46,8 +46,8 @@ impl Schedules {
 
 impl TestApp {
     /// Starts the schedules that the program's tasks declare (`cron`, `every`), and those that the test adds at run
-    /// time, before or after this call. From now on [`TestApp::advance`] enqueues a task for each run that it passes, and [`TestApp::drain`] runs these tasks. Without this call,
-    /// schedules do nothing in a test.
+    /// time, before or after this call. From now on [`TestApp::advance`] enqueues a task for each run that it passes,
+    /// and [`TestApp::drain`] runs these tasks. Without this call, schedules do nothing in a test.
     ///
     /// ```standalone_crate
     /// use dtq::prelude::*;

@@ -21,9 +21,9 @@ use crate::task::outcome::AttemptOutcome;
 
 /// The set-up of a worker: its shared state, middleware and outboxes.
 ///
-/// A [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html) function receives an `App` to fill in. If you start a
-/// [`Worker`](crate::Worker) yourself, create one with [`App::new`]. You do not normally list tasks here, because every
-/// task and subscriber that is linked into the program is registered automatically.
+/// A [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html) function receives an `App` to fill in. If you
+/// start a [`Worker`](crate::Worker) yourself, create one with [`App::new`]. You do not normally list tasks here,
+/// because every task and subscriber that is linked into the program is registered automatically.
 ///
 /// The linker omits a library crate that nothing refers to, along with its tasks. Write `use the_crate as _;` to keep
 /// it.
@@ -80,9 +80,9 @@ impl App {
     /// function that is added is the outermost.
     ///
     /// The function must call [`Next::run`] to run the task, and usually returns what that returns. It may also return
-    /// a different outcome, such as an error, without running the task. [`Failure::error`](dtq_core::types::Failure::error)
-    /// has the original error of a failed attempt. The future of the function is dropped one second after the timeout of the attempt,
-    /// or together with that of a cancelled task.
+    /// a different outcome, such as an error, without running the task.
+    /// [`Failure::error`](dtq_core::types::Failure::error) has the original error of a failed attempt. The future of
+    /// the function is dropped one second after the timeout of the attempt, or together with that of a cancelled task.
     ///
     /// ```
     /// use std::time::Instant;
@@ -133,19 +133,22 @@ impl App {
     /// [outbox](crate::outbox) of this database. `database` is the connection pool of a driver that
     /// [`driver!`](crate::driver) names.
     ///
-    /// Give the relay its own pool with three connections, because it falls behind if it has to wait for a pool that your tasks or
-    /// requests keep busy. It enqueues to all queues. Call this once for each database that has an outbox.
+    /// Give the relay its own pool with three connections, because it falls behind if it has to wait for a pool that
+    /// your tasks or requests keep busy. It enqueues to all queues. Call this once for each database that has an
+    /// outbox.
     #[cfg(feature = "outbox")]
     pub fn outbox<M: 'static>(&mut self, database: impl crate::outbox::Database<M>) -> &mut Self {
         self.outboxes.push(Outbox::new(database));
         self
     }
 
-    /// Runs a future beside the worker, such as a web server, and drains it with the worker. `name` identifies it in the log.
+    /// Runs a future beside the worker, such as a web server, and drains it with the worker. `name` identifies it in
+    /// the log.
     ///
-    /// The function is called when the worker starts, so commands and tests do not run it. It must return soon after its
-    /// [`Shutdown`] completes, and is dropped at the end of the drain timeout. If it returns an error or panics, the `worker` command
-    /// shuts down and exits with code 1. If you start the worker yourself, watch [`service_failed`](crate::RunningWorker::service_failed).
+    /// The function is called when the worker starts, so commands and tests do not run it. It must return soon after
+    /// its [`Shutdown`] completes, and is dropped at the end of the drain timeout. If it returns an error or panics,
+    /// the `worker` command shuts down and exits with code 1. If you start the worker yourself, watch
+    /// [`service_failed`](crate::RunningWorker::service_failed).
     ///
     /// ```
     /// # async fn serve_until(_: impl Future<Output = ()>) -> std::io::Result<()> { Ok(()) }

@@ -25,8 +25,8 @@ pub(super) struct IdleCheck {
 }
 
 impl IdleCheck {
-    /// The queues are read one after another, while a task may hand its work to another queue or to an outbox. So the worker is idle
-    /// only if two readings are equal, and the outboxes were relayed between them.
+    /// The queues are read one after another, while a task may hand its work to another queue or to an outbox. So the
+    /// worker is idle only if two readings are equal, and the outboxes were relayed between them.
     pub(super) async fn wait(&self) -> Result<(), DatabaseProblem> {
         let mut outage = self.worker.outage("check for remaining work");
         let mut previous = None;
@@ -57,7 +57,8 @@ impl IdleCheck {
         }
     }
 
-    /// Waits until the rows that are in the outboxes now have been relayed. Fails if an outbox belongs to another store.
+    /// Waits until the rows that are in the outboxes now have been relayed. Fails if an outbox belongs to another
+    /// store.
     async fn wait_for_relays(&self) -> Result<(), DatabaseProblem> {
         let began = Instant::now();
         for outbox in &self.outboxes {

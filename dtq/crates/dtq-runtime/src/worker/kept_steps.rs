@@ -1,8 +1,9 @@
 //! Deletes the [kept steps](KeptStep) that no workflow needs any more. These are finished steps whose records outlive
 //! their retention, because a requeue of their workflow may need them.
 //!
-//! A step and its workflow can be on different nodes of a cluster, so a worker compares them instead of the store. That needs no
-//! transaction: once a workflow has succeeded, has started over or is gone, it never needs its earlier steps again.
+//! A step and its workflow can be on different nodes of a cluster, so a worker compares them instead of the store. That
+//! needs no transaction: once a workflow has succeeded, has started over or is gone, it never needs its earlier steps
+//! again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -57,7 +58,8 @@ async fn check(store: &dyn Store, queue: &QueueName) -> Result<()> {
     }
 }
 
-/// Returns the number of the first step that a requeue of a workflow could continue, or `None` if it needs none of its steps.
+/// Returns the number of the first step that a requeue of a workflow could continue, or `None` if it needs none of its
+/// steps.
 async fn first_needed_step(store: &dyn Store, id: &TaskId) -> Result<Option<u32>> {
     if store.get(id).await?.is_none_or(|workflow| workflow.status == Status::Succeeded) {
         return Ok(None);

@@ -110,7 +110,8 @@ impl Worker {
     /// Starts the worker in the background on the current Tokio runtime.
     ///
     /// If the store is unreachable, the worker still starts and keeps retrying: see [`RunningWorker::readiness`].
-    /// Calls that name no client now use the worker's store. If the process has several stores, see [`Client::current`].
+    /// Calls that name no client now use the worker's store. If the process has several stores, see
+    /// [`Client::current`].
     ///
     /// # Errors
     /// Returns [`WorkerError::Store`] if the store returns a permanent error, for example because its configuration
@@ -295,12 +296,12 @@ impl RunningWorker {
         self.service_failed.cancelled().await;
     }
 
-    /// Waits until no task in the worker's queues is ready or running, and its outboxes are relayed. The worker keeps running until
-    /// you [stop](Self::stop) it.
+    /// Waits until no task in the worker's queues is ready or running, and its outboxes are relayed. The worker keeps
+    /// running until you [stop](Self::stop) it.
     ///
-    /// This includes tasks behind a rate limit, and tasks that other workers run or have left behind in a crash. It does not wait
-    /// for delayed tasks, retries, suspended workflows, paused queues and groups, tasks that this program does not know, subscribers
-    /// or services. During an outage of the store, it keeps waiting.
+    /// This includes tasks behind a rate limit, and tasks that other workers run or have left behind in a crash. It
+    /// does not wait for delayed tasks, retries, suspended workflows, paused queues and groups, tasks that this program
+    /// does not know, subscribers or services. During an outage of the store, it keeps waiting.
     ///
     /// If it finds that an outbox belongs to another store, it returns, and the worker counts that as a
     /// [failed service](ShutdownReport::service_failed).
@@ -348,7 +349,8 @@ impl RunningWorker {
     pub async fn stop(mut self) -> ShutdownReport {
         let worker = &self.worker;
         tracing::info!(worker = %worker.id, "worker stopping; waiting for running tasks");
-        // Phase 1, `stopping`: claims end, and running work may finish. The tracker's `wait` returns once it is closed and empty.
+        // Phase 1, `stopping`: claims end, and running work may finish. The tracker's `wait` returns once it is closed
+        // and empty.
         worker.stopping.cancel();
 
         let drain = async {
@@ -358,7 +360,8 @@ impl RunningWorker {
         };
         let drained = tokio::time::timeout(worker.config.drain_timeout, drain).await.is_ok();
 
-        // Phase 2, `abort`: unfinished attempts are released. The drain may have timed out before it closed the tracker.
+        // Phase 2, `abort`: unfinished attempts are released. The drain may have timed out before it closed the
+        // tracker.
         worker.tracker.close();
         worker.abort.cancel();
         let final_settlements = async {

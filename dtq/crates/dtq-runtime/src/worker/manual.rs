@@ -175,8 +175,8 @@ impl ManualWorker {
 /// The maximum number of rounds in one call of `run_due_schedules`. The next call starts the remaining runs.
 const MAX_ROUNDS: usize = 10_000;
 
-/// Declares schedules, and starts the due runs of all schedules. Returns the time until the next task or run in their queues
-/// is due.
+/// Declares schedules, and starts the due runs of all schedules. Returns the time until the next task or run in their
+/// queues is due.
 pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSpec]) -> Result<Option<Duration>> {
     let mut queues: Vec<_> = schedules.iter().map(|spec| spec.id.queue().clone()).collect();
     queues.dedup();

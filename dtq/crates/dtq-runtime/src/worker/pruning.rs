@@ -1,7 +1,8 @@
 //! Keeps the records of finished tasks within [`WorkerConfig::retention_size`](super::WorkerConfig::retention_size).
 //!
 //! A worker prunes a queue each time it has added some records to it. So the cost grows with the work, and not with the
-//! number of workers. Tasks that expire or are cancelled in the backlog add records too, which an occasional check finds.
+//! number of workers. Tasks that expire or are cancelled in the backlog add records too, which an occasional check
+//! finds.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;

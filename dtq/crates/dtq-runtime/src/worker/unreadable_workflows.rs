@@ -1,5 +1,5 @@
-//! Offers a new worker the workflows whose history or signals other workers could not read. It may have the version or the
-//! encryption key that they need, and their next retry can be ten minutes away.
+//! Offers a new worker the workflows whose history or signals other workers could not read. It may have the version or
+//! the encryption key that they need, and their next retry can be ten minutes away.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use futures_util::future::join_all;
 
 use crate::workflow::attempt::blocked_delay;
 
-/// The number of workflows with unreadable signals, and of retrying tasks, that are read in a queue. The others wait for their retry.
+/// The number of workflows with unreadable signals, and of retrying tasks, that are read in a queue. The others wait
+/// for their retry.
 const LIMIT: usize = 1000;
 
 /// The reads share their connections with lease renewals, which must not wait for long.

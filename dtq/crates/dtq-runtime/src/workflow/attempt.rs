@@ -36,7 +36,8 @@ const ALL_STEPS: Option<Vec<Number>> = None;
 /// unlimited, so it could crash workers forever.
 const MAX_CRASHES: u32 = 5;
 
-/// The first retries of a blocked workflow are quick, because during a deployment another worker may have the right version.
+/// The first retries of a blocked workflow are quick, because during a deployment another worker may have the right
+/// version.
 pub const QUICK_RETRIES: u32 = 5;
 const QUICK_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The delays of the later retries double from one second up to this.
@@ -161,7 +162,8 @@ impl Attempt<'_> {
         self.store_progress(execution, next).await
     }
 
-    /// Continues the cached execution. Returns `None` if there is none, or if only a full replay can continue the workflow.
+    /// Continues the cached execution. Returns `None` if there is none, or if only a full replay can continue the
+    /// workflow.
     async fn resume_cached(&self) -> Result<Option<(Box<Execution>, Next)>, Abort> {
         let Some(mut execution) = self.runtime.take(&self.program.id) else { return Ok(None) };
         if execution.program().payload != self.program.payload {
@@ -248,7 +250,8 @@ impl Attempt<'_> {
             next = Next::Wait { until: Some(execution.journal.now), waits_for: String::new() };
         }
 
-        // The activations are stored before a step is cancelled, so that a race stays decided. New steps start after that.
+        // The activations are stored before a step is cancelled, so that a race stays decided. New steps start after
+        // that.
         let mut progress = execution.take_progress();
         let to_cancel = execution.take_steps_to_cancel();
         let mut must_write = false;
@@ -426,7 +429,8 @@ impl Attempt<'_> {
         // After the pivot, a cancellation is too late.
         let cancellation = if journal.saga.has_passed_pivot { None } else { journal.cancellation.as_ref() };
         let Some(request) = cancellation else {
-            // Before its start, a workflow has nothing to undo. It waits and times out like any task that cannot be decoded.
+            // Before its start, a workflow has nothing to undo. It waits and times out like any task that cannot be
+            // decoded.
             if journal.writes == 0
                 && let Some(outcome) = (self.check_arguments)(&self.program.payload)
             {

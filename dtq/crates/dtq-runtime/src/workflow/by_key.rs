@@ -12,8 +12,8 @@ use crate::client::{ActionCall, KeyLookup, ResultError};
 use crate::task::definition::Task;
 
 impl<T: Task> KeyLookup<T> {
-    /// Sends a signal to the workflow with this key. See [`Client::signal`](crate::Client::signal). If a unique workflow has a
-    /// successor, the running one gets the signal.
+    /// Sends a signal to the workflow with this key. See [`Client::signal`](crate::Client::signal). If a unique
+    /// workflow has a successor, the running one gets the signal.
     ///
     /// # Errors
     /// Awaiting the call returns [`SignalError::NotFound`](crate::SignalError::NotFound) if no task has the key, and
@@ -22,8 +22,8 @@ impl<T: Task> KeyLookup<T> {
         SignalCall::new(Recipient::Key(self.query().clone()), signal, value)
     }
 
-    /// Cancels the task with this key. For a unique key, it cancels both the unstarted and the running task, and returns the outcome
-    /// of the latter. Returns [`ActionOutcome::NotFound`] if there is none.
+    /// Cancels the task with this key. For a unique key, it cancels both the unstarted and the running task, and
+    /// returns the outcome of the latter. Returns [`ActionOutcome::NotFound`] if there is none.
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.

@@ -242,7 +242,8 @@ pub(super) fn call_fingerprint(task: &NewTask) -> u64 {
     fingerprint.finish()
 }
 
-/// Hashes the options that a call can set. If a new version of dtq formats them differently, they only count as changed.
+/// Hashes the options that a call can set. If a new version of dtq formats them differently, they only count as
+/// changed.
 fn options_fingerprint(task: &NewTask) -> u64 {
     let NewTask { queue, priority, delay, policy, idempotency, unique, group, metadata, .. } = task;
     let mut hash = FnvHasher::default();
@@ -305,8 +306,8 @@ impl Timer {
     }
 }
 
-/// Matches the commands of one activation. Equal commands match wherever they are, so a deployment may reorder them. All other ties are
-/// broken by the order of the calls.
+/// Matches the commands of one activation. Equal commands match wherever they are, so a deployment may reorder them.
+/// All other ties are broken by the order of the calls.
 pub(super) struct Matching<'a> {
     issued: Vec<&'a Command>,
     is_matched: Vec<bool>,

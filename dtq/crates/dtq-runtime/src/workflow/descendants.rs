@@ -42,8 +42,8 @@ fn unsuccessful_children(journal: &Journal) -> impl Iterator<Item = TaskId> {
     ends.filter(|end| end.status.is_unsuccessful() && !end.shared).filter_map(|end| end.task.clone())
 }
 
-/// Returns true if a workflow, or a descendant that has not succeeded, has begun a compensation. A damaged history may hide one,
-/// so it counts too.
+/// Returns true if a workflow, or a descendant that has not succeeded, has begun a compensation. A damaged history may
+/// hide one, so it counts too.
 pub(super) async fn has_compensated(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreError> {
     let Some(journal) = read_journal(store, workflow).await? else { return Ok(true) };
     if journal.saga.has_compensated() {

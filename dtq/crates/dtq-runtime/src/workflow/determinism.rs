@@ -1,11 +1,11 @@
 //! Keeps a replay from taking a branch by chance.
 //!
-//! [`select!`](crate::select) polls its branches in a fixed order, and the task macro rejects the other `select!` macros. It cannot
-//! see into helper functions, though, so a function may still poll at random.
+//! [`select!`](crate::select) polls its branches in a fixed order, and the task macro rejects the other `select!`
+//! macros. It cannot see into helper functions, though, so a function may still poll at random.
 //!
-//! That is harmless if the replay reproduces every command exactly: the history is then one that this very execution could have
-//! recorded. But a replay also accepts some differences, because a deployment may cause them, and it could then mistake one branch
-//! for another. Such a replay is [verified](verify) before anything is written.
+//! That is harmless if the replay reproduces every command exactly: the history is then one that this very execution
+//! could have recorded. But a replay also accepts some differences, because a deployment may cause them, and it could
+//! then mistake one branch for another. Such a replay is [verified](verify) before anything is written.
 
 use std::hash::{Hash, Hasher};
 
@@ -19,10 +19,11 @@ const RUNS: usize = 32;
 
 /// Waits for the first of several futures in a [workflow](crate::Flow), and drops the others.
 ///
-/// It has the syntax of [`tokio::select!`], but always polls its branches from top to bottom, so a replay takes the branch that was
-/// recorded. That order gives no branch priority: the step, timer or signal that happened first wins.
+/// It has the syntax of [`tokio::select!`], but always polls its branches from top to bottom, so a replay takes the
+/// branch that was recorded. That order gives no branch priority: the step, timer or signal that happened first wins.
 ///
-/// `tokio::select!` polls in random order, and is a compile error in a workflow function. Use this macro in helper functions, too.
+/// `tokio::select!` polls in random order, and is a compile error in a workflow function. Use this macro in helper
+/// functions, too.
 ///
 /// ```
 /// use dtq::prelude::*;
@@ -50,8 +51,9 @@ macro_rules! select {
 
 /// Exempts an expression in a [workflow](crate::Flow) from the compiler's check for nondeterminism.
 ///
-/// `#[dtq::task]` rejects clocks, timers, `spawn`, random values and an awaited `enqueue` by their names. Use this macro if one of
-/// your own functions has such a name, or if the value cannot affect the workflow's steps or its result.
+/// `#[dtq::task]` rejects clocks, timers, `spawn`, random values and an awaited `enqueue` by their names. Use this
+/// macro if one of your own functions has such a name, or if the value cannot affect the workflow's steps or its
+/// result.
 ///
 /// ```
 /// use dtq::prelude::*;

@@ -14,8 +14,8 @@ pub struct StepError {
     pub task: String,
     /// The id of the task, whose record has all attempts. `None` if the task was never enqueued.
     pub id: Option<TaskId>,
-    /// The status of the task: `failed`, `cancelled` or `expired`. It is `dead_lettered` if the step waited for a dead letter
-    /// that owns its key.
+    /// The status of the task: `failed`, `cancelled` or `expired`. It is `dead_lettered` if the step waited for a dead
+    /// letter that owns its key.
     pub status: Status,
     /// The message of its last error, or the reason for its cancellation.
     pub message: String,
@@ -35,8 +35,8 @@ impl StepError {
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum SignalError {
-    /// The workflow has ended, or its function has and only cleanups are left. A dead letter still accepts signals, and receives
-    /// them after its requeue, unless it is a saga that was undone or could not clean up.
+    /// The workflow has ended, or its function has and only cleanups are left. A dead letter still accepts signals, and
+    /// receives them after its requeue, unless it is a saga that was undone or could not clean up.
     #[error("the signal was not sent: workflow {id} {}", describe_end(*status))]
     #[non_exhaustive]
     Finished {
@@ -106,8 +106,8 @@ pub struct ReplayError {
 pub(super) enum Stop {
     /// Another version of the program may be able to continue, so workers retry.
     Blocked(String),
-    /// The function has made an invalid call while it replayed the last activation. This blocks the workflow too, except
-    /// in the requeue of an aborted one.
+    /// The function has made an invalid call while it replayed the last activation. This blocks the workflow too,
+    /// except in the requeue of an aborted one.
     InvalidCallInReplay(String),
     /// A retry cannot help, for example because the function made an invalid call. The workflow fails.
     Failed(String),

@@ -20,7 +20,8 @@ use crate::secret;
 /// The arguments and the complete history of a workflow, in the form that the `get ID --history` command prints as
 /// JSON.
 ///
-/// It contains the metadata, the results of all steps and the values of all signals. The format of the entries is not stable.
+/// It contains the metadata, the results of all steps and the values of all signals. The format of the entries is not
+/// stable.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct HistoryExport {
     id: TaskId,
@@ -157,7 +158,8 @@ impl Client {
         }
     }
 
-    /// Returns the history of a finished task as it would be after a requeue, or `None` if the task has not started as a workflow.
+    /// Returns the history of a finished task as it would be after a requeue, or `None` if the task has not started as
+    /// a workflow.
     #[doc(hidden)]
     pub async fn requeued_history(&self, task: &Record) -> Result<Option<HistoryExport>, StoreError> {
         let History { mut entries, now, writes, .. } =

@@ -33,7 +33,8 @@ pub(super) struct Program {
     pub(super) entry_point: EntryPoint,
     pub(super) payload: Bytes,
     pub(super) metadata: dtq_core::types::Metadata,
-    /// Counts the activations of all its executions, so that a long replay is not mistaken for a function that blocks its thread.
+    /// Counts the activations of all its executions, so that a long replay is not mistaken for a function that blocks
+    /// its thread.
     pub(super) activation_count: Arc<AtomicU64>,
 }
 
@@ -133,8 +134,8 @@ pub(super) fn mute() -> tracing::dispatcher::DefaultGuard {
     tracing::dispatcher::set_default(&MUTED)
 }
 
-/// Discards the `tracing` events of a replay. `Dispatch::none` would not do: it is not registered, so a call site that a replay
-/// reaches first could stay disabled for the program's own subscriber.
+/// Discards the `tracing` events of a replay. `Dispatch::none` would not do: it is not registered, so a call site that
+/// a replay reaches first could stay disabled for the program's own subscriber.
 static MUTED: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(Muted));
 
 struct Muted;

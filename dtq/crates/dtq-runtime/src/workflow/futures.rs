@@ -187,8 +187,8 @@ impl Shared {
         self.next_id
     }
 
-    /// Returns the commands of the activation in the order of the calls. A future that was dropped in the activation that created it has no
-    /// effect, and is left out.
+    /// Returns the commands of the activation in the order of the calls. A future that was dropped in the activation
+    /// that created it has no effect, and is left out.
     pub(super) fn take_issued(&mut self) -> Vec<Issued> {
         let mut issued = take(&mut self.issued);
         issued.retain(|issued| self.has_effect(issued));

@@ -141,7 +141,8 @@ pub enum HistoryEventState {
     Pending,
     /// It has not ended.
     Open,
-    /// The step has succeeded, the timer has fired, or the signal was received. Events without a duration always have this state.
+    /// The step has succeeded, the timer has fired, or the signal was received. Events without a duration always have
+    /// this state.
     Done,
     /// A task of the step has failed or expired, the detached task was refused, or the cancellation came too late.
     Failed,
@@ -149,8 +150,8 @@ pub enum HistoryEventState {
     InDoubt,
     /// The cancellation was forced.
     Forced,
-    /// The step was cancelled, a cancellation kept the detached task from starting, or the function stopped waiting for the timer
-    /// or the signal.
+    /// The step was cancelled, a cancellation kept the detached task from starting, or the function stopped waiting for
+    /// the timer or the signal.
     Cancelled,
     /// The signal has arrived, but the function has not received it.
     Unread,

@@ -41,7 +41,8 @@ pub(super) enum Entry {
         next_number: Number,
         first_after_requeue: Number,
         round: u32,
-        /// See [`Journal::started_at`], in milliseconds. A restart has none, and neither has a round that follows a pivot.
+        /// See [`Journal::started_at`], in milliseconds. A restart has none, and neither has a round that follows a
+        /// pivot.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         started_at: Option<i64>,
         /// The signals that are carried over, and that the function could not read.
@@ -122,8 +123,8 @@ impl Progress {
 pub(super) struct Activation {
     /// The time in milliseconds.
     pub(super) at: i64,
-    /// `None` for the start of the function. A later activation without a result extends the activation before it: a newer version of the
-    /// function issued more commands there.
+    /// `None` for the start of the function. A later activation without a result extends the activation before it: a
+    /// newer version of the function issued more commands there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) received: Option<Received>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -162,7 +163,8 @@ pub(super) struct Recorded {
     /// The fingerprints of the arguments that have secrets, as a stored secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) secrets: Option<Box<RawValue>>,
-    /// The beginning of the arguments of its only task, without secrets. It is for people, and outlasts the task's record.
+    /// The beginning of the arguments of its only task, without secrets. It is for people, and outlasts the task's
+    /// record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) arguments: Option<String>,
     /// The task of the cleanup that it declares.
@@ -305,7 +307,8 @@ impl CommandTasks {
         })
     }
 
-    /// Returns the parts that have not succeeded, each with the latest task that it has created, or else with the one that it has shared.
+    /// Returns the parts that have not succeeded, each with the latest task that it has created, or else with the one
+    /// that it has shared.
     pub(super) fn unsuccessful(&self) -> impl Iterator<Item = (u32, &TaskId)> {
         (0..self.count).filter_map(|part| {
             let earlier = self.previous.get(&part);
@@ -427,8 +430,8 @@ pub(super) struct Journal {
     pub(super) signals: BTreeMap<Position, ReceivedSignal>,
     /// The signals that a worker could not decode or decrypt. Another one may have received them since.
     pub(super) unreadable: BTreeSet<Position>,
-    /// The position of a request to drop the unreadable signals that no worker has carried out yet. It applies only to the
-    /// signals before it.
+    /// The position of a request to drop the unreadable signals that no worker has carried out yet. It applies only to
+    /// the signals before it.
     pub(super) drop_request: Option<Position>,
     /// The steps that have become complete since the execution last looked.
     pub(super) completed: Vec<Number>,
@@ -444,7 +447,8 @@ pub(super) struct Journal {
     pub(super) has_concluded: bool,
     pub(super) saga: Saga,
     pub(super) failure_tasks: Vec<FailureTask>,
-    /// The commands that requeues have removed from the activations although their tasks had started, each with its time.
+    /// The commands that requeues have removed from the activations although their tasks had started, each with its
+    /// time.
     pub(super) rewound: Vec<(Timestamp, Recorded)>,
 
     pub(super) next_number: Number,
@@ -470,8 +474,8 @@ impl Journal {
         Ok(journal)
     }
 
-    /// Adds the entries that follow the cursor. Returns false if they change what an execution has already consumed, or if the
-    /// store has lost entries. The journal must then be discarded.
+    /// Adds the entries that follow the cursor. Returns false if they change what an execution has already consumed, or
+    /// if the store has lost entries. The journal must then be discarded.
     pub(super) fn catch_up(&mut self, history: History) -> bool {
         // An activation without a result extends the previous one, which the execution may already have consumed.
         let only_appends = |entry: &Entry| match entry {
@@ -614,7 +618,8 @@ impl Journal {
         if concludes {
             self.has_concluded = true;
         } else if !activations.is_empty() {
-            // If an attempt concluded but was not settled, another version of the function may continue past that point.
+            // If an attempt concluded but was not settled, another version of the function may continue past that
+            // point.
             self.has_concluded = false;
         }
         for activation in activations {
@@ -728,8 +733,9 @@ impl Journal {
         self.reopen_cleanups();
     }
 
-    /// Rebuilds the saga from the activations that a requeue has left. A workflow is reopened only if it has not compensated.
-    /// Its final steps run again at the next end. A loser stays undone, unless it is among the `reopened` steps.
+    /// Rebuilds the saga from the activations that a requeue has left. A workflow is reopened only if it has not
+    /// compensated. Its final steps run again at the next end. A loser stays undone, unless it is among the `reopened`
+    /// steps.
     fn rebuild_saga(&mut self, reopened: &BTreeSet<Number>) {
         let mut old = take(&mut self.saga);
         self.saga.has_passed_pivot = old.has_passed_pivot;
@@ -790,8 +796,9 @@ impl Journal {
         self.tasks.entry(command).and_modify(|tasks| tasks.reopen(number));
     }
 
-    /// Encodes an entry that the caller is about to write, and returns it with the number of earlier writes. A later read skips
-    /// the entry: an execution has already applied its own progress, and other entries are followed by a new journal.
+    /// Encodes an entry that the caller is about to write, and returns it with the number of earlier writes. A later
+    /// read skips the entry: an execution has already applied its own progress, and other entries are followed by a new
+    /// journal.
     pub(super) fn prepare_write(&mut self, entry: &Entry) -> Result<(Box<RawValue>, u64), Stop> {
         let json = to_raw_value(entry).map_err(unencodable)?;
         self.unconfirmed.push_back(json.clone());
@@ -812,8 +819,8 @@ impl Journal {
         self.activations.iter().filter_map(|activation| activation.received?.signal).collect()
     }
 
-    /// Returns the signals that no activation has received. The journal need not be whole, because an execution removes each
-    /// signal that it consumes.
+    /// Returns the signals that no activation has received. The journal need not be whole, because an execution removes
+    /// each signal that it consumes.
     pub(super) fn unread_signals(&self) -> impl Iterator<Item = (Position, &ReceivedSignal)> {
         let received = self.received_signals();
         self.signals
@@ -832,7 +839,8 @@ impl Journal {
         self.signal_count.saturating_sub(self.unread_signals().count() as u64)
     }
 
-    /// Returns the first entry of a new history, and the entries that it takes over: the unread signals and the open requests.
+    /// Returns the first entry of a new history, and the entries that it takes over: the unread signals and the open
+    /// requests.
     pub(super) fn new_history(
         &self,
         first_after_requeue: Number,

@@ -1,7 +1,7 @@
 //! The open commands of an execution, and which of them receives its result next.
 //!
-//! Results are received in the order in which they occurred, by the store's clock, even if no worker ran at the time. But a timer
-//! fires only when no awaited signal is waiting, because sending that signal has already succeeded.
+//! Results are received in the order in which they occurred, by the store's clock, even if no worker ran at the time.
+//! But a timer fires only when no awaited signal is waiting, because sending that signal has already succeeded.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

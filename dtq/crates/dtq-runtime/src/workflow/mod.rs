@@ -116,17 +116,17 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 ///
 /// # Failures
 /// Steps are retried individually, so options such as `max_attempts` belong on the steps. A workflow that
-/// returns an error becomes a dead letter, and a [requeue](crate::Client::requeue) continues it from the failure. To undo
-/// its steps instead when it fails or is cancelled, declare their compensations: see [`Step`]. The "Workflows" and "Sagas"
-/// chapters of the dtq book have the details.
+/// returns an error becomes a dead letter, and a [requeue](crate::Client::requeue) continues it from the failure. To
+/// undo its steps instead when it fails or is cancelled, declare their compensations: see [`Step`]. The "Workflows" and
+/// "Sagas" chapters of the dtq book have the details.
 ///
 /// # Deadlines
-/// The `timeout` option of a workflow limits the whole workflow. When it has passed, the workflow is cancelled, which undoes a saga
-/// unless its pivot succeeds. It counts from the workflow's start or latest requeue, across all rounds. A round that follows a
-/// pivot gets the whole time again.
+/// The `timeout` option of a workflow limits the whole workflow. When it has passed, the workflow is cancelled, which
+/// undoes a saga unless its pivot succeeds. It counts from the workflow's start or latest requeue, across all rounds. A
+/// round that follows a pivot gets the whole time again.
 ///
-/// If no worker was running at that time, the function first receives the results and signals that are waiting. If it then
-/// returns, that outcome counts.
+/// If no worker was running at that time, the function first receives the results and signals that are waiting. If it
+/// then returns, that outcome counts.
 #[derive(Clone)]
 pub struct Flow {
     id: TaskId,
@@ -191,8 +191,9 @@ impl Flow {
     ///
     /// Signals that arrive early are buffered and received in order, and before any timer that is due.
     ///
-    /// A signal that cannot be decoded as `T`, or cannot be decrypted, is skipped and noted in the task's log. It is kept until
-    /// another version of the code receives it, or until you [drop it](crate::Client::drop_unreadable_signals).
+    /// A signal that cannot be decoded as `T`, or cannot be decrypted, is skipped and noted in the task's log. It is
+    /// kept until another version of the code receives it, or until you [drop
+    /// it](crate::Client::drop_unreadable_signals).
     ///
     /// # Cancel safety
     /// This method is cancel safe. If another branch of a `select!` completes first, no signal is consumed.
@@ -203,8 +204,8 @@ impl Flow {
 
     /// Like [`Flow::signal`], but returns `None` at once if no signal with this name is waiting.
     ///
-    /// If the function returns after a `None` without waiting for anything else, it has missed no such signal: later senders get
-    /// [`SignalError::Finished`].
+    /// If the function returns after a `None` without waiting for anything else, it has missed no such signal: later
+    /// senders get [`SignalError::Finished`].
     ///
     /// ```
     /// # use dtq::prelude::*;
@@ -245,11 +246,12 @@ impl Flow {
         self.wait(Issued::new(Command::Timer(Timer::at(instant.into()))), futures::unit)
     }
 
-    /// Declares a *final step*, which runs however the workflow ends, or when it [continues as new](Flow::continue_as_new).
+    /// Declares a *final step*, which runs however the workflow ends, or when it [continues as
+    /// new](Flow::continue_as_new).
     ///
-    /// It starts when all steps have ended, and so have the final steps and [compensations](Step::compensate) that were declared
-    /// after it. Only a [forced cancellation](crate::Client::force_cancel) stops it. If it fails
-    /// permanently, the workflow becomes a dead letter, whose requeue repeats it.
+    /// It starts when all steps have ended, and so have the final steps and [compensations](Step::compensate) that were
+    /// declared after it. Only a [forced cancellation](crate::Client::force_cancel) stops it. If it fails permanently,
+    /// the workflow becomes a dead letter, whose requeue repeats it.
     ///
     /// ```
     /// # use dtq::prelude::*;
@@ -270,11 +272,12 @@ impl Flow {
         self.declare(Command::Finally, call.def(), self.tasks(&call));
     }
 
-    /// Declares a [compensation](Step::compensate) that belongs to no step. It runs if the workflow fails or is cancelled
-    /// before its pivot. Like a [final step](Flow::finally), it waits for all steps.
+    /// Declares a [compensation](Step::compensate) that belongs to no step. It runs if the workflow fails or is
+    /// cancelled before its pivot. Like a [final step](Flow::finally), it waits for all steps.
     ///
-    /// Use it for work that was done before the workflow [continued as new](Flow::continue_as_new). Each round runs up to its first
-    /// `.await` even if it is already cancelled, so a compensation that is declared there leaves no gap between two rounds.
+    /// Use it for work that was done before the workflow [continued as new](Flow::continue_as_new). Each round runs up
+    /// to its first `.await` even if it is already cancelled, so a compensation that is declared there leaves no gap
+    /// between two rounds.
     #[track_caller]
     pub fn compensate<T: StepTask>(&self, call: Call<T>) {
         self.declare(Command::Compensation, call.def(), self.tasks(&call));
@@ -329,7 +332,8 @@ impl Flow {
     #[track_caller]
     pub fn deprecate_patch(&self, name: &str) {
         let mut shared = self.shared();
-        // A missing marker must not block the workflow, because the history may come from the version that has deleted this call.
+        // A missing marker must not block the workflow, because the history may come from the version that has deleted
+        // this call.
         if !shared.reach_patch(name, Command::DeprecatedPatch) {
             shared.early_deprecation.get_or_insert_with(|| name.to_owned());
         }
@@ -341,8 +345,8 @@ impl Flow {
     /// be a call of the workflow's own task without options, or the workflow fails. A workflow
     /// that loops forever needs this, because a history contains at most 50,000 results.
     ///
-    /// The round ends like a success: its final steps run, and its compensations and its pivot are forgotten. A cancellation either
-    /// undoes this round, or ends the next one before it starts anything.
+    /// The round ends like a success: its final steps run, and its compensations and its pivot are forgotten. A
+    /// cancellation either undoes this round, or ends the next one before it starts anything.
     ///
     /// ```
     /// # use dtq::prelude::*;
@@ -421,8 +425,9 @@ impl Flow {
 
     /// Reports progress as a fraction from 0.0 to 1.0 and a message, such as `"waiting for approval"`.
     ///
-    /// It is stored when the workflow next waits or ends, and clients read it with [`Handle::progress`](crate::Handle::progress).
-    /// The fraction is clamped, and the message is truncated to 256 bytes. A deployment may add or change such calls freely.
+    /// It is stored when the workflow next waits or ends, and clients read it with
+    /// [`Handle::progress`](crate::Handle::progress). The fraction is clamped, and the message is truncated to 256
+    /// bytes. A deployment may add or change such calls freely.
     pub fn progress(&self, fraction: f64, message: impl Into<String>) {
         self.shared().report = Some((fraction, message.into()));
     }

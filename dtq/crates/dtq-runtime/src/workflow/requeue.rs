@@ -1,13 +1,13 @@
 //! What a requeue takes back.
 //!
-//! The rule: **a requeue takes back the workflow's last failure, together with the unhandled failures of steps that ran in parallel
-//! with it.** A *failure* is the error of a step, or a deadline that has passed. It is *unhandled* if the function
-//! issued no command in response, apart from patch markers.
+//! The rule: **a requeue takes back the workflow's last failure, together with the unhandled failures of steps that ran
+//! in parallel with it.** A *failure* is the error of a step, or a deadline that has passed. It is *unhandled* if the
+//! function issued no command in response, apart from patch markers.
 //!
-//! The rule needs only the history, so any client can check it (`requeue_check.rs`). The worker then removes the activations that
-//! received these failures, and everything that the function no longer reproduces without them. The open steps that have not
-//! succeeded run again, and the open timers start again. If a new version of the function can continue where the old one failed,
-//! the worker keeps the activations, so that it repeats nothing.
+//! The rule needs only the history, so any client can check it (`requeue_check.rs`). The worker then removes the
+//! activations that received these failures, and everything that the function no longer reproduces without them. The
+//! open steps that have not succeeded run again, and the open timers start again. If a new version of the function can
+//! continue where the old one failed, the worker keeps the activations, so that it repeats nothing.
 //!
 //! Nothing is taken back if the workflow is cancelled, or [cannot resume](Journal::can_resume).
 
@@ -34,8 +34,8 @@ impl<'a> Rewind<'a> {
         Self { journal, activations }
     }
 
-    /// Returns the commands whose tasks have started since the failures, or later than a step that may run again. Such a step can be
-    /// much older than the failures, if the function has not awaited it.
+    /// Returns the commands whose tasks have started since the failures, or later than a step that may run again. Such
+    /// a step can be much older than the failures, if the function has not awaited it.
     pub(super) fn started_meanwhile(&self) -> Vec<&'a Recorded> {
         let steps: BTreeSet<_> = self.steps().map(|(step, _)| step.number).collect();
         let issues_step = |activation: &Activation| activation.commands.iter().any(|step| steps.contains(&step.number));
@@ -44,7 +44,8 @@ impl<'a> Rewind<'a> {
         let mut started =
             Vec::from_iter(first.into_iter().flat_map(|activation| started_from(self.journal, activation)));
 
-        // A child workflow or a delayed task that was open beside such a step may have begun its work at any later time.
+        // A child workflow or a delayed task that was open beside such a step may have begun its work at any later
+        // time.
         let earlier = self.journal.activations.iter().take(after_step.unwrap_or(0));
         let closed: BTreeSet<_> = earlier.clone().flat_map(Activation::closed).collect();
         for other in earlier.flat_map(|activation| &activation.commands) {
@@ -58,7 +59,8 @@ impl<'a> Rewind<'a> {
         started
     }
 
-    /// Returns the steps that may run again: losers and those that have not succeeded, if they were still open at the first of the failures.
+    /// Returns the steps that may run again: losers and those that have not succeeded, if they were still open at the
+    /// first of the failures.
     pub(super) fn steps(&self) -> impl Iterator<Item = (&'a Recorded, &'a CommandTasks)> + use<'a> {
         let journal = self.journal;
         let end = if let Some(&first) = self.activations.first() {
@@ -90,8 +92,8 @@ pub(super) fn started_from(journal: &Journal, activation: usize) -> impl Iterato
 struct Failure {
     /// The index of the activation that received it.
     activation: usize,
-    /// Failures in the same section count as parallel. A new section begins whenever the function starts a task while no
-    /// step is open.
+    /// Failures in the same section count as parallel. A new section begins whenever the function starts a task while
+    /// no step is open.
     section: usize,
 }
 
@@ -147,8 +149,8 @@ fn taken_back(journal: &Journal) -> BTreeSet<usize> {
     activations
 }
 
-/// Returns the entry that carries out a requeue in a whole journal. Blocks the workflow if the function does not reproduce the
-/// history. An aborted workflow whose next call is invalid fails again, with the error of that call.
+/// Returns the entry that carries out a requeue in a whole journal. Blocks the workflow if the function does not
+/// reproduce the history. An aborted workflow whose next call is invalid fails again, with the error of that call.
 pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Stop> {
     if journal.requeue == Some(Requeue::SkipFailed) {
         return Ok(Entry::SkipFailed);
@@ -156,7 +158,8 @@ pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Sto
     if !journal.can_resume() || journal.cancellation.is_some() {
         return Ok(Entry::ContinueEnding);
     }
-    // Failing again would leave the steps in doubt unanswered. With such steps, the workflow is blocked until the call is fixed.
+    // Failing again would leave the steps in doubt unanswered. With such steps, the workflow is blocked until the call
+    // is fixed.
     let may_fail_again = matches!(journal.saga.ending, Some(Ending::Aborted(_))) && !journal.has_steps_in_doubt();
     journal.saga.ending = None;
     match reopening(program, &journal) {

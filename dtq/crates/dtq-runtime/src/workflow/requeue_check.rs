@@ -1,10 +1,10 @@
-//! Decides whether a workflow, or a task that a workflow has waited for, may be requeued. This reads only histories, and needs none
-//! of their functions.
+//! Decides whether a workflow, or a task that a workflow has waited for, may be requeued. This reads only histories,
+//! and needs none of their functions.
 //!
-//! A requeue returns a workflow to the deadline or the first step that runs again, and a restart to its beginning. **It needs force if
-//! the workflow has started a task since that point**, because a history does not show whether that task was an alert or a refund.
-//! The same goes for the failed children that continue with it. It also needs force if the histories do not tell the whole story, and
-//! a step needs force to run again without its workflow.
+//! A requeue returns a workflow to the deadline or the first step that runs again, and a restart to its beginning. **It
+//! needs force if the workflow has started a task since that point**, because a history does not show whether that task
+//! was an alert or a refund. The same goes for the failed children that continue with it. It also needs force if the
+//! histories do not tell the whole story, and a step needs force to run again without its workflow.
 //!
 //! No force helps if the requeue would leave a saga half undone, or would resume one that has compensated.
 //!
@@ -132,7 +132,8 @@ impl Check<'_> {
         }
     }
 
-    /// Returns a refusal if the requeue would leave a descendant behind that has something to undo. Children are undone first.
+    /// Returns a refusal if the requeue would leave a descendant behind that has something to undo. Children are undone
+    /// first.
     async fn owing_descendant(&self, journal: &Journal) -> Result<Option<ActionOutcome>, StoreError> {
         let owes: fn(&Journal) -> bool = match self.mode {
             RequeueMode::Continue => return Ok(None),
@@ -148,8 +149,8 @@ impl Check<'_> {
         Ok(cannot_continue(describe_debt(&id, &journal)))
     }
 
-    /// Returns the child workflows that continue with a workflow. Notes those that cannot be checked, and the steps that others have
-    /// shared.
+    /// Returns the child workflows that continue with a workflow. Notes those that cannot be checked, and the steps
+    /// that others have shared.
     async fn failed_children(
         &self,
         workflow: &TaskId,
@@ -192,8 +193,8 @@ impl Check<'_> {
         Ok(children)
     }
 
-    /// Returns a refusal if a failed child cannot continue. It must first finish its cleanups, because only then does its history
-    /// show what it would repeat.
+    /// Returns a refusal if a failed child cannot continue. It must first finish its cleanups, because only then does
+    /// its history show what it would repeat.
     async fn child_conflict(&self, child: &TaskId, journal: &Journal) -> Result<Option<ActionOutcome>, StoreError> {
         Ok(if !self.store.unfinished_steps(child).await?.is_empty() {
             Some(ActionOutcome::HasSteps)

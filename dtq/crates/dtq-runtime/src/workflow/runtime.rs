@@ -85,7 +85,8 @@ impl Runtime {
         Some(execution)
     }
 
-    /// Caches an execution whose progress is stored. An eviction has no effect on the workflow: its next attempt replays it.
+    /// Caches an execution whose progress is stored. An eviction has no effect on the workflow: its next attempt
+    /// replays it.
     pub(super) fn put(&self, execution: Box<Execution>) {
         let id = execution.program().id.clone();
         let mut evicted = Vec::from_iter(self.take(&id));
@@ -110,8 +111,9 @@ impl Runtime {
         });
     }
 
-    /// Runs code that polls a workflow function. It gets a thread outside of the program's runtime, so that the function can
-    /// neither use Tokio nor stall other tasks. If the function panics or hangs, the workflow becomes blocked.
+    /// Runs code that polls a workflow function. It gets a thread outside of the program's runtime, so that the
+    /// function can neither use Tokio nor stall other tasks. If the function panics or hangs, the workflow becomes
+    /// blocked.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         program: &Program,

@@ -1,17 +1,19 @@
 //! What a workflow must undo or finish before it ends (Garcia-Molina and Salem, "Sagas", SIGMOD 1987).
 //!
-//! A *cleanup* is a compensation or a final step. The function declares cleanups, and never sees them run. Once it has returned, or
-//! was cancelled and its steps have ended, the history records an [`Ending`]. This file derives the state of the cleanups from the
-//! history alone, so any client can show it.
+//! A *cleanup* is a compensation or a final step. The function declares cleanups, and never sees them run. Once it has
+//! returned, or was cancelled and its steps have ended, the history records an [`Ending`]. This file derives the state
+//! of the cleanups from the history alone, so any client can show it.
 //!
-//! A command *depends on* a step if the function issued it after receiving the step's result. A compensation waits for its own step,
-//! for the steps that depend on it, and for their cleanups. A cleanup without a step waits for all steps and all later cleanups.
+//! A command *depends on* a step if the function issued it after receiving the step's result. A compensation waits for
+//! its own step, for the steps that depend on it, and for their cleanups. A cleanup without a step waits for all steps
+//! and all later cleanups.
 //!
-//! A *loser* is a step with a compensation that the function has gone on without. It is undone at once, however the workflow ends.
-//! The function cannot repeat any of its calls, because the compensation could then undo both.
+//! A *loser* is a step with a compensation that the function has gone on without. It is undone at once, however the
+//! workflow ends. The function cannot repeat any of its calls, because the compensation could then undo both.
 //!
-//! A pivot, and a step whose compensation needs its result, can end without an answer. Such a step is *in doubt*, like a transaction
-//! that has lost its coordinator. The workflow does not guess: it becomes a dead letter, and after such a pivot it undoes nothing.
+//! A pivot, and a step whose compensation needs its result, can end without an answer. Such a step is *in doubt*, like
+//! a transaction that has lost its coordinator. The workflow does not guess: it becomes a dead letter, and after such a
+//! pivot it undoes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -175,8 +177,8 @@ impl Saga {
         matches!(self.ending, Some(Ending::Succeeded(_) | Ending::Continued(_)))
     }
 
-    /// Returns true once a compensation has begun, or an operator has done its work. The workflow then never goes forward again.
-    /// Losers do not count.
+    /// Returns true once a compensation has begun, or an operator has done its work. The workflow then never goes
+    /// forward again. Losers do not count.
     pub(super) fn has_compensated(&self) -> bool {
         if self.has_passed_pivot || self.has_succeeded() {
             return false;
@@ -223,8 +225,8 @@ impl Journal {
         pivots.filter(|tasks| tasks.is_running()).map(|tasks| tasks.store_number).collect()
     }
 
-    /// Returns the store's numbers of the steps that the end of the workflow cancels. A cancellation spares the other steps
-    /// until the pivots have ended, because it may prove to be too late.
+    /// Returns the store's numbers of the steps that the end of the workflow cancels. A cancellation spares the other
+    /// steps until the pivots have ended, because it may prove to be too late.
     pub(super) fn steps_to_cancel(&self) -> BTreeSet<Number> {
         if self.is_being_cancelled() {
             let pivots = self.running_pivots();
@@ -241,8 +243,8 @@ impl Journal {
         }
     }
 
-    /// Returns the unfinished steps whose results the compensations need, by the store's numbers. A child workflow is not among
-    /// them, because it undoes itself.
+    /// Returns the unfinished steps whose results the compensations need, by the store's numbers. A child workflow is
+    /// not among them, because it undoes itself.
     pub(super) fn awaited_results(&self) -> BTreeMap<Number, &Cleanup> {
         let mut awaited = BTreeMap::new();
         for (number, cleanup) in &self.saga.cleanups {
@@ -393,15 +395,16 @@ impl Journal {
         self.has_begun_to_end() && self.has_steps_in_doubt() && !self.has_cleanups_left()
     }
 
-    /// Returns true if a requeue runs the failed steps again. A cancelled or successful workflow with steps in doubt must
-    /// finish its ending instead, unless one of these steps is a pivot.
+    /// Returns true if a requeue runs the failed steps again. A cancelled or successful workflow with steps in doubt
+    /// must finish its ending instead, unless one of these steps is a pivot.
     pub(super) fn can_resume(&self) -> bool {
         let is_decided = matches!(self.saga.ending, Some(Ending::Cancelled(_))) || self.saga.has_succeeded();
         let must_finish_ending = is_decided && self.has_steps_in_doubt() && !self.is_pivot_in_doubt();
         !self.has_cleanups_left() && !self.saga.has_compensated() && !must_finish_ending
     }
 
-    /// Returns true if the workflow has begun to end, was not stopped by force, and has a failed or pending compensation.
+    /// Returns true if the workflow has begun to end, was not stopped by force, and has a failed or pending
+    /// compensation.
     pub(super) fn has_compensations_left(&self) -> bool {
         self.has_begun_to_end()
             && self.cancellation.as_ref().is_none_or(|request| !request.force)
@@ -448,7 +451,8 @@ impl Journal {
 
 /// Finds out what each cleanup waits for. It visits the latest first, because a cleanup waits only for later ones.
 ///
-/// A compensation is *stuck* if it has failed, or waits for a stuck one or for a pivot in doubt. Final steps do not wait for those.
+/// A compensation is *stuck* if it has failed, or waits for a stuck one or for a pivot in doubt. Final steps do not
+/// wait for those.
 struct Planner<'a> {
     journal: &'a Journal,
     running_steps: BTreeSet<Number>,

@@ -195,7 +195,8 @@ impl EncodedSignal {
         match &self.recipient {
             Recipient::Id(client, id) => self.send_to(client, id).await,
             Recipient::Key(query) => {
-                // The last task is the oldest. A successor must not take the signal that the running workflow waits for.
+                // The last task is the oldest. A successor must not take the signal that the running workflow waits
+                // for.
                 let handle = query.clone().start().await?.pop().ok_or_else(|| self.recipient.not_found())?;
                 self.send_to(handle.client(), handle.id()).await
             }
@@ -256,8 +257,8 @@ impl Client {
     /// Cancels a task like [`Client::cancel`], but ends a [workflow](crate::Flow) without compensation.
     ///
     /// The workflow does not wait for its steps, and ends even if it is blocked or has begun to compensate. The same
-    /// applies to its child workflows. A workflow that is not running and has no unfinished steps ends at once, so this also
-    /// works if no worker has its function.
+    /// applies to its child workflows. A workflow that is not running and has no unfinished steps ends at once, so this
+    /// also works if no worker has its function.
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.

@@ -19,11 +19,12 @@ use crate::client::{Call, CallMany};
 use crate::secret::decoding;
 use crate::task::definition::{StepTask, TaskDef};
 
-/// A step of a workflow, returned by [`Flow::run`](crate::Flow::run). Await it for its result; dropping it cancels the step.
+/// A step of a workflow, returned by [`Flow::run`](crate::Flow::run). Await it for its result; dropping it cancels the
+/// step.
 ///
 /// # Sagas
-/// Before you await a step, you can declare how to undo it, or that it is the point of no return. The workflow is then a *saga*
-/// (Garcia-Molina and Salem, 1987):
+/// Before you await a step, you can declare how to undo it, or that it is the point of no return. The workflow is then
+/// a *saga* (Garcia-Molina and Salem, 1987):
 ///
 /// ```
 /// # use dtq::prelude::*;
@@ -43,29 +44,32 @@ use crate::task::definition::{StepTask, TaskDef};
 /// }
 /// ```
 ///
-/// If the workflow fails, is cancelled or times out, it starts nothing more, and cancels its open steps. Each compensation waits for
-/// its own step, for the steps that were called after the function had received that step's result, and for their compensations. So
-/// a sequence is undone in reverse, and parallel branches are undone independently.
+/// If the workflow fails, is cancelled or times out, it starts nothing more, and cancels its open steps. Each
+/// compensation waits for its own step, for the steps that were called after the function had received that step's
+/// result, and for their compensations. So a sequence is undone in reverse, and parallel branches are undone
+/// independently.
 ///
-/// A step that loses a race, so that its future is dropped, is undone at once. Repeating its call with the same arguments
-/// fails the workflow, because the compensation could undo both. A child workflow undoes itself, and a repetition waits for
-/// that. A workflow that succeeds or [continues as new](crate::Flow::continue_as_new) undoes nothing else.
-/// To undo one without making a dead letter, as after an expected rejection, return [`TaskError::cancel`](crate::TaskError::cancel).
+/// A step that loses a race, so that its future is dropped, is undone at once. Repeating its call with the same
+/// arguments fails the workflow, because the compensation could undo both. A child workflow undoes itself, and a
+/// repetition waits for that. A workflow that succeeds or [continues as new](crate::Flow::continue_as_new) undoes
+/// nothing else. To undo one without making a dead letter, as after an expected rejection, return
+/// [`TaskError::cancel`](crate::TaskError::cancel).
 ///
-/// Only a [forced cancellation](crate::Client::force_cancel) stops a compensation. If one fails permanently, the workflow becomes a
-/// dead letter that lists what is left, and its requeue continues the undoing. A compensated workflow never resumes.
+/// Only a [forced cancellation](crate::Client::force_cancel) stops a compensation. If one fails permanently, the
+/// workflow becomes a dead letter that lists what is left, and its requeue continues the undoing. A compensated
+/// workflow never resumes.
 ///
-/// A step with a compensation belongs to one workflow: it fails if another task owns its key, and so does any other step that
-/// finds it by that key. When it is cancelled, its running attempt may finish, up to its timeout.
+/// A step with a compensation belongs to one workflow: it fails if another task owns its key, and so does any other
+/// step that finds it by that key. When it is cancelled, its running attempt may finish, up to its timeout.
 ///
 /// # Steps in doubt
 /// A [pivot](Self::pivot) and a step with [`compensate_with`](Self::compensate_with) must give an *answer*: a result, a
-/// [permanent error](crate::TaskError::permanent) or [`TaskError::cancel`](crate::TaskError::cancel). The last two mean that it has had no
-/// effect. If it starts and then runs out of attempts, expires or is cancelled, it is *in doubt*: it may have succeeded, and only lost its
-/// reply. Give such a task enough attempts to outlast an outage.
+/// [permanent error](crate::TaskError::permanent) or [`TaskError::cancel`](crate::TaskError::cancel). The last two mean
+/// that it has had no effect. If it starts and then runs out of attempts, expires or is cancelled, it is *in doubt*: it
+/// may have succeeded, and only lost its reply. Give such a task enough attempts to outlast an outage.
 ///
-/// The function receives its error as usual. If the workflow then fails or is cancelled, it becomes a dead letter that names the step.
-/// After a pivot in doubt it undoes nothing, and its requeue runs the pivot again. See also
+/// The function receives its error as usual. If the workflow then fails or is cancelled, it becomes a dead letter that
+/// names the step. After a pivot in doubt it undoes nothing, and its requeue runs the pivot again. See also
 /// [`Requeue::skip_failed`](crate::admin::Requeue::skip_failed).
 #[must_use = "dropping a step cancels it"]
 pub struct Step<T>(pub(super) FlowFuture<Result<T, StepError>>);
@@ -78,20 +82,20 @@ impl<T> Step<T> {
 
     /// Runs `call` if the workflow fails or is cancelled, provided that this step has ever **started**.
     ///
-    /// A step that has failed, timed out or lost its worker may still have had its effect, so this is the form that leaves nothing
-    /// behind. The compensation must succeed if there is nothing to undo.
+    /// A step that has failed, timed out or lost its worker may still have had its effect, so this is the form that
+    /// leaves nothing behind. The compensation must succeed if there is nothing to undo.
     pub fn compensate<C: StepTask>(self, call: Call<C>) -> FlowFuture<Result<T, StepError>> {
         let calls = CleanupCalls::Fixed(call.def(), self.0.flow.tasks(&call));
         self.0.with_role(Role::UndoneIfStarted, Some(calls))
     }
 
-    /// Runs the call that `undo` builds from the result, if the workflow fails or is cancelled, provided that this step has
-    /// **succeeded**. That includes a success after the cancellation, which the function never acts on.
+    /// Runs the call that `undo` builds from the result, if the workflow fails or is cancelled, provided that this step
+    /// has **succeeded**. That includes a success after the cancellation, which the function never acts on.
     ///
-    /// Once the task has started, a workflow that is being undone lets it run and retry until it has an [answer](Self#steps-in-doubt).
-    /// The task can ask [`Context::is_being_undone`](crate::Context::is_being_undone).
-    /// Use [`compensate`](Self::compensate) for a step that should stop at once. A child workflow is cancelled as usual, and so is a
-    /// declared task, which may be one.
+    /// Once the task has started, a workflow that is being undone lets it run and retry until it has an
+    /// [answer](Self#steps-in-doubt). The task can ask [`Context::is_being_undone`](crate::Context::is_being_undone).
+    /// Use [`compensate`](Self::compensate) for a step that should stop at once. A child workflow is cancelled as
+    /// usual, and so is a declared task, which may be one.
     pub fn compensate_with<C: StepTask>(
         self,
         undo: impl FnOnce(T) -> Call<C> + Send + 'static,
@@ -105,20 +109,20 @@ impl<T> Step<T> {
 
     /// Makes this step the point of no return.
     ///
-    /// Once it has started, a cancellation waits for its outcome, including its retries. If it returns a permanent error, the
-    /// workflow can still be undone. If it runs out of attempts, it is [in doubt](Self#steps-in-doubt).
+    /// Once it has started, a cancellation waits for its outcome, including its retries. If it returns a permanent
+    /// error, the workflow can still be undone. If it runs out of attempts, it is [in doubt](Self#steps-in-doubt).
     ///
     /// After it has succeeded, only the losers of races are undone, a cancellation returns
-    /// [`TooLate`](dtq_core::store::ActionOutcome::TooLate), and any error makes a dead letter whose requeue goes forward. A child
-    /// workflow counts as succeeded here if it has passed its own pivot. That pivot commits only the child, unless you mark the
-    /// child's step too.
+    /// [`TooLate`](dtq_core::store::ActionOutcome::TooLate), and any error makes a dead letter whose requeue goes
+    /// forward. A child workflow counts as succeeded here if it has passed its own pivot. That pivot commits only the
+    /// child, unless you mark the child's step too.
     pub fn pivot(self) -> FlowFuture<Result<T, StepError>> {
         self.0.with_role(Role::Pivot, None)
     }
 }
 
-/// A [`Step`] with many tasks, returned by [`Flow::run_many`](crate::Flow::run_many). Its compensation has a task for each one
-/// that must be undone, and these run in parallel once the whole step has ended.
+/// A [`Step`] with many tasks, returned by [`Flow::run_many`](crate::Flow::run_many). Its compensation has a task for
+/// each one that must be undone, and these run in parallel once the whole step has ended.
 #[must_use = "dropping a step cancels it"]
 pub struct Steps<T> {
     pub(super) future: FlowFuture<Vec<Result<T, StepError>>>,
@@ -131,8 +135,8 @@ impl<T> Steps<T> {
         Self { future: self.future.named(name), count: self.count }
     }
 
-    /// Like [`Step::compensate`]: each call undoes the task at the same position, if that has started. The workflow fails unless
-    /// there is one call for each task.
+    /// Like [`Step::compensate`]: each call undoes the task at the same position, if that has started. The workflow
+    /// fails unless there is one call for each task.
     pub fn compensate<C: StepTask>(self, calls: CallMany<C>) -> FlowFuture<Vec<Result<T, StepError>>> {
         let flow = &self.future.flow;
         if calls.len() != self.count {
@@ -178,10 +182,12 @@ impl<T> FlowFuture<T> {
 }
 
 impl crate::context::Context {
-    /// Returns true if this task is a step whose workflow is being undone, or a step with a compensation that has lost a race.
+    /// Returns true if this task is a step whose workflow is being undone, or a step with a compensation that has lost
+    /// a race.
     ///
-    /// A [pivot](Step::pivot) or a step with [`compensate_with`](Step::compensate_with) is then retried only because the workflow
-    /// needs its [answer](Step#steps-in-doubt). It should look for the effect of its earlier attempts, and cause no new one.
+    /// A [pivot](Step::pivot) or a step with [`compensate_with`](Step::compensate_with) is then retried only because
+    /// the workflow needs its [answer](Step#steps-in-doubt). It should look for the effect of its earlier attempts, and
+    /// cause no new one.
     ///
     /// ```
     /// # use dtq::prelude::*;
@@ -196,8 +202,9 @@ impl crate::context::Context {
     /// }
     /// ```
     ///
-    /// It reads the workflow's history. It is false for a compensation, a final step, and a task that several workflows share.
-    /// It is also false while a cancelled workflow waits for several pivots, because the success of one makes the others necessary.
+    /// It reads the workflow's history. It is false for a compensation, a final step, and a task that several workflows
+    /// share. It is also false while a cancelled workflow waits for several pivots, because the success of one makes
+    /// the others necessary.
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.

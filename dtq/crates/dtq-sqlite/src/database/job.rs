@@ -1,5 +1,5 @@
-//! The work that callers send to the threads. Its output has no static type on the way, so that the code which carries it is
-//! compiled once, and not for each operation.
+//! The work that callers send to the threads. Its output has no static type on the way, so that the code which carries
+//! it is compiled once, and not for each operation.
 
 use std::any::Any;
 use std::marker::PhantomData;

@@ -1,8 +1,8 @@
 //! Waits for locks of other processes.
 //!
-//! SQLite calls [`handler`] on the thread that waits. A connection is used by one thread at a time, so the state belongs
-//! to the thread. Older versions of `rusqlite` accept only a plain function, and a program may need one of them: see the
-//! workspace's `Cargo.toml`.
+//! SQLite calls [`handler`] on the thread that waits. A connection is used by one thread at a time, so the state
+//! belongs to the thread. Older versions of `rusqlite` accept only a plain function, and a program may need one of
+//! them: see the workspace's `Cargo.toml`.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};

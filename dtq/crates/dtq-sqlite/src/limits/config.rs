@@ -136,7 +136,8 @@ impl QueueTxn<'_> {
         self.conn.query_all(&sql, [self.queue.id], |row| Rules::read(row, self.queue.group_limits))
     }
 
-    /// Computes `by_name` again after limits have changed, and notifies the workers, because parked tasks may start now.
+    /// Computes `by_name` again after limits have changed, and notifies the workers, because parked tasks may start
+    /// now.
     pub(crate) fn limits_changed(&mut self) -> JobResult<()> {
         self.queue.wakes.all();
         self.delete_unused_limits()?;
@@ -157,8 +158,8 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Deletes the rows of names without limits, cooldowns and parked tasks. Recent starts keep a row, because they count
-    /// if the name gets a rate again.
+    /// Deletes the rows of names without limits, cooldowns and parked tasks. Recent starts keep a row, because they
+    /// count if the name gets a rate again.
     fn delete_unused_limits(&self) -> JobResult<()> {
         // `tat` is in microseconds, see `rate.rs`.
         let sql = "DELETE FROM limits WHERE queue = ?1 AND coalesce(declared, setting) IS NULL

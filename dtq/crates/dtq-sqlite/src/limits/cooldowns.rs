@@ -1,7 +1,7 @@
 //! Cooldowns. When a task reports that a service has rate-limited it, no task of its lane starts for a while.
 //!
-//! The columns `cooldown_until` and `cooldown_ms` have the end and the length of a cooldown: in `limits` for a task name, and in
-//! `group_cooldowns` for a group.
+//! The columns `cooldown_until` and `cooldown_ms` have the end and the length of a cooldown: in `limits` for a task
+//! name, and in `group_cooldowns` for a group.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use crate::task_format::{Head, millis, sql_int};
 use crate::transaction::QueueTxn;
 
 impl QueueTxn<'_> {
-    /// Lets no task of the same group start for `delay`, or no task of the same name if the task has no group. The latest end
-    /// of several cooldowns applies.
+    /// Lets no task of the same group start for `delay`, or no task of the same name if the task has no group. The
+    /// latest end of several cooldowns applies.
     pub(crate) fn start_cooldown(&mut self, head: &Head, delay: Duration) -> JobResult<()> {
         let Lane { name, group, .. } = self.lane_of(head)?;
         let Some(group) = group else { return self.start_name_cooldown(&name, delay) };

@@ -1,8 +1,9 @@
 //! Combines all limits to find the tasks that may start now.
 //!
-//! A task may start if its name and its group each have a free permit, are within their rate, and are not in a cooldown. A claim
-//! loads [`TaskLimits`] once, reads candidates from the lanes, and reports each start to [`TaskLimits::count_start`], so
-//! that the next candidate is checked against the new counts. A *round* is one pass over the next groups in the round-robin.
+//! A task may start if its name and its group each have a free permit, are within their rate, and are not in a
+//! cooldown. A claim loads [`TaskLimits`] once, reads candidates from the lanes, and reports each start to
+//! [`TaskLimits::count_start`], so that the next candidate is checked against the new counts. A *round* is one pass
+//! over the next groups in the round-robin.
 
 use std::collections::HashMap;
 
@@ -152,8 +153,8 @@ impl TaskLimits {
         at_most(at_most(wanted, by_rate), self.permits.free(&rules.name, rules.concurrency))
     }
 
-    /// Returns the number of running tasks of a name with a concurrency limit, and how many of its `parked` tasks wait for a limit
-    /// instead of a worker. An unused rate delays none.
+    /// Returns the number of running tasks of a name with a concurrency limit, and how many of its `parked` tasks wait
+    /// for a limit instead of a worker. An unused rate delays none.
     pub(crate) fn running_and_throttled(&self, name: &str, parked: u64) -> (u64, u64) {
         let Some(rules) = self.rules(name) else { return (0, 0) };
         let has_used_rate = rules.rate.is_some_and(|rate| rate.is_in_use(self.usage(rules), self.now));
@@ -277,8 +278,8 @@ impl TaskLimits {
         Ok(turns)
     }
 
-    /// Returns up to `slots` tasks of the next groups of a priority, one of each group in turn. If there are more slots than
-    /// groups, the rotation repeats. A group whose tasks run in batches gets one whole batch instead.
+    /// Returns up to `slots` tasks of the next groups of a priority, one of each group in turn. If there are more slots
+    /// than groups, the rotation repeats. A group whose tasks run in batches gets one whole batch instead.
     pub(crate) fn next_round(
         &mut self,
         txn: &mut QueueTxn<'_>,

@@ -1,8 +1,8 @@
 //! The limits of a queue, of its task names and of their groups. Most files have a counterpart in `redis/lua/limits/`.
 //!
-//! A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that may not
-//! start is *parked* in its lane, so that it blocks no other task. A task with a group or a limit is parked as soon as it is
-//! ready. `task_format.rs` defines the *place* by which a lane is ordered.
+//! A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that
+//! may not start is *parked* in its lane, so that it blocks no other task. A task with a group or a limit is parked as
+//! soon as it is ready. `task_format.rs` defines the *place* by which a lane is ordered.
 
 mod config;
 mod cooldowns;

@@ -1,7 +1,7 @@
 //! The parked tasks of each lane. They wait for a limit, for their group to be served, or for a worker that knows them.
 //!
-//! A parked task stays `queued`, but the bit [`PARKED`] in its key sorts it after all other ready tasks. The table `parked`
-//! finds it by its lane.
+//! A parked task stays `queued`, but the bit [`PARKED`] in its key sorts it after all other ready tasks. The table
+//! `parked` finds it by its lane.
 
 use std::ops::RangeInclusive;
 
@@ -72,8 +72,8 @@ pub(super) fn any(conn: &Connection, queue: i64, lane: &str) -> JobResult<bool> 
     conn.exists("SELECT 1 FROM parked WHERE queue = ?1 AND lane = ?2", params![queue, lane])
 }
 
-/// Returns the place of a task in the lane of its group. Groups have no rank 0, so a task with that rank goes to the front of its
-/// priority instead: it gets a number below [`FIRST_SEQUENCE`].
+/// Returns the place of a task in the lane of its group. Groups have no rank 0, so a task with that rank goes to the
+/// front of its priority instead: it gets a number below [`FIRST_SEQUENCE`].
 fn place_in_group(head: &Head, wanted: i64) -> i64 {
     if wanted <= SEQUENCE_MASK { place(head.priority, wanted % FIRST_SEQUENCE) } else { wanted }
 }

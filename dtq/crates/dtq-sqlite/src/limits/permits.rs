@@ -1,5 +1,5 @@
-//! Concurrency limits of task names and groups. Permits are not stored: a claim counts the running tasks of each lane, so
-//! the counts cannot drift.
+//! Concurrency limits of task names and groups. Permits are not stored: a claim counts the running tasks of each lane,
+//! so the counts cannot drift.
 
 use std::collections::HashMap;
 

@@ -1,7 +1,7 @@
 //! Rate limits, with the generic cell rate algorithm (GCRA, ITU-T Recommendation I.371).
 //!
-//! [`Rate`] has the arithmetic. The [`RateUsage`] of a limit is in the columns `tat`, `rate_used_at` and `rate_interval` of
-//! `queue_states`, `limits` and `group_rates`.
+//! [`Rate`] has the arithmetic. The [`RateUsage`] of a limit is in the columns `tat`, `rate_used_at` and
+//! `rate_interval` of `queue_states`, `limits` and `group_rates`.
 
 use dtq_core::types::{Rate, RateUsage, Timestamp};
 use rusqlite::params;
@@ -11,7 +11,8 @@ use crate::database::row::Row;
 use crate::errors::JobResult;
 use crate::transaction::QueueTxn;
 
-/// Reads the columns `tat, rate_used_at, rate_interval`, which begin at `first`. They are null for a group without starts.
+/// Reads the columns `tat, rate_used_at, rate_interval`, which begin at `first`. They are null for a group without
+/// starts.
 pub(crate) fn usage_at(row: &Row<'_>, first: usize) -> JobResult<RateUsage> {
     let number = |column| row.get::<Option<i64>>(column).map(Option::unwrap_or_default);
     Ok(RateUsage {

@@ -1,8 +1,8 @@
 //! Serves groups round-robin, so that one group's backlog cannot starve the others.
 //!
-//! The table `round_robin` has a *rotation* for each priority, in the order of `next_start` and `sequence`. The first group with a
-//! free permit is served next. A group that joins or has started a task moves to the back: its `next_start` becomes the current
-//! time, or a later one if its rate or a cooldown requires that.
+//! The table `round_robin` has a *rotation* for each priority, in the order of `next_start` and `sequence`. The first
+//! group with a free permit is served next. A group that joins or has started a task moves to the back: its
+//! `next_start` becomes the current time, or a later one if its rate or a cooldown requires that.
 //!
 //! That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits.
 //! A turn that is deferred keeps its `sequence`, so that it precedes the one that has used up the rate. If times may be
@@ -161,7 +161,8 @@ impl QueueTxn<'_> {
         GroupState::load(self.conn, self.queue.id, rules, group)
     }
 
-    /// Moves a group to the back of a rotation. `open_turn`: the worker that lacks tasks for its batch, and their number.
+    /// Moves a group to the back of a rotation. `open_turn`: the worker that lacks tasks for its batch, and their
+    /// number.
     pub(super) fn move_to_back(
         &mut self,
         rotation: Rotation<'_>,

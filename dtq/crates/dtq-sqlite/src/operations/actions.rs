@@ -103,7 +103,8 @@ fn act_on_task(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target)
     Ok(Reply { outcome: ActionOutcome::Done, has_changed: true })
 }
 
-/// Cancels an unfinished task, or requests the cancellation of a running task or a workflow. The record keeps the first reason.
+/// Cancels an unfinished task, or requests the cancellation of a running task or a workflow. The record keeps the first
+/// reason.
 /// `force`: a workflow ends without compensation.
 pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force: bool) -> JobResult<Reply> {
     let reason = Failure::new(ErrorKind::Cancelled, reason);
@@ -142,7 +143,8 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
     } else if head.status == Status::Running {
         txn.set_flags(head.seq, TaskFlags::INTERRUPTED)?;
     } else if is_first_request {
-        // It is already queued. This gives it a key from `CANCELLED` on, which is claimed even while the queue is paused.
+        // It is already queued. This gives it a key from `CANCELLED` on, which is claimed even while the queue is
+        // paused.
         txn.make_ready(&head, head.attempt, head.settled, txn.now)?;
     }
     if is_first_request || force {

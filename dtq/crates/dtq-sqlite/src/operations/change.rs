@@ -1,4 +1,5 @@
-//! Changes the priority, the attempt limit or the due time of a task in the backlog. `TaskAction::Change` states the rules.
+//! Changes the priority, the attempt limit or the due time of a task in the backlog. `TaskAction::Change` states the
+//! rules.
 
 use dtq_core::store::{ActionOutcome, ChangeRefusal, CheckedChanges};
 use dtq_core::types::{Status, Timestamp, attempt_limit};

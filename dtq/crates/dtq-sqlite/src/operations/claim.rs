@@ -45,8 +45,8 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
         });
     }
 
-    // The phases follow the order of `TaskStore::claim`. Whatever makes a task ready precedes `start_tasks`, so that this claim can
-    // start it. Expiring and reclaiming can end steps, so their workflows are woken after each.
+    // The phases follow the order of `TaskStore::claim`. Whatever makes a task ready precedes `start_tasks`, so that
+    // this claim can start it. Expiring and reclaiming can end steps, so their workflows are woken after each.
     let needs_upkeep = needs_upkeep(&queue_txn)?;
     if needs_upkeep {
         expire_ready(&mut queue_txn)?;
@@ -88,14 +88,15 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
     })
 }
 
-/// Wakes the workflows of the steps that the claim has ended. They may be in other queues, so this borrows the claim's queue again.
+/// Wakes the workflows of the steps that the claim has ended. They may be in other queues, so this borrows the claim's
+/// queue again.
 fn wake_workflows<'t>(txn: &'t mut Txn<'_>, claim: &Claim) -> JobResult<QueueTxn<'t>> {
     steps::wake_workflows(txn)?;
     txn.queue_or_create(&claim.queue)
 }
 
-/// Returns true if a ready task has expired, a task is due, a lease has expired, or a suspect is waiting. Most claims find
-/// none of these, so one statement checks for all of them.
+/// Returns true if a ready task has expired, a task is due, a lease has expired, or a suspect is waiting. Most claims
+/// find none of these, so one statement checks for all of them.
 fn needs_upkeep(txn: &QueueTxn<'_>) -> JobResult<bool> {
     if txn.queue.state.counts.unfinished() == 0 {
         return Ok(false);
@@ -122,7 +123,8 @@ fn needs_upkeep(txn: &QueueTxn<'_>) -> JobResult<bool> {
     txn.conn.exists(sql, params)
 }
 
-/// Starts a suspect, then other ready tasks, as far as the limits of the queue permit. Returns true if suspects are waiting.
+/// Starts a suspect, then other ready tasks, as far as the limits of the queue permit. Returns true if suspects are
+/// waiting.
 fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>, may_have_suspects: bool) -> JobResult<bool> {
     let had_more = claimed.more;
     let redelivered = claimed.deliveries.len();
@@ -157,8 +159,8 @@ fn expire_ready(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     Ok(())
 }
 
-/// Promotes due tasks, earliest first. Takes a batch of each status, so that a retry does not wait for a backlog of delayed
-/// tasks.
+/// Promotes due tasks, earliest first. Takes a batch of each status, so that a retry does not wait for a backlog of
+/// delayed tasks.
 fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     let mut due = Vec::new();
     let mut may_have_more = false;

@@ -1,5 +1,5 @@
-//! Deletes finished tasks, receipts and records of work that is done at most once after their retention, a few at a time, and
-//! returns unused pages to the file system.
+//! Deletes finished tasks, receipts and records of work that is done at most once after their retention, a few at a
+//! time, and returns unused pages to the file system.
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ const EXPIRING: [(&str, &str, &str); 6] = [
 
 impl QueueTxn<'_> {
     /// Deletes up to [`BATCH`] expired rows of each kind, and shrinks the file. Runs once a second, and in each
-    /// transaction while more is left, so that deleting keeps pace with finishing. If this sweep left work, returns the time
-    /// until the next one.
+    /// transaction while more is left, so that deleting keeps pace with finishing. If this sweep left work, returns the
+    /// time until the next one.
     pub(super) fn sweep_expired(&mut self) -> JobResult<Option<Duration>> {
         if lock(&self.shared.cleanup_pauses).get(&self.queue.id).is_some_and(|pause| pause.contains(&self.now)) {
             return Ok(None);

@@ -1,7 +1,8 @@
 //! Restarts waits after the clock was set back.
 //!
 //! The store keeps the length of each wait beside its end. A wait with more time left than its length began in the
-//! future, so it begins again now. This never shortens a wait, however often and in whichever direction the clock changes.
+//! future, so it begins again now. This never shortens a wait, however often and in whichever direction the clock
+//! changes.
 
 use dtq_core::store::DECLARATION_TTL;
 use dtq_core::types::Status;

@@ -1,4 +1,5 @@
-//! The limits in the manifests of workers. The strictest apply, see [`WorkerStore::declare`](dtq_core::store::WorkerStore::declare).
+//! The limits in the manifests of workers. The strictest apply, see
+//! [`WorkerStore::declare`](dtq_core::store::WorkerStore::declare).
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,8 @@ pub(super) fn set(txn: &mut Txn<'_>, queue: &QueueName, hash: &str, own: Option<
         "UPDATE declared_limits SET declared_at = ?2 WHERE queue = ?1 AND declared_at > ?2",
         params![name, now],
     )?;
-    // Expiry is measured at this manifest's previous declaration, so that an outage of the store does not expire the others.
+    // Expiry is measured at this manifest's previous declaration, so that an outage of the store does not expire the
+    // others.
     let sql = "SELECT declared_at FROM declared_limits WHERE queue = ?1 AND manifest = ?2";
     let previous: i64 = txn.conn.query_optional(sql, [name, hash], |row| row.get(0))?.unwrap_or(now);
     let sql = "DELETE FROM declared_limits WHERE queue = ?1 AND (manifest = ?2 OR declared_at <= ?3)";

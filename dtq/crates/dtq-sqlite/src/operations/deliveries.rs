@@ -17,7 +17,8 @@ use crate::transaction::QueueTxn;
 pub(super) struct Deliveries<'a> {
     pub(super) claim: &'a Claim,
     pub(super) max: usize,
-    /// The grant number that this claim's leases share. Assigned with the first grant, so that an idle claim writes nothing.
+    /// The grant number that this claim's leases share. Assigned with the first grant, so that an idle claim writes
+    /// nothing.
     grant: Option<i64>,
     /// The row number of the worker, read with the first grant.
     worker: Option<i64>,
@@ -77,7 +78,8 @@ impl<'a> Deliveries<'a> {
         self.exceeds_quota(name) || self.claim.unknown.iter().any(|other| other == name)
     }
 
-    /// Reduces the number of free slots to what the concurrency limit and the rate of the queue permit. Returns true if there are now fewer.
+    /// Reduces the number of free slots to what the concurrency limit and the rate of the queue permit. Returns true if
+    /// there are now fewer.
     pub(super) fn limit_to(&mut self, permitted: Option<u64>) -> bool {
         let Some(permitted) = permitted else { return false };
         let permitted = usize::try_from(permitted).unwrap_or(usize::MAX);

@@ -79,7 +79,8 @@ fn page(view: &View<'_>, query: &EventQuery) -> JobResult<EventPage> {
 
 /// Returns enough rows of a log for `count` events after a position.
 fn batches_after(view: &View<'_>, log: i64, position: i64, count: usize) -> JobResult<Vec<Batch>> {
-    // The innermost query finds the first row. The range ends at the row `count` events later, or at the end of the log.
+    // The innermost query finds the first row. The range ends at the row `count` events later, or at the end of the
+    // log.
     let sql = "SELECT seq, upto, at, batch FROM events WHERE queue = ?1 AND upto > ?2 AND upto <= coalesce(
                    (SELECT upto FROM events WHERE queue = ?1
                     AND upto >= ?3 + (SELECT upto FROM events WHERE queue = ?1 AND upto > ?2 ORDER BY upto LIMIT 1)

@@ -1,5 +1,5 @@
-//! A [kept step](KeptStep) is a finished task whose record outlives its retention, because a requeue of its workflow may
-//! need it. Workers check these steps periodically. Their rows in `parents` have the time of their next check.
+//! A [kept step](KeptStep) is a finished task whose record outlives its retention, because a requeue of its workflow
+//! may need it. Workers check these steps periodically. Their rows in `parents` have the time of their next check.
 
 use dtq_core::store::{BATCH, KeptStep};
 use dtq_core::types::{QueueName, Status, Timestamp};

@@ -22,8 +22,8 @@ impl QueueTxn<'_> {
         self.conn.execute(sql, params![self.queue.id, name, group, self.id_text(id)])
     }
 
-    /// Keeps the latest call for the key of a task until `keep_until`, and while the key has unfinished tasks. Called when the task
-    /// has left its ordered group.
+    /// Keeps the latest call for the key of a task until `keep_until`, and while the key has unfinished tasks. Called
+    /// when the task has left its ordered group.
     pub(super) fn keep_latest_call(&self, seq: i64, keep_until: i64) -> JobResult<()> {
         let Some(OrderedGroup { name, group }) = self.merging_group_of(seq)? else { return Ok(()) };
         let sql = "UPDATE latest_calls SET expires_at = max(expires_at, ?4), is_open = EXISTS

@@ -99,7 +99,8 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
     Ok(page)
 }
 
-/// Returns the [group](TaskQuery::group) of a query if it is small enough to be read through the index `tasks_of_group`.
+/// Returns the [group](TaskQuery::group) of a query if it is small enough to be read through the index
+/// `tasks_of_group`.
 fn small_group<'a>(view: &View<'_>, query: &'a TaskQuery) -> JobResult<Option<&'a str>> {
     let Some(group) = &query.group else { return Ok(None) };
     let sql = "SELECT 1 FROM tasks WHERE grp || '' = ?1 AND grp IS NOT NULL LIMIT 1 OFFSET ?2 - 1";

@@ -1,6 +1,7 @@
 //! `declare`, `withdraw`, `definitions`: the manifests of workers.
 //!
-//! If workers disagree on a definition or a schedule, the newest one wins. A worker's *stamp* is the time of its first declaration.
+//! If workers disagree on a definition or a schedule, the newest one wins. A worker's *stamp* is the time of its first
+//! declaration.
 
 use std::collections::BTreeMap;
 

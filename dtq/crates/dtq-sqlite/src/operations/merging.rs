@@ -1,5 +1,5 @@
-//! Unique keys that merge calls. Their tasks form an ordered group (see `order.rs`) of at most two: one that has started, and its
-//! *successor*. `TaskStore::enqueue` and `TaskStore::settle` state the rules.
+//! Unique keys that merge calls. Their tasks form an ordered group (see `order.rs`) of at most two: one that has
+//! started, and its *successor*. `TaskStore::enqueue` and `TaskStore::settle` state the rules.
 
 use std::time::Duration;
 
@@ -46,7 +46,8 @@ impl QueueTxn<'_> {
         Ok(first.filter(|first| first.seq != last.seq && is_changeable(first) && !first.flags.is_workflow()))
     }
 
-    /// Merges a call into one task. Returns true if the task continues from its checkpoint, so that the call needs a successor.
+    /// Merges a call into one task. Returns true if the task continues from its checkpoint, so that the call needs a
+    /// successor.
     fn merge_into(&mut self, mut head: Head, call: &NewTask) -> JobResult<bool> {
         let continues = self.continues(&head, &call.payload)?;
         let due = if continues { None } else { self.merged_due_time(&head, call) };
@@ -89,8 +90,8 @@ impl QueueTxn<'_> {
         Ok(head.flags.has_checkpoint() && !self.differs(head.id(), payload)?)
     }
 
-    /// Returns true if a task has a checkpoint and the same arguments as its successor, and so is not superseded. It then gets the
-    /// successor's payload, whose secrets are newer.
+    /// Returns true if a task has a checkpoint and the same arguments as its successor, and so is not superseded. It
+    /// then gets the successor's payload, whose secrets are newer.
     pub(super) fn continue_before(&self, head: &Head, successor: &Head) -> JobResult<bool> {
         if !head.flags.has_checkpoint() {
             return Ok(false);
@@ -124,8 +125,8 @@ impl QueueTxn<'_> {
         self.conn.execute(sql, params![head.seq, group, TaskFlags::GROUPED.bits(), grouped])
     }
 
-    /// Returns the task that supersedes a running one if its attempt does not succeed. If the time to live of that task has
-    /// ended, it expires now, so that no call revives it while the earlier one waits, too.
+    /// Returns the task that supersedes a running one if its attempt does not succeed. If the time to live of that task
+    /// has ended, it expires now, so that no call revives it while the earlier one waits, too.
     pub(super) fn successor(&mut self, head: &Head) -> JobResult<Option<Head>> {
         if !head.flags.merges_calls() || head.flags.is_workflow() || head.cancel_reason.is_some() {
             return Ok(None);
@@ -143,8 +144,8 @@ impl QueueTxn<'_> {
 
     /// Ends a running task, and lets its successor take over. `transition` is how the attempt has ended.
     ///
-    /// The successor inherits the failure, the crash count, a higher priority and a later expiry. If the task would have
-    /// been retried, the successor also continues its attempt numbers and its backoff.
+    /// The successor inherits the failure, the crash count, a higher priority and a later expiry. If the task would
+    /// have been retried, the successor also continues its attempt numbers and its backoff.
     pub(super) fn supersede(
         &mut self,
         head: &Head,
@@ -206,7 +207,8 @@ impl QueueTxn<'_> {
         self.finish_as_superseded(&head, &successor_id, settled)
     }
 
-    /// Cuts the backoff of a retrying task if a call changes its arguments. Returns the due time of the task, whatever its expiry.
+    /// Cuts the backoff of a retrying task if a call changes its arguments. Returns the due time of the task, whatever
+    /// its expiry.
     fn update_backoff(&self, head: &Head, call: &NewTask) -> JobResult<Timestamp> {
         let own = self.full_due_time(head)?;
         if head.status == Status::Retrying
@@ -225,7 +227,8 @@ impl QueueTxn<'_> {
         Ok(own)
     }
 
-    /// Returns the due time of a task, even if it is a retry that would have expired first. A call may extend its time to live.
+    /// Returns the due time of a task, even if it is a retry that would have expired first. A call may extend its time
+    /// to live.
     fn full_due_time(&self, head: &Head) -> JobResult<Timestamp> {
         let due = Timestamp::from_millis(head.key);
         if head.status != Status::Retrying || head.expires_at() != Some(due) {
@@ -235,7 +238,8 @@ impl QueueTxn<'_> {
         Ok(head.started_at.plus(Duration::from_millis(self.conn.query_one(sql, [head.seq], |row| row.get(0))?)))
     }
 
-    /// Returns when a task that is not retrying is due. If it expires first, its key has only the expiry, and this returns `MAX`.
+    /// Returns when a task that is not retrying is due. If it expires first, its key has only the expiry, and this
+    /// returns `MAX`.
     fn own_due_time(&self, head: &Head) -> Timestamp {
         let due = Timestamp::from_millis(head.key);
         match head.status {
@@ -278,8 +282,8 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Replaces a task's time to live unless the new one ends earlier, and returns whether it did. `ttl` is a length and a start, or
-    /// `None` for no expiry.
+    /// Replaces a task's time to live unless the new one ends earlier, and returns whether it did. `ttl` is a length
+    /// and a start, or `None` for no expiry.
     fn extend_ttl(&self, head: &mut Head, ttl: Option<(Duration, Timestamp)>) -> JobResult<bool> {
         let is_later = head.expires_at().is_some_and(|own| ttl.is_none_or(|(ttl, from)| from.plus(ttl) >= own));
         if is_later {

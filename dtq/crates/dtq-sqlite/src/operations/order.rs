@@ -1,9 +1,10 @@
-//! Ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are `waiting`, so no
-//! retry, release or reclaim can change the order.
+//! Ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are
+//! `waiting`, so no retry, release or reclaim can change the order.
 //!
 //! The tasks with a unique key that merges calls form such a group, too.
 //!
-//! With `OnDeadLetter::Hold`, a dead letter keeps its position and *holds* the group until it is requeued, discarded or deleted.
+//! With `OnDeadLetter::Hold`, a dead letter keeps its position and *holds* the group until it is requeued, discarded or
+//! deleted.
 
 use std::collections::BTreeMap;
 
@@ -118,8 +119,8 @@ impl QueueTxn<'_> {
         firsts.iter().try_for_each(|head| self.start_if_first(head.seq))
     }
 
-    /// Makes a waiting task ready if no other precedes it. A task whose time to live has ended is left to the next promotion, so that
-    /// one transition does not expire a whole group.
+    /// Makes a waiting task ready if no other precedes it. A task whose time to live has ended is left to the next
+    /// promotion, so that one transition does not expire a whole group.
     pub(super) fn start_if_first(&mut self, seq: i64) -> JobResult<()> {
         let Some(head) = self.by_row(seq)? else { return Ok(()) };
         if head.waits_for_group() && !head.expired(self.now) && self.is_first(seq)? {

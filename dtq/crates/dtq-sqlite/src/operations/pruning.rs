@@ -1,5 +1,6 @@
-//! `prune`: deletes the records of finished tasks before their retention ends. `queue_states.retained` is their total size.
-//! A scan starts at the key `queue_states.prune_from`, because many records that may not be pruned can come first.
+//! `prune`: deletes the records of finished tasks before their retention ends. `queue_states.retained` is their total
+//! size. A scan starts at the key `queue_states.prune_from`, because many records that may not be pruned can come
+//! first.
 
 use std::time::Duration;
 
@@ -29,13 +30,15 @@ const STATUSES: [i64; 4] = [
     status_code(Status::Expired),
 ];
 
-/// Returns the flags that together protect a record with this status. A workflow may need a child workflow that did not succeed.
+/// Returns the flags that together protect a record with this status. A workflow may need a child workflow that did not
+/// succeed.
 fn needed_flags(status: i64) -> i64 {
     // -1 has all bits set, so it matches no task.
     if status == status_code(Status::Succeeded) { -1 } else { (TaskFlags::STEP | TaskFlags::STARTED).bits() }
 }
 
-/// Returns the bytes that pruning a record frees, or `None` if it may not be pruned. [`next_records`] has the same conditions.
+/// Returns the bytes that pruning a record frees, or `None` if it may not be pruned. [`next_records`] has the same
+/// conditions.
 fn freed_bytes(head: &Head) -> Option<u64> {
     let status = status_code(head.status);
     let is_needed = head.flags.bits() & needed_flags(status) == needed_flags(status);

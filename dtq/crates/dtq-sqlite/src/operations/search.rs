@@ -42,7 +42,8 @@ fn select<T>(
         ListOrder::OldestFirst => (">", "ASC", i64::MIN),
         ListOrder::NewestFirst => ("<", "DESC", i64::MAX),
     };
-    // A plus sign keeps the planner from using an index for its column. The key of a finished task is the end of its retention.
+    // A plus sign keeps the planner from using an index for its column. The key of a finished task is the end of its
+    // retention.
     let sql = format!(
         "SELECT {columns} FROM tasks
          WHERE {} AND +queue = (SELECT id FROM queues WHERE name = ?1) AND (?2 IS NULL OR name = ?2) AND (?3 IS NULL OR grp = ?3)

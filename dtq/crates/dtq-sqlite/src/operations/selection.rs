@@ -1,10 +1,11 @@
-//! Chooses the tasks of a claim, in the order that `TaskStore::claim` states. It reads a window of candidates at a time.
+//! Chooses the tasks of a claim, in the order that `TaskStore::claim` states. It reads a window of candidates at a
+//! time.
 //!
-//! Each priority has two *sides*, which share the slots. Tasks with a group come from the round-robin. Tasks without one
-//! come from the lanes of their names and from the unparked tasks, merged in the order of their places.
+//! Each priority has two *sides*, which share the slots. Tasks with a group come from the round-robin. Tasks without
+//! one come from the lanes of their names and from the unparked tasks, merged in the order of their places.
 //!
-//! A *skip* is a candidate that the claim parks or ends instead of starting it. Skips are bounded, so that a claim never
-//! holds the write lock for long.
+//! A *skip* is a candidate that the claim parks or ends instead of starting it. Skips are bounded, so that a claim
+//! never holds the write lock for long.
 
 use dtq_core::store::BATCH;
 use dtq_core::types::Priority;
@@ -121,7 +122,8 @@ impl Selection<'_, '_> {
     /// Starts the tasks without a group up to a place. Returns false if the claim is full before that is done.
     fn start_ungrouped(&mut self, txn: &mut QueueTxn<'_>, last: i64) -> JobResult<bool> {
         loop {
-            // One more than fits, to find out whether more tasks are ready. After skipping some, more are likely to follow.
+            // One more than fits, to find out whether more tasks are ready. After skipping some, more are likely to
+            // follow.
             let expected_skips = self.skips_left.min(BATCH - self.skips_left);
             let wanted = self.claimed.free_slots() + 1 + expected_skips;
             let mut window = self.limits.first_parked(txn.conn, last, wanted, &|name| self.claimed.skips(name))?;
@@ -164,7 +166,8 @@ impl Selection<'_, '_> {
                     has_ended = true;
                     self.skips_left -= skip_cost;
                     txn.finish(head, &end)?;
-                    // An ended task does not use the turn of its group, unless so many have ended that others would wait.
+                    // An ended task does not use the turn of its group, unless so many have ended that others would
+                    // wait.
                     if self.skips_left == 0 {
                         self.limits.end_turn(txn, &task)?;
                     }

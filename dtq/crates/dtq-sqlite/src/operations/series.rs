@@ -9,7 +9,8 @@ use serde_json::Value;
 use crate::errors::JobResult;
 use crate::transaction::{Txn, View};
 
-/// Merges a measurement into the current points. Also deletes expired points of any queue, faster than it adds new ones.
+/// Merges a measurement into the current points. Also deletes expired points of any queue, faster than it adds new
+/// ones.
 pub(super) fn add(txn: &mut Txn<'_>, queue: &QueueName, measurement: &Measurement) -> JobResult<()> {
     let additions = point_text::additions(measurement);
     let sql = "DELETE FROM series WHERE (queue, span, task, at) IN
@@ -59,7 +60,8 @@ pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> JobResult<StoredPoin
 }
 
 pub(super) fn try_lock_sampling(txn: &mut Txn<'_>) -> JobResult<Option<Timestamp>> {
-    // The intervals of the `Hour` span are minutes. `<>` instead of `<` lets sampling continue after the clock was set back.
+    // The intervals of the `Hour` span are minutes. `<>` instead of `<` lets sampling continue after the clock was set
+    // back.
     let minute = SeriesSpan::Hour.interval_start(txn.now, 0).as_millis();
     let changed = txn.conn.count_changes("UPDATE sampled SET at = ?1 WHERE at <> ?1", [minute])?;
     Ok(if changed > 0 { Some(txn.now) } else { None })

@@ -149,8 +149,8 @@ pub(super) struct StepRow {
     pub(super) size: usize,
 }
 
-/// Returns a workflow's unfinished steps with these numbers, or all. The running ones come last, so that no others start in their
-/// slots.
+/// Returns a workflow's unfinished steps with these numbers, or all. The running ones come last, so that no others
+/// start in their slots.
 pub(super) fn rows(view: &View<'_>, workflow: &TaskId, numbers: Option<&[u32]>) -> JobResult<Vec<StepRow>> {
     let workflow = LocalId::of(workflow).seq;
     let ranges =
@@ -245,8 +245,8 @@ fn failure_stage(head: &Head, status: Status, error: Option<ErrorKind>) -> Optio
 }
 
 impl QueueTxn<'_> {
-    /// Cancels one of the steps that wait for a task. The step drops the task, unless somebody else needs it or has already dropped it.
-    /// Returns true if the caller must now cancel the task.
+    /// Cancels one of the steps that wait for a task. The step drops the task, unless somebody else needs it or has
+    /// already dropped it. Returns true if the caller must now cancel the task.
     fn drop_step(
         &mut self,
         task: i64,
@@ -325,7 +325,8 @@ impl QueueTxn<'_> {
         self.make_ready(&Head { cancel_reason: None, ..head.clone() }, head.attempt, settled, self.now)
     }
 
-    /// Continues a reopened step with its [previous](WorkflowStep::previous) task. Returns false if it needs a new task.
+    /// Continues a reopened step with its [previous](WorkflowStep::previous) task. Returns false if it needs a new
+    /// task.
     fn continue_previous(&mut self, call: &NewTask, step: &WorkflowStep, head: &Head) -> JobResult<bool> {
         if !head.status.is_unsuccessful() {
             self.share(step, head)?;

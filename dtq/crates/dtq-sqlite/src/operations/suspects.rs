@@ -70,8 +70,8 @@ struct Suspect {
     name: String,
 }
 
-/// Returns the first suspect that the worker can run and the limits permit. Examines up to [`BATCH`] suspects. If none of them may
-/// start, the next claim continues after them.
+/// Returns the first suspect that the worker can run and the limits permit. Examines up to [`BATCH`] suspects. If none
+/// of them may start, the next claim continues after them.
 fn first_permitted(
     txn: &mut QueueTxn<'_>,
     limits: &TaskLimits,

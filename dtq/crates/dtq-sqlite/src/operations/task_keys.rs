@@ -73,7 +73,8 @@ impl KeyOwner {
 }
 
 impl QueueTxn<'_> {
-    /// Returns the owner of a task name's key, and the owning task if that still exists. Returns `None` if the key is free.
+    /// Returns the owner of a task name's key, and the owning task if that still exists. Returns `None` if the key is
+    /// free.
     pub(super) fn owner_for(&self, name: &str, kind: Kind, key: &str) -> JobResult<Option<(KeyOwner, Option<Head>)>> {
         self.owner(kind, &scoped(name, key))
     }

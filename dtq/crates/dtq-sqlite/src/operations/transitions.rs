@@ -393,8 +393,8 @@ impl QueueTxn<'_> {
 
     /// Deletes a task that has just ended without retention.
     fn remove(&mut self, head: &Head) -> JobResult<()> {
-        // Only failed attempts are recorded. After one, the attempt number has increased or the task is retrying, unless a
-        // service refused a call, or a workflow has made progress since.
+        // Only failed attempts are recorded. After one, the attempt number has increased or the task is retrying,
+        // unless a service refused a call, or a workflow has made progress since.
         let may_have_attempts = head.attempt > 1
             || head.status == Status::Retrying
             || head.was_requeued()
@@ -430,7 +430,8 @@ impl QueueTxn<'_> {
         let is_running = head.status == Status::Running;
         let started_at = if is_running { head.started_at } else { self.now };
 
-        // Repeated postponements must not displace the other failures, so only the first and the latest of a series stay.
+        // Repeated postponements must not displace the other failures, so only the first and the latest of a series
+        // stay.
         if failure.kind.postpones() {
             let sql = "DELETE FROM attempts AS last WHERE task = ?1 AND kind = ?2
                        AND n = (SELECT max(n) FROM attempts WHERE task = ?1)

@@ -57,8 +57,8 @@ impl SqliteStore {
     }
 }
 
-/// Returns for each queue the time until a claim has work. Unlike a wait, this includes the checks for dead workers and suspects,
-/// because the caller may not have claimed from the queue lately.
+/// Returns for each queue the time until a claim has work. Unlike a wait, this includes the checks for dead workers and
+/// suspects, because the caller may not have claimed from the queue lately.
 pub(super) fn next_work(view: &View<'_>, query: &WorkQuery) -> JobResult<Vec<Option<Duration>>> {
     let of_queue = |name| {
         let Some(queue) = Queue::load(view.conn, name)? else { return Ok(None) };

@@ -91,8 +91,8 @@ fn start_worker(txn: &mut Txn<'_>, worker: &WorkerInfo) -> JobResult<i64> {
     Ok(seq)
 }
 
-/// Records that a version of the program has started. Skips the latest recorded version, and any that this worker or a live one has
-/// already reported.
+/// Records that a version of the program has started. Skips the latest recorded version, and any that this worker or a
+/// live one has already reported.
 fn record_version(txn: &Txn<'_>, worker: i64, version: &str) -> JobResult<()> {
     let sql = "INSERT INTO versions (name, since) SELECT ?1, ?2
                WHERE ?1 IS NOT (SELECT name FROM versions ORDER BY seq DESC LIMIT 1)
@@ -109,7 +109,8 @@ fn versions(view: &View<'_>) -> JobResult<Vec<ProgramVersion>> {
     view.conn.query_all("SELECT name, since FROM versions ORDER BY seq", (), read)
 }
 
-/// Deletes the rows of inactive workers, unless a task's record still names them (`named_until`, set by [`keep_until`]).
+/// Deletes the rows of inactive workers, unless a task's record still names them (`named_until`, set by
+/// [`keep_until`]).
 fn delete_old(conn: &Connection, now: i64) -> JobResult<()> {
     let sql = "DELETE FROM workers WHERE active_at <= ?1 AND named_until <= ?2";
     conn.execute(sql, [now.saturating_sub(millis(WORKER_RETENTION)), now])

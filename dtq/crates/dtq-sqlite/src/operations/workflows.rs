@@ -1,12 +1,13 @@
 //! The history and the signals of workflows, and how they are suspended and resumed.
 //!
-//! An attempt reads the [`history`], appends its new commands with [`advance`], and ends with [`QueueTxn::suspend`]. These
-//! are separate transactions, so the worker sends back what it has read, and the store checks three things:
+//! An attempt reads the [`history`], appends its new commands with [`advance`], and ends with [`QueueTxn::suspend`].
+//! These are separate transactions, so the worker sends back what it has read, and the store checks three things:
 //!
 //! - [`Counters::writes`] reveals a repeated `advance`, which must not enqueue its steps twice.
-//! - [`Counters::wakes`] reveals a result or signal that arrived after the read. The workflow must not sleep through it.
-//! - The [`HistoryCursor`] reveals that the history was replaced, for example by a continue-as-new. It contains the random
-//!   *nonce* of the last entry that the worker has read.
+//! - [`Counters::wakes`] reveals a result or signal that arrived after the read. The workflow must not sleep through
+//!   it.
+//! - The [`HistoryCursor`] reveals that the history was replaced, for example by a continue-as-new. It contains the
+//!   random *nonce* of the last entry that the worker has read.
 
 use std::time::Duration;
 
@@ -57,7 +58,8 @@ impl Counters {
     }
 }
 
-/// Returns the cursor at a position, or at the end of a shorter history. Its fingerprint is the nonce of the entry before it.
+/// Returns the cursor at a position, or at the end of a shorter history. Its fingerprint is the nonce of the entry
+/// before it.
 fn cursor_at(conn: &Connection, workflow: i64, position: usize) -> JobResult<HistoryCursor> {
     let sql = "SELECT n + 1, nonce FROM history WHERE task = ?1 AND n < ?2 ORDER BY n DESC LIMIT 1";
     let read = |row: &Row<'_>| {
@@ -217,8 +219,8 @@ impl QueueTxn<'_> {
         self.conn.execute(sql, params![workflow, at.as_millis(), entry])
     }
 
-    /// Replaces the first `count` entries of a history, which the worker has read, with `first` and the entries of `new`.
-    /// Entries that have arrived since then follow. All get new nonces, which invalidates earlier cursors.
+    /// Replaces the first `count` entries of a history, which the worker has read, with `first` and the entries of
+    /// `new`. Entries that have arrived since then follow. All get new nonces, which invalidates earlier cursors.
     fn replace_history(&self, workflow: i64, count: usize, first: &HistoryEntry, new: &Replacement) -> JobResult<()> {
         let later = entries_from(self.conn, workflow, count)?;
         self.conn.execute("DELETE FROM history WHERE task = ?1", [workflow])?;
@@ -258,7 +260,8 @@ impl QueueTxn<'_> {
         self.set_timer(head, Some(now))
     }
 
-    /// Suspends a workflow. If a result or a signal has arrived since its worker read the history, it is due at once instead.
+    /// Suspends a workflow. If a result or a signal has arrived since its worker read the history, it is due at once
+    /// instead.
     pub(super) fn suspend(&mut self, head: &Head, suspension: &Suspension, settled: i64) -> JobResult<Status> {
         let counters = Counters::read(self.conn, head.seq)?;
         let is_up_to_date = counters.wakes == suspension.wakes && counters.writes == suspension.writes;

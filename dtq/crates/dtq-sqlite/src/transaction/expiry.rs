@@ -18,8 +18,8 @@ macro_rules! expires_at {
     };
 }
 
-/// The queued tasks of the queue `?1` with a time to live, except reclaimed tasks and started workflows. The bound on `ttl_ms`
-/// prevents an overflow.
+/// The queued tasks of the queue `?1` with a time to live, except reclaimed tasks and started workflows. The bound on
+/// `ttl_ms` prevents an overflow.
 macro_rules! from_expiring {
     () => {
         " FROM tasks INDEXED BY tasks_by_expiry

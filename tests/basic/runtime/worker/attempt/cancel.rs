@@ -205,8 +205,8 @@ mod redis_only {
 
     use super::*;
 
-    /// Waiting for cancellations costs an idle worker no commands, and a worker with running tasks one command every ten
-    /// seconds.
+    /// Waiting for cancellations costs an idle worker no commands, and a worker with running tasks one command every
+    /// ten seconds.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn watching_for_cancellations_costs_an_idle_worker_nothing() {
         let w = World::redis().await;

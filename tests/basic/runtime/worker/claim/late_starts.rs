@@ -65,7 +65,8 @@ async fn run_async_task(fixture: &WorkerFixture<'_>, name: &str) {
     async_beside_a_rate::enqueue().queue(name).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
 }
 
-/// Lets four minutes pass while the threads are busy. Of 13 functions with a rate of one a minute, only one starts then.
+/// Lets four minutes pass while the threads are busy. Of 13 functions with a rate of one a minute, only one starts
+/// then.
 async fn assert_even_starts(fixture: &WorkerFixture<'_>, name: &str) {
     for _ in 0..4 {
         run_async_task(fixture, name).await;
@@ -216,8 +217,8 @@ fn pair_on_a_thread(#[state] probe: &Probe, #[each] numbers: Vec<u32>) {
     tokio::runtime::Handle::current().block_on(probe.gate());
 }
 
-/// Lets a worker claim two batches for its only thread, and calls `stop` while the second one waits. That batch starts only
-/// after the queue is resumed, and uses no attempt.
+/// Lets a worker claim two batches for its only thread, and calls `stop` while the second one waits. That batch starts
+/// only after the queue is resumed, and uses no attempt.
 async fn assert_waiting_batch_is_released(w: &World, stop: impl AsyncFnOnce()) {
     let fixture = WorkerFixture::new(w);
     let handles = pair_on_a_thread::enqueue_many(0..4).on(&fixture.client).await.unwrap();

@@ -77,7 +77,8 @@ mod redis_only {
 
     use super::*;
 
-    /// `redis_store/command_counts.rs` limits the commands of claims and settles. This test shows that a worker counts outside of them.
+    /// `redis_store/command_counts.rs` limits the commands of claims and settles. This test shows that a worker counts
+    /// outside of them.
     #[tokio::test]
     async fn counting_takes_no_command_for_each_task() {
         let w = World::redis().await;

@@ -34,8 +34,8 @@ async fn full_worker(fixture: &WorkerFixture<'_>, name: &str) -> SimulatedProces
     worker
 }
 
-/// Cuts off all workers that have free slots, for longer than their leases. Each of their tasks continues and is settled once,
-/// although it has only one attempt. Afterwards, they reclaim only the task of a worker that died.
+/// Cuts off all workers that have free slots, for longer than their leases. Each of their tasks continues and is
+/// settled once, although it has only one attempt. Afterwards, they reclaim only the task of a worker that died.
 async fn assert_outage_ends_no_attempt(fixture: &WorkerFixture<'_>, count: usize, begin: fn(&SimulatedProcess)) {
     let doomed = full_worker(fixture, "lost").await;
     let mut workers = Vec::new();

@@ -205,7 +205,8 @@ async fn a_suspect_gets_the_batch_permit_of_a_killed_worker(w: &World) {
     assert_eq!(fixture.probe.notes(), ["owner", "suspect"]);
 }
 
-/// Freezes a worker past its lease, and resumes it while a second one runs its task. Returns the second worker and the task.
+/// Freezes a worker past its lease, and resumes it while a second one runs its task. Returns the second worker and the
+/// task.
 async fn fenced_off(fixture: &WorkerFixture<'_>, fails_if_cancelled: bool) -> (SimulatedProcess, Handle<u32>) {
     let (old, task) = running(fixture, fails_if_cancelled).await;
     old.freeze();

@@ -20,7 +20,8 @@ pub fn variable(name: &str) -> String {
     std::env::var(name).unwrap()
 }
 
-/// Runs a worker with a relay, and prints the text of the first task that runs. That shows a row that was not rolled back.
+/// Runs a worker with a relay, and prints the text of the first task that runs. That shows a row that was not rolled
+/// back.
 pub async fn print_first_note<M: 'static>(pool: impl Database<M>) -> Result {
     let (sender, mut notes) = unbounded_channel::<String>();
     let mut app = App::new();
@@ -46,8 +47,8 @@ pub fn later() -> dtq::Call<note> {
     note::enqueue("later".into()).delay(10 * KEEP)
 }
 
-/// Runs a task with the store in its own database. It must enqueue [`later`] on a plain connection. Then it must cancel that task in
-/// a transaction, and complete with its id.
+/// Runs a task with the store in its own database. It must enqueue [`later`] on a plain connection. Then it must cancel
+/// that task in a transaction, and complete with its id.
 pub async fn run_in_own_database<T: dtq::Task<Output = TaskId>>(call: dtq::Call<T>) -> Result {
     let client = Client::connect(&variable("POSTGRES"))?;
     let mut app = App::new();

@@ -1,4 +1,5 @@
-//! A simulated worker with one slot. It claims, waits, renews, settles and sends heartbeats as a worker with default settings does.
+//! A simulated worker with one slot. It claims, waits, renews, settles and sends heartbeats as a worker with default
+//! settings does.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,7 @@
 //! The process of a contender: it enqueues the tasks of a scenario and runs them.
 //!
-//! All producers and workers share this process, but each has its own connections. The process reaches four checkpoints: before
-//! the first task, after the last enqueue, after the last run, and after the workers have stopped.
+//! All producers and workers share this process, but each has its own connections. The process reaches four
+//! checkpoints: before the first task, after the last enqueue, after the last run, and after the workers have stopped.
 
 mod mixed;
 mod timetable;

@@ -39,8 +39,8 @@ impl Endpoint for OnRedis {
         let mut storage = self.0.lock().await;
         storage.push_bulk(numbers.map(Charge::new).collect()).await?;
 
-        // apalis-redis 1.0.0 adds new tasks to its scheduled set, and a fetch fails if it has to move more than about 8,000 of
-        // them to the active list. So the producer moves each batch, which saves the worker that work.
+        // apalis-redis 1.0.0 adds new tasks to its scheduled set, and a fetch fails if it has to move more than about
+        // 8,000 of them to the active list. So the producer moves each batch, which saves the worker that work.
         let scheduled = storage.get_config().scheduled_jobs_set();
         let active = storage.get_config().active_jobs_list();
         let connection = storage.get_connection();

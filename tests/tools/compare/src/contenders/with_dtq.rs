@@ -95,8 +95,8 @@ pub(super) struct Dtq {
     config: WorkerConfig,
 }
 
-/// Enqueues a backlog and then one task of a small tenant. Reports the time from the start of the workers until any task has run, and
-/// until that one has.
+/// Enqueues a backlog and then one task of a small tenant. Reports the time from the start of the workers until any
+/// task has run, and until that one has.
 pub(super) async fn measure_first_starts(plan: &Plan) -> Result<()> {
     let producer = Dtq::connect(plan).await?;
     enqueue_backlog(&producer, plan.tasks).await?;

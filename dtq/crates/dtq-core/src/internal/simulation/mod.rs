@@ -1,7 +1,7 @@
 //! Runs workers, relays and an in-memory SQLite store on simulated time, for the project's own tests.
 //!
-//! A simulation is one paused Tokio runtime on one thread. Time jumps to the next timer whenever all tasks wait, and the seed
-//! decides all randomness, so a run can be repeated exactly. See docs/internals/simulated-time.md.
+//! A simulation is one paused Tokio runtime on one thread. Time jumps to the next timer whenever all tasks wait, and
+//! the seed decides all randomness, so a run can be repeated exactly. See docs/internals/simulated-time.md.
 //!
 //! Without the `simulation` feature, `no_simulation.rs` replaces this module.
 
@@ -25,8 +25,8 @@ thread_local! {
     static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs a scenario on simulated time, and then drops all tasks that it has left. The scenario is a process of its own, whose
-/// store calls take a millisecond and never fail.
+/// Runs a scenario on simulated time, and then drops all tasks that it has left. The scenario is a process of its own,
+/// whose store calls take a millisecond and never fail.
 ///
 /// # Errors
 /// Returns an error if a task of a process has panicked, or if the runtime cannot be created.

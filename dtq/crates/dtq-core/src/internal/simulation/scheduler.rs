@@ -1,7 +1,7 @@
 //! Lets the seed decide in which order woken tasks run.
 //!
-//! Tokio runs tasks in the order in which they were woken, and that order is not repeatable: a `watch` channel, for example,
-//! wakes its receivers by a random number that no seed controls.
+//! Tokio runs tasks in the order in which they were woken, and that order is not repeatable: a `watch` channel, for
+//! example, wakes its receivers by a random number that no seed controls.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -23,8 +23,8 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// Returns the statements that create the `dtq_outbox`, `dtq_outbox_owner` and `dtq_inbox` tables unless they exist.
-    /// Put them in a migration of the application.
+    /// Returns the statements that create the `dtq_outbox`, `dtq_outbox_owner` and `dtq_inbox` tables unless they
+    /// exist. Put them in a migration of the application.
     pub const fn schema(self) -> &'static str {
         match self {
             Self::Postgres => include_str!("postgres.sql"),
@@ -60,7 +60,8 @@ pub struct Statements {
     pub read_owner: &'static str,
     /// Takes `[store, location]`, and makes that store the owner unless there is one.
     pub insert_owner: &'static str,
-    /// Takes `{token: [delay, error]}`. Sets the error of these rows, makes them due after the delay, and returns their tokens.
+    /// Takes `{token: [delay, error]}`. Sets the error of these rows, makes them due after the delay, and returns their
+    /// tokens.
     pub postpone: &'static str,
     /// Takes a list of tokens. Deletes these rows, and returns their tokens.
     pub delete: &'static str,
@@ -78,22 +79,25 @@ pub struct Statements {
     pub delete_expired_keys: &'static str,
 }
 
-// Relays skip locked rows, so that they neither wait for each other nor deadlock. A subquery around the parameter parses it only
-// once. With `<> ALL` instead of `jsonb_exists`, the planner may choose a full scan.
+// Relays skip locked rows, so that they neither wait for each other nor deadlock. A subquery around the parameter
+// parses it only once. With `<> ALL` instead of `jsonb_exists`, the planner may choose a full scan.
 //
-// These statements run with the application's search path, where another role may be able to create functions and operators. One
-// that fits the arguments better than the built-in one would win (CVE-2018-1058). So each call has exact types, or is qualified.
+// These statements run with the application's search path, where another role may be able to create functions and
+// operators. One that fits the arguments better than the built-in one would win (CVE-2018-1058). So each call has exact
+// types, or is qualified.
 const POSTGRES: Statements = Statements {
     insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
         SELECT r->>0, r->>1, r->>2, r->>3 FROM json_array_elements($1::text::json) WITH ORDINALITY AS a (r, n) ORDER BY n",
     // `due` selects the candidates, and `sized` marks those within `row_size`. The running total `bytes_before` then
     // ends the batch. An oversized row adds nothing to that total (`size * fits`), because its content is not returned.
     //
-    // Rows that a transaction is changing cannot be postponed, so they would fill every batch unless they were skipped. The lock
-    // is shared, so that one relay does not overtake another. Locking writes WAL, so the statement turns off `synchronous_commit`.
+    // Rows that a transaction is changing cannot be postponed, so they would fill every batch unless they were skipped.
+    // The lock is shared, so that one relay does not overtake another. Locking writes WAL, so the statement turns off
+    // `synchronous_commit`.
     //
-    // The application writes these columns, so `left` bounds those that `size` does not count. A valid queue name is never cut.
-    // A `SQL_ASCII` database may contain invalid UTF-8, which a conversion to `UTF8` would reject, so its bytes stay unchanged.
+    // The application writes these columns, so `left` bounds those that `size` does not count. A valid queue name is
+    // never cut. A `SQL_ASCII` database may contain invalid UTF-8, which a conversion to `UTF8` would reject, so its
+    // bytes stay unchanged.
     read_due: "WITH due AS (
             SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age,
                 octet_length(task)::bigint + octet_length(payload) + octet_length(options) AS size

@@ -40,8 +40,8 @@ pub(super) fn write_declared(manifest: &QueueManifest) -> Value {
     })
 }
 
-/// Each change has the `field` that it overrides, and a `task` unless it is for the whole queue or group. Without a `value`, it
-/// removes the override.
+/// Each change has the `field` that it overrides, and a `task` unless it is for the whole queue or group. Without a
+/// `value`, it removes the override.
 pub(super) fn write_changes(changes: &LimitChanges) -> Vec<Value> {
     fn change<T: Copy>(field: &str, task: Option<&str>, limit: Option<Limit<T>>, write: fn(T) -> Value) -> Value {
         let value = limit.map(|limit| limit.bound().map_or(UNLIMITED.into(), write));

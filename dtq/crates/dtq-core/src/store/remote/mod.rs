@@ -1,8 +1,9 @@
 //! The client of the stores that run in a server: Postgres and Redis.
 //!
-//! Both receive a [`Request`], which has the name of an operation, a JSON object and binary *attachments*. They reply with a JSON
-//! value and attachments. A store that implements [`Transport`] gets the operations in this folder, and implements only the rest
-//! of the contract itself: the calls that run for every task, and those that depend on how it stores tasks and events.
+//! Both receive a [`Request`], which has the name of an operation, a JSON object and binary *attachments*. They reply
+//! with a JSON value and attachments. A store that implements [`Transport`] gets the operations in this folder, and
+//! implements only the rest of the contract itself: the calls that run for every task, and those that depend on how it
+//! stores tasks and events.
 //!
 //! - A request has no `null`. In a reply, `null`, `false` and a missing field mean the same, as do `[]` and `{}`.
 //! - A field that refers to an attachment has its position, counted from 1.
@@ -38,7 +39,8 @@ pub trait Transport: Send + Sync {
     /// Runs an operation in the server.
     async fn send(&self, request: Request) -> Result<Reply>;
 
-    /// Returns the object by which the server recognizes a lease, or `None` if this store cannot have written the lease.
+    /// Returns the object by which the server recognizes a lease, or `None` if this store cannot have written the
+    /// lease.
     fn encode_lease(&self, lease: &Lease) -> Option<Value>;
 
     /// Returns the object from which the server creates the task of a schedule's run, without its payload.

@@ -87,8 +87,8 @@ fn attach_run(store: &dyn Transport, request: &mut Request, run: &ScheduleRun) -
     })
 }
 
-/// Parses a schedule: its state as JSON, its [definition](schedule_text) and its payload, separated by line breaks. Logs a schedule
-/// that cannot be read, so that it does not hide the others.
+/// Parses a schedule: its state as JSON, its [definition](schedule_text) and its payload, separated by line breaks.
+/// Logs a schedule that cannot be read, so that it does not hide the others.
 pub fn read_schedule(queue: &QueueName, text: &Bytes) -> Option<Schedule> {
     let mut lines = text.splitn(3, |&byte| byte == b'\n');
     let state: Value = serde_json::from_str(&String::from_utf8_lossy(lines.next()?)).unwrap_or_default();

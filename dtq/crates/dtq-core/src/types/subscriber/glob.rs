@@ -1,4 +1,5 @@
-//! Matches channel patterns. The options of a subscriber are checked at compile time, where no glob library can be called.
+//! Matches channel patterns. The options of a subscriber are checked at compile time, where no glob library can be
+//! called.
 
 /// Returns true if a pattern of [`PSUBSCRIBE`](https://redis.io/commands/psubscribe/) matches a channel.
 pub(super) const fn matches(mut pattern: &[u8], mut channel: &[u8]) -> bool {

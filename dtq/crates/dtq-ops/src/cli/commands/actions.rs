@@ -1,8 +1,8 @@
 //! The commands that apply an action to tasks, such as `cancel`, `requeue` and `queue purge`.
 //!
-//! A [`Selection`] is either a list of ids, which `--key` looks up, or a filter. An action on ids prints the outcome for
-//! each task. An action on a filter is a *bulk action*: it counts the matching tasks, asks for confirmation, and prints
-//! one summary.
+//! A [`Selection`] is either a list of ids, which `--key` looks up, or a filter. An action on ids prints the outcome
+//! for each task. An action on a filter is a *bulk action*: it counts the matching tasks, asks for confirmation, and
+//! prints one summary.
 
 mod apply;
 mod explain;

@@ -14,7 +14,8 @@ use crate::views;
 
 const PAGE_SIZE: usize = 500;
 
-/// How long one read waits for events before it checks for new queues, and how long to pause after an error of the store.
+/// How long one read waits for events before it checks for new queues, and how long to pause after an error of the
+/// store.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The events to print.

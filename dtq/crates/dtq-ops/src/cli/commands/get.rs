@@ -382,7 +382,8 @@ pub(super) fn attempts_of_max(count: u32, max: Option<u32>) -> String {
     max.map_or_else(|| count.to_string(), |max| format!("{count} of {max}"))
 }
 
-/// Returns true if the current attempt of a task has started. That of a waiting workflow has, unlike other waiting tasks.
+/// Returns true if the current attempt of a task has started. That of a waiting workflow has, unlike other waiting
+/// tasks.
 pub(super) fn is_attempt_started(status: Status, is_workflow: bool) -> bool {
     if status == Status::Waiting { is_workflow } else { !precedes_attempt(status) }
 }

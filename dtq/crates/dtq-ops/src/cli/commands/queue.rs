@@ -87,7 +87,8 @@ impl List {
     }
 }
 
-/// Prints why tasks wait: a line if the queue or its groups are paused, and one for each task whose calls a service refuses.
+/// Prints why tasks wait: a line if the queue or its groups are paused, and one for each task whose calls a service
+/// refuses.
 pub(super) fn print_pauses(
     session: &mut Session,
     queue: &QueueName,

@@ -105,8 +105,8 @@ async fn send(session: &mut Session, id: &TaskId, name: &str, value: &RawValue) 
     Ok(())
 }
 
-/// Returns true if a workflow waits for signals, but not for this one, whose name may then be mistyped. `waits_for` is a
-/// list such as `charge, signal approved`.
+/// Returns true if a workflow waits for signals, but not for this one, whose name may then be mistyped. `waits_for` is
+/// a list such as `charge, signal approved`.
 fn is_for_other_signals(waits_for: &str, name: &str) -> bool {
     waits_for.contains("signal ") && !waits_for.split(", ").any(|awaited| awaited.strip_prefix("signal ") == Some(name))
 }

@@ -10,7 +10,8 @@ const GAP: u16 = 2;
 /// The minimum width of a truncated column.
 const MIN_WIDTH: u16 = 12;
 
-/// The maximum number of characters in a cell. comfy-table counts widths in `u16`, and a character can be two columns wide.
+/// The maximum number of characters in a cell. comfy-table counts widths in `u16`, and a character can be two columns
+/// wide.
 const MAX_CELL_CHARS: usize = 30_000;
 
 /// The colour of a cell.
@@ -187,7 +188,8 @@ impl Table {
     }
 }
 
-/// Returns names and values, one pair per line. This is not a table, because values such as payloads are never truncated.
+/// Returns names and values, one pair per line. This is not a table, because values such as payloads are never
+/// truncated.
 pub(super) fn render_key_values(rows: &[(&str, Cell)], colours: bool) -> String {
     let label_width = rows.iter().map(|(name, _)| name.len() + ":".len()).max().unwrap_or_default() + usize::from(GAP);
     let line = |(name, cell): &(&str, Cell)| {

@@ -45,7 +45,8 @@ pub(crate) struct CommonError {
     pub(crate) steps: u64,
     /// How many of the tasks are steps that have failed permanently.
     pub(crate) failed_steps: u64,
-    /// The number of tasks that must run after these, because they have the same ordered or rate-limited group, or unique key.
+    /// The number of tasks that must run after these, because they have the same ordered or rate-limited group, or
+    /// unique key.
     pub(crate) tasks_behind: u64,
     /// True if the queue has tasks that were not read, so that all counts are lower bounds.
     pub(crate) is_partial: bool,
@@ -75,8 +76,8 @@ pub(crate) struct Selection {
     pub(crate) latest: Option<TaskId>,
     /// Selects these tasks, and also those that were not read.
     pub(crate) filter: TaskFilter,
-    /// The number of tasks that the filter selects. It can exceed `count`, because a filter cannot exclude other patterns or
-    /// groups.
+    /// The number of tasks that the filter selects. It can exceed `count`, because a filter cannot exclude other
+    /// patterns or groups.
     pub(crate) selected: u64,
 }
 

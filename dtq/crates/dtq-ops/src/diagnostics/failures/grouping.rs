@@ -32,7 +32,8 @@ impl Alike<'_> {
             && self.pattern.as_ref().is_none_or(|pattern| *pattern == pattern_of(&failure.message))
     }
 
-    /// Separates the tasks of each group that is paused or rate-limited, or that fails while others succeed. The remaining tasks come last.
+    /// Separates the tasks of each group that is paused or rate-limited, or that fails while others succeed. The
+    /// remaining tasks come last.
     pub(super) fn split_by_group(
         mut self,
         queue: &QueueState,
@@ -77,7 +78,8 @@ fn tasks_by_group<'a>(tasks: &[&'a TaskSummary]) -> ByGroup<'a> {
     by_group
 }
 
-/// Returns true if one of the `failing` groups fails while others succeed. `total` includes the failures without a group.
+/// Returns true if one of the `failing` groups fails while others succeed. `total` includes the failures without a
+/// group.
 fn fails_alone(group: &str, failing: &ByGroup<'_>, total: usize, successes: &[TaskSummary]) -> bool {
     let tasks = &failing[group];
     let is_later = |success: &TaskSummary, failed: &TaskSummary| {
@@ -109,8 +111,8 @@ fn by_pattern(tasks: &[TaskSummary]) -> Vec<Alike<'_>> {
 
 /// Like [`by_pattern`], but merges rare patterns. Returns the largest group first.
 pub(super) fn by_error(tasks: &[TaskSummary]) -> Vec<Alike<'_>> {
-    // A message that quotes its argument, such as an email address, gives each task its own pattern. So if a task name has
-    // many rare patterns, they count as one error.
+    // A message that quotes its argument, such as an email address, gives each task its own pattern. So if a task name
+    // has many rare patterns, they count as one error.
     let mut groups = Vec::new();
     let mut rare_by_name = BTreeMap::<_, Vec<_>>::new();
     for alike in by_pattern(tasks) {

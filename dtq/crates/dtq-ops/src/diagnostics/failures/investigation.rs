@@ -16,12 +16,12 @@ use super::versions::Evidence;
 use crate::common::groups::queued_in;
 use crate::common::overview::{Overview, QueueState};
 
-/// Finding the cause of an error takes several reads, so it is only done for this many ongoing errors of a queue, and as
-/// many that have stopped.
+/// Finding the cause of an error takes several reads, so it is only done for this many ongoing errors of a queue, and
+/// as many that have stopped.
 const MAX_INVESTIGATED: usize = 5;
 
-/// A busy service always has tasks that fail once and succeed seconds later. A first failure only counts towards a problem if
-/// it delays its task for this long.
+/// A busy service always has tasks that fail once and succeed seconds later. A first failure only counts towards a
+/// problem if it delays its task for this long.
 const LONG_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The number of failed attempts after which a single workflow is a problem. An outage of the store causes fewer.
@@ -260,7 +260,8 @@ impl Investigation<'_> {
     }
 }
 
-/// Returns the tasks that a filter with the pattern of an error can select. Computing their patterns again would be slow.
+/// Returns the tasks that a filter with the pattern of an error can select. Computing their patterns again would be
+/// slow.
 fn candidates<'a>(same_error: &Alike<'a>, sample: &'a Sample) -> Vec<&'a TaskSummary> {
     if same_error.pattern.is_some() { same_error.tasks.clone() } else { Vec::from_iter(&sample.tasks) }
 }

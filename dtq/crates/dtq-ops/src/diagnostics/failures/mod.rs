@@ -1,8 +1,8 @@
 //! What is failing: the tasks whose last attempt failed, grouped by their error.
 //!
-//! `sample.rs` reads the retries and the dead letters, `grouping.rs` sorts them, and `investigation.rs` finds out what they have
-//! in common and whether they need attention. The Overview, the Failures page, `doctor`, the `failures` command and the
-//! `dtq_failing_tasks` metric all show that result.
+//! `sample.rs` reads the retries and the dead letters, `grouping.rs` sorts them, and `investigation.rs` finds out what
+//! they have in common and whether they need attention. The Overview, the Failures page, `doctor`, the `failures`
+//! command and the `dtq_failing_tasks` metric all show that result.
 
 mod error;
 mod grouping;
@@ -128,7 +128,8 @@ fn has_permanent_failures(queue: &QueueState) -> bool {
     queue.stats.dead_letters > 0 || failed_lately(queue) > 0
 }
 
-/// Returns how many tasks of one status to read. A view that is refreshed divides its budget among the queues that need it.
+/// Returns how many tasks of one status to read. A view that is refreshed divides its budget among the queues that need
+/// it.
 fn sample_size(overview: &Overview, is_read: fn(&QueueState) -> bool) -> usize {
     let queues = overview.queues.iter().filter(|queue| is_read(queue)).count();
     match overview.depth {

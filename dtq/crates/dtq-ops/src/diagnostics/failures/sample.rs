@@ -82,8 +82,9 @@ impl Sample {
         Ok(sample)
     }
 
-    /// Adds up to `size` of the newest dead letters, and as many tasks that failed without becoming one, such as steps. Returns
-    /// the dead letters from before `horizon` as a separate sample. A light check stops after the first page that has one.
+    /// Adds up to `size` of the newest dead letters, and as many tasks that failed without becoming one, such as steps.
+    /// Returns the dead letters from before `horizon` as a separate sample. A light check stops after the first page
+    /// that has one.
     pub(super) async fn add_finished(
         &mut self,
         client: &Client,
@@ -196,8 +197,8 @@ pub(super) fn failed_at(task: &TaskSummary) -> Option<Timestamp> {
     if matches!(task.status, Status::Retrying | Status::Delayed) { task.status_since } else { task.finished_at }
 }
 
-/// Returns true if the last attempt of a task failed. `last_failure` alone does not tell, because a task keeps it after a requeue
-/// or a snooze, and a workflow keeps it after it has continued.
+/// Returns true if the last attempt of a task failed. `last_failure` alone does not tell, because a task keeps it after
+/// a requeue or a snooze, and a workflow keeps it after it has continued.
 fn is_failing(task: &TaskSummary, queue: &QueueState, now: Timestamp) -> bool {
     let Some(failure) = &task.last_failure else { return false };
     match task.status {
@@ -224,8 +225,8 @@ struct Listing {
     is_partial: bool,
 }
 
-/// Lists the tasks with a status. If there are more than `size`, it takes half from each end: the retries that are due first
-/// show the errors that have just begun, and those that are due last show the old ones.
+/// Lists the tasks with a status. If there are more than `size`, it takes half from each end: the retries that are due
+/// first show the errors that have just begun, and those that are due last show the old ones.
 async fn list(client: &Client, queue: &QueueState, status: Status, size: usize) -> Result<Listing, StoreError> {
     let tasks = || client.queue(&queue.name).tasks().status(status);
     let total = usize::try_from(queue.stats.of(status)).unwrap_or(usize::MAX);

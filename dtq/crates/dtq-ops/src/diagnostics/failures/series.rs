@@ -20,7 +20,8 @@ pub(super) const INTERVAL: Duration = RECENT.interval();
 /// The share of failed attempts at which a task is broken, in percent.
 const BROKEN_PERCENT: u64 = 20;
 
-/// The attempts of some task names, by the start of their interval. Intervals without a success or a failure are left out.
+/// The attempts of some task names, by the start of their interval. Intervals without a success or a failure are left
+/// out.
 pub(super) struct TaskSeries(Vec<(Timestamp, AttemptCounts)>);
 
 impl TaskSeries {
@@ -55,7 +56,8 @@ impl TaskSeries {
     }
 }
 
-/// Returns true if a large share of the attempts failed. Suspensions do not count, because even a workflow that fails has many.
+/// Returns true if a large share of the attempts failed. Suspensions do not count, because even a workflow that fails
+/// has many.
 pub(in crate::diagnostics) fn is_broken(counts: &AttemptCounts) -> bool {
     percent(counts.failures(), counts.succeeded + counts.failures()) >= BROKEN_PERCENT
 }

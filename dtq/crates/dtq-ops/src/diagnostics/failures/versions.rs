@@ -60,8 +60,8 @@ impl Evidence {
         })
     }
 
-    /// Returns the version that probably introduced the error: the error has occurred on no other version, it began soon after
-    /// that version replaced or joined another one, and the task had not been working on it.
+    /// Returns the version that probably introduced the error: the error has occurred on no other version, it began
+    /// soon after that version replaced or joined another one, and the task had not been working on it.
     pub(super) async fn suspect(
         &self,
         client: &Client,
@@ -99,7 +99,8 @@ impl Evidence {
     }
 }
 
-/// Returns some tasks that are spread over the incident. They include the one that has failed most often, and the latest.
+/// Returns some tasks that are spread over the incident. They include the one that has failed most often, and the
+/// latest.
 fn examples(mut tasks: Vec<&TaskSummary>) -> Vec<TaskId> {
     tasks.sort_by_key(|task| (Reverse(task.attempt), task.enqueued_at));
     let spread = tasks.iter().step_by(tasks.len().div_ceil(EXAMPLES).max(1));

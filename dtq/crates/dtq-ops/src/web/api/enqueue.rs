@@ -241,7 +241,8 @@ fn has_start_time(call: &NamedCall) -> bool {
     matches!(call.overrides.delay, Delay::At(_))
 }
 
-/// Applies the limit of a delay to `at`. `now` is the store's time, which is read only for calls that have a start time.
+/// Applies the limit of a delay to `at`. `now` is the store's time, which is read only for calls that have a start
+/// time.
 fn check_start(site: &Site, call: &NamedCall, now: Option<Timestamp>) -> Result<(), HttpError> {
     let limit = site.client.limits().max_delay;
     match (&call.overrides.delay, now) {

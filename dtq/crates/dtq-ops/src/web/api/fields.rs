@@ -1,7 +1,7 @@
 //! The fields of a request. An error points to the invalid field, and an unknown field gets a suggestion.
 //!
-//! Several structs can each read their own fields from one [`Fields`], which acts as a serde deserializer and records the names
-//! that they ask for. A field that none of them has asked for is unknown.
+//! Several structs can each read their own fields from one [`Fields`], which acts as a serde deserializer and records
+//! the names that they ask for. A field that none of them has asked for is unknown.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Display};
@@ -91,7 +91,8 @@ impl Fields {
         Self::from_json(json.as_deref()).and_then(|fields| fields.read(read)).map_err(|error| error.at(name))
     }
 
-    /// Reads the remaining fields. A field that `read` does not take is an error, because it may be a misspelled filter.
+    /// Reads the remaining fields. A field that `read` does not take is an error, because it may be a misspelled
+    /// filter.
     pub(super) fn read<T>(mut self, read: impl FnOnce(&mut Self) -> Result<T, HttpError>) -> Result<T, HttpError> {
         let value = read(&mut self)?;
         let Some(name) = self.values.keys().find(|name| !self.known.contains(&name.as_str())) else { return Ok(value) };

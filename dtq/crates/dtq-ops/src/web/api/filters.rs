@@ -49,7 +49,8 @@ impl IntoParams for FilterParams {
     }
 }
 
-/// The field `filter` of a bulk action. It must name queues or a task, so that a request without a filter does not affect all tasks.
+/// The field `filter` of a bulk action. It must name queues or a task, so that a request without a filter does not
+/// affect all tasks.
 pub(super) struct FilterField(pub(super) TaskFilter);
 
 impl FromFields for FilterField {

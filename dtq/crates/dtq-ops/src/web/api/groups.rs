@@ -1,6 +1,7 @@
 //! Routes of the groups of a queue.
 //!
-//! The name of a group is never part of the path, because clients and proxies rewrite names such as `a/b` or `..` there.
+//! The name of a group is never part of the path, because clients and proxies rewrite names such as `a/b` or `..`
+//! there.
 
 use axum::extract::State;
 use axum::response::IntoResponse;

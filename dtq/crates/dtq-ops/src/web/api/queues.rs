@@ -116,7 +116,8 @@ pub(super) async fn resume(
     Ok(Json(PauseOutcomeView { queue, paused: false, changed }).into_response())
 }
 
-/// Changes the given limits, and returns all limits. `"none"` removes a limit, and `null` restores the one that the workers declare.
+/// Changes the given limits, and returns all limits. `"none"` removes a limit, and `null` restores the one that the
+/// workers declare.
 #[utoipa::path(
     patch,
     path = "/queues/{queue}/limits",

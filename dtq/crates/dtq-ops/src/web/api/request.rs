@@ -1,7 +1,7 @@
 //! Typed requests. One struct defines how a JSON body is parsed, and its schema in the OpenAPI document.
 //!
-//! Several routes share groups of fields. Serde's `flatten` would accept unknown fields, and could not keep the digits of a
-//! payload, so [`request_body!`] combines the groups.
+//! Several routes share groups of fields. Serde's `flatten` would accept unknown fields, and could not keep the digits
+//! of a payload, so [`request_body!`] combines the groups.
 
 use serde::Deserialize;
 use utoipa::ToSchema;

@@ -80,7 +80,8 @@ struct RequeueRequest {
     restart: Option<bool>,
     /// Cancel the task as it is requeued, so that a failed workflow compensates instead of retrying.
     cancel: Option<bool>,
-    /// Let a saga skip its failed compensations and final steps, or else its steps in doubt, which you have dealt with by hand.
+    /// Let a saga skip its failed compensations and final steps, or else its steps in doubt, which you have dealt with
+    /// by hand.
     skip_failed: Option<bool>,
     /// Requeue the task even if the outcome would be `needs_force`. The 409 response says what the risk is.
     force: Option<bool>,

@@ -70,8 +70,8 @@ impl Series {
         Some(format!("{:.0} {}", self.values.iter().nth_back(1).copied()??, self.unit))
     }
 
-    /// Returns the complete bars, and the current one. They begin at `y`. Each bar is a vertical stroke in SVG path syntax:
-    /// `M3.5 30v-11` is the fourth bar, which rises 11 pixels from y = 30.
+    /// Returns the complete bars, and the current one. They begin at `y`. Each bar is a vertical stroke in SVG path
+    /// syntax: `M3.5 30v-11` is the fourth bar, which rises 11 pixels from y = 30.
     fn bars(&self, y: f64, length: impl Fn(f64) -> f64) -> (String, String) {
         let bar = |(x, value): (usize, &Option<f64>)| match value {
             Some(value) if *value > 0.0 => format!("M{x}.5 {y}v{}", length(*value)),

@@ -29,8 +29,8 @@ impl<'a> Form<'a> {
         Self { visit, path: "act", id: None, class: "button", back: &visit.here, inputs: Vec::new() }
     }
 
-    /// Begins a form for the tasks that match a filter at the time of the page. `tasks` is their number at most. For many
-    /// tasks, the visitor must type `word`.
+    /// Begins a form for the tasks that match a filter at the time of the page. `tasks` is their number at most. For
+    /// many tasks, the visitor must type `word`.
     pub(super) fn bulk(visit: &'a Visit, filter: &str, tasks: u64, word: &str) -> Self {
         let form = Self { path: "bulk", ..Self::new(visit) };
         let form = form.hidden("filter", filter).hidden("as_of", visit.now().as_millis());
@@ -195,8 +195,8 @@ fn requeue_dead_letters(visit: &Visit, queue: &QueueState, error: &CommonError) 
     requeue_or_discard(form, &letters, &effect)
 }
 
-/// Begins a form for some tasks with an error, and returns their number for its label. `in_queue` is the number of all tasks
-/// with their status.
+/// Begins a form for some tasks with an error, and returns their number for its label. `in_queue` is the number of all
+/// tasks with their status.
 fn form_for<'a>(visit: &'a Visit, error: &CommonError, tasks: &Selection, in_queue: u64) -> (Form<'a>, String) {
     let (most, label) = if error.is_partial && in_queue > tasks.selected {
         (in_queue, format!("{}+", number(tasks.selected)))

@@ -52,7 +52,8 @@ pub(super) async fn log_in(State(site): State<Arc<Site>>, headers: HeaderMap, fo
     ([(SET_COOKIE, cookie)], Redirect::to(&fields.back())).into_response()
 }
 
-/// Ends the session. The browser loses its cookie even if the store fails, because the visitor may be about to leave it.
+/// Ends the session. The browser loses its cookie even if the store fails, because the visitor may be about to leave
+/// it.
 pub(super) async fn log_out(State(site): State<Arc<Site>>, headers: HeaderMap) -> Response {
     let cleared = [(SET_COOKIE, format!("{SESSION_COOKIE}=; {ATTRIBUTES}; Max-Age=0"))];
     let Err(error) = site.end_session(&headers).await else { return (cleared, Redirect::to("login")).into_response() };

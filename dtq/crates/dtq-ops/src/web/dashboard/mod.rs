@@ -1,9 +1,10 @@
 //! The dashboard: HTML pages that work without a script.
 //!
-//! A request becomes a [`Visit`]. A function in `pages/` turns it into a [`Page`], and `layout.rs` adds header and footer.
-//! Forms are sent to `actions.rs` and `bulk.rs`.
+//! A request becomes a [`Visit`]. A function in `pages/` turns it into a [`Page`], and `layout.rs` adds header and
+//! footer. Forms are sent to `actions.rs` and `bulk.rs`.
 //!
-//! All pages have paths of one segment, such as `queue?name=high`. So their links are relative, and work under any prefix.
+//! All pages have paths of one segment, such as `queue?name=high`. So their links are relative, and work under any
+//! prefix.
 
 mod actions;
 mod bulk;

@@ -80,8 +80,8 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
     Ok(metrics)
 }
 
-/// Reserves label values for the queues of live workers, and then for those that have had a worker. Alerts need a queue's
-/// metrics most when its workers are gone.
+/// Reserves label values for the queues of live workers, and then for those that have had a worker. Alerts need a
+/// queue's metrics most when its workers are gone.
 fn reserve_served_queues(overview: &Overview, labels: &mut Labels) {
     let has_run_tasks = |queue: &&QueueState| {
         let outcomes = [Status::Succeeded, Status::Failed, Status::DeadLettered];
@@ -160,7 +160,8 @@ fn queues(metrics: &mut Metrics, groups: &BTreeMap<&str, Group<'_>>) {
     longest(metrics.gauge("dtq_queue_oldest_failing_seconds", help), |state| state.failing_for);
 }
 
-/// Adds the errors that need attention. Only the first few have a group or a version, which keeps the number of series small.
+/// Adds the errors that need attention. Only the first few have a group or a version, which keeps the number of series
+/// small.
 fn failing_tasks(metrics: &mut Metrics, failures: &Failures, labels: &mut Labels) {
     const MAX_NAMED: usize = 20;
 

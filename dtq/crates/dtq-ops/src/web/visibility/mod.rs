@@ -1,6 +1,7 @@
 //! What the `read` and `submit` roles see. Everything is hidden from them unless it is listed here.
 //!
-//! `fields.rs` lists the fields of the API's responses. `values.rs` has the rules that depend on a value, and those of the dashboard.
+//! `fields.rs` lists the fields of the API's responses. `values.rs` has the rules that depend on a value, and those of
+//! the dashboard.
 
 pub(super) mod fields;
 pub(super) mod values;
@@ -20,7 +21,8 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::errors::HttpError;
 use super::{Access, Role};
 
-/// The visible parts of a JSON value, or of each item of an array. A hidden value becomes `null`, and a hidden array becomes empty.
+/// The visible parts of a JSON value, or of each item of an array. A hidden value becomes `null`, and a hidden array
+/// becomes empty.
 #[derive(Clone, Copy)]
 pub(super) enum Visible {
     Nothing,

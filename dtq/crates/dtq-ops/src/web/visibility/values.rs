@@ -144,7 +144,8 @@ pub(in crate::web) fn audit_entry(mut entry: AuditEntry, role: Role) -> AuditEnt
     entry
 }
 
-/// Returns true if a role sees the details of a problem. Those of the store and the outbox can quote addresses and payloads.
+/// Returns true if a role sees the details of a problem. Those of the store and the outbox can quote addresses and
+/// payloads.
 pub(in crate::web) fn shows_details(kind: Kind, role: Role) -> bool {
     role == Role::Operate
         || matches!(

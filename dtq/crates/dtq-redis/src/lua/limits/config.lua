@@ -93,13 +93,15 @@ function config.concurrency_of(q, name)
   return effective(all.concurrency_override, all.declared_concurrency, name)
 end
 
--- Returns the scope in which the groups of a task name are counted: the name, or an empty text if the queue has group limits.
+-- Returns the scope in which the groups of a task name are counted: the name, or an empty text if the queue has group
+-- limits.
 function config.scope(q, name)
   local all = config.read(q)
   return (all.group_concurrency or all.group_rate) and '' or name
 end
 
--- Returns the task names with groups in the same scope as a name, in the order in which they follow it. It is the last itself.
+-- Returns the task names with groups in the same scope as a name, in the order in which they follow it. It is the last
+-- itself.
 function config.peers(q, name)
   if config.scope(q, name) == name then return { name } end
   local peers = {}
@@ -114,8 +116,8 @@ function config.peers(q, name)
   return peers
 end
 
--- Returns the effective limits of a task name and of each of its groups. They are cached until the configuration is written.
--- `rotations` lists the rotations of the name, see round_robin.lua.
+-- Returns the effective limits of a task name and of each of its groups. They are cached until the configuration is
+-- written. `rotations` lists the rotations of the name, see round_robin.lua.
 function config.rules(q, name)
   local rules = q.rules and q.rules[name]
   if rules then return rules end

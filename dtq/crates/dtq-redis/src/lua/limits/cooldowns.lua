@@ -4,8 +4,8 @@
 --   cooldowns:<scope>  sorted set: the groups of a scope (see config.lua), by the end of their cooldown
 --   cooldown:<lane>    string: the length of a cooldown in ms, for ../clock_changes.lua. It expires with the cooldown.
 --
--- The end of a task name's cooldown is in the `cooldown_until` field of the configuration, and in `due` as `~<name>`. A call
--- keeps no state.
+-- The end of a task name's cooldown is in the `cooldown_until` field of the configuration, and in `due` as `~<name>`. A
+-- call keeps no state.
 
 local config = require('limits/config')
 local due = require('due')
@@ -80,8 +80,8 @@ function cooldowns.start_for_group(q, name, group, delay)
   return true
 end
 
--- Removes the cooldown of a task name if it has ended, and otherwise sets its due time again. Returns whether the name is now
--- without a cooldown.
+-- Removes the cooldown of a task name if it has ended, and otherwise sets its due time again. Returns whether the name
+-- is now without a cooldown.
 function cooldowns.expire_name(q, name)
   local all = config.read(q)
   local time = all.cooldown_until and all.cooldown_until[name]
@@ -115,7 +115,8 @@ function cooldowns.any(q)
   return all.cooldown_until and next(all.cooldown_until) ~= nil
 end
 
--- Ends the cooldowns of all task names, and returns these names as the keys of a table. The caller writes the configuration.
+-- Ends the cooldowns of all task names, and returns these names as the keys of a table. The caller writes the
+-- configuration.
 function cooldowns.end_for_names(q)
   local all = config.read(q)
   local names = all.cooldown_until or {}

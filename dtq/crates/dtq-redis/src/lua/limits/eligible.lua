@@ -46,8 +46,8 @@ function eligible.allowance(q, name)
   return math.min(count, math.max(1, rate.available(q, name, rules.rate)))
 end
 
--- Returns how many parked tasks without a group wait for a limit instead of a worker. A rate limit counts only if recent
--- starts have used some of it.
+-- Returns how many parked tasks without a group wait for a limit instead of a worker. A rate limit counts only if
+-- recent starts have used some of it.
 function eligible.throttled(q, name)
   local is_slowed = cooldowns.name_until(q, name) > q.now
     or rate.is_in_use(q, name, config.rules(q, name).rate)
@@ -137,8 +137,8 @@ function eligible.any(q, skipped)
   return false
 end
 
--- Returns the set of names that are eligible or stale, or nil if there are none. Marks them all as stale, because the caller
--- starts their tasks.
+-- Returns the set of names that are eligible or stale, or nil if there are none. Marks them all as stale, because the
+-- caller starts their tasks.
 function eligible.candidates(q)
   for name in pairs(stored(q)) do eligible.invalidate(q, name) end
   if q.stale_names then eligible.flush_lanes(q) end

@@ -36,8 +36,8 @@ local function effective(by_task, scope, declared)
   return limit ~= -1 and limit
 end
 
--- Returns the concurrency limit and the rate of a task name in one group. A pause is a concurrency limit of zero. An operator's
--- limit counts whole batches, unless other tasks share it.
+-- Returns the concurrency limit and the rate of a task name in one group. A pause is a concurrency limit of zero. An
+-- operator's limit counts whole batches, unless other tasks share it.
 function overrides.limits_of(q, name, group)
   local rules = config.rules(q, name)
   local own = q.config.has_overrides and overrides.get(q, group)

@@ -1,18 +1,18 @@
--- limits/parked.lua: the parked tasks of each lane. They wait for a limit, for their group to be served, or for a worker
--- that knows them. Their status is `queued`.
+-- limits/parked.lua: the parked tasks of each lane. They wait for a limit, for their group to be served, or for a
+-- worker that knows them. Their status is `queued`.
 --
 --   parked:<lane>    sorted set: a member for each parked task. All scores are 0, and the members sort in the order in which
 --                    the tasks start. Their entries stay in the stream, but are not in its pending list. A group has
 --                    one set for each priority, so its lane is `<name> <priority> <group>` here.
 --
--- State of a call: `q.parked`, the additions that are not written yet, both as a list and by lane. Each has the `name`, the
--- `rotation` and the `group` of its lane, and the arguments of a ZADD.
+-- State of a call: `q.parked`, the additions that are not written yet, both as a list and by lane. Each has the `name`,
+-- the `rotation` and the `group` of its lane, and the arguments of a ZADD.
 
 local queue = require('queue')
 local ready = require('ready')
 
--- A member begins with the *rank* of its stream, so that urgent tasks sort first: 11 for priority 9, up to 20 for priority 0.
--- Reclaimed and rate-limited tasks have FIRST_RANK.
+-- A member begins with the *rank* of its stream, so that urgent tasks sort first: 11 for priority 9, up to 20 for
+-- priority 0. Reclaimed and rate-limited tasks have FIRST_RANK.
 local FIRST_RANK = '10'
 local RANKS = {}
 for i = 1, #ready.STREAMS do RANKS[ready.STREAMS[i]] = FIRST_RANK end
@@ -54,7 +54,8 @@ function parked.restore(q, lane, member)
   redis.call('ZADD', key(q, lane), '0', member)
 end
 
--- Adds an entry to the lane of a task name, or of a group in one of its rotations. Returns the number of unwritten additions.
+-- Adds an entry to the lane of a task name, or of a group in one of its rotations. Returns the number of unwritten
+-- additions.
 function parked.add(q, entry, name, rotation, group)
   local lane = group and rotation .. ' ' .. group or name
   local member = ready.sortable(entry, RANKS)

@@ -1,13 +1,16 @@
--- limits/permits.lua: concurrency limits of task names and groups. A running task has a permit of each limit that applies.
+-- limits/permits.lua: concurrency limits of task names and groups. A running task has a permit of each limit that
+-- applies.
 --
 --   permits:<lane>   set: the entries of the running tasks of a limited task name, or of a group in its scope
 --
--- The record of a running task has a `permit` if its end may let another task start. It is the lane, or an empty text if only
--- the queue has a limit. The queue needs no set, because its running tasks are the pending entries of its streams.
+-- The record of a running task has a `permit` if its end may let another task start. It is the lane, or an empty text
+-- if only the queue has a limit. The queue needs no set, because its running tasks are the pending entries of its
+-- streams.
 --
--- Tasks that are already running when a limit is added get their permits in batches. During this *backfill*, the `backfill`
--- field of the configuration says where the next batch begins, and `backfill_blocks` keeps limited tasks from starting. A
--- limit for a single group does not set `backfill_blocks`, because many such changes would stop all other groups.
+-- Tasks that are already running when a limit is added get their permits in batches. During this *backfill*, the
+-- `backfill` field of the configuration says where the next batch begins, and `backfill_blocks` keeps limited tasks
+-- from starting. A limit for a single group does not set `backfill_blocks`, because many such changes would stop all
+-- other groups.
 --
 -- A call keeps no state.
 

@@ -1,8 +1,8 @@
 -- limits/rate.lua: rate limits, with the generic cell rate algorithm (GCRA).
 --
 -- A rate is `[starts, seconds, burst]`. GCRA gives each lane a theoretical arrival time (TAT): when the
--- next task would start if all starts were evenly spaced. Each start moves it by one interval. A task may start earlier than
--- the TAT by the burst tolerance, which is `burst - 1` intervals.
+-- next task would start if all starts were evenly spaced. Each start moves it by one interval. A task may start earlier
+-- than the TAT by the burst tolerance, which is `burst - 1` intervals.
 --
 --   rate:<lane>   string: the time of the last start, the TAT after it, and the interval that applied then, all in ms.
 --                 The key expires when the TAT has passed. The whole queue uses `rate:`.
@@ -29,8 +29,8 @@ local function read_usage(q, lane)
   return tonumber(used_at), tonumber(tat), tonumber(interval)
 end
 
--- Returns how many ms it takes to refill one start, the whole burst, and its used part. After a change, the burst refills at the
--- faster of the two rates until the next start: see `Rate::bucket` in dtq-core.
+-- Returns how many ms it takes to refill one start, the whole burst, and its used part. After a change, the burst
+-- refills at the faster of the two rates until the next start: see `Rate::bucket` in dtq-core.
 local function bucket(q, lane, limit)
   local used_at, tat, old_interval = read_usage(q, lane)
   local interval = interval_of(limit)

@@ -7,17 +7,17 @@
 --   open_turn:<rotation> <worker>    how many tasks the worker lacks for a batch, and their group
 --   fraction                         the time and the fraction of the latest score, for another call in the same ms
 --
--- Within a priority, the group with the lowest score is served next, whatever its task name is. A group that joins or has
--- started a task moves to the back: its score becomes the earliest time from now at which its rate and cooldown permit a
--- start. The fraction of a score orders the groups within one ms. A group without a free permit leaves the rotation, and
--- returns when one of its tasks ends.
+-- Within a priority, the group with the lowest score is served next, whatever its task name is. A group that joins or
+-- has started a task moves to the back: its score becomes the earliest time from now at which its rate and cooldown
+-- permit a start. The fraction of a score orders the groups within one ms. A group without a free permit leaves the
+-- rotation, and returns when one of its tasks ends.
 --
--- A score can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. If scores
--- may be too late, claims compute them again in batches. Meanwhile the `rescoring` field of the configuration has a cursor for
--- each such rotation.
+-- A score can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. If
+-- scores may be too late, claims compute them again in batches. Meanwhile the `rescoring` field of the configuration
+-- has a cursor for each such rotation.
 --
--- Task names that share the limits of a group are *peers*. Whenever the group has to wait, they join at the back in a cyclic
--- order that ends with the one that ran last, so that none of them starves.
+-- Task names that share the limits of a group are *peers*. Whenever the group has to wait, they join at the back in a
+-- cyclic order that ends with the one that ran last, so that none of them starves.
 --
 -- A claim serves a *round* at a time: a list of turns of different groups. `new_turn` describes a turn.
 --
@@ -31,7 +31,8 @@ local permits = require('limits/permits')
 local queue = require('queue')
 local rate = require('limits/rate')
 
--- Fractions have four digits, as in the score `1796025140123.0006`. A smaller gap would be lost in the precision of a score.
+-- Fractions have four digits, as in the score `1796025140123.0006`. A smaller gap would be lost in the precision of a
+-- score.
 local FRACTION_GAP = 3
 local MAX_FRACTION = 9996
 
@@ -47,8 +48,8 @@ local function open_turn_key(q, rotation, worker) return q.root .. 'open_turn:' 
 -- Returns the bound of the scores that permit a start now.
 local function until_now(q) return '(' .. queue.digits(q.now + 1) end
 
--- Returns from when the rate and the cooldown of a group permit a start; nil if it is paused. `cooldown_until` is 0 without a
--- cooldown.
+-- Returns from when the rate and the cooldown of a group permit a start; nil if it is paused. `cooldown_until` is 0
+-- without a cooldown.
 function round_robin.start_time(q, name, group, cooldown_until)
   local concurrency, limit = overrides.limits_of(q, name, group)
   if concurrency == 0 then return nil end
@@ -76,8 +77,9 @@ local function reserve_fractions(q, count)
   return before
 end
 
--- Moves a list of groups to the back, or out of the rotation if they are paused. `condition`: `NX` if they join the rotation,
--- `XX` if they must be in it, or `CH` for both. `fractions`: one for each group, if the caller has reserved them.
+-- Moves a list of groups to the back, or out of the rotation if they are paused. `condition`: `NX` if they join the
+-- rotation, `XX` if they must be in it, or `CH` for both. `fractions`: one for each group, if the caller has reserved
+-- them.
 -- `follows_peers`: a group that has to wait goes behind the others that wait for the same time.
 local function move_to_back(q, name, rotation, groups, condition, fractions, follows_peers)
   if #groups == 0 then return end
@@ -193,7 +195,8 @@ function round_robin.remove(q, name, group, entry)
   return false
 end
 
--- Returns from when the first group of a rotation may start a task, or infinity. Removes leading groups without a free permit.
+-- Returns from when the first group of a rotation may start a task, or infinity. Removes leading groups without a free
+-- permit.
 local function first_start(q, name, key)
   while true do
     local group, score = unpack(redis.call('ZRANGE', key, '0', '0', 'WITHSCORES'))
@@ -227,8 +230,8 @@ local function new_turn(name, rotation, group, size)
   }
 end
 
--- Returns a round with only the first turn of each group. Turns are checked before any of them starts, so two with the same
--- limits could exceed them together.
+-- Returns a round with only the first turn of each group. Turns are checked before any of them starts, so two with the
+-- same limits could exceed them together.
 local function without_peers(round)
   local first = {}
   local is_listed = {}
@@ -309,8 +312,8 @@ local function take_batches(q, round, allowances, slots)
   return reached
 end
 
--- Takes up to `slots` tasks of a priority out of the lanes of the next groups, and returns the round. If there are more slots
--- than groups, each group gets the same number. `allowances`: by task name, how many tasks may start.
+-- Takes up to `slots` tasks of a priority out of the lanes of the next groups, and returns the round. If there are more
+-- slots than groups, each group gets the same number. `allowances`: by task name, how many tasks may start.
 function round_robin.begin_round(q, allowances, priority, slots, worker)
   local batch_sizes = config.read(q).batch_size
   local has_batches = false
@@ -370,8 +373,8 @@ function round_robin.end_round(q, round, worker, moves_all)
   end
 end
 
--- Returns groups to the rotations that they have left. Called when they have released a permit. Peers that have not left move
--- too, because they could otherwise take every permit from one that has.
+-- Returns groups to the rotations that they have left. Called when they have released a permit. Peers that have not
+-- left move too, because they could otherwise take every permit from one that has.
 function round_robin.rejoin(q, name, groups)
   move_queued(q, name, groups, config.scope(q, name) == '' and 'CH' or 'NX')
 end

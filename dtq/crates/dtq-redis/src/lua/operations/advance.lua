@@ -1,4 +1,5 @@
--- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in workflows.rs.
+-- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in
+-- workflows.rs.
 -- Request  lease, writes, handled_signals, has_unreadable_signals, unless_cancelled, closes_after, milestone, entry (attached)
 --          cursor        `{ position, fingerprint }`
 --          steps         a list of `{ queue, task }`
@@ -15,7 +16,8 @@ local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
 
--- Enqueues the task of a step, or stores a transfer that will. Then records the step's link, or its end if it has already ended.
+-- Enqueues the task of a step, or stores a transfer that will. Then records the step's link, or its end if it has
+-- already ended.
 local function enqueue(q, queue_name, task, payload)
   local options = tasks.decode(task.options)
   local step, link, entry
@@ -39,8 +41,8 @@ local function enqueue(q, queue_name, task, payload)
   end
 end
 
--- Replaces the part of the history that the worker has read with the request's entry and the `kept` entries. Entries that arrived
--- after the worker's cursor stay behind them.
+-- Replaces the part of the history that the worker has read with the request's entry and the `kept` entries. Entries
+-- that arrived after the worker's cursor stay behind them.
 local function replace(q, task, request, attachments)
   local counters, history = workflows.keys(q, task.id)
   local new = request.replacement
@@ -56,13 +58,15 @@ local function replace(q, task, request, attachments)
   tasks.update(q, task)
 end
 
--- Reads and updates the record if the request concerns it. Returns false if the workflow was cancelled before it started.
+-- Reads and updates the record if the request concerns it. Returns false if the workflow was cancelled before it
+-- started.
 local function update_record(q, task, request)
   local is_compensating = request.milestone == 'compensating'
   if request.writes == 0 or is_compensating or request.replacement then
     tasks.attach(task, tasks.text(q, task.id))
   end
-  -- A workflow that compensates must not be revived: a second run would skip its steps with keys, although they were undone.
+  -- A workflow that compensates must not be revived: a second run would skip its steps with keys, although they were
+  -- undone.
   if is_compensating and task.record.dropped then
     task.record.dropped = nil
     tasks.update(q, task)

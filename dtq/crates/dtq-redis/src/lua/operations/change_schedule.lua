@@ -7,7 +7,8 @@ local protocol = require('protocol')
 local queue = require('queue')
 local schedules = require('schedules')
 
--- A function for each action. It returns nothing if it has changed the schedule, and otherwise `unchanged` or the outcome.
+-- A function for each action. It returns nothing if it has changed the schedule, and otherwise `unchanged` or the
+-- outcome.
 local actions = {}
 
 local function is_same(schedule, skips_overlaps, definition)

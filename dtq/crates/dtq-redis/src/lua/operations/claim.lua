@@ -1,4 +1,5 @@
--- claim.lua: promotes due tasks, reclaims lost ones, and delivers ready ones to a worker. The main function is at the end.
+-- claim.lua: promotes due tasks, reclaims lost ones, and delivers ready ones to a worker. The main function is at the
+-- end.
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream
 --        2 the worker
@@ -62,7 +63,8 @@ local RECLAIM_PAUSE = 500
 -- An empty table that is never changed.
 local NONE = {}
 
--- Returns a claim: the request, what is left of its budget, and the reply so far. The phases add these fields when they apply:
+-- Returns a claim: the request, what is left of its budget, and the reply so far. The phases add these fields when they
+-- apply:
 --
 --   is_capped_by_queue       the limits of the queue permit fewer starts than the worker has slots
 --   is_at_limit              the claim has used all of these starts
@@ -107,9 +109,9 @@ local function reply(q, claim)
   }
 end
 
--- Reads the state of the queue with one command. Other files describe its keys: limits/config.lua (`limits`), due.lua (`next`),
--- ready.lua (`priorities`, `large`), clock_changes.lua (`clock`, `restarting`), selection.lua (`turn`) and reclaim.lua (`sweep`,
--- `expiry`, `cleanup`).
+-- Reads the state of the queue with one command. Other files describe its keys: limits/config.lua (`limits`), due.lua
+-- (`next`), ready.lua (`priorities`, `large`), clock_changes.lua (`clock`, `restarting`), selection.lua (`turn`) and
+-- reclaim.lua (`sweep`, `expiry`, `cleanup`).
 local function read_state(q, claim)
   local root = q.root
   local values = redis.call('MGET',
@@ -212,8 +214,8 @@ local function is_idle(claim)
   return claim.slots > 0 or claim.is_capped_by_queue
 end
 
--- Tells the worker when to claim again for the next due time. One idle worker claims at that time, and the others WATCH_GRACE
--- later, in case the first one has died.
+-- Tells the worker when to claim again for the next due time. One idle worker claims at that time, and the others
+-- WATCH_GRACE later, in case the first one has died.
 local function watch_due_time(q, claim, state)
   local next_due = due.watch(q, state.next_due)
   if next_due == due.NEVER then

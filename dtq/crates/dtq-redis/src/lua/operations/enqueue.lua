@@ -6,8 +6,8 @@
 --        then for each *run* of tasks that differ only in their payloads:
 --          priority, name, options (JSON or empty, see tasks.lua), how, number of tasks, each payload
 --
---        `how` is `simple` or `simple <group>` for tasks without a delay, a key, an order or a time to live. Otherwise it is
---        empty, or JSON with these fields (`EnqueueOptions` in task_format.rs):
+--        `how` is `simple` or `simple <group>` for tasks without a delay, a key, an order or a time to live. Otherwise
+--        it is empty, or JSON with these fields (`EnqueueOptions` in task_format.rs):
 --          delay or at   ms, or the time at which it becomes ready
 --          age           ms of its time to live that it has spent in an outbox
 --          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
@@ -55,8 +55,8 @@ local function store_each(q, call, run, ARGV)
   end
 end
 
--- Returns whether the time in a new entry's name is correct. If the clock was set back, it is not, and the entry is deleted
--- so that `backlog.add_entry` can add it with the true time.
+-- Returns whether the time in a new entry's name is correct. If the clock was set back, it is not, and the entry is
+-- deleted so that `backlog.add_entry` can add it with the true time.
 local function check_time(q, run, entry)
   if not ready.is_ahead(q, run.priority, entry) then return true end
   redis.call('XDEL', ready.locate(q, entry))
@@ -108,7 +108,8 @@ local function store_all(q, ARGV, priorities)
   local limit = config.read(q).max_depth
   if limit then call.free_depth, call.depth = free_depth(q, priorities or '', limit) end
 
-  -- All runs reuse this table. `first` and `last` are the positions of a run's payloads in ARGV. The first run follows ARGV[3].
+  -- All runs reuse this table. `first` and `last` are the positions of a run's payloads in ARGV. The first run follows
+  -- ARGV[3].
   local run = { priority = '', name = '', text = '', how = '', group = false, first = 0, last = 3 }
   while ARGV[run.last + 1] do
     local at = run.last + 1

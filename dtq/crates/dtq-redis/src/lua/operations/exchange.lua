@@ -43,7 +43,8 @@ function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
   end
 end
 
--- Tells a workflow the id of a step's task. If the workflow no longer has that step, a task that the step created is an orphan.
+-- Tells a workflow the id of a step's task. If the workflow no longer has that step, a task that the step created is an
+-- orphan.
 function apply.enqueued(q, peer, _, _, step, link, has_key)
   local old = link_of(q, peer, step, link.transfer)
   if old then
@@ -52,7 +53,8 @@ function apply.enqueued(q, peer, _, _, step, link, has_key)
     workflows.set_link(q, step, link)
     if link.cancel then steps.cancel(q, step, link, link.cancel) end
   elseif not link.shared then
-    -- An orphan with a key is cancelled only when its workflow ends. `transfers.cancel_orphans` needs the flag to find it then.
+    -- An orphan with a key is cancelled only when its workflow ends. `transfers.cancel_orphans` needs the flag to find
+    -- it then.
     local workflow = has_key and tasks.find_unfinished(q, step[2])
     if workflow then workflows.mark(q, workflow, flags.WORKFLOW_KEYS) end
     transfers.add_orphan(q, peer, step, link.id, workflow)
@@ -68,7 +70,8 @@ function apply.refused(q, _, _, entry, step)
   if tasks.find(q, step[2]) then workflows.append(q, step[2], entry) end
 end
 
--- Cancels a task and flushes the call, because the task must have finished before a later transfer looks up the owner of its key.
+-- Cancels a task and flushes the call, because the task must have finished before a later transfer looks up the owner
+-- of its key.
 local function cancel_now(q, cancel, ...)
   cancel(q, ...)
   queue.flush(q)

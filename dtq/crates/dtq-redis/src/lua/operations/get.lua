@@ -14,8 +14,8 @@ local tasks = require('tasks')
 -- How often a lease is read at most.
 local MAX_READS = 10
 
--- Returns the consumer that owns an entry, and when its lease began. The server reports only the age of a lease, so the time is
--- exact only if the clock does not tick meanwhile.
+-- Returns the consumer that owns an entry, and when its lease began. The server reports only the age of a lease, so the
+-- time is exact only if the clock does not tick meanwhile.
 local function read_lease(q, entry)
   for read = 1, MAX_READS do
     local now = queue.read_time()

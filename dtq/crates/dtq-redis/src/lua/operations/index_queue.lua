@@ -1,4 +1,5 @@
--- index_queue.lua: adds a queue to the index of all queues. Unlike a plain SADD, it works on a server without free memory.
+-- index_queue.lua: adds a queue to the index of all queues. Unlike a plain SADD, it works on a server without free
+-- memory.
 -- Request  name
 
 local protocol = require('protocol')

@@ -4,9 +4,9 @@
 --
 -- A call returns early if it has read many bytes, because a stream is read with its payloads.
 --
--- BY_STATUS, at the end of this file, has a function for each place where tasks are stored. Each returns whether it has reached
--- the end. They share a `listing`, which has the `status`, the direction `is_newest`, the `budget` of tasks to examine, the
--- position `reached`, and `add(id, summary)`.
+-- BY_STATUS, at the end of this file, has a function for each place where tasks are stored. Each returns whether it has
+-- reached the end. They share a `listing`, which has the `status`, the direction `is_newest`, the `budget` of tasks to
+-- examine, the position `reached`, and `add(id, summary)`.
 
 local due = require('due')
 local finished = require('finished')
@@ -15,8 +15,8 @@ local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
 
--- Calls `visit(id, fields)` for the entries of a stream between two ids. `visit` returns the size of the entry, or nil to stop.
--- Also stops after too many bytes. Returns whether it reached the end.
+-- Calls `visit(id, fields)` for the entries of a stream between two ids. `visit` returns the size of the entry, or nil
+-- to stop. Also stops after too many bytes. Returns whether it reached the end.
 local function each_entry(stream, low, high, is_newest, visit)
   local count = 1
   local bytes = 0
@@ -93,7 +93,8 @@ local function precedes(listing, one, other)
   return one.number < other.number
 end
 
--- Removes and returns the next entry of several pages. Returns nil at their end, or if one of them must be continued first.
+-- Removes and returns the next entry of several pages. Returns nil at their end, or if one of them must be continued
+-- first.
 local function next_entry(listing, pages)
   local first, its_page
   for _, page in ipairs(pages) do
@@ -151,7 +152,8 @@ local function list_streams(q, listing, cursor)
   return true
 end
 
--- Returns whether a member comes before another one with the same score. The `<` operator would use the server's locale.
+-- Returns whether a member comes before another one with the same score. The `<` operator would use the server's
+-- locale.
 local function sorts_before(member, other)
   for i = 1, #other do
     local byte = string.byte(member, i) or -1

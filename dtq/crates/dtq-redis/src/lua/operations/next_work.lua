@@ -1,4 +1,5 @@
--- next_work.lua: finds the queues that need a claim. This is the only operation on unrelated queues, so a cluster cannot run it.
+-- next_work.lua: finds the queues that need a claim. This is the only operation on unrelated queues, so a cluster
+-- cannot run it.
 -- Request  roots (of the queues), resumptions (true for their claims), skipped (names of tasks)
 -- Reply    waits: for each queue the time until a claim has work, or false
 

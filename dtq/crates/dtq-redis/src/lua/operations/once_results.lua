@@ -1,4 +1,5 @@
--- once_results.lua: returns some results of work that is done at most once per key. They have no index, so this scans the server.
+-- once_results.lua: returns some results of work that is done at most once per key. They have no index, so this scans
+-- the server.
 -- Request  after (a cursor of SCAN)
 -- Reply    keys, next. The attachments are their results.
 

@@ -1,5 +1,5 @@
--- pause.lua: pauses or resumes a queue or a group. While paused, it accepts tasks but delivers none. Resuming also ends its
--- cooldowns.
+-- pause.lua: pauses or resumes a queue or a group. While paused, it accepts tasks but delivers none. Resuming also ends
+-- its cooldowns.
 -- Request  paused (false to resume), group (unless it is for the queue), audit
 -- Reply    has_changed
 

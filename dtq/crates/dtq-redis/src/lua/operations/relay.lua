@@ -30,8 +30,8 @@ end
 -- because an error in a later row does not undo it.
 local function relay(call, row, attachments)
   local task = row.task
-  -- Closing the row's own `q` writes its buffered changes before its receipt, as `queue.flush` would. `call` buffers nothing,
-  -- so it is never closed.
+  -- Closing the row's own `q` writes its buffered changes before its receipt, as `queue.flush` would. `call` buffers
+  -- nothing, so it is never closed.
   local q = queue.open(call.root, call.max_events)
   local line, is_new, due_time =
     create.enqueue(q, task.priority, task.name, attachments[task.payload], tasks.decode(task.options), task.options, task.how)

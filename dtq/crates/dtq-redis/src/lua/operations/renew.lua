@@ -20,8 +20,8 @@ local function restart(q, request)
     end
   end
   for stream, entry_ids in pairs(by_stream) do
-    -- The age of a lease is the idle time of its entry, which XCLAIM resets. 0 is the minimum idle time, and JUSTID makes
-    -- the reply a list of ids.
+    -- The age of a lease is the idle time of its entry, which XCLAIM resets. 0 is the minimum idle time, and JUSTID
+    -- makes the reply a list of ids.
     local arguments = entry_ids
     arguments[#arguments + 1] = 'JUSTID'
     -- Fails if the stream or its consumer group is missing. Its leases are then lost.

@@ -1,4 +1,5 @@
--- run_now.lua: promotes delayed and retrying tasks before they are due, and resumes workflows that have unreadable signals.
+-- run_now.lua: promotes delayed and retrying tasks before they are due, and resumes workflows that have unreadable
+-- signals.
 -- Request  see ../actions.lua
 -- Reply    the outcomes `done`, and `expired` if the time to live has ended
 

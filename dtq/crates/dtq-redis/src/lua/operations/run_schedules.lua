@@ -15,8 +15,8 @@ local ready = require('ready')
 local schedules = require('schedules')
 local tasks = require('tasks')
 
--- Replaces a retrying run with a new one, and returns its id. The new run continues the attempt numbers, so that the backoff
--- keeps growing during an outage.
+-- Replaces a retrying run with a new one, and returns its id. The new run continues the attempt numbers, so that the
+-- backoff keeps growing during an outage.
 local function replace(q, retrying, call, payload)
   local task = create.reserve(q, tostring(call.priority), call.name, payload, tasks.decode(call.options))
   task.attempt = retrying.attempt + 1

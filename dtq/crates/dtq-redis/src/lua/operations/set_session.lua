@@ -1,4 +1,5 @@
--- set_session.lua: starts or ends a login session of the dashboard. A start deletes the owner's expired and surplus sessions.
+-- set_session.lua: starts or ends a login session of the dashboard. A start deletes the owner's expired and surplus
+-- sessions.
 -- Request  owner, hash (of the token), ttl_ms (unless it ends)
 --
 --   sessions:<owner>   sorted set: hashes by the time at which they expire. It expires with the last one.

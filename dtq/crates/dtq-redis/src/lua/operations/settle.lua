@@ -15,8 +15,8 @@
 --          position (from 1), status    an attempt that may not have ended as requested; `stale` if nothing changed
 --          0, peer                      a queue for which there are new transfers, see transfers.lua
 --
--- Each attempt has an entry of its own, so a lease is current as long as its worker owns the entry. settle.rs ensures that no
--- task occurs twice in a call.
+-- Each attempt has an entry of its own, so a lease is current as long as its worker owns the entry. settle.rs ensures
+-- that no task occurs twice in a call.
 
 local attempt = require('attempt')
 local leases = require('leases')
@@ -27,9 +27,9 @@ local tasks = require('tasks')
 
 local ARGS_PER_ATTEMPT = 10
 
--- The usual statuses of a task after each outcome, and by how much its attempt number has then grown. A matching `from` shows
--- that the attempt was settled, but not with which outcome. Once the task has moved on, a repeated call gets `stale`, which
--- only adds an event.
+-- The usual statuses of a task after each outcome, and by how much its attempt number has then grown. A matching `from`
+-- shows that the attempt was settled, but not with which outcome. Once the task has moved on, a repeated call gets
+-- `stale`, which only adds an event.
 local LEADS_TO = {
   succeeded = { succeeded = 0 },
   retry = { retrying = 0, queued = 1, running = 1 },
@@ -55,8 +55,8 @@ local function ended_before(q, settlement)
   return 'stale'
 end
 
--- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request, a defect or a successor
--- may have changed it.
+-- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request, a defect or a
+-- successor may have changed it.
 local function close(q, settlement, fields, record)
   local task = tasks.open(settlement.entry, fields)
   tasks.attach(task, record)
@@ -76,8 +76,8 @@ local function close(q, settlement, fields, record)
   return nil
 end
 
--- Sets `is_owned` of each settlement. The first `sorted` settlements are ordered by entry, so consecutive ones with the same
--- stream and worker are checked together.
+-- Sets `is_owned` of each settlement. The first `sorted` settlements are ordered by entry, so consecutive ones with the
+-- same stream and worker are checked together.
 local function check_owners(q, settlements, sorted)
   local first = 1
   while settlements[first] do

@@ -50,7 +50,8 @@ local function remove_gone(consumers)
   return removed
 end
 
--- After the clock was set back, entries that were delivered in the future have no idle time. This makes it count from now.
+-- After the clock was set back, entries that were delivered in the future have no idle time. This makes it count from
+-- now.
 local function restart_idle_times()
   for _, pending in ipairs(redis.call('XPENDING', key, group, '-', '+', 1000)) do
     local id, consumer, idle = unpack(pending)

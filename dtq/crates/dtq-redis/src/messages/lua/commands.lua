@@ -17,8 +17,8 @@ if fence == 'pending' then
   -- Fails if the stream or its consumer group is missing, in which case no entry is pending.
   local pending = redis.pcall('XPENDING', KEYS[1], group, id, id, 1, consumer)
   if pending.err or #pending == 0 then return 0 end
-  -- Fail now if an ACL forbids XACK, by acknowledging an id that no entry has. Otherwise the script would fail after writing
-  -- the copy, and each repeated call would add another one.
+  -- Fail now if an ACL forbids XACK, by acknowledging an id that no entry has. Otherwise the script would fail after
+  -- writing the copy, and each repeated call would add another one.
   if not (redis.acl_check_cmd and redis.acl_check_cmd('XACK', KEYS[1], group, id)) then
     redis.call('XACK', KEYS[1], group, '0-0')
   end

@@ -20,7 +20,8 @@ redis.call('DEL', deliveries)
 if last then redis.call('HSET', deliveries, 'last', last) end
 
 local recovered = 0
--- Consumers read from the right, so the oldest value is pushed last. A missing value was settled or recovered meanwhile.
+-- Consumers read from the right, so the oldest value is pushed last. A missing value was settled or recovered
+-- meanwhile.
 for n = #ARGV - 1, 3, -2 do
   if redis.call('LPOS', processing, ARGV[n]) then
     redis.call('RPUSH', list, ARGV[n + 1])

@@ -1,8 +1,8 @@
 -- Renews entries that this consumer still owns. Entries that another consumer has claimed are not changed.
 -- KEYS[1] stream. ARGV: group, consumer, ids. Returns the ids that this consumer no longer owns.
 
--- A release sets an entry's delivery time to 1970, see stream/mod.rs. So an entry whose idle time exceeds this many ms was
--- released while this call was on its way, and must not be renewed.
+-- A release sets an entry's delivery time to 1970, see stream/mod.rs. So an entry whose idle time exceeds this many ms
+-- was released while this call was on its way, and must not be renewed.
 local RELEASED = 1e12
 
 local stream = KEYS[1]

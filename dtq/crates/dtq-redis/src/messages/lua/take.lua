@@ -5,8 +5,8 @@
 -- Returns the id and the value of each delivery.
 --
 -- Values can be equal, so each delivery has an id, which fences its settlement. The hash `deliveries` maps the ids of
--- unsettled deliveries to their values, and `last` to the latest id. The newest values on the processing list may have no
--- id: a blocking read has moved them there, or a recovery was interrupted.
+-- unsettled deliveries to their values, and `last` to the latest id. The newest values on the processing list may have
+-- no id: a blocking read has moved them there, or a recovery was interrupted.
 local list, processing, consumers, deliveries = unpack(KEYS)
 local consumer = ARGV[1]
 local max_count = tonumber(ARGV[2])
@@ -30,7 +30,8 @@ local function deliver(value)
   reply[#reply + 1] = { last, value }
 end
 
--- Repeats the deliveries that the consumer does not know, because a reply was lost, or a failover lost their settlement.
+-- Repeats the deliveries that the consumer does not know, because a reply was lost, or a failover lost their
+-- settlement.
 if unsettled > tonumber(ARGV[4]) then
   local is_known = { last = true }
   for id in string.gmatch(ARGV[5], '%d+') do is_known[id] = true end

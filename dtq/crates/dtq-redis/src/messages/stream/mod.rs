@@ -99,8 +99,8 @@ impl StreamConsumer {
         message_format::entry(&self.shared.def, message, &headers)
     }
 
-    /// Returns the command that takes back a delivery of a claiming subscription. `time` is the option of XCLAIM that sets the
-    /// entry's delivery time.
+    /// Returns the command that takes back a delivery of a claiming subscription. `time` is the option of XCLAIM that
+    /// sets the entry's delivery time.
     fn uncount(&self, message: &Incoming, id: &str, time: [&str; 2]) -> Command {
         let StreamState { def, consumer, .. } = &*self.shared;
         let count = message.deliveries.saturating_sub(1).to_string();

@@ -1,8 +1,8 @@
 //! Long retry delays of messages.
 //!
 //! Some subscriptions retry a message by claiming its entry once it has been idle for the time `min_idle`. For a longer
-//! delay, the entry is *postponed*: the consumer keeps resetting its idle time until only `min_idle` is left of the delay.
-//! This is unrelated to `Transition::Postpone`, which applies to tasks.
+//! delay, the entry is *postponed*: the consumer keeps resetting its idle time until only `min_idle` is left of the
+//! delay. This is unrelated to `Transition::Postpone`, which applies to tasks.
 
 use std::collections::HashMap;
 use std::sync::Mutex;

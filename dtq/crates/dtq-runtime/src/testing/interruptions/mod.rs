@@ -25,10 +25,10 @@ const MAX_POINTS: usize = 2000;
 
 /// Repeats a test once for each point at which its tasks can be interrupted. Needs the `test-util` feature.
 ///
-/// The first run is undisturbed, and finds the points. Each further run gets a new [`TestApp`], and interrupts one attempt: before,
-/// during or after an `.await`, or between the end of the function and its acknowledgement. The task then runs again at
-/// once, even with `max_attempts = 1`, and the report shows only that second call. This applies to every task that the test runs, including the steps
-/// of workflows, but not to [mocks](TestApp::mock).
+/// The first run is undisturbed, and finds the points. Each further run gets a new [`TestApp`], and interrupts one
+/// attempt: before, during or after an `.await`, or between the end of the function and its acknowledgement. The task
+/// then runs again at once, even with `max_attempts = 1`, and the report shows only that second call. This applies to
+/// every task that the test runs, including the steps of workflows, but not to [mocks](TestApp::mock).
 ///
 /// `#[dtq::test(interrupt)]` is the short form. Use this type if the runs share something, such as a database.
 ///
@@ -59,10 +59,10 @@ const MAX_POINTS: usize = 2000;
 /// ```
 ///
 /// # What it cannot see
-/// It cannot interrupt synchronous code, such as the middle of a plain function, or a future that the task has spawned. In a
-/// function that the task calls, it sees only an `.await` that really suspends, so let the methods of a fake call
-/// `tokio::task::yield_now`. It tries one interruption at a time, and never runs two attempts of a task at once. Unlike in a crash,
-/// destructors run and the latest checkpoint is kept.
+/// It cannot interrupt synchronous code, such as the middle of a plain function, or a future that the task has spawned.
+/// In a function that the task calls, it sees only an `.await` that really suspends, so let the methods of a fake call
+/// `tokio::task::yield_now`. It tries one interruption at a time, and never runs two attempts of a task at once. Unlike
+/// in a crash, destructors run and the latest checkpoint is kept.
 #[derive(Debug, Clone, Default)]
 #[must_use = "call `run` with the test"]
 pub struct Interruptions {
@@ -80,8 +80,8 @@ impl Interruptions {
         Self::default()
     }
 
-    /// Adds a run for each step of a workflow, in which that step fails permanently without running. Compensations and final steps
-    /// do not fail.
+    /// Adds a run for each step of a workflow, in which that step fails permanently without running. Compensations and
+    /// final steps do not fail.
     pub fn fail_steps(self) -> Self {
         Self { fails_steps: true, ..self }
     }
@@ -91,23 +91,25 @@ impl Interruptions {
         Self { cancels_workflows: true, ..self }
     }
 
-    /// Leaves out the points inside [`Context::once`](crate::Context::once), whose work a crash can repeat. Use it if a service has no
-    /// idempotency keys, and you accept a rare duplicate.
+    /// Leaves out the points inside [`Context::once`](crate::Context::once), whose work a crash can repeat. Use it if a
+    /// service has no idempotency keys, and you accept a rare duplicate.
     pub fn trust_once(self) -> Self {
         Self { trusts_once: true, ..self }
     }
 
-    /// Gives each run a [`TestApp::postgres`], and empties dtq's tables in that database after each. The test must reset its own tables.
+    /// Gives each run a [`TestApp::postgres`], and empties dtq's tables in that database after each. The test must
+    /// reset its own tables.
     #[cfg(feature = "postgres")]
     pub fn postgres(self, url: impl Into<String>) -> Self {
         Self { postgres_url: Some(url.into().into()), ..self }
     }
 
-    /// Runs the test for each point, or for the one that the `DTQ_INTERRUPT` variable names. The test returns nothing or a `Result`.
+    /// Runs the test for each point, or for the one that the `DTQ_INTERRUPT` variable names. The test returns nothing
+    /// or a `Result`.
     ///
     /// # Panics
-    /// Panics at the first run that fails. The message names the point, and shows the last log lines. Also panics if the test runs
-    /// no task, has more than 2,000 points, or takes another path when it is repeated.
+    /// Panics at the first run that fails. The message names the point, and shows the last log lines. Also panics if
+    /// the test runs no task, has more than 2,000 points, or takes another path when it is repeated.
     #[track_caller]
     pub fn run<R: TestReturn>(self, mut test: impl AsyncFnMut(&TestApp) -> R) -> impl Future<Output = ()> {
         let caller = Location::caller();

@@ -121,7 +121,8 @@ impl Run {
         if self.reach(ctx, Fault::LoseAcknowledgement) { None } else { Some(outcome) }
     }
 
-    /// Runs an interrupted task again. It keeps its lease, so that the test sees the same order, rates and reports in every run.
+    /// Runs an interrupted task again. It keeps its lease, so that the test sees the same order, rates and reports in
+    /// every run.
     async fn repeat(&self, client: &Client, ctx: &Context, again: Next) -> Result<AttemptOutcome, StoreError> {
         if let Some(store) = client.store().transactions()
             && store.has_completed(ctx.lease()).await? != Some(false)
@@ -176,8 +177,8 @@ impl Run {
     }
 }
 
-/// Returns the workflow that waits for a task, directly or through child workflows. Returns `None` if the task is part of a
-/// compensation or a final step, or is itself a workflow.
+/// Returns the workflow that waits for a task, directly or through child workflows. Returns `None` if the task is part
+/// of a compensation or a final step, or is itself a workflow.
 async fn outermost_workflow(client: &Client, id: &TaskId) -> Result<Option<TaskId>, StoreError> {
     let mut workflow = None;
     let mut task = client.get(id).await?.filter(|task| !task.policy.workflow);

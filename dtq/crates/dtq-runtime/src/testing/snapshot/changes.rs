@@ -216,7 +216,8 @@ fn is_argument(path: &str) -> bool {
     !path.contains('.')
 }
 
-/// Judges a difference when the new version reads. Whatever the previous one accepts may be stored, even if it no longer writes it.
+/// Judges a difference when the new version reads. Whatever the previous one accepts may be stored, even if it no
+/// longer writes it.
 fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Severity, String)> {
     let attribute = if is_argument(path) { "arg" } else { "serde" };
     let problem = match difference {

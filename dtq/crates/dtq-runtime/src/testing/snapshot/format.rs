@@ -89,7 +89,8 @@ pub(super) enum Container {
     },
 }
 
-/// The content of each variant. `Deserialize` does not tell a name from an alias, so the key has them all, joined by [`OR`].
+/// The content of each variant. `Deserialize` does not tell a name from an alias, so the key has them all, joined by
+/// [`OR`].
 pub(super) type Variants = BTreeMap<String, Option<Type>>;
 
 pub(super) const OR: &str = " | ";

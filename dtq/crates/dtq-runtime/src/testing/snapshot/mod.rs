@@ -27,8 +27,8 @@ const VARIABLE: &str = "DTQ_SNAPSHOT";
 
 /// Compares the program's tasks with a JSON file in your repository. Needs the `test-util` feature, but no store.
 ///
-/// The file has the names, aliases, queues and keys of all linked tasks and declarations, and the shapes of their arguments and
-/// results. `cargo test` resolves a relative path in the folder of the package.
+/// The file has the names, aliases, queues and keys of all linked tasks and declarations, and the shapes of their
+/// arguments and results. `cargo test` resolves a relative path in the folder of the package.
 ///
 /// ```no_run
 /// // The whole body of a test:
@@ -41,18 +41,20 @@ const VARIABLE: &str = "DTQ_SNAPSHOT";
 /// | `update` | creates or updates the file, unless a change is breaking |
 /// | `accept:NAME,..` | the same, and accepts the breaking changes of these tasks |
 ///
-/// The shapes come from `Deserialize`. A type that reveals none, such as an untagged enum or a struct with a flattened field, is
-/// marked as `Unchecked` in the file, and each run names it on standard error.
+/// The shapes come from `Deserialize`. A type that reveals none, such as an untagged enum or a struct with a flattened
+/// field, is marked as `Unchecked` in the file, and each run names it on standard error.
 ///
 /// # Panics
-/// Panics if the tasks differ from the file. The message gives the remedy for each change that would strand stored tasks or change a
-/// key, and says which of the others prevent a rollback. Also panics if the file cannot be read or written, or if there are no tasks.
+/// Panics if the tasks differ from the file. The message gives the remedy for each change that would strand stored
+/// tasks or change a key, and says which of the others prevent a rollback. Also panics if the file cannot be read or
+/// written, or if there are no tasks.
 #[track_caller]
 pub fn assert_snapshot(path: impl AsRef<Path>) {
     assert_snapshot_of(path, |_| true);
 }
 
-/// Like [`assert_snapshot`], for the tasks that meet a condition. Use it to leave out tasks that only your tests define.
+/// Like [`assert_snapshot`], for the tasks that meet a condition. Use it to leave out tasks that only your tests
+/// define.
 ///
 /// ```no_run
 /// dtq::testing::assert_snapshot_of("tasks.snapshot.json", |task| !task.name.starts_with("test_"));

@@ -40,7 +40,8 @@ pub(super) struct SampleCall {
 }
 
 impl SampleCall {
-    /// Returns the key for some arguments, or `None` if the task rejects them. The others get their defaults, or else samples.
+    /// Returns the key for some arguments, or `None` if the task rejects them. The others get their defaults, or else
+    /// samples.
     pub(super) fn key(&self, kind: KeyKind, arguments: Map<String, Value>) -> Option<String> {
         let keys_for = |arguments| self.signature.keys(Value::Object(arguments).to_string().as_bytes());
         let keys = keys_for(arguments.clone())

@@ -1,8 +1,8 @@
 //! Finds the shape of a type with many [probes](crate::hooks::probe).
 //!
-//! It also builds *samples*, values that the type accepts. A decoder reaches the second item of a tuple only after a sample of the
-//! first, and a field has a default if the samples of the others are enough. Further samples vary one part at a time, and serve as
-//! the examples of keys.
+//! It also builds *samples*, values that the type accepts. A decoder reaches the second item of a tuple only after a
+//! sample of the first, and a field has a default if the samples of the others are enough. Further samples vary one
+//! part at a time, and serve as the examples of keys.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -369,7 +369,8 @@ fn common_values() -> impl Iterator<Item = Value> {
     [json!(1), json!(0), json!(2000), json!(true)].into_iter().chain(texts).chain([json!([]), json!({}), Value::Null])
 }
 
-/// Returns `Uuid` for `core::option::Option<uuid::Uuid>`. Paths and type parameters differ between versions of a library.
+/// Returns `Uuid` for `core::option::Option<uuid::Uuid>`. Paths and type parameters differ between versions of a
+/// library.
 fn short_name(rust_type: &str) -> String {
     let mut names = rust_type.split(['<', '>', ',']).filter_map(|path| path.rsplit("::").next());
     without_syntax(names.find(|name| !["Option", "Box", "Arc", ""].contains(name)).unwrap_or("unknown"))

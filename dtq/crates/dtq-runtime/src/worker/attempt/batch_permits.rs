@@ -1,8 +1,8 @@
 //! Limits how many batches run at once across all workers.
 //!
 //! Permits are built on the store operation behind `ctx.once`, which lets one lease at a time own a key. A task with a
-//! limit of 2 has the keys `dtq-batch:{task}:0` and `dtq-batch:{task}:1`. A batch takes one of them with the lease of its
-//! first task, so the permit is free again when that task is settled or reclaimed.
+//! limit of 2 has the keys `dtq-batch:{task}:0` and `dtq-batch:{task}:1`. A batch takes one of them with the lease of
+//! its first task, so the permit is free again when that task is settled or reclaimed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -25,8 +25,8 @@ type PollLock = Arc<tokio::sync::Mutex<()>>;
 pub(super) struct BatchPermits(Mutex<HashMap<(QueueName, &'static str), PollLock>>);
 
 impl BatchPermits {
-    /// Waits for one of `limit` permits, and returns the lease that holds it. `first` returns the lease of the batch's first task.
-    /// Returns `None` if the batch has become empty, or has lost that lease.
+    /// Waits for one of `limit` permits, and returns the lease that holds it. `first` returns the lease of the batch's
+    /// first task. Returns `None` if the batch has become empty, or has lost that lease.
     pub(super) async fn acquire(
         &self,
         worker: &WorkerState,

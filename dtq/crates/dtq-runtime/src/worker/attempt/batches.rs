@@ -1,6 +1,7 @@
 //! Collects claimed tasks until their batch is full, or until its first task has waited long enough.
 //!
-//! Tasks that wait for their batch use no slot, so that a worker can claim the rest of the batch. A batch uses one slot.
+//! Tasks that wait for their batch use no slot, so that a worker can claim the rest of the batch. A batch uses one
+//! slot.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -17,8 +18,8 @@ use crate::task::arguments::Payload;
 use crate::task::definition::BatchOptions;
 use crate::worker::state::WorkerState;
 
-/// Each failed attempt divides a task's batch size by this factor, for example 100, 12, 1. So a task that makes its batch
-/// fail soon runs alone.
+/// Each failed attempt divides a task's batch size by this factor, for example 100, 12, 1. So a task that makes its
+/// batch fail soon runs alone.
 const SPLIT_FACTOR: u32 = 8;
 
 /// A claimed task, until its batch starts.
@@ -148,7 +149,8 @@ impl Batches {
     /// Returns the tasks of a batch once it is closed, it has waited long enough, or the worker stops. A task that is
     /// cancelled before that is removed from the batch and passed to `leave`.
     ///
-    /// A batch with a concurrency limit keeps growing until it has a permit. The second value is the lease that holds it.
+    /// A batch with a concurrency limit keeps growing until it has a permit. The second value is the lease that holds
+    /// it.
     pub(super) async fn members(
         &self,
         options: &BatchOptions,

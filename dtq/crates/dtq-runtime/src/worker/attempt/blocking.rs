@@ -1,7 +1,7 @@
 //! Detects async functions that block their thread. Their timeout cannot end them, and they delay other tasks.
 //!
-//! The worker's own thread warns while such a function blocks, because it may never return. A second warning follows when
-//! the function yields. Blocking takes real time, so a simulation does not detect it.
+//! The worker's own thread warns while such a function blocks, because it may never return. A second warning follows
+//! when the function yields. Blocking takes real time, so a simulation does not detect it.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, Weak};
@@ -74,7 +74,8 @@ fn set_current(poll: Option<(&'static str, Instant)>) {
     let _ = CURRENT.try_with(|current| *lock(current) = poll);
 }
 
-/// Warns once about each poll that has lasted longer than the threshold and has not ended. Returns only in a simulation.
+/// Warns once about each poll that has lasted longer than the threshold and has not ended. Returns only in a
+/// simulation.
 pub(crate) async fn watch_threads() {
     while !simulation::is_active() {
         tokio::time::sleep(THRESHOLD).await;

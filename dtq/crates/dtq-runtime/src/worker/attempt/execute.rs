@@ -6,8 +6,8 @@
 //!
 //! A plain function cannot be stopped, so it may *hang*: it still runs after its attempt has ended. Its settlement is
 //! then delayed if that could start work that must not overlap with the function. This applies to a step that its
-//! workflow may compensate, and to an *exclusive* task: one that must run alone, for example because it has a unique key
-//! or a concurrency limit of 1.
+//! workflow may compensate, and to an *exclusive* task: one that must run alone, for example because it has a unique
+//! key or a concurrency limit of 1.
 //!
 //! Rare paths are awaited through `boxed`, to keep the future of an ordinary attempt small.
 
@@ -125,8 +125,8 @@ impl Executor {
         })));
     }
 
-    /// Cancels the steps of a workflow, whatever ends it. Returns the transition that ends it, or another one if its steps could
-    /// not be cancelled.
+    /// Cancels the steps of a workflow, whatever ends it. Returns the transition that ends it, or another one if its
+    /// steps could not be cancelled.
     async fn end_workflow(&self, delivery: &Delivery, end: Transition) -> Transition {
         let mut outage = self.worker.outage("cancel the steps of a workflow");
         let cancel = outage.until_answered(|| cancel_all_steps(self.worker.store(), &delivery.lease));
@@ -397,8 +397,8 @@ impl Executor {
         Context::of(task.def.name, delivery, token, states.clone(), store, reporting, completion)
     }
 
-    /// Returns the outcome of an attempt that has called [`Context::complete_in`]. The attempt has succeeded if and only
-    /// if that transaction was committed, whatever the function returned.
+    /// Returns the outcome of an attempt that has called [`Context::complete_in`]. The attempt has succeeded if and
+    /// only if that transaction was committed, whatever the function returned.
     async fn outcome_after_completion(
         &self,
         lease: &Lease,
@@ -443,8 +443,9 @@ impl Executor {
         }
     }
 
-    /// Waits while the task is a running step that `selects` accepts, and its workflow has not ended. Callers use this to
-    /// keep the attempt open. Otherwise the step's effect could follow its compensation, or its result could be lost.
+    /// Waits while the task is a running step that `selects` accepts, and its workflow has not ended. Callers use this
+    /// to keep the attempt open. Otherwise the step's effect could follow its compensation, or its result could be
+    /// lost.
     async fn wait_for_workflow(&self, lease: &Lease, selects: fn(&Record) -> bool) {
         const INTERVAL: Duration = Duration::from_secs(5);
         let store = self.worker.store();
@@ -462,8 +463,8 @@ impl Executor {
         }
     }
 
-    /// Waits until a lease is lost, and returns true if its task must run alone. Such a task gets no grace period, because the next
-    /// one may be running already.
+    /// Waits until a lease is lost, and returns true if its task must run alone. Such a task gets no grace period,
+    /// because the next one may be running already.
     async fn has_lost_exclusive_lease(&self, first: &Lease, rest_of_batch: &[Member], def: &TaskDef) -> bool {
         let mut leases = vec![first];
         leases.extend(rest_of_batch.iter().map(|member| &member.delivery.lease));
@@ -484,7 +485,8 @@ impl Executor {
         })
     }
 
-    /// Waits for a hanging function if any of its tasks must run alone, because a settlement would let the next task start.
+    /// Waits for a hanging function if any of its tasks must run alone, because a settlement would let the next task
+    /// start.
     async fn wait_if_exclusive(&self, ids: &[&TaskId], def: &TaskDef, returned: &CancellationToken) {
         tokio::select! {
             biased;
@@ -579,8 +581,8 @@ impl Executor {
     }
 }
 
-/// Returns the timeout of a batch, or `None` if one of its tasks has none. The longest applies, so that the short timeout
-/// of one task does not end the others.
+/// Returns the timeout of a batch, or `None` if one of its tasks has none. The longest applies, so that the short
+/// timeout of one task does not end the others.
 fn longest_timeout(members: &[Member]) -> Option<Duration> {
     let mut longest = Duration::ZERO;
     for member in members {

@@ -21,8 +21,8 @@ use crate::handler::panics;
 use crate::task::outcome::AttemptOutcome;
 
 /// Runs the handler of a task or message with timeout, cancellation, shutdown and panic handling. `token`
-/// requests the handler to stop. `grace` is the time that middleware gets after the timeout. `may_be_dropped` is awaited
-/// after `cancel_grace`, and extends it.
+/// requests the handler to stop. `grace` is the time that middleware gets after the timeout. `may_be_dropped` is
+/// awaited after `cancel_grace`, and extends it.
 ///
 /// Returns how the handler ended. A panic or a timeout counts as a failure. Returns `None` if the handler was
 /// dropped: it did not stop within `cancel_grace`, or the drain timeout was over.

@@ -27,8 +27,8 @@ pub(crate) struct Finished {
 /// The maximum number of concurrent store calls for one queue. Only full batches are sent concurrently.
 const MAX_CALLS: usize = 4;
 
-/// On a store where one queue can stall alone, its finished attempts free their capacity after this time without progress.
-/// Otherwise they could stop the claims from all other queues.
+/// On a store where one queue can stall alone, its finished attempts free their capacity after this time without
+/// progress. Otherwise they could stop the claims from all other queues.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Settles finished attempts until all senders are dropped.
@@ -161,7 +161,8 @@ async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Out
     let call = || async {
         let _pending = worker.liveness.call("settle tasks");
         let call_store = |current| worker.store().settle(current);
-        // A lease is *superseded* if the store cannot tell it from a later one. Its settlement is not sent, and is stale.
+        // A lease is *superseded* if the store cannot tell it from a later one. Its settlement is not sent, and is
+        // stale.
         worker.leases.unless_superseded(settlements, |one| &one.delivery.lease, SettleOutcome::Stale, call_store).await
     };
     let replies = outage.until_answered(call).await.inspect_err(|error| {

@@ -1,9 +1,9 @@
 //! Tracks which queues of a claim loop may have work, so that idle queues cost no claims.
 //!
 //! The loop learns of work from the reply to a claim, from a notification while it waits, and from a *lookup*
-//! ([`TaskStore::next_work`](dtq_core::store::TaskStore::next_work)), which examines many queues in one call. A busy loop receives
-//! no notifications, so each of its rounds looks up some idle queues. A *poll* examines all of them, because no notification
-//! announces the tasks of a dead worker.
+//! ([`TaskStore::next_work`](dtq_core::store::TaskStore::next_work)), which examines many queues in one call. A busy
+//! loop receives no notifications, so each of its rounds looks up some idle queues. A *poll* examines all of them,
+//! because no notification announces the tasks of a dead worker.
 //!
 //! Queues are identified by their position in the loop's list.
 
@@ -34,7 +34,8 @@ enum Work {
     Unknown,
     /// The last claim failed. Every round repeats it, after a pause if there is no other work.
     Failed,
-    /// Suspects can start when the worker runs no other suspect. The loop waits for that, and every round claims from the queue.
+    /// Suspects can start when the worker runs no other suspect. The loop waits for that, and every round claims from
+    /// the queue.
     Suspects,
     /// The loop claims from the queue as soon as it has capacity.
     Ready,
@@ -139,7 +140,8 @@ impl Activity {
             self.lookup_from = self.mark_next(self.lookup_from, Work::Unknown, MAX_IDLE_QUEUES);
         }
         if self.is_strict {
-            // An earlier queue may have tasks even after a wait: its notification may be next, or another worker has taken it.
+            // An earlier queue may have tasks even after a wait: its notification may be next, or another worker has
+            // taken it.
             let last = self.queues.iter().rposition(|queue| queue.needs_threads || !queue.has_no_known_work());
             self.mark(0..last.unwrap_or(0), Work::Unknown, MAX_IDLE_QUEUES);
         }
@@ -195,7 +197,8 @@ impl Activity {
         self.queues[position] = queue;
     }
 
-    /// Records a lookup that found no work for now. The times from a claim are kept, because they are meant for this worker.
+    /// Records a lookup that found no work for now. The times from a claim are kept, because they are meant for this
+    /// worker.
     pub(super) fn record_lookup(&mut self, position: usize, next_work: Option<Duration>) {
         let queue = &mut self.queues[position];
         if queue.work == Work::Unknown {
@@ -204,8 +207,9 @@ impl Activity {
         }
     }
 
-    /// Returns the idle queues with the earliest due times, and marks them as ready. Other workers may rely on this one to
-    /// claim at those times, so it hands them over when it has no capacity left. It takes them back with its next claims.
+    /// Returns the idle queues with the earliest due times, and marks them as ready. Other workers may rely on this one
+    /// to claim at those times, so it hands them over when it has no capacity left. It takes them back with its next
+    /// claims.
     pub(super) fn take_watched(&mut self) -> Vec<usize> {
         let mut watched = Vec::new();
         for (position, queue) in self.queues.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! Claims of zero tasks, for a worker without capacity. Such a *check* promotes due tasks, starts the runs of due schedules, and
-//! notifies another worker if tasks are ready.
+//! Claims of zero tasks, for a worker without capacity. Such a *check* promotes due tasks, starts the runs of due
+//! schedules, and notifies another worker if tasks are ready.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,15 +12,16 @@ use super::queue::{Queue, SCHEDULE_INTERVAL};
 use super::round::ClaimOptions;
 use super::{ClaimLoop, schedule_runs};
 
-/// The minimum time between two passes over the queues, so that those that are due at about the same time share a lookup.
+/// The minimum time between two passes over the queues, so that those that are due at about the same time share a
+/// lookup.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// The time between two checks while due tasks are left.
 const PROMOTION_PAUSE: Duration = Duration::from_millis(1);
 
 impl ClaimLoop {
-    /// Checks the schedules of the queues that no round has reached lately, for example because there is no capacity, and
-    /// promotes the due tasks that a claim has left.
+    /// Checks the schedules of the queues that no round has reached lately, for example because there is no capacity,
+    /// and promotes the due tasks that a claim has left.
     pub(super) async fn watch_due_work(&self) {
         loop {
             let positions = 0..self.queues.len();

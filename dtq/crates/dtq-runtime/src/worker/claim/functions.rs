@@ -1,7 +1,8 @@
 //! Plain functions in queues that also have async tasks.
 //!
-//! A claim reserves the free threads, and the store skips the plain functions for which there is none. They stay in their
-//! queue, where other workers can claim them. The claim loop then requests a thread, and claims again when it has one.
+//! A claim reserves the free threads, and the store skips the plain functions for which there is none. They stay in
+//! their queue, where other workers can claim them. The claim loop then requests a thread, and claims again when it has
+//! one.
 
 use std::sync::Arc;
 

@@ -58,9 +58,9 @@ const RECENTLY_BLOCKED: Duration = Duration::from_millis(500);
 const HEAD_START: Duration = Duration::from_millis(50);
 
 impl ClaimLoop {
-    /// Creates the claim loops of a worker: one for the queues that have only plain functions, and one for the others. The
-    /// first claims only when a thread is free, so that the store need not skip any task. A worker with workflows has a third
-    /// loop for their resumptions, which must not wait for a slot.
+    /// Creates the claim loops of a worker: one for the queues that have only plain functions, and one for the others.
+    /// The first claims only when a thread is free, so that the store need not skip any task. A worker with workflows
+    /// has a third loop for their resumptions, which must not wait for a slot.
     pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor, capacity: Capacity) -> Vec<Self> {
         let WorkerState { config, registry, .. } = &*executor.worker;
         let queues = || config.queues.iter().map(|(name, weight)| Queue::new(name.clone(), *weight, registry));
@@ -124,9 +124,9 @@ impl ClaimLoop {
 
     /// Claims tasks until the worker stops.
     ///
-    /// A round claims once from each queue that may have work. Finished tasks free capacity for the next round meanwhile. If
-    /// the queues are long, several rounds run concurrently to hide the round trip time. A pending claim is never
-    /// dropped, because its tasks would wait until their leases expire. For the same reason, this loop awaits
+    /// A round claims once from each queue that may have work. Finished tasks free capacity for the next round
+    /// meanwhile. If the queues are long, several rounds run concurrently to hide the round trip time. A pending claim
+    /// is never dropped, because its tasks would wait until their leases expire. For the same reason, this loop awaits
     /// nothing outside of its `select!` while a round is pending.
     async fn claim_tasks(&self) {
         let stopping = &self.worker().stopping;
@@ -181,8 +181,8 @@ impl ClaimLoop {
         is_due
     }
 
-    /// Records the result of a round. If it was the last pending one and the queues are empty, waits for new tasks, or pauses
-    /// after a failure.
+    /// Records the result of a round. If it was the last pending one and the queues are empty, waits for new tasks, or
+    /// pauses after a failure.
     async fn finish_round(&self, state: &mut LoopState, round: Round, is_last: bool) {
         state.record(&round);
         if round.is_exhausted {
@@ -211,15 +211,16 @@ impl ClaimLoop {
         }
     }
 
-    /// Called when the worker stops or has no capacity left. If it has just been idle, it passes its unused notifications and
-    /// its due times on to other workers. No round is pending then.
+    /// Called when the worker stops or has no capacity left. If it has just been idle, it passes its unused
+    /// notifications and its due times on to other workers. No round is pending then.
     async fn hand_over(&self, state: &mut LoopState) {
         let Some(mut queues) = state.notified.take() else { return };
         queues.extend(state.activity.take_watched());
         self.check_all(queues).await;
     }
 
-    /// Waits for a notification, a due time, a poll or the requested thread, or until the worker can claim a suspect or stops.
+    /// Waits for a notification, a due time, a poll or the requested thread, or until the worker can claim a suspect or
+    /// stops.
     async fn wait(&self, state: &mut LoopState) -> Result<()> {
         let worker = self.worker();
         let timeout = state.activity.max_wait();

@@ -86,7 +86,8 @@ impl ClaimLoop {
     }
 
     /// Returns each of these queues with the time until it has work. While the store is failing, all times are zero, so
-    /// that the caller claims. Only a claim shows a recovery, because a store that rejects writes still answers a lookup.
+    /// that the caller claims. Only a claim shows a recovery, because a store that rejects writes still answers a
+    /// lookup.
     pub(super) async fn look_up(&self, positions: Vec<usize>, lacks_threads: bool) -> Vec<(usize, Option<Duration>)> {
         let mut times = vec![Some(Duration::ZERO); positions.len()];
         if !self.observer.is_failing() {
@@ -134,8 +135,8 @@ impl ClaimLoop {
         drop(isolation);
         self.start_runs(&claimed.due_schedules).await;
 
-        // A worker without capacity must not wait: it would take notifications that it cannot use. A run of a schedule creates
-        // a ready task, which this worker may claim next.
+        // A worker without capacity must not wait: it would take notifications that it cannot use. A run of a schedule
+        // creates a ready task, which this worker may claim next.
         round.is_exhausted = permits.count() == 0;
         let has_more = round.is_exhausted || !claimed.due_schedules.is_empty();
         let awaits_isolation = claimed.has_suspects && !are_suspects_blocked;
@@ -271,8 +272,8 @@ fn log_lost(lost: &[LostAttempt]) {
     }
 }
 
-/// Shuffles items so that each one's chance to be next is its share of the remaining weights. The algorithm is from Efraimidis
-/// and Spirakis, "Weighted random sampling with a reservoir" (2006).
+/// Shuffles items so that each one's chance to be next is its share of the remaining weights. The algorithm is from
+/// Efraimidis and Spirakis, "Weighted random sampling with a reservoir" (2006).
 fn weighted_shuffle<T>(items: &mut Vec<T>, weight: impl Fn(&T) -> u32, mut random: impl FnMut() -> f64) {
     let mut keyed: Vec<_> = items.drain(..).map(|item| (-random().ln() / f64::from(weight(&item)), item)).collect();
     keyed.sort_by(|(one, _), (other, _)| one.total_cmp(other));

@@ -81,8 +81,8 @@ async fn follow_up(store: &dyn Store, due: &DueSchedule, missed: u32, outcome: R
     }
 }
 
-/// Ends the backoff of a workflow's steps, and of those of its children. Their retries stand in for the run that was skipped, so
-/// the schedule works again within one interval after an outage.
+/// Ends the backoff of a workflow's steps, and of those of its children. Their retries stand in for the run that was
+/// skipped, so the schedule works again within one interval after an outage.
 async fn retry_steps_now(store: &dyn Store, workflow: TaskId) -> Result<(), StoreError> {
     let mut seen = BTreeSet::new();
     let mut workflows = vec![workflow];

@@ -16,8 +16,8 @@ use dtq_core::types::{QueueName, Timestamp};
 /// within this time.
 const RECONNECT_TIME: Duration = Duration::from_secs(2);
 
-/// The period of successful heartbeats without a gap, in the store's time. Each queue has its own, because the nodes of a
-/// cluster have their own outages and clocks.
+/// The period of successful heartbeats without a gap, in the store's time. Each queue has its own, because the nodes of
+/// a cluster have their own outages and clocks.
 #[derive(Debug)]
 pub(crate) struct StoreContact {
     heartbeat_timeout: Duration,
@@ -52,8 +52,8 @@ impl StoreContact {
         true
     }
 
-    /// Ends the contact with a queue after a failed claim or renewal, if the store has locks that heartbeats do not need. Such a
-    /// lock may have stopped the renewals of all workers.
+    /// Ends the contact with a queue after a failed claim or renewal, if the store has locks that heartbeats do not
+    /// need. Such a lock may have stopped the renewals of all workers.
     pub(crate) fn record_failure(&self, queue: &QueueName, store: &dyn Store) {
         if store.location().has_remote_locks {
             lock(&self.spans).remove(queue);

@@ -125,7 +125,8 @@ impl Sender<'_> {
         of_queues.chain(strays.filter(|part| part.is_declared())).chain(definitions)
     }
 
-    /// Declares the manifest whenever it is needed. This is a separate loop, so that many queues cannot delay a heartbeat.
+    /// Declares the manifest whenever it is needed. This is a separate loop, so that many queues cannot delay a
+    /// heartbeat.
     async fn keep_declaring(&self) {
         let mut outage = self.worker.outage("declare tasks");
         let mut failed = Vec::new();

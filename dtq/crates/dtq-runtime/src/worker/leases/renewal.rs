@@ -99,7 +99,8 @@ async fn renew(worker: &WorkerState, store: &dyn Store) {
     }
 }
 
-/// Renews leases of a queue, and returns the queue when that has succeeded. After a failure, it renews all of its leases.
+/// Renews leases of a queue, and returns the queue when that has succeeded. After a failure, it renews all of its
+/// leases.
 async fn renew_queue(worker: &WorkerState, store: &dyn Store, queue: QueueName, mut leases: Vec<Lease>) -> QueueName {
     let mut outage = worker.outage("renew leases");
     while let Err(error) = worker.renew_leases(store, &leases).await {

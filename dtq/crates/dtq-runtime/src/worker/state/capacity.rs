@@ -1,9 +1,9 @@
 //! The capacity of a worker: how many tasks it may claim.
 //!
-//! A claim reserves a slot for each task that it may return, so that no task waits after the store has applied its limits.
-//! A task frees its slot when its handler ends, so the round trip of its settlement costs no
-//! concurrency. The number of unsettled tasks is limited, too: if settlements fail, the worker stops
-//! claiming. A hanging function keeps its slot until it returns.
+//! A claim reserves a slot for each task that it may return, so that no task waits after the store has applied its
+//! limits. A task frees its slot when its handler ends, so the round trip of its settlement costs no concurrency. The
+//! number of unsettled tasks is limited, too: if settlements fail, the worker stops claiming. A hanging function keeps
+//! its slot until it returns.
 //!
 //! To prevent deadlocks, permits are always awaited in this order: plain function, unsettled task, slot.
 
@@ -58,8 +58,8 @@ impl Capacity {
         Self::new(Arc::new(Semaphore::new(MAX_RESUMPTIONS)), MAX_RESUMPTIONS)
     }
 
-    /// Sets whether subscribers use the same slots and threads. A claim then reserves only half of the free ones, so that
-    /// a store that does not reply cannot stop the subscribers.
+    /// Sets whether subscribers use the same slots and threads. A claim then reserves only half of the free ones, so
+    /// that a store that does not reply cannot stop the subscribers.
     pub(crate) fn shared(self, is_shared: bool) -> Self {
         Self { is_shared, ..self }
     }
@@ -102,7 +102,8 @@ impl Capacity {
         {
             return Some(permits);
         }
-        // Queue for the permits instead of trying again later, because another claim loop may take all that become free.
+        // Queue for the permits instead of trying again later, because another claim loop may take all that become
+        // free.
         let mut permits = self.wait_for(u32::try_from(min).ok()?).await?;
         // Let other tasks that end now free their permits, too.
         tokio::task::yield_now().await;
@@ -112,7 +113,8 @@ impl Capacity {
         Some(permits)
     }
 
-    /// Like [`Self::acquire`], but then waits a moment for the other slots. Short tasks that were claimed together end together.
+    /// Like [`Self::acquire`], but then waits a moment for the other slots. Short tasks that were claimed together end
+    /// together.
     pub(crate) async fn acquire_lingering(&self, max: usize) -> Option<Permits> {
         const LINGER: Duration = Duration::from_millis(1);
         let mut permits = self.acquire(1, max).await?;

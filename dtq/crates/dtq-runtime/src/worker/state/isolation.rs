@@ -42,8 +42,8 @@ impl Isolation {
         IsolationGuard::try_set(&self.is_running)
     }
 
-    /// Like [`Self::try_start`], for a task. Its guard expires after [`PROBATION`], unless one more crash would fail the
-    /// task permanently.
+    /// Like [`Self::try_start`], for a task. Its guard expires after [`PROBATION`], unless one more crash would fail
+    /// the task permanently.
     pub(crate) fn try_start_task(&self, suspect: &Delivery) -> Option<IsolationGuard> {
         let Delivery { policy, lease, crashes, .. } = suspect;
         let mut guard = self.try_start()?;

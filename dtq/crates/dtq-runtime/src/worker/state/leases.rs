@@ -1,7 +1,7 @@
 //! The leases of the running tasks. The renewal thread renews them and cancels the handlers of lost ones.
 //!
-//! A cancellation also takes effect through a renewal: when the worker learns of a request, it renews that lease at once,
-//! and the store's reply says whether to cancel the handler.
+//! A cancellation also takes effect through a renewal: when the worker learns of a request, it renews that lease at
+//! once, and the store's reply says whether to cancel the handler.
 //!
 //! A Redis failover can lose a claim and deliver the same entry again. Both leases then have the same
 //! [grant](Lease::grant), and the later one *supersedes* the earlier one.
@@ -52,8 +52,8 @@ type FixedHasher = BuildHasherDefault<DefaultHasher>;
 
 #[derive(Debug, Default)]
 struct State {
-    /// The latest lease of each grant. A task can have two grants here: after a snooze, it may be claimed again before this worker
-    /// has removed the first lease.
+    /// The latest lease of each grant. A task can have two grants here: after a snooze, it may be claimed again before
+    /// this worker has removed the first lease.
     leases: HashMap<u64, OwnedLease, FixedHasher>,
     /// Tasks whose cancellation was requested, and when. The reply of the claim that delivers one may still be pending.
     cancelled: HashMap<TaskId, Instant>,
@@ -158,7 +158,8 @@ impl OwnedLeases {
         lock(&self.state).remove(lease);
     }
 
-    /// Sends writes to the store, and returns a reply for each. Those with a superseded lease are not sent, and get `refusal`.
+    /// Sends writes to the store, and returns a reply for each. Those with a superseded lease are not sent, and get
+    /// `refusal`.
     ///
     /// The store cannot tell such a lease from the later one, which may even belong to another task.
     pub(crate) async fn unless_superseded<W: Clone, R: Copy, F: Future<Output = store::Result<Vec<R>>>>(

@@ -1,11 +1,12 @@
-//! Declares the definitions, limits and schedules in a worker's code to the store. So they apply automatically, and return
-//! after a store has lost its data.
+//! Declares the definitions, limits and schedules in a worker's code to the store. So they apply automatically, and
+//! return after a store has lost its data.
 //!
-//! Together they are the worker's *manifest*. It is declared in [`Part`]s: one with the definitions, and one for each queue.
+//! Together they are the worker's *manifest*. It is declared in [`Part`]s: one with the definitions, and one for each
+//! queue.
 //!
-//! A *stray* is a task with limits that is in a different queue than this code gives it, because another version enqueued
-//! it. Limits are declared for each queue, so the claim that delivers the first stray has not applied them. The worker then
-//! declares them in that queue too, and releases the task to be claimed again.
+//! A *stray* is a task with limits that is in a different queue than this code gives it, because another version
+//! enqueued it. Limits are declared for each queue, so the claim that delivers the first stray has not applied them.
+//! The worker then declares them in that queue too, and releases the task to be claimed again.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::Hasher;
@@ -31,7 +32,8 @@ pub(crate) struct Manifest {
     pub(crate) definitions: Part,
     /// The queues that the worker claims from.
     pub(crate) queues: BTreeMap<QueueName, Part>,
-    /// For each of these queues, the limits of possible strays. They are declared only once the queue has delivered one.
+    /// For each of these queues, the limits of possible strays. They are declared only once the queue has delivered
+    /// one.
     pub(crate) strays: BTreeMap<QueueName, Part>,
 }
 
@@ -157,8 +159,8 @@ impl Part {
         Ok(())
     }
 
-    /// Removes the strays from a claim that ran without the limits in this part. If there are any, declares the part and
-    /// then releases them, so that their next claim applies the limits.
+    /// Removes the strays from a claim that ran without the limits in this part. If there are any, declares the part
+    /// and then releases them, so that their next claim applies the limits.
     pub(crate) async fn release_unlimited(&self, store: &dyn Store, claimed: &mut ClaimReply) -> Result<()> {
         let ManifestPart::Queue(queue) = &self.content else { return Ok(()) };
         let is_stray = |delivery: &mut Delivery| queue.limits.iter().any(|(name, _)| *name == delivery.task);

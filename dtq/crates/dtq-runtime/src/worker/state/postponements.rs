@@ -75,8 +75,8 @@ impl WorkerState {
     /// Returns the delay that the task's rate limits demand, which has no upper bound. Each offer counts as a start. So
     /// the workers space their offers to use at most half of a rate, and other tasks still run.
     ///
-    /// The store cannot give the start back instead. A function may find that a key is missing after it has called the limited
-    /// service, and a start that is returned after the next one has begun would permit two at once.
+    /// The store cannot give the start back instead. A function may find that a key is missing after it has called the
+    /// limited service, and a start that is returned after the next one has begun would permit two at once.
     async fn delay_for_rates(&self, task: &Record) -> Result<Duration> {
         let rates = self.rates_of(task).await?;
         if rates.is_empty() {

@@ -1,5 +1,5 @@
-//! The slots of a worker. Each slot runs the handler of one task or message at a time. A plain function also needs a permit:
-//! by default, there are as many as the machine has cores.
+//! The slots of a worker. Each slot runs the handler of one task or message at a time. A plain function also needs a
+//! permit: by default, there are as many as the machine has cores.
 //!
 //! A plain function *hangs* if it still runs after its attempt has ended. Its thread cannot be stopped, so it
 //! keeps its slot until it returns, but another function may start in its place. A worker claims nothing while hanging
@@ -125,7 +125,8 @@ impl Slots {
         Some(Slot { permit, _function: function, _busy: Some(Busy::new(&self.busy)) })
     }
 
-    /// Returns the slot of a workflow, which does not count as busy: the permit of a resumption is not one of these slots.
+    /// Returns the slot of a workflow, which does not count as busy: the permit of a resumption is not one of these
+    /// slots.
     pub(crate) fn for_workflow(&self, permit: RunningPermit) -> Slot<'_> {
         Slot { permit, _function: None, _busy: None }
     }

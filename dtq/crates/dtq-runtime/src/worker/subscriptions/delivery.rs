@@ -1,4 +1,5 @@
-//! Handles one message: waits for earlier messages with its key and for a slot, calls the handler, and settles the message.
+//! Handles one message: waits for earlier messages with its key and for a slot, calls the handler, and settles the
+//! message.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -25,7 +25,8 @@ impl InProgress {
         }
     }
 
-    /// Cancels the handlers of messages that another consumer has reclaimed. Returns those that were not cancelled before.
+    /// Cancels the handlers of messages that another consumer has reclaimed. Returns those that were not cancelled
+    /// before.
     pub(crate) fn lost(&self, mut ids: Vec<String>) -> Vec<String> {
         // The lock keeps a cancelled handler from ending, which would start the next lost message with its key.
         let tokens = lock(&self.tokens);

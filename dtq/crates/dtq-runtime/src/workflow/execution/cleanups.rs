@@ -58,7 +58,8 @@ impl Execution {
         Ok(failed(ErrorKind::Cleanup, message))
     }
 
-    /// Handles a command whose tasks have proved invalid. A cleanup fails alone, and any other command fails the workflow.
+    /// Handles a command whose tasks have proved invalid. A cleanup fails alone, and any other command fails the
+    /// workflow.
     pub(in crate::workflow) fn reject(&mut self, command: Number, reason: String) -> Result<(), Stop> {
         let is_performed_by_it =
             |cleanup: &&Cleanup| cleanup.run.as_ref().is_some_and(|run| run.step.number == command);

@@ -104,7 +104,8 @@ impl Execution {
     ///
     /// An ending is needed if cleanups may have to run, or if steps have to end first. A failed workflow waits for its
     /// steps, because its parent compensates as soon as it has ended. A round waits for its pivots, because a late
-    /// success would count for the next round, and for its children, because they could undo the work of the next round.
+    /// success would count for the next round, and for its children, because they could undo the work of the next
+    /// round.
     fn ending_for(&self, next: &Next) -> Result<Option<Ending>, Stop> {
         if matches!(next, Next::Wait { .. }) || !self.journal.needs_ending() {
             return Ok(None);

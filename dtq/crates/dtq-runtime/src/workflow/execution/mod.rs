@@ -112,7 +112,8 @@ impl Execution {
         &self.function.program
     }
 
-    /// Estimates the size of the arguments, results, signals and open commands that the execution may contain, in bytes.
+    /// Estimates the size of the arguments, results, signals and open commands that the execution may contain, in
+    /// bytes.
     pub(super) fn data_size(&self) -> usize {
         const OPEN_COMMAND_SIZE: usize = 1024;
         self.program().payload.len()
@@ -120,7 +121,8 @@ impl Execution {
             + (self.mailbox.len() + self.cleanup_calls.len()) * OPEN_COMMAND_SIZE
     }
 
-    /// Returns true if the function is not activated again: it has returned or continues as new, or its ending is recorded.
+    /// Returns true if the function is not activated again: it has returned or continues as new, or its ending is
+    /// recorded.
     pub(super) fn has_ended(&self) -> bool {
         self.has_returned() || self.function.flow.shared().continuation.is_some() || self.journal.saga.ending.is_some()
     }
@@ -359,8 +361,8 @@ impl Execution {
 
     /// Starts to track the future, the cleanup and the tasks of a command.
     ///
-    /// Fails if the command has invalid tasks. Tasks that are already enqueued are not checked, because their options may have
-    /// changed since then.
+    /// Fails if the command has invalid tasks. Tasks that are already enqueued are not checked, because their options
+    /// may have changed since then.
     fn open(&mut self, mut issued: Issued, recorded: Recorded) -> Result<(), String> {
         let number = recorded.number;
         let is_step = recorded.command.is_step();

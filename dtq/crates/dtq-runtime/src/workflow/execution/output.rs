@@ -65,8 +65,8 @@ impl Execution {
         if self.journal.is_interrupted() { None } else { report }
     }
 
-    /// Returns the store's numbers of the unfinished steps that the function has dropped, or that its end cancels. Returns each
-    /// only once.
+    /// Returns the store's numbers of the unfinished steps that the function has dropped, or that its end cancels.
+    /// Returns each only once.
     pub(in crate::workflow) fn take_steps_to_cancel(&mut self) -> BTreeSet<Number> {
         let mut steps = self.journal.steps_to_cancel();
         for number in take(&mut self.abandoned) {

@@ -5,8 +5,9 @@
 //! workflow, with one exception: a new version may add commands to the last activation, because no later result can
 //! contradict them. They are recorded as an *extension* of that activation.
 //!
-//! A patch marker is missing if the function has not reached its patch. That blocks the version before the patch even if its
-//! commands happen to match, because it would continue in the old branch, which the new version could not replay.
+//! A patch marker is missing if the function has not reached its patch. That blocks the version before the patch even
+//! if its commands happen to match, because it would continue in the old branch, which the new version could not
+//! replay.
 
 use dtq_core::types::Timestamp;
 
@@ -45,7 +46,8 @@ impl Differences {
 }
 
 impl Execution {
-    /// Replays the recorded activations that are left. The function may issue further commands only in the last of them.
+    /// Replays the recorded activations that are left. The function may issue further commands only in the last of
+    /// them.
     pub(in crate::workflow) fn replay(&mut self) -> Result<(), Stop> {
         while let Some(activation) = self.journal.activations.pop_front() {
             let is_last = self.journal.activations.is_empty();
@@ -72,8 +74,8 @@ impl Execution {
         Ok(())
     }
 
-    /// Gives the function the result of a recorded activation, and opens the commands that it reproduces. The caller then calls
-    /// [`Self::observe`].
+    /// Gives the function the result of a recorded activation, and opens the commands that it reproduces. The caller
+    /// then calls [`Self::observe`].
     pub(in crate::workflow) fn replay_activation(
         &mut self,
         activation: &Activation,
@@ -121,7 +123,8 @@ impl Execution {
         Ok(differences)
     }
 
-    /// Matches issued commands with recorded ones, and opens those that match. `commands` are the recorded ones as they were issued.
+    /// Matches issued commands with recorded ones, and opens those that match. `commands` are the recorded ones as they
+    /// were issued.
     fn reproduce(
         &mut self,
         recorded: &[&Recorded],

@@ -164,8 +164,8 @@ impl ActionOptions {
         if has_refusals { Err(CliError::silent(exit::FAILURE)) } else { Ok(()) }
     }
 
-    /// Prints the outcome for each task. The exit code is 1 if the action did not apply to one. Cancelling a finished task
-    /// counts as a success.
+    /// Prints the outcome for each task. The exit code is 1 if the action did not apply to one. Cancelling a finished
+    /// task counts as a success.
     pub(super) async fn print_outcomes(
         &self,
         session: &mut Session,
@@ -199,7 +199,8 @@ impl From<BulkError> for CliError {
     fn from(error: BulkError) -> Self {
         match error {
             BulkError::Store(error) => error.into(),
-            // The other error is `InvalidStatus`, whose message this completes. `change` has already checked its options.
+            // The other error is `InvalidStatus`, whose message this completes. `change` has already checked its
+            // options.
             error => Self::usage(format!("{error} with --status")),
         }
     }

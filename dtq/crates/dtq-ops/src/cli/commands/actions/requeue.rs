@@ -76,8 +76,8 @@ pub(in crate::cli) struct Requeue {
     #[arg(long, conflicts_with_all = ["restart", "dry_run"])]
     cancel: bool,
 
-    /// Let a saga skip its failed compensations and final steps, or else its steps in doubt, once you have dealt with them by
-    /// hand; requires ids or --key
+    /// Let a saga skip its failed compensations and final steps, or else its steps in doubt, once you have dealt with
+    /// them by hand; requires ids or --key
     #[arg(long, conflicts_with_all = ["restart", "cancel", "dry_run"])]
     skip_failed: bool,
 

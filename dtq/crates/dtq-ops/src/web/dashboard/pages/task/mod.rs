@@ -336,7 +336,8 @@ fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Mark
     form.with(inputs).dialog("Send signal", effect, &[("signal", "Send")])
 }
 
-/// Returns the manual actions that name the task, among the latest 200 of its queue. The audit log cannot be read by task.
+/// Returns the manual actions that name the task, among the latest 200 of its queue. The audit log cannot be read by
+/// task.
 async fn manual_actions(visit: &Visit, task: &Record) -> Result<Markup, StoreError> {
     let mut entries = visit.client().queue(task.id.queue()).audit(None, 200).await?;
     entries.retain(|entry| entry.task_id().as_ref() == Some(&task.id));
