@@ -29,20 +29,28 @@ SELECT message || '; ' || remedy INTO _shadowing FROM (
 FOR _attempt IN 1..2 LOOP
     -- One statement, so that all three values are from the same snapshot.
     SELECT oid AS namespace,
-           EXISTS (SELECT FROM pg_class WHERE relnamespace = own.oid AND relname = 'schema_version' AND relkind = 'v') AS is_store,
-           EXISTS (SELECT FROM pg_class WHERE relnamespace = own.oid UNION ALL SELECT FROM pg_proc WHERE pronamespace = own.oid) AS has_objects
+           EXISTS (SELECT FROM pg_class
+                   WHERE relnamespace = own.oid AND relname = 'schema_version' AND relkind = 'v') AS is_store,
+           EXISTS (SELECT FROM pg_class WHERE relnamespace = own.oid
+                   UNION ALL SELECT FROM pg_proc WHERE pronamespace = own.oid) AS has_objects
     INTO _namespace, _is_store, _has_objects FROM pg_namespace AS own WHERE nspname = '@name@';
     _error := CASE
         WHEN (SELECT rolsuper OR rolcreaterole FROM pg_roles WHERE rolname = current_user) AND EXISTS (
-            SELECT FROM pg_class WHERE relnamespace = _namespace AND relname = 'schema_version' AND NOT pg_has_role(relowner, current_user, 'MEMBER')) THEN
-            'another role owns the store in the schema @name@, and its code must not run as an administrator; connect as that role'
+            SELECT FROM pg_class
+            WHERE relnamespace = _namespace AND relname = 'schema_version'
+              AND NOT pg_has_role(relowner, current_user, 'MEMBER')
+        ) THEN
+            'another role owns the store in the schema @name@, and its code must not run as an administrator; '
+            'connect as that role'
         -- A search path skips the schemas that its role may not use. So a grant can begin to hide tables.
         WHEN _is_store THEN CASE WHEN _users <> '{}' THEN _shadowing END
-        WHEN _has_objects THEN 'the schema @name@ has functions or tables of another program; give dtq its own with schema=NAME in the URL'
+        WHEN _has_objects THEN
+            'the schema @name@ has functions or tables of another program; give dtq its own with schema=NAME in the URL'
         WHEN current_setting('server_version_num')::int < 140000 THEN
             format('it runs Postgres %s; upgrade it to version 14 or later', current_setting('server_version'))
         WHEN getdatabaseencoding() NOT IN ('UTF8', 'SQL_ASCII') THEN
-            format('the database has the encoding %s, which cannot store all text; use a database with UTF8', getdatabaseencoding())
+            format('the database has the encoding %s, which cannot store all text; use a database with UTF8',
+                   getdatabaseencoding())
         ELSE _shadowing END;
     IF _error IS NOT NULL THEN
         RAISE SQLSTATE 'DQ000' USING MESSAGE = _error;
@@ -60,7 +68,9 @@ FOR _attempt IN 1..2 LOOP
         CREATE VIEW @schema@.schema_version AS SELECT @schema@.installed_version() AS newest;
         GRANT EXECUTE ON FUNCTION @schema@.installed_version TO PUBLIC;
         EXIT;
-    EXCEPTION WHEN unique_violation OR duplicate_schema OR duplicate_table OR duplicate_object OR duplicate_function THEN
+    EXCEPTION WHEN unique_violation OR duplicate_schema OR duplicate_table
+                   OR duplicate_object OR duplicate_function
+    THEN
         CONTINUE;
     END;
 END LOOP;
@@ -68,19 +78,23 @@ END LOOP;
 -- dtq revokes no rights on a schema that it did not create, so it refuses instead. The schema must not be in the search
 -- path yet.
 SELECT rolname INTO _user FROM pg_roles AS other, pg_namespace AS own, pg_class AS store
-WHERE (_users <> '{}' OR NOT _is_store) AND own.oid = _namespace AND relnamespace = own.oid AND relname = 'schema_version'
+WHERE (_users <> '{}' OR NOT _is_store) AND own.oid = _namespace
+  AND relnamespace = own.oid AND relname = 'schema_version'
   AND NOT pg_has_role(other.oid, relowner, 'MEMBER') AND rolname !~ '^pg_'
   AND (other.oid IN (SELECT proowner FROM pg_proc WHERE pronamespace = own.oid
                      UNION SELECT oprowner FROM pg_operator WHERE oprnamespace = own.oid
                      UNION SELECT typowner FROM pg_type WHERE typnamespace = own.oid)
        -- An administrator may own the schema, unless the tables belong to a superuser.
-       OR (rolname::text = ANY (_users) OR current_setting('is_superuser')::boolean OR NOT pg_has_role(other.oid, nspowner, 'MEMBER')) AND EXISTS (
-           SELECT FROM pg_roles AS creator WHERE pg_has_role(other.oid, creator.oid, 'MEMBER')
-             AND (creator.oid = nspowner OR has_schema_privilege(creator.oid, own.oid, 'CREATE'))));
+       OR (rolname::text = ANY (_users) OR current_setting('is_superuser')::boolean
+           OR NOT pg_has_role(other.oid, nspowner, 'MEMBER'))
+          AND EXISTS (SELECT FROM pg_roles AS creator
+                      WHERE pg_has_role(other.oid, creator.oid, 'MEMBER')
+                        AND (creator.oid = nspowner OR has_schema_privilege(creator.oid, own.oid, 'CREATE'))));
 IF FOUND THEN
     RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
-        'the role %I has or can create objects in the schema @name@, which could run as the owner of dtq''s tables: give the schema to '
-        'that owner, revoke CREATE on that schema from all other roles, and move their objects out of it', _user);
+        'the role %I has or can create objects in the schema @name@, which could run as the owner of dtq''s tables: '
+        'give the schema to that owner, revoke CREATE on that schema from all other roles, '
+        'and move their objects out of it', _user);
 END IF;
 
 -- Migrations run one at a time. For any further lock they wait only briefly, because other statements queue up behind
@@ -91,7 +105,8 @@ SELECT newest INTO _installed FROM @schema@.schema_version;
 SET LOCAL search_path = @schema@, pg_temp;
 
 -- Find out whether anything was dropped by hand. A trigger function counts as missing if its trigger is.
-_lacks_tables := _installed = @version@ AND NOT '@relations@' <@ ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = _namespace);
+_lacks_tables := _installed = @version@
+    AND NOT '@relations@' <@ ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = _namespace);
 _lacks_functions := _installed = @version@ AND NOT '@routines@' <@ ARRAY(
     SELECT proname::text FROM pg_proc
     WHERE pronamespace = _namespace AND (prorettype <> 'trigger'::regtype OR oid IN (SELECT tgfoid FROM pg_trigger)));
@@ -111,12 +126,16 @@ END IF;
 -- Default privileges may have let other roles add triggers, foreign keys or overloads, which can run code with the
 -- owner's rights. A new function that has those rights needs its own grant.
 FOR _statement IN
-    SELECT format('REVOKE %s FROM %s CASCADE', privilege, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) FROM (
+    SELECT format('REVOKE %s FROM %s CASCADE', privilege,
+                  CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END)
+    FROM (
         SELECT format('%s ON %s', privilege_type, oid::regclass) AS privilege, grantee FROM pg_class, aclexplode(relacl)
-        WHERE relnamespace = '@schema@'::regnamespace AND privilege_type IN ('TRIGGER', 'REFERENCES') AND grantee <> relowner
+        WHERE relnamespace = '@schema@'::regnamespace
+          AND privilege_type IN ('TRIGGER', 'REFERENCES') AND grantee <> relowner
         UNION
         SELECT 'CREATE ON SCHEMA @schema@', grantee FROM pg_namespace, aclexplode(nspacl)
-        WHERE _namespace IS NULL AND oid = '@schema@'::regnamespace AND privilege_type = 'CREATE' AND grantee <> nspowner
+        WHERE _namespace IS NULL AND oid = '@schema@'::regnamespace
+          AND privilege_type = 'CREATE' AND grantee <> nspowner
         UNION
         SELECT format('ALL ON FUNCTION %s', oid::regprocedure), 0 FROM pg_proc
         WHERE pronamespace = '@schema@'::regnamespace AND prosecdef AND oid <> ALL (_old_functions)
@@ -126,23 +145,30 @@ LOOP
 END LOOP;
 
 -- Earlier users need the new objects, too. Unlike a read-only role, they have UPDATE on the view, from the GRANT below.
-_users := _users || ARRAY(SELECT DISTINCT rolname::text FROM pg_class, aclexplode(relacl) JOIN pg_roles ON pg_roles.oid = grantee
-                          WHERE pg_class.oid = 'schema_version'::regclass AND privilege_type = 'UPDATE' AND grantee <> relowner);
+_users := _users || ARRAY(SELECT DISTINCT rolname::text
+                          FROM pg_class, aclexplode(relacl) JOIN pg_roles ON pg_roles.oid = grantee
+                          WHERE pg_class.oid = 'schema_version'::regclass
+                            AND privilege_type = 'UPDATE' AND grantee <> relowner);
 -- src/migration.rs reads this after the script.
-PERFORM set_config('dtq.migration', CASE _installed WHEN 0 THEN 'created' WHEN @version@ THEN 'repaired' ELSE 'upgraded' END, true);
+PERFORM set_config('dtq.migration',
+                   CASE _installed WHEN 0 THEN 'created' WHEN @version@ THEN 'repaired' ELSE 'upgraded' END, true);
 
 END IF;
 
 -- Anyone else's GRANT would only give a warning.
-IF _users <> '{}' AND NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = 'schema_version'::regclass), 'USAGE') THEN
-    RAISE SQLSTATE 'DQ000' USING MESSAGE = 'only the owner of dtq''s tables can grant rights on them: connect as that user';
+IF _users <> '{}'
+   AND NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = 'schema_version'::regclass), 'USAGE')
+THEN
+    RAISE SQLSTATE 'DQ000'
+        USING MESSAGE = 'only the owner of dtq''s tables can grant rights on them: connect as that user';
 END IF;
 -- A trigger function needs no grant to fire. With one, a role could attach it to a table of its own.
 SELECT string_agg(oid::regprocedure::text, ', ') INTO _routines FROM pg_proc
 WHERE pronamespace = '@schema@'::regnamespace AND proname = ANY ('@routines@') AND prorettype <> 'trigger'::regtype;
 FOREACH _user IN ARRAY _users LOOP
     IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = _user) THEN
-        RAISE SQLSTATE 'DQ000' USING MESSAGE = format('the role %I does not exist: create it, or correct --grant', _user);
+        RAISE SQLSTATE 'DQ000'
+            USING MESSAGE = format('the role %I does not exist: create it, or correct --grant', _user);
     END IF;
     EXECUTE format('
 GRANT USAGE ON SCHEMA @schema@ TO %1$I;

@@ -4,7 +4,8 @@
 SELECT 'the schema @name@ precedes another one in the search path of the role ' || role || ' (' || path || '), '
     || 'so its tables can hide those of the application' AS message,
     'give a new store another schema with schema=NAME in the URL, '
-    || 'or remove this one from the path; for the default path, run ALTER ROLE ' || quote_ident(role) || ' SET search_path = public' AS remedy
+    || 'or remove this one from the path; for the default path, run ALTER ROLE '
+    || quote_ident(role) || ' SET search_path = public' AS remedy
 FROM (
     -- `reset_val` is the path with which the connection began, whatever SET has changed since.
     SELECT current_user::text AS role, reset_val AS path FROM pg_settings WHERE name = 'search_path'

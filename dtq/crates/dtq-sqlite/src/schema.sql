@@ -40,7 +40,8 @@ CREATE TABLE queue_states (
     rate_used_at  INTEGER NOT NULL DEFAULT 0, -- the last start that counted towards the rate
     rate_interval INTEGER NOT NULL DEFAULT 0, -- the microseconds between two starts under the rate of that time
     by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
-    groups_first  INTEGER NOT NULL DEFAULT 1023, -- a bit for each priority whose groups go first in the next claim: selection.rs
+    groups_first  INTEGER NOT NULL DEFAULT 1023, -- a bit for each priority whose groups go first in the next claim:
+                                                 -- selection.rs
     schedules_at  INTEGER,                    -- the earliest check_at of its schedules
     retained      INTEGER NOT NULL DEFAULT 0, -- the size of the records that may be pruned, in bytes
     prune_from    INTEGER NOT NULL DEFAULT 0, -- none of these records has a lower key
@@ -62,8 +63,8 @@ CREATE TABLE tasks (
     seq           INTEGER PRIMARY KEY AUTOINCREMENT, -- never reused
     queue         INTEGER NOT NULL, -- queues.id
     status        INTEGER NOT NULL, -- codes: task_format.rs
-    key           INTEGER NOT NULL, -- the order within the status: the order of start (queued), or the instant at which the
-                                    -- status ends by itself: due (delayed, retrying, waiting), end of the lease
+    key           INTEGER NOT NULL, -- the order within the status: the order of start (queued), or the instant at which
+                                    -- the status ends by itself: due (delayed, retrying, waiting), end of the lease
                                     -- (running), end of retention (finished). task_format.rs has the details.
     token         INTEGER NOT NULL, -- the number of the latest grant
     settled       INTEGER NOT NULL, -- the transition that ended that grant, to recognize a repeated settlement
@@ -81,15 +82,17 @@ CREATE TABLE tasks (
     name          TEXT    NOT NULL,
     payload       BLOB    NOT NULL,
     result        BLOB,
-    worker        INTEGER NOT NULL DEFAULT 2147483648, -- of the latest grant: workers.seq, or the number before the first one
+    worker        INTEGER NOT NULL DEFAULT 2147483648, -- of the latest grant: workers.seq,
+                                                       -- or the number before the first one
     keyed         INTEGER NOT NULL DEFAULT 0, -- whether it has a key
     grp           TEXT,             -- its group
-    flags         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
+    flags         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended:
+                                              -- task_format.rs
     meta          TEXT,             -- its metadata: a JSON object of strings
     on_failure    TEXT,             -- JSON: `FailureHandler` in types/on_failure.rs
-    wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_changes.rs: the delay of a delayed or
-                                    -- retrying task (NULL if it waits for an instant), or the lease of a running one
-                                    -- (NULL until it is renewed)
+    wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_changes.rs: the delay of a
+                                    -- delayed or retrying task (NULL if it waits for an instant), or the lease of a
+                                    -- running one (NULL until it is renewed)
     ttl_from      INTEGER,          -- when the time to live began, if at a merged call or at the insert into an outbox
     max_crashes   INTEGER NOT NULL,
     crashes       INTEGER NOT NULL DEFAULT 0, -- how many attempts were lost with their worker
@@ -106,7 +109,8 @@ CREATE INDEX tasks_by_status ON tasks (queue, status, key);
 -- The ready tasks that can expire, by the end of their time to live: see expiry.rs. A partial index needs literals:
 -- status 3 is `queued`, and 640 is the flags RECLAIMED and STARTED.
 CREATE INDEX tasks_by_expiry ON tasks
-    (queue, (coalesce(ttl_from, CASE WHEN requeued_at > enqueued_at THEN requeued_at ELSE enqueued_at END) + ttl_ms), seq)
+    (queue, (coalesce(ttl_from, CASE WHEN requeued_at > enqueued_at THEN requeued_at ELSE enqueued_at END) + ttl_ms),
+     seq)
     WHERE ttl_ms < 99999999999999 AND status = 3 AND flags & 640 = 0;
 -- The tasks above the default priority, see claim.rs. Status 2 is `delayed`, and 5 is `retrying`.
 CREATE INDEX tasks_urgent ON tasks (queue, key) WHERE status IN (2, 5) AND coalesce(new_priority, priority) > 5;
@@ -218,8 +222,8 @@ CREATE TABLE workflows (
     unreadable INTEGER NOT NULL DEFAULT 0, -- 1: it has signals that a worker could not read
     closed     INTEGER NOT NULL DEFAULT 0, -- 1: it refuses signals
     waits      TEXT,                       -- while it is suspended: what it waits for
-    timer      INTEGER                     -- its due time, if it has started and has one. It is 0 if the workflow is due and its
-                                           -- cancellation was requested, because a pause does not stop it.
+    timer      INTEGER                     -- its due time, if it has started and has one. It is 0 if the workflow is
+                                           -- due and its cancellation was requested, because a pause does not stop it.
 ) STRICT;
 CREATE INDEX workflows_by_timer ON workflows (queue, timer, task) WHERE timer IS NOT NULL;
 CREATE INDEX workflows_with_unreadable ON workflows (queue) WHERE unreadable = 1;
@@ -312,7 +316,8 @@ CREATE TABLE limits (
     tat            INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
     rate_used_at   INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
     rate_interval  INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
-    groups         TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
+    groups         TEXT,             -- of each group, by workers:
+                                     -- concurrency (0: no limit) and rate (three zeros: none)
     batch_size     INTEGER,          -- see `DeclaredLimits` in store/manifest.rs
     priorities     INTEGER NOT NULL DEFAULT 0, -- a bit for each priority at which it may have groups with parked tasks
     rescore_after  TEXT,             -- while claims compute `round_robin.next_start` again: the last group that is done
@@ -346,7 +351,8 @@ CREATE TABLE round_robin (
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX round_robin_order ON round_robin (queue, name, priority, next_start, sequence);
 CREATE INDEX round_robin_by_size ON round_robin (queue, name, parked, grp);
-CREATE INDEX round_robin_open ON round_robin (queue, name, priority, turn_worker, next_start) WHERE turn_worker IS NOT NULL;
+CREATE INDEX round_robin_open ON round_robin (queue, name, priority, turn_worker, next_start)
+    WHERE turn_worker IS NOT NULL;
 
 -- The groups whose recent starts still count towards their rate.
 CREATE TABLE group_rates (

@@ -6,7 +6,8 @@
 
 -- A `TaskAction`, as `action_fields` in dtq-core writes it. It applies only to tasks that have one of `statuses`.
 CREATE TYPE action AS (
-    name text, statuses status[], includes_discarded boolean, mode text, reason text, payload_hash bigint, has_secrets boolean,
+    name text, statuses status[], includes_discarded boolean, mode text, reason text,
+    payload_hash bigint, has_secrets boolean,
     force boolean, dry_run boolean, priority int, delay_ms bigint, due_at_ms bigint, max_attempts bigint
 );
 
@@ -70,13 +71,16 @@ BEGIN
     RETURN CASE
         WHEN _task.id IS NULL THEN outcome('not_found')
         WHEN _needs_finished AND to_millis(_task.finished_at) <> _seen_finished_at THEN outcome('changed')
-        WHEN _needs_finished AND _task.discarded_at IS NOT NULL AND NOT _action.includes_discarded THEN outcome('discarded')
+        WHEN _needs_finished AND _task.discarded_at IS NOT NULL AND NOT _action.includes_discarded THEN
+            outcome('discarded')
         -- The one exception to `statuses`: the workflow resumes, so that a worker tries again to read its signals.
-        WHEN _action.name = 'run_now' AND _task.status = 'waiting' AND (workflow_of(_task.id)).has_unreadable_signals THEN NULL
+        WHEN _action.name = 'run_now' AND _task.status = 'waiting' AND (workflow_of(_task.id)).has_unreadable_signals
+            THEN NULL
         WHEN _task.status <> ALL (_action.statuses) THEN outcome(_task.status::text)
         -- The next claim records the expiry.
         WHEN _action.name IN ('run_now', 'change') AND has_expired(_task) THEN outcome('expired')
-        WHEN _action.name = 'drop_signals' AND (workflow_of(_task.id)).has_unreadable_signals IS NOT TRUE THEN outcome('no_unreadable_signals')
+        WHEN _action.name = 'drop_signals' AND (workflow_of(_task.id)).has_unreadable_signals IS NOT TRUE THEN
+            outcome('no_unreadable_signals')
         WHEN _action.name IN ('cancel', 'purge_backlog') AND _action.force IS NOT TRUE THEN protection_of(_task)
         WHEN _action.name = 'change' THEN refusal_of_change(_task, _action)
         WHEN _action.name = 'requeue' THEN refusal_of_requeue(_task, _action)
@@ -89,9 +93,11 @@ BEGIN
     PERFORM record_change(_task, _event => NULL, _was => 'dead_lettered'), leave_order(ARRAY[_task.id]);
 END $$;
 
-CREATE FUNCTION reopen_workflow(_workflow bigint, _restarts boolean, _skips_failed boolean) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION reopen_workflow(_workflow bigint, _restarts boolean, _skips_failed boolean) RETURNS void
+LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE workflows SET is_forced = false, is_closed = false, has_committed = has_committed AND NOT _restarts WHERE task = _workflow;
+    UPDATE workflows SET is_forced = false, is_closed = false, has_committed = has_committed AND NOT _restarts
+    WHERE task = _workflow;
     PERFORM append_entry(_workflow, 'requeue', json_build_object('restart', _restarts, 'skip_failed', _skips_failed));
 END $$;
 
@@ -99,18 +105,21 @@ CREATE FUNCTION requeue(_task tasks, _action action, _payload bytea) RETURNS voi
 DECLARE
     _restarts boolean := _action.mode = 'restart' OR _task.status = 'succeeded';
 BEGIN
-    PERFORM record_change(_task, _event => NULL, _was => CASE WHEN is_dead_letter(_task) THEN _task.status END, _prunable_bytes => -_task.prunable_bytes);
+    PERFORM record_change(_task, _event => NULL, _was => CASE WHEN is_dead_letter(_task) THEN _task.status END,
+                          _prunable_bytes => -_task.prunable_bytes);
     PERFORM take_keys(ARRAY[_task.id]), join_order(ARRAY[_task.id]);
     IF _task.ordering = 'merge' THEN
         PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.name, clock());
     END IF;
     IF _payload IS NOT NULL THEN
-        UPDATE tasks SET payload = _payload, payload_hash = _action.payload_hash, has_secrets = _action.has_secrets WHERE id = _task.id;
+        UPDATE tasks SET payload = _payload, payload_hash = _action.payload_hash, has_secrets = _action.has_secrets
+        WHERE id = _task.id;
     END IF;
     IF _payload IS NOT NULL OR _restarts THEN
         PERFORM drop_checkpoint(_task);
     END IF;
-    UPDATE parents SET check_at = NULL, is_only_for_steps = false, is_dropped = false, inherits_protection = false WHERE task = _task.id;
+    UPDATE parents SET check_at = NULL, is_only_for_steps = false, is_dropped = false, inherits_protection = false
+    WHERE task = _task.id;
     IF _task.workflow_started THEN
         PERFORM reopen_workflow(_task.id, _restarts, _skips_failed => _action.mode = 'skip_failed');
     END IF;
@@ -222,7 +231,8 @@ BEGIN
     END LOOP;
 
     -- Unlike `count`, `sum` is NULL for no rows, and `write_audit` then writes nothing.
-    PERFORM write_audit(_queue, (_request -> 'audit') || '{"action": "discard"}', sum(1) FILTER (WHERE own ->> 'outcome' = 'obsolete')),
+    PERFORM write_audit(_queue, (_request -> 'audit') || '{"action": "discard"}',
+                        sum(1) FILTER (WHERE own ->> 'outcome' = 'obsolete')),
             write_audit(_queue, _request -> 'audit', sum(1) FILTER (WHERE own ->> 'outcome' IN ('done', 'requested')))
     FROM unnest(_outcomes) AS own WHERE NOT _action.dry_run;
     RETURN to_json(_outcomes);

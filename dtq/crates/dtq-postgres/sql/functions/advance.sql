@@ -6,8 +6,8 @@
 
 -- A `WorkflowStep`.
 CREATE TYPE new_step AS (
-    workflow text, number bigint, part bigint, previous text, first_after_requeue bigint, declared_at_ms bigint, kind text,
-    inherits_protection boolean
+    workflow text, number bigint, part bigint, previous text, first_after_requeue bigint, declared_at_ms bigint,
+    kind text, inherits_protection boolean
 );
 
 -- Returns the row of a step that waits for a task.
@@ -29,12 +29,15 @@ CREATE FUNCTION adopt_tasks(_queue int, _steps new_step[], _ids text[]) RETURNS 
 BEGIN
     WITH adopted AS (
         INSERT INTO parents (task, queue, workflow, number, kind, inherits_protection)
-        SELECT id_of(_ids[ordinality]), _queue, workflow, number, kind, inherits_protection FROM unnest(_steps) WITH ORDINALITY
+        SELECT id_of(_ids[ordinality]), _queue, workflow, number, kind, inherits_protection
+        FROM unnest(_steps) WITH ORDINALITY
         ON CONFLICT (task) DO UPDATE
         SET workflow = excluded.workflow, number = excluded.number, kind = excluded.kind,
             inherits_protection = excluded.inherits_protection, is_only_for_steps = true
     )
-    INSERT INTO steps SELECT step.* FROM generate_subscripts(_ids, 1) AS n, step_row(_steps[n], id_of(_ids[n]), _is_shared => false) AS step;
+    INSERT INTO steps
+    SELECT step.*
+    FROM generate_subscripts(_ids, 1) AS n, step_row(_steps[n], id_of(_ids[n]), _is_shared => false) AS step;
 END $$;
 
 -- Fails a step that gets no task because of another one.
@@ -43,7 +46,8 @@ RETURN (step_row(_step, NULL, _is_shared => true), _other, 'failed', 'never_star
         to_json(format('not enqueued, because task %s %s', _other, _reason)))::step_end;
 
 CREATE FUNCTION refusal_of_arguments(_step new_step, _owner text) RETURNS step_end
-RETURN refusal_of_step(_step, _owner, 'has the same key but other arguments: use another key, or pass the same arguments');
+RETURN refusal_of_step(_step, _owner,
+                       'has the same key but other arguments: use another key, or pass the same arguments');
 
 -- Makes a step wait for a task that it did not create.
 --
@@ -51,12 +55,13 @@ RETURN refusal_of_step(_step, _owner, 'has the same key but other arguments: use
 CREATE FUNCTION share_task(_step new_step, _task tasks) RETURNS step_end LANGUAGE plpgsql AS $$
 BEGIN
     IF (SELECT count(*) FROM steps WHERE task = _task.id) >= max_steps_per_task() THEN
-        RETURN refusal_of_step(_step, _task.public_id, format('owns its key, and %s steps already wait for that task', max_steps_per_task()));
+        RETURN refusal_of_step(_step, _task.public_id,
+                               format('owns its key, and %s steps already wait for that task', max_steps_per_task()));
     END IF;
     UPDATE tasks SET is_shared = true WHERE id = _task.id AND NOT is_shared AND status <> 'succeeded';
     IF _task.status > 'running' THEN
-        RETURN (step_row(_step, _task.id, _is_shared => true), _task.public_id, _task.status, failure_stage(_task, _task.status),
-                end_value(_task.status, _task.result, _task.failures))::step_end;
+        RETURN (step_row(_step, _task.id, _is_shared => true), _task.public_id, _task.status,
+                failure_stage(_task, _task.status), end_value(_task.status, _task.result, _task.failures))::step_end;
     END IF;
     INSERT INTO steps SELECT * FROM step_row(_step, _task.id, _is_shared => true);
     RETURN NULL;
@@ -67,14 +72,17 @@ END $$;
 CREATE FUNCTION gives_up_keys(_owner tasks, _step new_step) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _parent parents := parent_of(_owner.id);
-    _runs_again_after_requeue boolean := _owner.status > 'succeeded' OR _owner.status = 'succeeded' AND _step.kind IN ('undoable', 'cleanup');
+    _runs_again_after_requeue boolean :=
+        _owner.status > 'succeeded' OR _owner.status = 'succeeded' AND _step.kind IN ('undoable', 'cleanup');
 BEGIN
     RETURN (_owner.finished_at < from_millis(_step.declared_at_ms)
-            OR _runs_again_after_requeue AND _parent.workflow = _step.workflow AND _parent.number < _step.first_after_requeue) IS TRUE;
+            OR _runs_again_after_requeue
+               AND _parent.workflow = _step.workflow AND _parent.number < _step.first_after_requeue) IS TRUE;
 END $$;
 
 -- Enqueues the task of a step, or shares the task that owns its key.
-CREATE FUNCTION create_step(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end LANGUAGE plpgsql AS $$
+CREATE FUNCTION create_step(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end
+LANGUAGE plpgsql AS $$
 DECLARE
     _outcome json := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
     _owner tasks;
@@ -96,13 +104,15 @@ BEGIN
         RETURN refusal_of_arguments(_step, _owner.public_id);
     ELSIF 'undoable' IN (_step.kind, (parent_of(_owner.id)).kind) THEN
         RETURN refusal_of_step(_step, _owner.public_id,
-                               'has the same key, and a step with a compensation cannot be shared: give each call its own key');
+                               'has the same key, and a step with a compensation cannot be shared: '
+                               'give each call its own key');
     END IF;
     RETURN share_task(_step, _owner);
 END $$;
 
 -- Enqueues a task that the workflow does not wait for.
-CREATE FUNCTION create_detached(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end LANGUAGE plpgsql AS $$
+CREATE FUNCTION create_detached(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end
+LANGUAGE plpgsql AS $$
 DECLARE
     _owner text := owner_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.name);
     _outcome json := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
@@ -117,10 +127,13 @@ END $$;
 -- A cancelled one cannot if it has released its key, and another task has taken that.
 CREATE FUNCTION can_continue(_task tasks, _call call) RETURNS boolean
 RETURN _task.workflow_started AND NOT _task.is_pruned
-   AND (_task.status <> 'cancelled' OR owner_of(_task.queue, '{idempotency}', _call.idempotency_key, _call.name, _except => _task.public_id) IS NULL);
+   AND (_task.status <> 'cancelled'
+        OR owner_of(_task.queue, '{idempotency}', _call.idempotency_key, _call.name,
+                    _except => _task.public_id) IS NULL);
 
 -- Runs a step again after its workflow was requeued, with its previous task if possible. See `WorkflowStep::previous`.
-CREATE FUNCTION reopen_step(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end LANGUAGE plpgsql AS $$
+CREATE FUNCTION reopen_step(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end
+LANGUAGE plpgsql AS $$
 DECLARE
     _previous tasks := lock_record(_step.previous);
     _action action;
@@ -151,7 +164,10 @@ DECLARE
     _end step_end;
     _ends step_end[];
 BEGIN
-    FOR _batch IN SELECT * FROM jsonb_to_recordset(_batches) AS batch (queue text, is_plain boolean, calls call[], steps new_step[]) LOOP
+    FOR _batch IN
+        SELECT *
+        FROM jsonb_to_recordset(_batches) AS batch (queue text, is_plain boolean, calls call[], steps new_step[])
+    LOOP
         SELECT * INTO _queue FROM queues WHERE name = _batch.queue;
         IF _batch.is_plain THEN
             PERFORM adopt_tasks(_queue.id, _batch.steps, insert_tasks(_queue, _batch.calls, _payloads));
@@ -190,7 +206,9 @@ BEGIN
         RETURN true;
     ELSIF _writes < (_request -> 'writes')::bigint OR NOT has_cursor(_task.id, _request -> 'read') THEN
         RETURN false;
-    ELSIF _task.cancel_reason IS NOT NULL AND ((_request -> 'unless_cancelled')::boolean OR NOT _task.workflow_started) THEN
+    ELSIF _task.cancel_reason IS NOT NULL
+          AND ((_request -> 'unless_cancelled')::boolean OR NOT _task.workflow_started)
+    THEN
         RETURN false;
     ELSIF _request ? 'closes_after' AND (workflow_of(_task.id)).signals > (_request -> 'closes_after')::bigint THEN
         RETURN false;
@@ -200,20 +218,26 @@ BEGIN
 
     IF NOT _task.workflow_started THEN
         INSERT INTO workflows (task, queue) VALUES (_task.id, _queue.id) ON CONFLICT DO NOTHING;
-        UPDATE tasks SET workflow = true, workflow_started = true, max_attempts = NULL, expires_at = NULL WHERE id = _task.id;
+        UPDATE tasks SET workflow = true, workflow_started = true, max_attempts = NULL, expires_at = NULL
+        WHERE id = _task.id;
     END IF;
     UPDATE workflows
-    SET writes = writes + 1, handled_signals = (_request -> 'handled_signals')::bigint, is_closed = _request ? 'closes_after',
+    SET writes = writes + 1, handled_signals = (_request -> 'handled_signals')::bigint,
+        is_closed = _request ? 'closes_after',
         has_unreadable_signals = (_request -> 'has_unreadable_signals')::boolean,
-        has_committed = (has_committed OR _request @> '{"milestone": "committed"}') AND NOT _request ? 'replacement_times'
+        has_committed = (has_committed OR _request @> '{"milestone": "committed"}')
+                        AND NOT _request ? 'replacement_times'
     WHERE task = _task.id;
     IF _request ->> 'milestone' = 'compensating' THEN
         PERFORM forbid_revival(_task);
     END IF;
 
     IF _request ? 'replacement_times' THEN
-        PERFORM replace_history(_task.id, (_request #> '{read,position}')::int, _entry || _rest, _request -> 'replacement_times');
-        UPDATE tasks SET payload = _arguments, payload_hash = (_request -> 'payload_hash')::bigint, has_secrets = (_request -> 'has_secrets')::boolean
+        PERFORM replace_history(_task.id, (_request #> '{read,position}')::int, _entry || _rest,
+                                _request -> 'replacement_times');
+        UPDATE tasks
+        SET payload = _arguments, payload_hash = (_request -> 'payload_hash')::bigint,
+            has_secrets = (_request -> 'has_secrets')::boolean
         WHERE id = _task.id AND _arguments IS NOT NULL;
     ELSE
         PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')]);

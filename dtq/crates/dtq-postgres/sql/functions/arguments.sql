@@ -6,7 +6,8 @@ CREATE TYPE argument AS (name text, type text, is_nullable boolean, value jsonb)
 CREATE FUNCTION is_integer_type(_type text) RETURNS boolean IMMUTABLE RETURN _type ~ '^[iu](8|16|32|64|128|size)$';
 
 -- Returns true if Rust formats the values of a type as JSON does.
-CREATE FUNCTION is_plain_type(_type text) RETURNS boolean IMMUTABLE RETURN is_integer_type(_type) OR _type IN ('String', 'bool', 'Uuid');
+CREATE FUNCTION is_plain_type(_type text) RETURNS boolean IMMUTABLE
+RETURN is_integer_type(_type) OR _type IN ('String', 'bool', 'Uuid');
 
 -- Returns what a value should be, or NULL if it fits its type or only a worker can tell.
 CREATE FUNCTION expected_value(_type text, _value jsonb) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
@@ -40,24 +41,32 @@ DECLARE
     _count int;
 BEGIN
     PERFORM reject(_prefix || CASE
-        WHEN jsonb_typeof(_given) IS DISTINCT FROM 'object' THEN 'the arguments must be a JSON object, with a field for each'
+        WHEN jsonb_typeof(_given) IS DISTINCT FROM 'object' THEN
+            'the arguments must be a JSON object, with a field for each'
         ELSE json_error(_given, _max_payload) END);
-    PERFORM reject(format('%sunknown argument %s; the task takes %s', _prefix, to_json(name), _definition -> 'arguments'))
-    FROM jsonb_object_keys(_given) AS name WHERE NOT (_definition -> 'arguments' ? name OR _definition -> 'argument_aliases' ? name);
+    PERFORM reject(format('%sunknown argument %s; the task takes %s',
+                          _prefix, to_json(name), _definition -> 'arguments'))
+    FROM jsonb_object_keys(_given) AS name
+    WHERE NOT (_definition -> 'arguments' ? name OR _definition -> 'argument_aliases' ? name);
 
     _arguments := '{}';
-    FOR _declared IN SELECT * FROM jsonb_to_recordset(_definition -> 'argument_types') AS own (names text[], type text, has_default boolean) LOOP
+    FOR _declared IN
+        SELECT *
+        FROM jsonb_to_recordset(_definition -> 'argument_types') AS own (names text[], type text, has_default boolean)
+    LOOP
         _argument.name := _declared.names[1];
         _argument.type := regexp_replace(_declared.type, '[[:alnum:]_]*::| ', '', 'g');
         _argument.is_nullable := _argument.type LIKE 'Option<%';
         _argument.type := coalesce(substring(_argument.type, '^Option<(.*)>$'), _argument.type);
-        SELECT (array_agg(_given -> name))[1], count(*) INTO _argument.value, _count FROM unnest(_declared.names) AS name WHERE _given ? name;
+        SELECT (array_agg(_given -> name))[1], count(*) INTO _argument.value, _count
+        FROM unnest(_declared.names) AS name WHERE _given ? name;
 
         PERFORM reject(format('%sthe argument "%s" ', _prefix, _argument.name) || CASE
             WHEN _count > 1 THEN 'is given under several of its names; use only one'
             WHEN _count = 0 THEN CASE WHEN NOT (_argument.is_nullable OR _declared.has_default) THEN 'is missing' END
             WHEN _argument.is_nullable AND _argument.value = 'null' THEN NULL
-            WHEN _definition -> 'secret_arguments' ? _argument.name THEN 'is a secret, which SQL cannot encrypt; pass an id instead, or enqueue from Rust'
+            WHEN _definition -> 'secret_arguments' ? _argument.name THEN
+                'is a secret, which SQL cannot encrypt; pass an id instead, or enqueue from Rust'
             ELSE 'must be ' || expected_value(_argument.type, _argument.value) END);
         _arguments := _arguments || _argument;
     END LOOP;
@@ -66,9 +75,11 @@ END $$;
 -- Returns why arguments or a signal cannot be stored, or NULL if they can. See `stored_secrets::reject` and
 -- `codec::MAX_DEPTH`.
 CREATE FUNCTION json_error(_value jsonb, _max_bytes int) RETURNS text IMMUTABLE
-RETURN CASE WHEN octet_length(_value::text) > _max_bytes THEN format('the JSON exceeds %s bytes; store the data in a table, and pass its id', _max_bytes)
+RETURN CASE WHEN octet_length(_value::text) > _max_bytes THEN
+                format('the JSON exceeds %s bytes; store the data in a table, and pass its id', _max_bytes)
             WHEN _value @? 'strict $.**{120}' THEN 'the JSON is nested 120 levels deep; flatten it'
-            WHEN _value @? '$.**."$secret"' OR _value @? '$.**."$serde_json::private::RawValue"' THEN 'the JSON has a reserved field such as "$secret"; rename it'
+            WHEN _value @? '$.**."$secret"' OR _value @? '$.**."$serde_json::private::RawValue"' THEN
+                'the JSON has a reserved field such as "$secret"; rename it'
        END;
 
 -- Like `float_text` in canonical.rs.
@@ -139,12 +150,14 @@ BEGIN
         RETURN key_of_arguments(_arguments);
     END IF;
     FOR _index IN 2..cardinality(_parts) BY 2 LOOP
-        _text := value #>> '{}' FROM unnest(_arguments) WHERE _parts[_index] IN (name, '_' || name) AND is_plain_type(type);
+        _text := value #>> '{}'
+        FROM unnest(_arguments) WHERE _parts[_index] IN (name, '_' || name) AND is_plain_type(type);
         -- Every value but the last escapes the character that follows it, so that different arguments yield different
         -- keys.
         IF _index + 1 < cardinality(_parts) THEN
             _separator := replace(left(_parts[_index + 1], 1), _backslash, '');
-            _text := replace(replace(_text, _backslash, _backslash || _backslash), _separator, _backslash || _separator);
+            _text := replace(replace(_text, _backslash, _backslash || _backslash),
+                             _separator, _backslash || _separator);
         END IF;
         _key := _key || _text || _parts[_index + 1];
     END LOOP;

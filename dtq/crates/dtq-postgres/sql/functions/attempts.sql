@@ -3,7 +3,8 @@
 CREATE TYPE lease AS (id text, lease bigint, attempt bigint);
 
 CREATE FUNCTION leased_task(_lease lease) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
-    SELECT * FROM tasks WHERE id = id_of(_lease.id) AND (public_id, lease, attempt) = (_lease.id, _lease.lease, _lease.attempt)
+    SELECT * FROM tasks
+    WHERE id = id_of(_lease.id) AND (public_id, lease, attempt) = (_lease.id, _lease.lease, _lease.attempt)
 $$;
 
 -- Waits for no lock. Returns NULL for a lease that is lost. One that is not `renewed` was locked, and must be sent
@@ -18,13 +19,16 @@ BEGIN
     FOR _own IN SELECT * FROM jsonb_populate_recordset(NULL::lease, _request -> 'leases') LOOP
         -- No lease may end before the queue's mark (bounds.sql). That matters only after the clock was set back, and
         -- `restart_waits` then shortens the lease.
-        UPDATE tasks SET lease_ms = _lease_ms, lease_until = greatest(clock() + millis(_lease_ms), (SELECT (mark).at FROM queue_with_id(queue)))
+        UPDATE tasks
+        SET lease_ms = _lease_ms,
+            lease_until = greatest(clock() + millis(_lease_ms), (SELECT (mark).at FROM queue_with_id(queue)))
         WHERE id = (SELECT id FROM tasks WHERE id = id_of(_own.id)
                     AND (public_id, lease, attempt, worker) = (_own.id, _own.lease, _own.attempt, _request ->> 'worker')
                     FOR NO KEY UPDATE SKIP LOCKED);
         _renewed := FOUND;
         _replies := _replies || coalesce(
-            (SELECT json_build_object('renewed', _renewed, 'cancel_reason', cancel_reason) FROM leased_task(_own) WHERE worker = _request ->> 'worker'),
+            (SELECT json_build_object('renewed', _renewed, 'cancel_reason', cancel_reason) FROM leased_task(_own)
+             WHERE worker = _request ->> 'worker'),
             CASE WHEN was_completed(_own.id, _own.lease) THEN json '{"renewed": true}' END);
     END LOOP;
     RETURN to_json(_replies);
@@ -34,7 +38,9 @@ END $$;
 -- snapshot.
 CREATE FUNCTION has_completed(_lease lease) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    IF was_completed(_lease.id, _lease.lease) OR EXISTS (SELECT FROM requests WHERE (task, lease) = (_lease.id, _lease.lease)) THEN
+    IF was_completed(_lease.id, _lease.lease)
+       OR EXISTS (SELECT FROM requests WHERE (task, lease) = (_lease.id, _lease.lease))
+    THEN
         RETURN true;
     END IF;
     RETURN false FROM tasks WHERE id = id_of(_lease.id);
@@ -45,8 +51,11 @@ CREATE FUNCTION may_start(_attempts jsonb) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN to_json(ARRAY(
         SELECT EXISTS (
-            SELECT FROM leased_task(attempt.lease) AS task JOIN queues ON queues.id = task.queue, limits_of(task.queue, task.name) AS limits
-            WHERE queues.pause IS NULL AND queues.concurrency IS DISTINCT FROM 0 AND task.cancel_reason IS NULL AND NOT has_expired(task)
+            SELECT
+            FROM leased_task(attempt.lease) AS task JOIN queues ON queues.id = task.queue,
+                 limits_of(task.queue, task.name) AS limits
+            WHERE queues.pause IS NULL AND queues.concurrency IS DISTINCT FROM 0
+              AND task.cancel_reason IS NULL AND NOT has_expired(task)
               AND NOT (name_gate(queues, limits)).is_stopped
               AND (task.group_name = '' OR NOT (group_gate(queues, limits, task.group_name)).is_stopped))
         FROM jsonb_to_recordset(_attempts) AS attempt (lease lease)));
@@ -83,13 +92,15 @@ BEGIN
     ON CONFLICT (task) DO UPDATE SET log_lease = _lease.lease, log_written = 0 WHERE old.log_lease <> _lease.lease;
 
     UPDATE reports
-    SET progress = coalesce((_report -> 'progress') || _time_and_attempt, progress), checkpoint = coalesce(_checkpoint, checkpoint),
+    SET progress = coalesce((_report -> 'progress') || _time_and_attempt, progress),
+        checkpoint = coalesce(_checkpoint, checkpoint),
         log_end = log_end + greatest(_written - log_written, 0), log_written = greatest(_written, log_written)
     WHERE task = _task.id
     RETURNING log_end INTO _log_end;
     IF _report ? 'chunk' THEN
         -- A repeated report does not move the end of the log, so it conflicts with the last chunk.
-        INSERT INTO log_chunks (task, position, at, attempt, content) VALUES (_task.id, _log_end, clock(), _lease.attempt, _report ->> 'chunk')
+        INSERT INTO log_chunks (task, position, at, attempt, content)
+        VALUES (_task.id, _log_end, clock(), _lease.attempt, _report ->> 'chunk')
         ON CONFLICT DO NOTHING;
         DELETE FROM log_chunks WHERE task = _task.id AND position <= _log_end - kept_log_bytes();
     END IF;
@@ -114,7 +125,8 @@ DECLARE
     _bytes bigint := 0;
 BEGIN
     FOR _query IN SELECT * FROM jsonb_to_recordset(_queries) AS own (id text, after numeric) LOOP
-        SELECT progress, CASE WHEN log_end > _query.after THEN read_log(task, _query.after::bigint, NULL) END AS log INTO _report
+        SELECT progress, CASE WHEN log_end > _query.after THEN read_log(task, _query.after::bigint, NULL) END AS log
+        INTO _report
         FROM reports WHERE task = (SELECT id FROM find_task(_query.id, _now));
         _replies := _replies || to_json(_report);
         _bytes := _bytes + coalesce(octet_length(_report.log::text), 0);
@@ -129,7 +141,8 @@ BEGIN
     IF jsonb_array_length(_reports) > 1 THEN
         PERFORM lock_queue(_queue);
     END IF;
-    RETURN json_agg(store_report(value, _checkpoints[(value -> 'checkpoint')::int])) FROM jsonb_array_elements(_reports);
+    RETURN json_agg(store_report(value, _checkpoints[(value -> 'checkpoint')::int]))
+    FROM jsonb_array_elements(_reports);
 END $$;
 
 -- `AttemptStore::begin_once`.
@@ -148,7 +161,8 @@ BEGIN
     END IF;
     DELETE FROM once WHERE queue = _queue.id AND key = _request ->> 'key';
     INSERT INTO once (queue, key, task, lease, run, expires_at)
-    VALUES (_queue.id, _request ->> 'key', id_of(_lease.id), _lease.lease, (_request ->> 'run')::numeric, clock() + once_in_progress_ttl());
+    VALUES (_queue.id, _request ->> 'key', id_of(_lease.id), _lease.lease, (_request ->> 'run')::numeric,
+            clock() + once_in_progress_ttl());
     RETURN ('{"state": "begun"}', NULL)::reply;
 END $$;
 
@@ -176,6 +190,7 @@ END $$;
 CREATE FUNCTION once_results(_queue int, _after text, OUT _reply reply) LANGUAGE plpgsql AS $$
 BEGIN
     SELECT json_build_object('keys', json_agg(key), 'next', max(key)), array_agg(result) INTO _reply FROM (
-        SELECT * FROM once WHERE queue = _queue AND key > _after AND (expires_at > clock()) IS TRUE AND result IS NOT NULL
+        SELECT * FROM once
+        WHERE queue = _queue AND key > _after AND (expires_at > clock()) IS TRUE AND result IS NOT NULL
         ORDER BY key LIMIT batch_size()) AS page;
 END $$;

@@ -19,7 +19,8 @@
 -- Returns the store's time, in whole milliseconds. Read it after taking a lock, so that successive holders see the time
 -- advance.
 CREATE FUNCTION clock() RETURNS timestamptz
-RETURN coalesce(nullif(current_setting('dtq.test_time', true), '')::timestamptz, date_bin('1 ms', clock_timestamp(), 'epoch'));
+RETURN coalesce(nullif(current_setting('dtq.test_time', true), '')::timestamptz,
+                date_bin('1 ms', clock_timestamp(), 'epoch'));
 
 -- Converts a time of a row in `requests` to that clock, and NULL to the present. A test's clock stands still until the
 -- row is applied.
@@ -71,11 +72,13 @@ RETURN concat(_queue, ':', _priority, '-', to_millis(_at), '-', _id);
 CREATE FUNCTION queue_of(_public_id text) RETURNS text IMMUTABLE RETURN split_part(_public_id, ':', 1);
 
 -- Returns the last number of a public id. The limit of 18 digits keeps an invented id from overflowing.
-CREATE FUNCTION id_of(_public_id text) RETURNS bigint IMMUTABLE RETURN left(split_part(_public_id, '-', -1), 18)::bigint;
+CREATE FUNCTION id_of(_public_id text) RETURNS bigint IMMUTABLE
+RETURN left(split_part(_public_id, '-', -1), 18)::bigint;
 
 CREATE FUNCTION texts(_array jsonb) RETURNS text[] IMMUTABLE RETURN ARRAY(SELECT jsonb_array_elements_text(_array));
 
-CREATE FUNCTION occurrences(_items text[], _item text) RETURNS int IMMUTABLE RETURN cardinality(array_positions(_items, _item));
+CREATE FUNCTION occurrences(_items text[], _item text) RETURNS int IMMUTABLE
+RETURN cardinality(array_positions(_items, _item));
 
 CREATE FUNCTION last_items(_items jsonb[], _count int) RETURNS jsonb[] IMMUTABLE
 RETURN _items[cardinality(_items) - _count + 1:];
@@ -85,7 +88,8 @@ CREATE TYPE reply AS (body json, attachments bytea[]);
 
 -- Returns a task unless its retention is over.
 CREATE FUNCTION find_task(_public_id text, _now timestamptz) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
-    SELECT * FROM tasks WHERE id = id_of(_public_id) AND public_id = _public_id AND coalesce(delete_at, 'infinity') > _now
+    SELECT * FROM tasks
+    WHERE id = id_of(_public_id) AND public_id = _public_id AND coalesce(delete_at, 'infinity') > _now
 $$;
 
 -- In a join, this is always one lookup for each row.
@@ -96,7 +100,8 @@ $$;
 -- Returns the id of the task that has absorbed a call, or else the same id.
 CREATE FUNCTION resolve_id(_public_id text) RETURNS text LANGUAGE plpgsql STABLE STRICT AS $$
 BEGIN
-    RETURN coalesce((SELECT task.public_id FROM merged_calls AS call, task_with_id(owner) AS task WHERE call.public_id = _public_id), _public_id);
+    RETURN coalesce((SELECT task.public_id FROM merged_calls AS call, task_with_id(owner) AS task
+                     WHERE call.public_id = _public_id), _public_id);
 END $$;
 
 -- Undoes the escapes of src/json.rs, for JSON that becomes part of an attachment.

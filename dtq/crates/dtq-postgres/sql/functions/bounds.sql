@@ -82,7 +82,8 @@ CREATE FUNCTION drop_future_bounds(_queue queues) RETURNS queues
 RETURN CASE WHEN has_future_bounds(_queue) THEN drop_bounds(_queue.id) ELSE _queue END;
 
 -- Returns the `timer_at` of a task. An expiry in the past would be below the bound, so that timer fires at `_earliest`.
-CREATE FUNCTION timer_of(_due_at timestamptz, _expires_at timestamptz, _earliest timestamptz) RETURNS timestamptz IMMUTABLE
+CREATE FUNCTION timer_of(_due_at timestamptz, _expires_at timestamptz, _earliest timestamptz)
+RETURNS timestamptz IMMUTABLE
 RETURN least(_due_at, timestamptz_larger(_expires_at, _earliest));
 
 -- Returns the other calls that may write without the lock of their queue. They hold a table lock that blocks nothing.
@@ -90,7 +91,8 @@ RETURN least(_due_at, timestamptz_larger(_expires_at, _earliest));
 -- 'prepared'.
 CREATE FUNCTION running_calls() RETURNS text[]
 RETURN ARRAY(SELECT DISTINCT CASE WHEN pid IS NULL THEN 'prepared' ELSE virtualtransaction END FROM pg_locks
-             WHERE relation = to_regclass('cleanups') AND mode = 'RowShareLock' AND pid IS DISTINCT FROM pg_backend_pid()
+             WHERE relation = to_regclass('cleanups') AND mode = 'RowShareLock'
+               AND pid IS DISTINCT FROM pg_backend_pid()
                AND database = (SELECT oid FROM pg_database WHERE datname = current_database()));
 
 -- Returns the position of the first queued task of each level, or at most the mark. Only the tasks that take no turns
@@ -98,8 +100,10 @@ RETURN ARRAY(SELECT DISTINCT CASE WHEN pid IS NULL THEN 'prepared' ELSE virtualt
 CREATE FUNCTION first_positions(_queue queues) RETURNS bigint[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT least((_queue.mark).number, (SELECT position FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1),
-                     (SELECT position FROM queued_at(_queue, own, _has_group => true) WHERE own < front_level() ORDER BY position LIMIT 1))
+        SELECT least((_queue.mark).number,
+                     (SELECT position FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1),
+                     (SELECT position FROM queued_at(_queue, own, _has_group => true)
+                      WHERE own < front_level() ORDER BY position LIMIT 1))
         FROM generate_series(first_level(), last_level()) AS own);
 END $$;
 
@@ -110,8 +114,10 @@ DECLARE
     _max_names constant int := 64;
 BEGIN
     RETURN jsonb_object_agg(own.name, (
-        SELECT jsonb_object_agg(own_level, least((_queue.mark).number, (SELECT position FROM ungrouped(_queue, own_level, own.name) LIMIT 1)))
-        FROM generate_series(front_level(), last_level()) AS own_level WHERE min_position(_queue, own_level) < (_queue.mark).number))
+        SELECT jsonb_object_agg(own_level, least(
+            (_queue.mark).number, (SELECT position FROM ungrouped(_queue, own_level, own.name) LIMIT 1)))
+        FROM generate_series(front_level(), last_level()) AS own_level
+        WHERE min_position(_queue, own_level) < (_queue.mark).number))
     FROM (
         SELECT name FROM (
             SELECT task.name, 1 AS weight
@@ -130,7 +136,8 @@ BEGIN
         (SELECT lease_until FROM running_tasks(_queue) WHERE lease_until < _until ORDER BY lease_until LIMIT 1),
         (SELECT resume_at FROM workflows_due(_queue, _until) LIMIT 1),
         (SELECT min(delete_at) FROM expired_records(_queue, _until, 1)),
-        (SELECT expires_at FROM keys WHERE queue = _queue.id AND expires_at BETWEEN _queue.min_time AND _until ORDER BY expires_at LIMIT 1));
+        (SELECT expires_at FROM keys
+         WHERE queue = _queue.id AND expires_at BETWEEN _queue.min_time AND _until ORDER BY expires_at LIMIT 1));
 END $$;
 
 -- Moves the turns of a queue to a new generation if the move is cheap compared with its recent work, and fits into one
@@ -177,11 +184,13 @@ BEGIN
         _queue.min_positions := first_positions(_queue);
         _queue.min_by_name := first_positions_by_name(_queue);
         _queue.min_time := first_time(_queue, least(_last.at, time_of(first_commit(_queue))) - clock_margin());
-        _queue.min_change := least((_queue.mark).number, (SELECT number FROM pending_changes(_queue) ORDER BY number LIMIT 1));
+        _queue.min_change := least((_queue.mark).number,
+                                   (SELECT number FROM pending_changes(_queue) ORDER BY number LIMIT 1));
         _queue.generation := next_generation(_queue, _mark.events);
     END IF;
     UPDATE queues
-    SET min_positions = _queue.min_positions, min_by_name = _queue.min_by_name, min_time = _queue.min_time, min_change = _queue.min_change,
+    SET min_positions = _queue.min_positions, min_by_name = _queue.min_by_name,
+        min_time = _queue.min_time, min_change = _queue.min_change,
         generation = _queue.generation, mark = _mark
     WHERE id = _queue.id;
 END $$;
@@ -191,5 +200,6 @@ CREATE FUNCTION has_rows_below_bounds(_queue queues) RETURNS boolean STABLE
 RETURN EXISTS (SELECT FROM tasks LEFT JOIN turns USING (queue, group_name, name, level) WHERE queue = _queue.id AND (
            least(timer_at, lease_until, delete_at) < _queue.min_time
            OR tasks.position < coalesce(turns.min_position, min_position_of_name(_queue, level, name))))
-    OR EXISTS (SELECT FROM workflows WHERE queue = _queue.id AND resume_at > '-infinity' AND resume_at < _queue.min_time)
+    OR EXISTS (SELECT FROM workflows
+               WHERE queue = _queue.id AND resume_at > '-infinity' AND resume_at < _queue.min_time)
     OR EXISTS (SELECT FROM keys WHERE queue = _queue.id AND expires_at < _queue.min_time);

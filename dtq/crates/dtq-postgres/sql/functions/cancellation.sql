@@ -10,7 +10,8 @@ RETURN (_parent.kind = 'cleanup' OR _parent.kind = 'pivot' AND was_claimed(_task
 -- A dropped step does not count, because a call that joins it revives it.
 CREATE FUNCTION is_being_cancelled(_id bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN status <= 'running' AND cancel_reason IS NOT NULL AND (parent_of(id)).is_dropped IS NOT TRUE AND NOT has_committed(tasks)
+    RETURN status <= 'running' AND cancel_reason IS NOT NULL
+       AND (parent_of(id)).is_dropped IS NOT TRUE AND NOT has_committed(tasks)
     FROM tasks WHERE id = _id;
 END $$;
 
@@ -25,7 +26,8 @@ END $$;
 -- Runs a dropped task again, because a new call has joined it. A workflow starts from the beginning.
 CREATE FUNCTION revive(_task tasks) RETURNS status LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM leave_task(steps, _task, coalesce(_task.cancel_reason, '')) FROM steps WHERE task = _task.id AND has_dropped;
+    PERFORM leave_task(steps, _task, coalesce(_task.cancel_reason, '')) FROM steps
+    WHERE task = _task.id AND has_dropped;
     UPDATE parents SET is_dropped = false WHERE task = _task.id;
     IF _task.workflow_started THEN
         PERFORM reopen_workflow(_task.id, _restarts => true, _skips_failed => false);
@@ -60,7 +62,8 @@ DECLARE
     _is_first_request boolean := _task.cancel_reason IS NULL;
 BEGIN
     _task.cancel_reason := coalesce(_task.cancel_reason, _reason);
-    UPDATE workflows SET is_forced = is_forced OR _force, is_interrupted = _task.status = 'running' WHERE task = _task.id;
+    UPDATE workflows SET is_forced = is_forced OR _force, is_interrupted = _task.status = 'running'
+    WHERE task = _task.id;
     IF _is_first_request OR _force THEN
         PERFORM append_entry(_task.id, 'cancel', json_build_object('reason', _task.cancel_reason, 'force', _force));
     END IF;
@@ -85,7 +88,8 @@ BEGIN
 END $$;
 
 -- Cancels an unfinished task, or asks its worker to do so. Returns the name of the outcome.
-CREATE FUNCTION request_cancellation(_task tasks, _reason text, _force boolean DEFAULT false) RETURNS text LANGUAGE plpgsql AS $$
+CREATE FUNCTION request_cancellation(_task tasks, _reason text, _force boolean DEFAULT false) RETURNS text
+LANGUAGE plpgsql AS $$
 BEGIN
     IF _task.workflow_started THEN
         RETURN cancel_workflow(_task, _reason, _force);
@@ -107,7 +111,7 @@ DECLARE
     _task tasks := lock_task(_step.task);
     _parent parents := parent_of(_step.task);
     _is_needed_by_others boolean := _parent.is_only_for_steps IS NOT TRUE OR _parent.is_dropped
-                                    OR EXISTS (SELECT FROM steps WHERE task = _step.task AND position <> _step.position);
+        OR EXISTS (SELECT FROM steps WHERE task = _step.task AND position <> _step.position);
     _needs_outcome boolean := _step.is_pivot OR _mode = 'unless_started';
 BEGIN
     -- The task continues for its other callers. A pivot or an undoable step keeps waiting for the outcome, unless it is
@@ -132,10 +136,14 @@ END $$;
 -- Returns the unfinished steps of a workflow that have one of `numbers`, or all of them if that field is missing.
 CREATE FUNCTION unfinished_steps(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN coalesce(json_agg(json_build_object('number', number, 'position', steps.position, 'task', public_id, 'is_running', status = 'running')
+    RETURN coalesce(json_agg(json_build_object('number', number, 'position', steps.position,
+                                               'task', public_id, 'is_running', status = 'running')
                              ORDER BY number, part NULLS FIRST), '[]')
-    FROM unnest(CASE WHEN _request ? 'numbers' THEN texts(_request -> 'numbers')::bigint[] ELSE ARRAY[NULL::bigint] END) AS own, steps, task_with_id(task)
-    WHERE steps.workflow = id_of(_request ->> 'workflow') AND number BETWEEN coalesce(own, 0) AND coalesce(own, max_counter());
+    FROM unnest(CASE WHEN _request ? 'numbers' THEN texts(_request -> 'numbers')::bigint[]
+                     ELSE ARRAY[NULL::bigint] END) AS own,
+         steps, task_with_id(task)
+    WHERE steps.workflow = id_of(_request ->> 'workflow')
+      AND number BETWEEN coalesce(own, 0) AND coalesce(own, max_counter());
 END $$;
 
 -- Cancels a batch of steps that `unfinished_steps` has returned, unless they have ended meanwhile.
@@ -150,9 +158,10 @@ BEGIN
     IF NOT EXISTS (SELECT FROM leased_task(_lease)) OR NOT also_lock_all(_request -> 'other_queues') THEN
         RETURN;
     END IF;
-    FOR _step IN SELECT step.* FROM jsonb_to_recordset(_request -> 'steps') AS own (task text, position bigint), LATERAL (
-                     SELECT * FROM steps WHERE task = id_of(own.task) AND position = own.position LIMIT 1) AS step
-                 WHERE workflow = id_of(_lease.id)
+    FOR _step IN
+        SELECT step.* FROM jsonb_to_recordset(_request -> 'steps') AS own (task text, position bigint), LATERAL (
+            SELECT * FROM steps WHERE task = id_of(own.task) AND position = own.position LIMIT 1) AS step
+        WHERE workflow = id_of(_lease.id)
     LOOP
         IF drop_step(_step, _request ->> 'reason', _request ->> 'mode') THEN
             _dropped := _dropped || _step.task;

@@ -41,12 +41,14 @@ $$;
 -- Returns the counts of a queue. They are exact in the caller's snapshot.
 CREATE FUNCTION counts_of(_queue queues) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN add_counts((SELECT counts FROM totals WHERE queue = _queue.id), ARRAY(SELECT own FROM pending_changes(_queue) AS own));
+    RETURN add_counts((SELECT counts FROM totals WHERE queue = _queue.id),
+                      ARRAY(SELECT own FROM pending_changes(_queue) AS own));
 END $$;
 
 CREATE FUNCTION depth_of(_queue queues) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN coalesce(sum(value::bigint), 0) FROM jsonb_each(counts_of(_queue)) WHERE key IN ('delayed', 'retrying', 'waiting', 'queued');
+    RETURN coalesce(sum(value::bigint), 0) FROM jsonb_each(counts_of(_queue))
+    WHERE key IN ('delayed', 'retrying', 'waiting', 'queued');
 END $$;
 
 -- Moves a batch of changes to `totals` and `event_batches`, and trims the event log. Returns false if changes may be
@@ -66,11 +68,13 @@ BEGIN
     INSERT INTO totals VALUES (_queue) ON CONFLICT DO NOTHING;
     SELECT events INTO _events FROM totals WHERE queue = _queue FOR UPDATE;
     -- The total is behind the log if its row was deleted, or restored from a backup.
-    _events := greatest(_events, (SELECT last_event FROM event_batches WHERE queue = _queue ORDER BY last_event DESC LIMIT 1));
+    _events := greatest(_events,
+                        (SELECT last_event FROM event_batches WHERE queue = _queue ORDER BY last_event DESC LIMIT 1));
 
     WITH moved AS (
         DELETE FROM changes
-        WHERE ctid = ANY (ARRAY(SELECT ctid FROM changes WHERE queue = _queue AND number >= _first ORDER BY number LIMIT _max_changes))
+        WHERE ctid = ANY (ARRAY(SELECT ctid FROM changes
+                                WHERE queue = _queue AND number >= _first ORDER BY number LIMIT _max_changes))
         RETURNING number, event, cardinality(subjects) AS size, changes AS change
     ), numbered AS (
         SELECT *, _events + sum(size) OVER (ORDER BY number) AS last_event FROM moved WHERE event IS NOT NULL
@@ -92,10 +96,12 @@ CREATE FUNCTION events_after(_queue int, _position bigint, _limit bigint) RETURN
 BEGIN
     RETURN coalesce(json_agg(page), '[]') FROM (
         SELECT event.*
-        FROM (SELECT * FROM event_batches WHERE queue = _queue AND last_event > _position ORDER BY last_event) AS batch, LATERAL (
+        FROM (SELECT * FROM event_batches WHERE queue = _queue AND last_event > _position
+              ORDER BY last_event) AS batch, LATERAL (
             SELECT batch.first_event - 1 + row_number() OVER () AS position, change.number, to_millis(change.at) AS at,
                    change.event AS kind, task.*
-            FROM unnest(batch.changes) AS change, unnest(change.subjects, change.attempts) AS task (subject, attempt)) AS event
+            FROM unnest(batch.changes) AS change,
+                 unnest(change.subjects, change.attempts) AS task (subject, attempt)) AS event
         WHERE position > _position
         LIMIT _limit) AS page;
 END $$;

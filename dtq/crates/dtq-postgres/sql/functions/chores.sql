@@ -7,7 +7,8 @@
 -- The items are the ids of tasks, or the numbers of requests. The cleanup has the item 0.
 CREATE TYPE chore AS (kind text, items bigint[]);
 
-CREATE FUNCTION is_set_aside(_queue queues, _item bigint) RETURNS boolean IMMUTABLE RETURN (_item = ANY (_queue.set_aside)) IS TRUE;
+CREATE FUNCTION is_set_aside(_queue queues, _item bigint) RETURNS boolean IMMUTABLE
+RETURN (_item = ANY (_queue.set_aside)) IS TRUE;
 
 -- About 120 ms by default. The wait for the lock counts, so the calls that line up for it do not each add this time.
 CREATE FUNCTION chore_deadline() RETURNS timestamptz RETURN statement_timestamp() + time_limit() / 32;
@@ -34,7 +35,8 @@ BEGIN
 END $$;
 
 -- Does chores in their order: at least one, unless the call is overdue. Returns false if any are left.
-CREATE FUNCTION do_chores(_queue queues, _chores chore[], _events_to_keep bigint DEFAULT NULL) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION do_chores(_queue queues, _chores chore[], _events_to_keep bigint DEFAULT NULL) RETURNS boolean
+LANGUAGE plpgsql AS $$
 DECLARE
     -- A call that has spent its time waiting still gets a moment, or a crowded queue would hardly get anything done.
     _deadline timestamptz := greatest(chore_deadline(), clock_timestamp() + time_limit() / 256);
@@ -44,8 +46,12 @@ BEGIN
     IF _chores = '{}' OR is_overdue() THEN
         RETURN _chores = '{}';
     ELSIF _queue.set_aside IS NOT NULL THEN
-        _chores := ARRAY(SELECT unnest(CASE WHEN own.items && ARRAY(SELECT DISTINCT unnest(items) FROM failed_chores WHERE queue = _queue.id)
-                                            THEN chore_for_each(kind, items) ELSE ARRAY[own] END) FROM unnest(_chores) AS own);
+        _chores := ARRAY(
+            SELECT unnest(CASE
+                WHEN own.items && ARRAY(SELECT DISTINCT unnest(items) FROM failed_chores WHERE queue = _queue.id) THEN
+                    chore_for_each(kind, items)
+                ELSE ARRAY[own] END)
+            FROM unnest(_chores) AS own);
     END IF;
     -- A deferred foreign key would fail at the commit, where nothing can catch its error.
     SET CONSTRAINTS ALL IMMEDIATE;
@@ -63,20 +69,26 @@ BEGIN
         RETURN true;
     -- Other errors, such as a full disk, are not the fault of an item. A client cancels a call that times out.
     EXCEPTION WHEN data_exception OR integrity_constraint_violation OR cardinality_violation OR case_not_found
-                   OR program_limit_exceeded OR plpgsql_error OR internal_error OR query_canceled OR lock_not_available THEN
+                   OR program_limit_exceeded OR plpgsql_error OR internal_error
+                   OR query_canceled OR lock_not_available
+    THEN
         -- Neither is a timeout if the item had little time, or if a whole table is locked.
         IF SQLSTATE IN ('57014', '55P03') AND (clock_timestamp() - _began > time_limit() / 2) IS NOT TRUE THEN
             RAISE;
         ELSIF SQLSTATE = '55P03' THEN
-            IF EXISTS (SELECT FROM table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}', 'write to')) THEN
+            IF EXISTS (SELECT FROM table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}',
+                                               'write to')) THEN
                 RAISE;
             END IF;
         END IF;
-        RAISE WARNING 'dtq sets work of queue % aside, which `doctor` shows: %', _queue.name, SQLERRM USING ERRCODE = 'DQ003';
+        RAISE WARNING 'dtq sets work of queue % aside, which `doctor` shows: %', _queue.name, SQLERRM
+            USING ERRCODE = 'DQ003';
         -- The pause doubles with each failure of the last hour.
         INSERT INTO failed_chores (queue, kind, items, error, retry_at)
         SELECT _queue.id, _chore.kind, _chore.items,
-               CASE SQLSTATE WHEN '57014' THEN 'it took too long' WHEN '55P03' THEN 'another transaction has locked it' ELSE SQLERRM END,
+               CASE SQLSTATE WHEN '57014' THEN 'it took too long'
+                             WHEN '55P03' THEN 'another transaction has locked it'
+                             ELSE SQLERRM END,
                clock() + interval '10 s' * 2 ^ least(count(*), 7)
         FROM failed_chores WHERE queue = _queue.id AND items = _chore.items;
         PERFORM update_set_aside(_queue.id);
@@ -90,7 +102,8 @@ DECLARE
     _items bigint[];
 BEGIN
     DELETE FROM failed_chores WHERE queue = _id AND NOT is_within('1 hour', retry_at);
-    SELECT coalesce(array_agg(items[1] ORDER BY number) FILTER (WHERE cardinality(items) = 1 AND retry_at > clock()), '{}')
+    SELECT coalesce(
+        array_agg(items[1] ORDER BY number) FILTER (WHERE cardinality(items) = 1 AND retry_at > clock()), '{}')
     INTO _items FROM failed_chores WHERE queue = _id HAVING count(*) > 0;
     UPDATE queues SET set_aside = _items WHERE id = _id AND set_aside IS DISTINCT FROM _items;
     IF FOUND THEN

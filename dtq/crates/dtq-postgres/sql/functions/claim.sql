@@ -9,12 +9,15 @@
 CREATE FUNCTION first_timer(_queue queues, _until timestamptz) RETURNS timestamptz LANGUAGE plpgsql AS $$
 BEGIN
     RETURN least(min(timer_at), nullif(_until, 'infinity'),
-                 (SELECT check_at FROM schedules WHERE queue = _queue.id AND check_at IS NOT NULL ORDER BY check_at LIMIT 1),
+                 (SELECT check_at FROM schedules
+                  WHERE queue = _queue.id AND check_at IS NOT NULL ORDER BY check_at LIMIT 1),
                  (SELECT held_until FROM order_members WHERE queue = _queue.id AND held_until IS NOT NULL
                   AND NOT is_set_aside(_queue, task) ORDER BY held_until LIMIT 1))
     FROM unnest('{delayed,retrying,waiting,queued}'::status[]) AS own, LATERAL (
-        SELECT timer_at FROM tasks WHERE queue = _queue.id AND status = own AND timer_at >= _queue.min_time AND timer_at < _until
-        AND NOT is_set_aside(_queue, id) ORDER BY timer_at LIMIT 1) AS first;
+        SELECT timer_at FROM tasks
+        WHERE queue = _queue.id AND status = own AND timer_at >= _queue.min_time AND timer_at < _until
+          AND NOT is_set_aside(_queue, id)
+        ORDER BY timer_at LIMIT 1) AS first;
 END $$;
 
 CREATE FUNCTION next_timer(_queue queues) RETURNS timestamptz RETURN first_timer(_queue, horizon(_queue, clock()));
@@ -24,10 +27,13 @@ CREATE FUNCTION time_to_timer(_queue queues, _known timestamptz) RETURNS bigint
 RETURN millis_until(CASE WHEN _known < horizon(_queue, clock()) THEN next_timer(_queue) ELSE _known END);
 
 -- Takes a batch of each status, so that a retry does not wait for a backlog of delayed tasks.
-CREATE FUNCTION due_tasks(_queue queues, _statuses status[], _now timestamptz) RETURNS SETOF bigint LANGUAGE sql STABLE AS $$
+CREATE FUNCTION due_tasks(_queue queues, _statuses status[], _now timestamptz) RETURNS SETOF bigint
+LANGUAGE sql STABLE AS $$
     SELECT id FROM unnest(_statuses) AS own, LATERAL (
-        SELECT id, timer_at FROM tasks WHERE queue = _queue.id AND status = own AND timer_at BETWEEN _queue.min_time AND _now
-        AND NOT is_set_aside(_queue, id) ORDER BY timer_at, id LIMIT batch_size()) AS due
+        SELECT id, timer_at FROM tasks
+        WHERE queue = _queue.id AND status = own AND timer_at BETWEEN _queue.min_time AND _now
+          AND NOT is_set_aside(_queue, id)
+        ORDER BY timer_at, id LIMIT batch_size()) AS due
     ORDER BY timer_at, own, id
 $$;
 
@@ -56,8 +62,10 @@ BEGIN
     _due := ARRAY(SELECT * FROM due_tasks(_queue, '{delayed,retrying,waiting}', _now));
     IF cardinality(_due) >= batch_size() THEN
         -- The urgent tasks come first: those above the default priority.
-        _due := ARRAY(SELECT id FROM tasks WHERE queue = _queue.id AND priority > 5 AND status < 'waiting' AND due_at BETWEEN _queue.min_time AND _now
-                      AND NOT is_set_aside(_queue, id) ORDER BY due_at, id LIMIT batch_size()) || _due;
+        _due := ARRAY(SELECT id FROM tasks
+                      WHERE queue = _queue.id AND priority > 5 AND status < 'waiting'
+                        AND due_at BETWEEN _queue.min_time AND _now AND NOT is_set_aside(_queue, id)
+                      ORDER BY due_at, id LIMIT batch_size()) || _due;
     END IF;
     PERFORM do_chores(_queue, chore_for_each('promote', _due));
 END $$;
@@ -79,7 +87,9 @@ BEGIN
         CONTINUE WHEN NOT try_lock_lease(_task.id) OR finish_if_completed(lock_task(_task.id));
         _more := _claim.slots = 0;
         EXIT WHEN _more;
-        UPDATE tasks SET lease = _claim.lease, lease_ms = _claim.lease_ms, lease_until = _now + millis(_claim.lease_ms), started_at = _now
+        UPDATE tasks
+        SET lease = _claim.lease, lease_ms = _claim.lease_ms,
+            lease_until = _now + millis(_claim.lease_ms), started_at = _now
         WHERE id = _task.id;
         _claim.started := _claim.started || _task.id;
         _claim.bytes_left := _claim.bytes_left - _task.bytes;
@@ -92,14 +102,18 @@ END $$;
 
 CREATE FUNCTION has_ungrouped_with_name(_queue queues, _name text) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM generate_series(front_level(), last_level()) AS own WHERE (SELECT true FROM ungrouped(_queue, own, _name) LIMIT 1));
+    RETURN EXISTS (SELECT FROM generate_series(front_level(), last_level()) AS own
+                   WHERE (SELECT true FROM ungrouped(_queue, own, _name) LIMIT 1));
 END $$;
 
 -- Sets `restricted` and `by_name`. The names under a quota are restricted only if this claim could use the quota up.
 CREATE FUNCTION note_restrictions(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
-    _claim.restricted := _claim.unknown || CASE WHEN _claim.quota < _claim.slots + 1 THEN _claim.quota_names END || ARRAY(
-        SELECT name FROM limits WHERE queue = _claim.queue AND (concurrency IS NOT NULL OR rate IS NOT NULL OR cooldown_until > clock()));
+    _claim.restricted := _claim.unknown
+        || CASE WHEN _claim.quota < _claim.slots + 1 THEN _claim.quota_names END
+        || ARRAY(SELECT name FROM limits
+                 WHERE queue = _claim.queue
+                   AND (concurrency IS NOT NULL OR rate IS NOT NULL OR cooldown_until > clock()));
     _claim.by_name := false;
     IF _claim.restricted <> '{}' THEN
         _claim.by_name := EXISTS (SELECT FROM unnest(_claim.restricted) AS own WHERE CASE
@@ -138,13 +152,15 @@ BEGIN
     IF _claim.started <> '{}' THEN
         SELECT json_agg(delivery), array_agg(task.payload) INTO _tasks, _payloads
         FROM unnest(_claim.started) AS own, task_with_id(own) AS task, LATERAL (
-            SELECT public_id AS id, name, attempt, priority, crashes, metadata, is_reclaimed, is_suspect, has_checkpoint,
+            SELECT public_id AS id, name, attempt, priority, crashes, metadata,
+                   is_reclaimed, is_suspect, has_checkpoint,
                    concerns_others(has_key_or_order(idempotency_key, unique_key, ordering), is_step, is_shared),
                    is_step AND protects_steps(id) AS protects_steps,
                    to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
                    max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery;
         IF is_overdue() THEN
-            RAISE object_not_in_prerequisite_state USING MESSAGE = 'the claim took so long that its worker may no longer wait for it';
+            RAISE object_not_in_prerequisite_state
+                USING MESSAGE = 'the claim took so long that its worker may no longer wait for it';
         ELSIF have_pending_actions(_queue, _claim.started) THEN
             RETURN NULL;
         END IF;
@@ -162,7 +178,8 @@ BEGIN
 END $$;
 
 -- Starts a suspect and then other tasks, as far as the limits of the queue permit.
-CREATE FUNCTION start_within_limits(INOUT _claim claim, INOUT _report claim_report, _queue queues) LANGUAGE plpgsql AS $$
+CREATE FUNCTION start_within_limits(INOUT _claim claim, INOUT _report claim_report, _queue queues)
+LANGUAGE plpgsql AS $$
 DECLARE
     _gate gate := queue_gate(_queue);
     _is_capped boolean := (_gate.capacity < _claim.slots) IS TRUE;
@@ -186,7 +203,8 @@ BEGIN
         WHERE queue = _queue.id;
     END IF;
 
-    SELECT min(_start_at) FILTER (WHERE _name <> ALL (skipped_names(_claim))), bool_or(_claim.quota <= 0 AND _name = ANY (_claim.quota_names))
+    SELECT min(_start_at) FILTER (WHERE _name <> ALL (skipped_names(_claim))),
+           bool_or(_claim.quota <= 0 AND _name = ANY (_claim.quota_names))
     INTO _next_start, _report.over_quota FROM start_times(_queue);
     IF _is_capped AND _claim.slots = 0 AND (_next_start IS NOT NULL OR _report.has_suspects) THEN
         -- The end of a running task wakes the workers, so only the rate gives a time.
@@ -197,8 +215,8 @@ BEGIN
     _report.next_due_ms := millis_until(least(_suspect_at, CASE WHEN _next_start > clock() THEN _next_start END));
 END $$;
 
-CREATE FUNCTION claim_with_lock(_claim claim, _report claim_report, _timer timestamptz, _has_lost_tasks boolean) RETURNS reply
-LANGUAGE plpgsql AS $$
+CREATE FUNCTION claim_with_lock(_claim claim, _report claim_report, _timer timestamptz, _has_lost_tasks boolean)
+RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _queue queues := lock_queue(_claim.queue);
     _result record;
@@ -246,8 +264,8 @@ BEGIN
     RETURN claim_reply(_queue, _claim, _report);
 END $$;
 
-CREATE FUNCTION claim(_queue queues, _request jsonb, _cleaned_at timestamptz, _events_to_keep bigint, _has_requests_left boolean,
-                      OUT _reply reply) LANGUAGE plpgsql AS $$
+CREATE FUNCTION claim(_queue queues, _request jsonb, _cleaned_at timestamptz, _events_to_keep bigint,
+                      _has_requests_left boolean, OUT _reply reply) LANGUAGE plpgsql AS $$
 DECLARE
     _claim claim := new_claim(_queue.id, _request, _has_requests_left, _is_for_resumptions => false);
     _report claim_report;
@@ -273,9 +291,11 @@ BEGIN
 
     _timer := next_timer(_queue);
     _lease_end := first_lease_end(_queue);
-    _report.next_upkeep_ms := least(_report.next_upkeep_ms, int8larger(millis_until(_lease_end), reclaim_interval_ms()));
+    _report.next_upkeep_ms := least(_report.next_upkeep_ms,
+                                    int8larger(millis_until(_lease_end), reclaim_interval_ms()));
     IF _claim.manifest IS NOT NULL THEN
-        _report.needs_manifest := NOT EXISTS (SELECT FROM manifests WHERE queue = _queue.name AND hash = _claim.manifest);
+        _report.needs_manifest := NOT EXISTS (
+            SELECT FROM manifests WHERE queue = _queue.name AND hash = _claim.manifest);
     END IF;
     _has_lost_tasks := _claim.reclaim_until_ms IS NOT NULL AND _lease_end <= clock();
     _needs_lock := _timer <= clock() OR _has_lost_tasks OR _report.needs_manifest
@@ -299,7 +319,8 @@ END $$;
 
 -- Returns when a claim that skips some names has work. `_with_checks` adds the checks for lost tasks, suspects and
 -- items set aside.
-CREATE FUNCTION next_work_in(_queue queues, _unknown text[], _with_checks boolean) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
+CREATE FUNCTION next_work_in(_queue queues, _unknown text[], _with_checks boolean) RETURNS timestamptz
+LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _next_check timestamptz := clock() + millis(reclaim_interval_ms());
     _next timestamptz;
@@ -326,7 +347,8 @@ CREATE FUNCTION next_work(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN to_json(ARRAY(
         SELECT millis_until(CASE
-            WHEN (SELECT true FROM (SELECT kind FROM committed_requests(own, own_name) LIMIT requests_per_call()) AS first
+            WHEN (SELECT true
+                  FROM (SELECT kind FROM committed_requests(own, own_name) LIMIT requests_per_call()) AS first
                   WHERE claims = 'tasks' OR kind IN ('signal', 'cancel') LIMIT 1) THEN clock()
             WHEN claims = 'resumptions' THEN next_resumption(own)
             WHEN pause IS NOT NULL THEN NULL

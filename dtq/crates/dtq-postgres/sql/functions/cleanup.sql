@@ -11,7 +11,8 @@ BEGIN
     FOR _workflow IN DELETE FROM workflows WHERE task = ANY (_ids) RETURNING task LOOP
         DELETE FROM history WHERE task = _workflow;
         -- A locked step is just ending in another queue.
-        DELETE FROM steps WHERE ctid = ANY (ARRAY(SELECT ctid FROM steps WHERE workflow = _workflow FOR UPDATE SKIP LOCKED));
+        DELETE FROM steps
+        WHERE ctid = ANY (ARRAY(SELECT ctid FROM steps WHERE workflow = _workflow FOR UPDATE SKIP LOCKED));
     END LOOP;
 END $$;
 
@@ -40,7 +41,8 @@ BEGIN
 END $$;
 
 -- Returns up to `_count` of each status.
-CREATE FUNCTION expired_records(_queue queues, _now timestamptz, _count int) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+CREATE FUNCTION expired_records(_queue queues, _now timestamptz, _count int) RETURNS SETOF tasks
+LANGUAGE sql STABLE AS $$
     SELECT old.* FROM unnest(enum_range('succeeded'::status, NULL)) AS own, LATERAL (
         SELECT * FROM tasks WHERE queue = _queue.id AND status = own AND delete_at BETWEEN _queue.min_time AND _now
         AND NOT is_set_aside(_queue, id) ORDER BY delete_at LIMIT _count) AS old
@@ -63,37 +65,44 @@ BEGIN
     DELETE FROM cancellations WHERE queue = _queue AND (SELECT lease FROM tasks WHERE id = task) IS NULL;
     -- `expires_at > '-infinity'` selects the partial indexes `once_by_expiry` and `receipts_by_expiry`.
     WITH old_keys AS (
-        DELETE FROM keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM keys WHERE queue = _queue AND expires_at BETWEEN _locked.min_time AND _applied_until
-                                                 ORDER BY expires_at LIMIT _max_rows))
+        DELETE FROM keys WHERE ctid = ANY (ARRAY(
+            SELECT ctid FROM keys WHERE queue = _queue AND expires_at BETWEEN _locked.min_time AND _applied_until
+            ORDER BY expires_at LIMIT _max_rows))
         RETURNING 1
     ), old_states AS (
-        DELETE FROM group_states WHERE ctid = ANY (ARRAY(SELECT ctid FROM group_states WHERE queue = _queue AND expires_at <= _now
-                                                         ORDER BY expires_at LIMIT _max_rows))
+        DELETE FROM group_states WHERE ctid = ANY (ARRAY(
+            SELECT ctid FROM group_states WHERE queue = _queue AND expires_at <= _now
+            ORDER BY expires_at LIMIT _max_rows))
         RETURNING 1
     ), old_results AS (
         DELETE FROM once WHERE ctid = ANY (ARRAY(SELECT ctid FROM once WHERE queue = _queue AND expires_at > '-infinity'
                                                  AND expires_at <= _now ORDER BY expires_at LIMIT _max_rows))
         RETURNING 1
     ), old_receipts AS (
-        DELETE FROM receipts WHERE ctid = ANY (ARRAY(SELECT ctid FROM receipts WHERE queue = _queue AND expires_at > '-infinity'
-                                                     AND expires_at <= _now ORDER BY expires_at LIMIT _max_rows))
+        DELETE FROM receipts WHERE ctid = ANY (ARRAY(
+            SELECT ctid FROM receipts WHERE queue = _queue AND expires_at > '-infinity' AND expires_at <= _now
+            ORDER BY expires_at LIMIT _max_rows))
         RETURNING 1
     )
     SELECT count(*) < _max_rows INTO _is_done
-    FROM (TABLE old_keys UNION ALL TABLE old_states UNION ALL TABLE old_results UNION ALL TABLE old_receipts) AS deleted;
+    FROM (TABLE old_keys UNION ALL TABLE old_states
+          UNION ALL TABLE old_results UNION ALL TABLE old_receipts) AS deleted;
 
     IF clock_was_set_back(_queue) THEN
         _is_done := restart_waits(_queue) AND _is_done;
     END IF;
     -- If the row is locked, a reader of events is already summing up the changes.
-    IF EXISTS (SELECT FROM totals WHERE queue = _queue FOR UPDATE SKIP LOCKED) OR NOT EXISTS (SELECT FROM totals WHERE queue = _queue) THEN
+    IF EXISTS (SELECT FROM totals WHERE queue = _queue FOR UPDATE SKIP LOCKED)
+       OR NOT EXISTS (SELECT FROM totals WHERE queue = _queue)
+    THEN
         _is_done := sum_up_changes(_queue, _events_to_keep) AND _is_done;
     END IF;
     RETURN _is_done;
 END $$;
 
 -- Cleans up a queue, unless it is locked. Returns false if work is left.
-CREATE FUNCTION clean_up(_id int, _events_to_keep bigint, _deletes_records boolean DEFAULT true) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION clean_up(_id int, _events_to_keep bigint, _deletes_records boolean DEFAULT true) RETURNS boolean
+LANGUAGE plpgsql AS $$
 DECLARE
     _max_records constant int := 1024;
     _queue queues;
@@ -101,7 +110,8 @@ DECLARE
     _ids bigint[];
     _is_done boolean;
 BEGIN
-    SELECT * INTO _queue FROM queues WHERE id BETWEEN _id AND _id ORDER BY id DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED;
+    SELECT * INTO _queue FROM queues WHERE id BETWEEN _id AND _id
+    ORDER BY id DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
         RETURN true;
     END IF;
@@ -119,7 +129,8 @@ BEGIN
     IF NOT is_set_aside(_queue, 0) THEN
         _is_done := do_chores(_queue, chore_for_each('clean up', '{0}'), _events_to_keep) AND _is_done;
     END IF;
-    UPDATE cleanups SET cleaned_at = clock(), cleaned_number = pg_sequence_last_value('numbers') WHERE queue = _id AND _is_done;
+    UPDATE cleanups SET cleaned_at = clock(), cleaned_number = pg_sequence_last_value('numbers')
+    WHERE queue = _id AND _is_done;
     RETURN _is_done;
 END $$;
 
@@ -132,19 +143,22 @@ END $$;
 -- reading that again.
 CREATE FUNCTION clean_up_after(_pause interval, _queue int, _cleaned_at timestamptz, _events_to_keep bigint,
                                _deletes_records boolean DEFAULT true) RETURNS boolean
-RETURN is_within(_pause, _cleaned_at) OR is_within(_pause, cleanup_time(_queue)) OR clean_up(_queue, _events_to_keep, _deletes_records);
+RETURN is_within(_pause, _cleaned_at) OR is_within(_pause, cleanup_time(_queue))
+    OR clean_up(_queue, _events_to_keep, _deletes_records);
 
 -- A queue may have no worker, so the calls that add tasks also clean up. The pause is short under a depth limit,
 -- because each enqueue then reads all changes since the last cleanup. A plain enqueue leaves the records to others,
 -- because they can take long.
-CREATE FUNCTION clean_up_after_enqueue(_queue queues, _cleaned_at timestamptz, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION clean_up_after_enqueue(_queue queues, _cleaned_at timestamptz, _events_to_keep bigint) RETURNS boolean
+LANGUAGE plpgsql AS $$
 DECLARE
     _pause interval := CASE WHEN _queue.max_depth IS NULL THEN interval '5 s' ELSE '200 ms' END;
 BEGIN
     RETURN clean_up_after(_pause, _queue.id, _cleaned_at, _events_to_keep, _deletes_records => own_queue() IS NOT NULL);
 END $$;
 
-CREATE FUNCTION prunable_bytes_of(_queue queues) RETURNS bigint RETURN coalesce((counts_of(_queue) -> 'prunable_bytes')::bigint, 0);
+CREATE FUNCTION prunable_bytes_of(_queue queues) RETURNS bigint
+RETURN coalesce((counts_of(_queue) -> 'prunable_bytes')::bigint, 0);
 
 -- In the order of their deletion. The expression selects the index `tasks_to_prune`.
 CREATE FUNCTION prunable_records(_queue int, _from timestamptz) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
@@ -204,7 +218,8 @@ BEGIN
         END IF;
         IF _task.has_key THEN
             UPDATE tasks
-            SET payload = convert_to(format('"pruned:%s"', lpad(to_hex(payload_hash), 16, '0')), 'UTF8'), is_pruned = true, prunable_bytes = NULL
+            SET payload = convert_to(format('"pruned:%s"', lpad(to_hex(payload_hash), 16, '0')), 'UTF8'),
+                is_pruned = true, prunable_bytes = NULL
             WHERE id = _task.id;
             PERFORM record_change(lock_task(_task.id), _event => NULL, _prunable_bytes => -_task.prunable_bytes);
         ELSE

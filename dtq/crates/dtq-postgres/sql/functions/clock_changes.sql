@@ -10,25 +10,32 @@ DECLARE
 BEGIN
     UPDATE tasks SET lease_until = _now + millis(lease_ms)
     WHERE queue = _queue AND status_name(status) = 'running' AND lease_until > _now + millis(lease_ms);
-    UPDATE limits SET cooldown_until = _now + cooldown_length WHERE queue = _queue AND cooldown_until > _now + cooldown_length;
-    UPDATE group_states SET cooldown_until = _now + cooldown_length WHERE queue = _queue AND cooldown_until > _now + cooldown_length;
+    UPDATE limits SET cooldown_until = _now + cooldown_length
+    WHERE queue = _queue AND cooldown_until > _now + cooldown_length;
+    UPDATE group_states SET cooldown_until = _now + cooldown_length
+    WHERE queue = _queue AND cooldown_until > _now + cooldown_length;
     -- Claims then recheck all groups, see `continue_recheck`.
     UPDATE queues SET recheck_after = '' WHERE id = _queue;
 
     -- The new revision rejects a run that was computed before the clock was set back.
     UPDATE schedules
-    SET revision = nextval('numbers'), planned_at = _now, check_at = CASE WHEN check_at > _now AND NOT is_suspended THEN _now ELSE check_at END
-    WHERE queue = _queue AND name = ANY (ARRAY(SELECT name FROM schedules WHERE queue = _queue AND planned_at > _now LIMIT _max_rows));
+    SET revision = nextval('numbers'), planned_at = _now,
+        check_at = CASE WHEN check_at > _now AND NOT is_suspended THEN _now ELSE check_at END
+    WHERE queue = _queue
+      AND name = ANY (ARRAY(SELECT name FROM schedules WHERE queue = _queue AND planned_at > _now LIMIT _max_rows));
     GET DIAGNOSTICS _schedules := ROW_COUNT;
-    UPDATE schedules SET declared_until = _now + declaration_ttl() WHERE queue = _queue AND declared_until > _now + declaration_ttl();
+    UPDATE schedules SET declared_until = _now + declaration_ttl()
+    WHERE queue = _queue AND declared_until > _now + declaration_ttl();
     UPDATE schedules SET next_at = NULL, since = _now WHERE queue = _queue AND is_suspended AND next_at > _now;
 
     UPDATE tasks
     SET (waiting_since, due_at, timer_at) = (
         SELECT _now, due, timer_of(due, expires_at, _now)
         FROM from_millis(to_millis(_now) + to_millis(due_at) - to_millis(waiting_since)) AS due)
-    WHERE id = ANY (ARRAY(SELECT id FROM tasks WHERE queue = _queue AND status < 'queued' AND timer_at > _now AND due_at < 'infinity'
-                          AND waiting_since > _now AND NOT due_is_absolute LIMIT _max_rows));
+    WHERE id = ANY (ARRAY(SELECT id FROM tasks
+                          WHERE queue = _queue AND status < 'queued' AND timer_at > _now AND due_at < 'infinity'
+                            AND waiting_since > _now AND NOT due_is_absolute
+                          LIMIT _max_rows));
     GET DIAGNOSTICS _delays := ROW_COUNT;
     UPDATE workflows SET resume_at = (SELECT due_at FROM tasks WHERE id = task)
     WHERE queue = _queue AND resume_at > _now AND resume_at <> (SELECT due_at FROM tasks WHERE id = task);

@@ -28,14 +28,16 @@
 --
 -- queues.sql has the order of locks. These locks have a counterpart in another file:
 --
---   a running task  `commit_request` takes FOR KEY SHARE while a completion commits. Before a lease ends, `try_lock_lease`,
---                   `reclaim_if_lost` and `settle_successes` take FOR UPDATE, which conflicts with it. `lock_task` and
---                   `renew` take FOR NO KEY UPDATE, which does not.
---   cleanups        `begin_without_lock` and `commit_request` take ROW SHARE on the table, only so that `running_calls` finds them.
+--   a running task  `commit_request` takes FOR KEY SHARE while a completion commits. Before a lease ends,
+--                   `try_lock_lease`, `reclaim_if_lost` and `settle_successes` take FOR UPDATE, which conflicts with
+--                   it. `lock_task` and `renew` take FOR NO KEY UPDATE, which does not.
+--   cleanups        `begin_without_lock` and `commit_request` take ROW SHARE on the table, only so that `running_calls`
+--                   finds them.
 
 -- The constants of dtq-core. Days are written as hours, because the length of a day depends on the time zone.
 CREATE FUNCTION batch_size() RETURNS int IMMUTABLE RETURN 128;                    -- `BATCH`
-CREATE FUNCTION max_counter() RETURNS bigint IMMUTABLE RETURN 4294967295;         -- `u32::MAX`, the limit of the domain `counter`
+CREATE FUNCTION max_counter() RETURNS bigint IMMUTABLE RETURN 4294967295;         -- `u32::MAX`, the limit of the domain
+                                                                                  -- `counter`
 CREATE FUNCTION never_ms() RETURNS bigint IMMUTABLE RETURN 99999999999999;        -- `Timestamp::NEVER`
 CREATE FUNCTION max_failures() RETURNS int IMMUTABLE RETURN 20;                   -- `Attempt::MAX_KEPT`
 CREATE FUNCTION lines_in_record() RETURNS int IMMUTABLE RETURN 100;               -- `LogLine::IN_RECORD`

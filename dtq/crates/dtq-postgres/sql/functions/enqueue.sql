@@ -12,7 +12,8 @@ CREATE TYPE call AS (
     name text, group_name text, priority int, metadata jsonb, on_failure jsonb,
     delay_ms bigint, due_at_ms bigint, age_ms bigint, max_wait_ms bigint,
     max_attempts bigint, max_crashes bigint, timeout_ms bigint, retention_ms bigint, ttl_ms bigint, dead_letter boolean,
-    workflow boolean, idempotency_key text, key_retention_ms bigint, unique_key text, unique_period_ms bigint, ordering text,
+    workflow boolean, idempotency_key text, key_retention_ms bigint,
+    unique_key text, unique_period_ms bigint, ordering text,
     payload_hash bigint, has_secrets boolean, schedule text, is_step boolean,
     -- Only in a transaction. `waited_ms` is how long it has been ready.
     public_id text, position bigint, committed_at timestamptz, waited_ms bigint,
@@ -29,8 +30,8 @@ RETURN _now + millis(_call.ttl_ms - coalesce(_call.age_ms, 0));
 
 -- Inserts tasks whose keys are free, and returns their ids. With `_must_wait`, they wait for an earlier task
 -- (order.sql).
-CREATE FUNCTION insert_tasks(_queue queues, _calls call[], _payloads bytea[], _must_wait boolean DEFAULT false) RETURNS text[]
-LANGUAGE plpgsql AS $$
+CREATE FUNCTION insert_tasks(_queue queues, _calls call[], _payloads bytea[], _must_wait boolean DEFAULT false)
+RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _ids text[];
@@ -39,7 +40,8 @@ DECLARE
     _with_order bigint[];
 BEGIN
     WITH numbered AS (
-        SELECT call.*, nextval('numbers') AS number, _payloads[row_number() OVER ()] AS payload, expiry_of(call, _now) AS expires_at,
+        SELECT call.*, nextval('numbers') AS number,
+               _payloads[row_number() OVER ()] AS payload, expiry_of(call, _now) AS expires_at,
                CASE WHEN _must_wait THEN 'infinity' ELSE nullif(due_time(call, _now), _now) END AS due_at
         FROM unnest(_calls) AS call
     ), inserted AS (
@@ -49,23 +51,30 @@ BEGIN
             name, priority, metadata, on_failure, payload, payload_hash,
             max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
             idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, due_is_absolute)
-        SELECT coalesce(id_of(public_id), number), _queue.id, coalesce(public_id, public_id_of(_queue.name, priority, _now, number)),
+        SELECT coalesce(id_of(public_id), number), _queue.id,
+               coalesce(public_id, public_id_of(_queue.name, priority, _now, number)),
                CASE WHEN _must_wait THEN 'waiting' WHEN due_at IS NULL THEN 'queued' ELSE 'delayed'::status END,
-               CASE WHEN public_id IS NULL THEN _now ELSE _now - millis(age_ms) END, _now - millis(coalesce(waited_ms, 0)),
+               CASE WHEN public_id IS NULL THEN _now ELSE _now - millis(age_ms) END,
+               _now - millis(coalesce(waited_ms, 0)),
                due_at, expires_at, timer_of(due_at, expires_at, _now),
-               CASE WHEN due_at IS NULL THEN level_of(priority) END, CASE WHEN due_at IS NULL THEN coalesce(position, number) END,
+               CASE WHEN due_at IS NULL THEN level_of(priority) END,
+               CASE WHEN due_at IS NULL THEN coalesce(position, number) END,
                coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE, is_step IS TRUE,
                name, priority, metadata, on_failure, payload, payload_hash,
                max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
-               idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, (due_at_ms > to_millis(_now)) IS TRUE
+               idempotency_key, key_retention_ms, unique_key, unique_period_ms,
+               ordering, schedule, (due_at_ms > to_millis(_now)) IS TRUE
         FROM numbered
         RETURNING id, public_id, status, name, has_group, group_name, level, position, ordering,
-                  idempotency_key IS NOT NULL OR unique_key IS NOT NULL AND ordering IS DISTINCT FROM 'merge' AS owns_keys
+                  idempotency_key IS NOT NULL
+                  OR unique_key IS NOT NULL AND ordering IS DISTINCT FROM 'merge' AS owns_keys
     ), recorded AS (
         INSERT INTO changes (queue, at, event, became, subjects, attempts)
-        SELECT _queue.id, _now, 'queued', status, array_agg(public_id), array_agg(1::bigint) FROM inserted GROUP BY status
+        SELECT _queue.id, _now, 'queued', status, array_agg(public_id), array_agg(1::bigint)
+        FROM inserted GROUP BY status
     )
-    SELECT array_agg(public_id), array_agg((name, group_name, level, position)::lane) FILTER (WHERE has_group AND status = 'queued'),
+    SELECT array_agg(public_id),
+           array_agg((name, group_name, level, position)::lane) FILTER (WHERE has_group AND status = 'queued'),
            array_agg(id) FILTER (WHERE owns_keys), array_agg(id) FILTER (WHERE ordering IS NOT NULL)
     INTO _ids, _lanes, _with_keys, _with_order FROM inserted;
 
@@ -91,8 +100,9 @@ BEGIN
     -- A merging call with a delay is `delayed` first, and `promote` lets it wait. Without an order, both comparisons
     -- are NULL.
     IF _call.ordering <> 'merge' OR _call.ordering = 'merge' AND due_time(_call, _now) = _now THEN
-        _must_wait := last_in_order(_queue.id, _call.ordering, order_key(_call.ordering, _call.unique_key, coalesce(_call.group_name, '')),
-                                _call.name) IS NOT NULL;
+        _must_wait := last_in_order(
+            _queue.id, _call.ordering, order_key(_call.ordering, _call.unique_key, coalesce(_call.group_name, '')),
+            _call.name) IS NOT NULL;
     END IF;
     RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload], _must_wait))[1]);
 END $$;
@@ -109,12 +119,14 @@ BEGIN
     IF NOT _has_same_idempotency_key AND _call.ordering = 'merge' THEN
         RETURN merge_call(_queue, _call, _payload);
     END IF;
-    _owner := coalesce(_owner, owner_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.name, _now => _at));
+    _owner := coalesce(_owner,
+                       owner_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.name, _now => _at));
     IF _owner IS NULL THEN
         RETURN NULL;
     END IF;
 
-    SELECT id, status, is_step, payload_hash, cancel_reason, workflow_started INTO _task FROM tasks WHERE id = id_of(_owner);
+    SELECT id, status, is_step, payload_hash, cancel_reason, workflow_started INTO _task FROM tasks
+    WHERE id = id_of(_owner);
     _is_cancelled := _task.cancel_reason IS NOT NULL AND is_being_cancelled(_task.id);
     IF _is_cancelled AND NOT _task.workflow_started AND NOT _has_same_idempotency_key THEN
         RETURN NULL;
@@ -137,7 +149,9 @@ BEGIN
             OR (SELECT true FROM keys WHERE queue = _queue AND key = idempotency_key LIMIT 1)
             OR (SELECT true FROM keys WHERE queue = _queue AND key = unique_key AND kind <> 'latest_call' LIMIT 1)
             OR (SELECT true FROM order_members
-                WHERE (queue, merges, key) = (_queue, ordering = 'merge', order_key(ordering, unique_key, coalesce(group_name, ''))) LIMIT 1)));
+                WHERE (queue, merges, key)
+                    = (_queue, ordering = 'merge', order_key(ordering, unique_key, coalesce(group_name, '')))
+                LIMIT 1)));
 END $$;
 
 -- Returns the outcome of each call. `_one_by_one` has the ascending indexes of the calls that need their own checks.
@@ -159,7 +173,8 @@ BEGIN
     FOREACH _next IN ARRAY _one_by_one || cardinality(_calls) + 1 LOOP
         IF _next > _done + 1 THEN
             _outcomes := _outcomes || ARRAY(
-                SELECT to_json(unnest(insert_tasks(_queue, _calls[_done + 1:_next - 1], _payloads[_done + 1:_next - 1]))));
+                SELECT to_json(unnest(insert_tasks(_queue, _calls[_done + 1:_next - 1],
+                                                   _payloads[_done + 1:_next - 1]))));
         END IF;
         EXIT WHEN _next > cardinality(_calls);
         _outcome := task_of_key(_queue, _calls[_next], _payloads[_next]);
@@ -220,7 +235,8 @@ BEGIN
     _call.metadata := _task.metadata;
     _opening := format('{%s:{"id":"%s","error":{"kind":"%s","message":%s},"args":',
                        _task.on_failure -> 'argument', _task.public_id, _kind, unescaped(to_json(_message)));
-    _ids := insert_tasks(read_queue(_task.queue), ARRAY[_call], ARRAY[convert_to(_opening, 'UTF8') || _task.payload || '}}'::bytea]);
+    _ids := insert_tasks(read_queue(_task.queue), ARRAY[_call],
+                         ARRAY[convert_to(_opening, 'UTF8') || _task.payload || '}}'::bytea]);
     IF _task.workflow_started THEN
         PERFORM append_entry(_task.id, 'on_failure', json_build_object('name', _call.name, 'task', _ids[1]));
     END IF;

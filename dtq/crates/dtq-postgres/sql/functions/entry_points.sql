@@ -6,7 +6,8 @@
 CREATE FUNCTION oldest_version() RETURNS int RETURN @oldest_version@;
 
 -- Begins each transaction of a call. A procedure that commits cannot have SET clauses, so this makes those settings.
-CREATE FUNCTION begin_call(_version int, _time_limit_ms int, _test_time bigint, _locks int[]) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION begin_call(_version int, _time_limit_ms int, _test_time bigint, _locks int[]) RETURNS boolean
+LANGUAGE plpgsql AS $$
 DECLARE
     -- An assignment is faster than PERFORM.
     _unused pg_catalog.text[] := ARRAY[@set_configs@];
@@ -14,11 +15,13 @@ BEGIN
     IF _version > installed_version() THEN
         RAISE 'the store has schema version @version@, and this program needs %', _version USING ERRCODE = 'DQ001';
     ELSIF _version < oldest_version() THEN
-        RAISE 'it has schema version @version@, which no longer serves this version of dtq; upgrade this program' USING ERRCODE = 'DQ000';
+        RAISE 'it has schema version @version@, which no longer serves this version of dtq; upgrade this program'
+            USING ERRCODE = 'DQ000';
     ELSIF current_setting('statement_timeout') <> '0' THEN
         -- A lock must time out before the statement does, because only a lock timeout tells the client that nothing was
         -- changed.
-        _time_limit_ms := least(_time_limit_ms, date_part('epoch', current_setting('statement_timeout')::interval) * 750);
+        _time_limit_ms := least(_time_limit_ms,
+                                date_part('epoch', current_setting('statement_timeout')::interval) * 750);
     END IF;
     _unused := ARRAY[set_config('lock_timeout', _time_limit_ms::text, true), set_test_time(_test_time)];
     IF _locks IS NOT NULL THEN
@@ -39,9 +42,11 @@ FOR _operation IN SELECT * FROM (VALUES
     ('enqueue', $$ CASE WHEN enqueue_needs_lock(_queue, _request) THEN ARRAY[_name] END $$, $$
         body := enqueue_calls(_queue, _request, _attachments);
         _unused := clean_up_after_enqueue(_queue, _opened._cleaned_at, _events_to_keep) $$),
-    ('settle', $$ CASE WHEN _request -> 'locks' = 'true' THEN ARRAY[_name] END $$, $$ body := settle(_queue, _request, _attachments) $$),
+    ('settle', $$ CASE WHEN _request -> 'locks' = 'true' THEN ARRAY[_name] END $$, $$
+        body := settle(_queue, _request, _attachments) $$),
     ('claim', _own, $$
-        SELECT * INTO body, attachments FROM claim(_queue, _request, _opened._cleaned_at, _events_to_keep, _has_requests_left);
+        SELECT * INTO body, attachments
+        FROM claim(_queue, _request, _opened._cleaned_at, _events_to_keep, _has_requests_left);
         must_wait := body IS NULL $$),
     ('claim_resumptions', _own, $$
         SELECT * INTO body, attachments FROM claim_resumptions(_queue, _request, _events_to_keep, _has_requests_left);
@@ -54,7 +59,8 @@ FOR _operation IN SELECT * FROM (VALUES
     ('read_reports', _none, $$ body := read_reports(_request -> 'queries') $$),
     ('begin_once', _own, $$ SELECT * INTO body, attachments FROM begin_once(lock_queue(_queue.id), _request) $$),
     ('end_once', _own, $$ body := end_once(lock_queue(_queue.id), _request, _attachments[1]) $$),
-    ('once_results', _none, $$ SELECT * INTO body, attachments FROM once_results(_queue.id, coalesce(_request ->> 'after', '')) $$),
+    ('once_results', _none, $$
+        SELECT * INTO body, attachments FROM once_results(_queue.id, coalesce(_request ->> 'after', '')) $$),
     ('get', _own, $$ SELECT * INTO body, attachments FROM get_task(resolve_id(_request #>> '{}')) $$),
     ('has_completed', _none, $$ body := has_completed(jsonb_populate_record(NULL::lease, _request)) $$),
     ('find_by_key', _own, $$ body := find_by_key(_queue.id, _request ->> 'key') $$),
@@ -69,9 +75,12 @@ FOR _operation IN SELECT * FROM (VALUES
     ('delete_kept_steps', _none, $$ PERFORM delete_kept_steps(lock_queue(_queue.id), _request -> 'steps') $$),
 
     ('change_schedule', _none, $$
-        body := to_json(change_schedule(create_and_lock(_queue, _request ->> 'action' = 'add'), _request, _attachments[1])) $$),
+        body := to_json(change_schedule(create_and_lock(_queue, _request ->> 'action' = 'add'),
+                                        _request, _attachments[1])) $$),
     ('run_schedules', _own, $$ body := run_schedules(lock_queue(_queue.id), _request -> 'runs', _attachments) $$),
-    ('schedules', _none, $$ SELECT * INTO body, attachments FROM list_schedules(_queue.id, _request ->> 'select', _request ->> 'name') $$),
+    ('schedules', _none, $$
+        SELECT * INTO body, attachments
+        FROM list_schedules(_queue.id, _request ->> 'select', _request ->> 'name') $$),
     ('relay', _own, $$
         body := relay(create_and_lock(_queue, _request @? '$[*].call'), _request, _attachments);
         PERFORM clean_up_after_enqueue(_queue, _opened._cleaned_at, _events_to_keep) $$),
@@ -85,15 +94,18 @@ FOR _operation IN SELECT * FROM (VALUES
         body := CASE WHEN _name IS NULL THEN json_build_object('now', declare_definitions(_request))
                      ELSE declare_queue(_name, _request, _attachments) END $$),
     ('definitions', _none, $$
-        body := coalesce(json_object_agg(name, definition), '{}') FROM definitions WHERE name = coalesce(_request ->> 'name', name) $$),
+        body := coalesce(json_object_agg(name, definition), '{}') FROM definitions
+        WHERE name = coalesce(_request ->> 'name', name) $$),
 
     ('queues', _none, $$ body := to_json(ARRAY(SELECT queue_names())) $$),
     ('list', _own, $$ SELECT * INTO body, attachments FROM list_tasks(_queue, _request) $$),
     ('search', _own, $$ SELECT * INTO body, attachments FROM search_tasks(_queue.id, _request) $$),
     ('count', _own, $$ body := count_tasks(_queue.id, _request) $$),
-    ('cancel requeue run_now change drop_signals discard', _own, $$ body := act(_queue.id, _request, _attachments[1]) $$),
+    ('cancel requeue run_now change drop_signals discard', _own, $$
+        body := act(_queue.id, _request, _attachments[1]) $$),
     ('pause set_limits', _none, $$ body := change_queue(create_and_lock(_queue), _request) $$),
-    ('end_group_cooldowns', _none, $$ body := json_build_object('has_more', end_group_cooldowns(lock_queue(_queue.id)) = batch_size()) $$),
+    ('end_group_cooldowns', _none, $$
+        body := json_build_object('has_more', end_group_cooldowns(lock_queue(_queue.id)) = batch_size()) $$),
     ('limits', _own, $$ body := describe_limits(_queue.id) $$),
     ('group_overrides', _none, $$ body := read_overrides(_queue.id, _request) $$),
     ('prune', _own, $$ body := prune(_queue, _request) $$),
@@ -104,10 +116,12 @@ FOR _operation IN SELECT * FROM (VALUES
     ('events', _listed, $$ body := read_events(_request, _events_to_keep) $$),
     ('add_to_series', _none, $$ PERFORM add_to_series(_name, _request) $$),
     ('series', _none, $$ body := read_series(_name, _request) $$),
-    ('try_lock_sampling', _none, $$ body := to_millis(clock()) WHERE take_duty('sample', date_bin('1 min', clock(), 'epoch'), '1 min') $$),
+    ('try_lock_sampling', _none, $$
+        body := to_millis(clock()) WHERE take_duty('sample', date_bin('1 min', clock(), 'epoch'), '1 min') $$),
     ('set_session', _none, $$ PERFORM set_session(_request) $$),
     ('has_session', _none, $$
-        body := count(*) > 0 FROM sessions WHERE (owner, hash) = (_request ->> 'owner', _request ->> 'hash') AND expires_at > clock() $$),
+        body := count(*) > 0 FROM sessions
+        WHERE (owner, hash) = (_request ->> 'owner', _request ->> 'hash') AND expires_at > clock() $$),
     ('describe', _none, $$ body := describe_server(texts(_request)) $$),
     ('probe', _none, $$ body := probe(_request) $$),
     ('now', _none, $$ body := to_millis(clock()) $$)
@@ -121,7 +135,8 @@ LOOP
 -- From each commit until `begin_call`, the search path is the caller's, so names are qualified there.
 EXECUTE format($template$
 CREATE OR REPLACE PROCEDURE run_%1$s(
-    _version int, _time_limit_ms int, _events_to_keep bigint, _test_time bigint, _name text, _request jsonb, _attachments bytea[],
+    _version int, _time_limit_ms int, _events_to_keep bigint, _test_time bigint,
+    _name text, _request jsonb, _attachments bytea[],
     OUT body text, OUT attachments bytea[], OUT work text, OUT must_wait boolean
 ) LANGUAGE plpgsql AS $$
 DECLARE

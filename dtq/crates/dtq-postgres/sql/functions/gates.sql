@@ -12,7 +12,8 @@
 CREATE TYPE gate AS (
     capacity     bigint,       -- how many tasks may start now; NULL for any number
     has_permit   boolean,      -- the concurrency limit allows another task
-    start_at     timestamptz,  -- from when the rate and the cooldown permit a start; 'infinity' with a concurrency limit of 0
+    start_at     timestamptz,  -- from when the rate and the cooldown permit a start; 'infinity'
+                               -- with a concurrency limit of 0
     is_stopped   boolean,      -- by a cooldown, a pause or a concurrency limit of 0
     running      bigint,       -- NULL without a concurrency limit
     rate         jsonb,
@@ -27,14 +28,16 @@ CREATE FUNCTION micros_between(_from timestamptz, _to timestamptz) RETURNS numer
 RETURN (extract(epoch FROM _to) - extract(epoch FROM _from)) * 1000000;
 
 -- Saturates after about 3,000 years.
-CREATE FUNCTION interval_of_micros(_micros numeric) RETURNS interval IMMUTABLE RETURN least(_micros, 1e17) * interval '1 us';
+CREATE FUNCTION interval_of_micros(_micros numeric) RETURNS interval IMMUTABLE
+RETURN least(_micros, 1e17) * interval '1 us';
 
 -- Returns `rate_used_to` after more starts.
 CREATE FUNCTION rate_used_after(_gate gate, _starts bigint) RETURNS timestamptz STABLE
 RETURN _gate.rate_used_to + interval_of_micros(micros_per_start(_gate.rate)::numeric * _starts);
 
-CREATE FUNCTION gate_of(_concurrency bigint, _running bigint, _rate jsonb, _rate_used_to timestamptz, _rate_used_at timestamptz,
-                        _rate_interval bigint, _cooldown_until timestamptz, OUT _gate gate) LANGUAGE plpgsql AS $$
+CREATE FUNCTION gate_of(_concurrency bigint, _running bigint, _rate jsonb,
+                        _rate_used_to timestamptz, _rate_used_at timestamptz, _rate_interval bigint,
+                        _cooldown_until timestamptz, OUT _gate gate) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _new_interval bigint;
@@ -66,8 +69,9 @@ BEGIN
         _gate.capacity := least(_gate.capacity, div(_size - _used, _interval));
         IF _used + _interval > _size THEN
             -- Rounded up to a whole millisecond, so that the turns which wait for the same start have the same time.
-            _gate.start_at := greatest(_gate.start_at,
-                                       date_trunc('milliseconds', _now + interval_of_micros(_used + _interval - _size + 999)));
+            _gate.start_at := greatest(
+                _gate.start_at,
+                date_trunc('milliseconds', _now + interval_of_micros(_used + _interval - _size + 999)));
         END IF;
     END IF;
     IF _gate.start_at > _now THEN
@@ -90,7 +94,8 @@ BEGIN
     IF _queue.rate IS NOT NULL THEN
         SELECT * INTO _state FROM claim_states WHERE queue = _queue.id;
     END IF;
-    RETURN gate_of(_queue.concurrency, _running, _queue.rate, _state.rate_used_to, _state.rate_used_at, _state.rate_interval, NULL);
+    RETURN gate_of(_queue.concurrency, _running, _queue.rate,
+                   _state.rate_used_to, _state.rate_used_at, _state.rate_interval, NULL);
 END $$;
 
 -- Returns the limits of a task name, or empty limits if it has no row.
@@ -108,8 +113,8 @@ BEGIN
     IF _limits.concurrency IS NOT NULL THEN
         SELECT count(*) INTO _running FROM running_tasks(_queue) WHERE name = _limits.name AND NOT is_resumption;
     END IF;
-    RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.rate_used_at, _limits.rate_interval,
-                   _limits.cooldown_until);
+    RETURN gate_of(_limits.concurrency, _running, _limits.rate,
+                   _limits.rate_used_to, _limits.rate_used_at, _limits.rate_interval, _limits.cooldown_until);
 END $$;
 
 -- Returns the scope in which the groups of a task name are counted: the name, or '' if the queue has group limits.
@@ -131,7 +136,8 @@ BEGIN
         _concurrency := 0;
     ELSIF FOUND THEN
         -- An override replaces the declared limit, and -1 lifts it. The empty name stands for all tasks.
-        _concurrency := nullif(coalesce(_own.concurrency -> _scope, _own.concurrency -> '', to_jsonb(_concurrency)), '-1');
+        _concurrency := nullif(coalesce(_own.concurrency -> _scope, _own.concurrency -> '',
+                                        to_jsonb(_concurrency)), '-1');
         -- An operator's limit counts whole batches. A task with batches cannot declare `group_concurrency`.
         _concurrency := _concurrency * coalesce((_declared ->> 'batch_size')::bigint, 1);
         _rate := nullif(coalesce(_own.rates -> _scope, _own.rates -> '', _rate), '-1');
@@ -143,7 +149,8 @@ BEGIN
           AND _scope IN ('', name) AND coalesce(lease_until, 'infinity') >= _queue.min_time;
     END IF;
     SELECT * INTO _state FROM group_states WHERE (queue, group_name, scope) = (_limits.queue, _group, _scope);
-    RETURN gate_of(_concurrency, _running, _rate, _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _state.cooldown_until);
+    RETURN gate_of(_concurrency, _running, _rate,
+                   _state.rate_used_to, _state.rate_used_at, _state.rate_interval, _state.cooldown_until);
 END $$;
 
 -- Lets no task of the same group start for a while, or none with the same name if the task has no group.
@@ -152,7 +159,8 @@ DECLARE
     _scope text := group_scope(read_queue(_task.queue), _task.name);
 BEGIN
     IF _task.group_name = '' THEN
-        INSERT INTO limits AS old (queue, name, cooldown_until, cooldown_length) VALUES (_task.queue, _task.name, _until, _until - clock())
+        INSERT INTO limits AS old (queue, name, cooldown_until, cooldown_length)
+        VALUES (_task.queue, _task.name, _until, _until - clock())
         ON CONFLICT (queue, name) DO UPDATE SET cooldown_until = _until, cooldown_length = excluded.cooldown_length
         WHERE (old.cooldown_until < _until) IS NOT FALSE;
         PERFORM rules_changed(_task.queue);
@@ -160,7 +168,8 @@ BEGIN
                                                  AND scope = _scope AND cooldown_until >= _until) THEN
         INSERT INTO group_states (queue, group_name, scope, cooldown_until, cooldown_length)
         VALUES (_task.queue, _task.group_name, _scope, _until, _until - clock())
-        ON CONFLICT (queue, group_name, scope) DO UPDATE SET cooldown_until = _until, cooldown_length = excluded.cooldown_length;
+        ON CONFLICT (queue, group_name, scope) DO UPDATE
+        SET cooldown_until = _until, cooldown_length = excluded.cooldown_length;
         PERFORM recheck_turns(_task.queue, _task.group_name);
     END IF;
 END $$;

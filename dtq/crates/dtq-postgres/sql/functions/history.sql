@@ -8,7 +8,8 @@ END $$;
 
 CREATE FUNCTION has_history(_task bigint) RETURNS boolean STABLE RETURN (workflow_of(_task)).task IS NOT NULL;
 
-CREATE FUNCTION has_committed(_task tasks) RETURNS boolean STABLE RETURN _task.workflow_started AND (workflow_of(_task.id)).has_committed;
+CREATE FUNCTION has_committed(_task tasks) RETURNS boolean STABLE
+RETURN _task.workflow_started AND (workflow_of(_task.id)).has_committed;
 
 CREATE FUNCTION append_entries(_workflow bigint, _entries text[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -39,22 +40,27 @@ RETURN cursor_at(_workflow, (_cursor -> 'position')::bigint) = _cursor;
 CREATE FUNCTION read_history(_request jsonb, _now timestamptz, OUT _reply reply) LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _own workflows := workflow_of((SELECT id FROM find_task(resolve_id(_request ->> 'workflow'), _now)));
-    _known bigint := CASE WHEN has_cursor(_own.task, _request -> 'after') THEN _request #> '{after,position}' ELSE '0' END;
+    _known bigint := CASE WHEN has_cursor(_own.task, _request -> 'after') THEN _request #> '{after,position}'
+                          ELSE '0' END;
 BEGIN
     SELECT json_build_object('now', to_millis(_now), 'end', cursor_at(_own.task, _known + count(*)),
-                             'writes', coalesce(_own.writes, 0), 'wakes', coalesce(_own.wakes, 0), 'signals', coalesce(_own.signals, 0)),
+                             'writes', coalesce(_own.writes, 0), 'wakes', coalesce(_own.wakes, 0),
+                             'signals', coalesce(_own.signals, 0)),
            array_agg(convert_to(to_millis(at) || ' ' || entry, 'UTF8'))
     INTO _reply FROM (SELECT * FROM history WHERE task = _own.task AND position > _known ORDER BY position) AS entries;
 END $$;
 
 -- Replaces the first `_count` entries. A new entry without a time gets the current one.
-CREATE FUNCTION replace_history(_workflow bigint, _count int, _entries bytea[], _times jsonb) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION replace_history(_workflow bigint, _count int, _entries bytea[], _times jsonb) RETURNS void
+LANGUAGE plpgsql AS $$
 DECLARE
-    _later history[] := ARRAY(SELECT history FROM history WHERE task = _workflow AND position > _count ORDER BY position);
+    _later history[] := ARRAY(SELECT history FROM history
+                              WHERE task = _workflow AND position > _count ORDER BY position);
 BEGIN
     DELETE FROM history WHERE task = _workflow;
     INSERT INTO history (task, position, at, entry)
-    SELECT _workflow, ordinality, coalesce(from_millis((_times ->> ordinality::int - 1)::bigint), clock()), convert_from(entry, 'UTF8')
+    SELECT _workflow, ordinality, coalesce(from_millis((_times ->> ordinality::int - 1)::bigint), clock()),
+           convert_from(entry, 'UTF8')
     FROM unnest(_entries) WITH ORDINALITY AS own (entry)
     UNION ALL
     SELECT _workflow, cardinality(_entries) + ordinality, at, entry FROM unnest(_later) WITH ORDINALITY;
@@ -74,7 +80,8 @@ CREATE FUNCTION wake(_workflow bigint, _reasons bigint DEFAULT 1) RETURNS void L
 DECLARE
     _is_suspended boolean;
 BEGIN
-    UPDATE workflows SET wakes = wakes + _reasons WHERE task = _workflow RETURNING waits_for IS NOT NULL INTO _is_suspended;
+    UPDATE workflows SET wakes = wakes + _reasons WHERE task = _workflow
+    RETURNING waits_for IS NOT NULL INTO _is_suspended;
     IF _is_suspended THEN
         PERFORM resume(lock_task(_workflow));
     END IF;
@@ -89,7 +96,9 @@ BEGIN
     -- It has made progress, so the next failure is the first.
     _task.attempt := 1;
     _task.failing_since := NULL;
-    IF (coalesce(_own.wakes, 0), coalesce(_own.writes, 0)) <> ((_suspension -> 'wakes')::bigint, (_suspension -> 'writes')::bigint) THEN
+    IF (coalesce(_own.wakes, 0), coalesce(_own.writes, 0))
+       <> ((_suspension -> 'wakes')::bigint, (_suspension -> 'writes')::bigint)
+    THEN
         RETURN delay(_task, 'waiting', clock(), 'suspended');
     END IF;
     _task.due_is_absolute := true;
@@ -101,7 +110,8 @@ END $$;
 -- See `ErrorKind::ends_saga`.
 CREATE FUNCTION accepts_signals(_task tasks) RETURNS boolean STABLE
 RETURN _task.status <= 'running' AND (workflow_of(_task.id)).is_closed IS NOT TRUE
-    OR is_dead_letter(_task) AND (_task.failures[cardinality(_task.failures)] ->> 'kind' IN ('cleanup', 'undone')) IS NOT TRUE;
+    OR is_dead_letter(_task)
+       AND (_task.failures[cardinality(_task.failures)] ->> 'kind' IN ('cleanup', 'undone')) IS NOT TRUE;
 
 -- `_pending` counts the signals that are still in `requests`.
 CREATE FUNCTION has_too_many_signals(_workflow bigint, _pending bigint DEFAULT 0) RETURNS boolean STABLE
@@ -109,7 +119,8 @@ RETURN (SELECT coalesce(signals - handled_signals, 0) + _pending >= max_unread_s
 
 CREATE FUNCTION append_signal(_task tasks, _entry bytea) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO workflows AS old (task, queue, signals) VALUES (_task.id, _task.queue, 1) ON CONFLICT (task) DO UPDATE SET signals = old.signals + 1;
+    INSERT INTO workflows AS old (task, queue, signals) VALUES (_task.id, _task.queue, 1)
+    ON CONFLICT (task) DO UPDATE SET signals = old.signals + 1;
     PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')]), wake(_task.id);
 END $$;
 

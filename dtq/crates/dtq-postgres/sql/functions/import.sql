@@ -5,7 +5,8 @@ CREATE FUNCTION ensure_unused() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF EXISTS (SELECT FROM tasks UNION ALL SELECT FROM keys UNION ALL SELECT FROM once UNION ALL SELECT FROM audit
                UNION ALL SELECT FROM requests UNION ALL SELECT FROM members WHERE expires_at > clock()) THEN
-        RAISE SQLSTATE 'DQ000' USING MESSAGE = 'it already has tasks, manual changes or running workers, so nothing was imported; '
+        RAISE SQLSTATE 'DQ000' USING MESSAGE =
+            'it already has tasks, manual changes or running workers, so nothing was imported; '
             'import into a new schema, with schema=NAME in the URL, before you start any program on it';
     END IF;
 END $$;
@@ -27,14 +28,18 @@ END $$;
 CREATE FUNCTION import_rows(_table regclass, _rows jsonb, OUT _count bigint) LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE (
-        SELECT format('INSERT INTO %s (%s) SELECT %s FROM jsonb_to_recordset($1) AS own (%s)', _table, string_agg(name, ', '),
+        SELECT format('INSERT INTO %s (%s) SELECT %s FROM jsonb_to_recordset($1) AS own (%s)', _table,
+                      string_agg(name, ', '),
                       string_agg(CASE type
-                          WHEN 'timestamptz'::regtype THEN format($i$CASE WHEN %s >= never_ms() THEN 'infinity' ELSE from_millis(%1$s) END$i$, name)
+                          WHEN 'timestamptz'::regtype THEN
+                              format($i$CASE WHEN %s >= never_ms() THEN 'infinity' ELSE from_millis(%1$s) END$i$, name)
                           WHEN 'interval'::regtype THEN format('millis(%s)', name)
                           WHEN 'bytea'::regtype THEN format($b$decode(%s, 'hex')$b$, name)
                           ELSE name END, ', '),
-                      string_agg(name || ' ' || CASE WHEN type IN ('timestamptz'::regtype, 'interval'::regtype) THEN 'bigint'
-                                                     WHEN type = 'bytea'::regtype THEN 'text' ELSE type::text END, ', '))
+                      string_agg(name || ' ' || CASE
+                          WHEN type IN ('timestamptz'::regtype, 'interval'::regtype) THEN 'bigint'
+                          WHEN type = 'bytea'::regtype THEN 'text'
+                          ELSE type::text END, ', '))
         FROM (SELECT quote_ident(attname) AS name, atttypid::regtype AS type FROM pg_attribute
               WHERE attrelid = _table AND _rows -> 0 ? attname) AS columns)
     USING _rows;

@@ -2,15 +2,18 @@
 
 CREATE FUNCTION task_json(_task tasks, _failures int) RETURNS json STABLE
 RETURN json_build_object(
-    'id', _task.public_id, 'name', _task.name, 'status', _task.status, 'attempt', _task.attempt, 'priority', _task.priority,
-    'max_attempts', _task.max_attempts, 'crashes', _task.crashes, 'max_crashes', _task.max_crashes, 'timeout_ms', _task.timeout_ms,
-    'retention_ms', _task.retention_ms, 'ttl_ms', _task.ttl_ms, 'dead_letter', _task.dead_letter, 'workflow', _task.workflow,
+    'id', _task.public_id, 'name', _task.name, 'status', _task.status, 'attempt', _task.attempt,
+    'priority', _task.priority, 'max_attempts', _task.max_attempts, 'crashes', _task.crashes,
+    'max_crashes', _task.max_crashes, 'timeout_ms', _task.timeout_ms, 'retention_ms', _task.retention_ms,
+    'ttl_ms', _task.ttl_ms, 'dead_letter', _task.dead_letter, 'workflow', _task.workflow,
     'group', nullif(_task.group_name, ''), 'idempotency_key', _task.idempotency_key, 'unique_key', _task.unique_key,
     'ordering', _task.ordering, 'metadata', _task.metadata, 'worker', _task.worker,
     -- The column has the fields of a `call`. The reply needs the name as `task`, and a `max_attempts` even if it is
     -- null.
-    'on_failure', _task.on_failure || jsonb_build_object('task', _task.on_failure -> 'name', 'max_attempts', _task.on_failure -> 'max_attempts'),
-    'waiting_since', to_millis(_task.waiting_since), 'timer_at', to_millis(_task.timer_at), 'started_at', to_millis(_task.started_at),
+    'on_failure', _task.on_failure || jsonb_build_object(
+        'task', _task.on_failure -> 'name', 'max_attempts', _task.on_failure -> 'max_attempts'),
+    'waiting_since', to_millis(_task.waiting_since),
+    'timer_at', to_millis(_task.timer_at), 'started_at', to_millis(_task.started_at),
     'finished_at', to_millis(_task.finished_at), 'discarded_at', to_millis(_task.discarded_at),
     'requeued_at', to_millis(_task.requeued_at), 'requeues', _task.requeues, 'earlier_attempts', _task.earlier_attempts,
     'cancel_requested', _task.status <= 'running' AND _task.cancel_reason IS NOT NULL,
@@ -24,7 +27,8 @@ DECLARE
     _has_finished_task boolean;
 BEGIN
     SELECT coalesce(json_agg(json_build_object('task', task_json(own, max_failures()), 'progress', progress,
-                                               'log', CASE WHEN log_end > 0 THEN read_log(id, 0, lines_in_record()) ELSE '[]' END,
+                                               'log', CASE WHEN log_end > 0 THEN read_log(id, 0, lines_in_record())
+                                                           ELSE '[]' END,
                                                'parent', CASE WHEN is_step THEN parent_of(id) END,
                                                'blocked_by', CASE WHEN status = 'waiting' THEN blocker(id) END)), '[]'),
            ARRAY(SELECT unnest(array_agg(ARRAY[payload, result, checkpoint]))),
@@ -56,21 +60,25 @@ DECLARE
         'status = ANY (' || quote_literal(nullif(texts(_search -> 'statuses'), '{}')) || ')');
     _ranges text[] := CASE
         WHEN _search ? 'key' THEN ARRAY(
-            SELECT format('%I = %L AND name = ANY (%L) IS NOT FALSE', own, _search ->> 'key', _names) FROM unnest('{idempotency_key,unique_key}'::text[]) AS own)
+            SELECT format('%I = %L AND name = ANY (%L) IS NOT FALSE', own, _search ->> 'key', _names)
+            FROM unnest('{idempotency_key,unique_key}'::text[]) AS own)
         WHEN _names IS NOT NULL THEN ARRAY(SELECT format($c$nullif(name, '') = %L$c$, unnest(_names)))
         ELSE '{true}' END;
 BEGIN
-    RETURN string_agg(format('(SELECT id FROM tasks WHERE %s AND %s %s)', range, _conditions, _tail), ' UNION ') FROM unnest(_ranges) AS range;
+    RETURN string_agg(format('(SELECT id FROM tasks WHERE %s AND %s %s)', range, _conditions, _tail), ' UNION ')
+    FROM unnest(_ranges) AS range;
 END $$;
 
 CREATE FUNCTION search_tasks(_queue int, _request jsonb) RETURNS reply LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _is_reversed boolean := _request -> 'newest_first';
-    _order text := format(' ORDER BY id %s LIMIT %s', CASE WHEN _is_reversed THEN 'DESC' END, (_request -> 'limit')::bigint);
+    _order text := format(' ORDER BY id %s LIMIT %s',
+                          CASE WHEN _is_reversed THEN 'DESC' END, (_request -> 'limit')::bigint);
     _range text := CASE WHEN _is_reversed THEN 'AND id < ' ELSE 'AND id > ' END || id_of(_request ->> 'after');
     _ids bigint[];
 BEGIN
-    EXECUTE format('SELECT ARRAY(SELECT id FROM (%s) AS parts %s)', search_query(_queue, _request, concat(_range, _order)), _order) INTO _ids;
+    EXECUTE format('SELECT ARRAY(SELECT id FROM (%s) AS parts %s)',
+                   search_query(_queue, _request, concat(_range, _order)), _order) INTO _ids;
     RETURN read_records(_ids);
 END $$;
 
@@ -99,29 +107,33 @@ END $$;
 -- Returns the ids and the positions of a page. The order and its direction vary, so the statement is put together here.
 -- Its parameters: $1 the queue, $2 the status, $3 now, $4 the cursor, $5 the limit, $6 `min_time`, $7 the tasks of the
 -- group.
-CREATE FUNCTION page_of(_queue queues, _request jsonb, _after tasks, _now timestamptz) RETURNS TABLE (_id bigint, _position text)
-LANGUAGE plpgsql STABLE SET timezone = 'UTC' AS $$
+CREATE FUNCTION page_of(_queue queues, _request jsonb, _after tasks, _now timestamptz)
+RETURNS TABLE (_id bigint, _position text) LANGUAGE plpgsql STABLE SET timezone = 'UTC' AS $$
 DECLARE
     _status status := _request ->> 'status';
     _is_reversed boolean := _request -> 'newest_first';
     _columns text[] := listing_order(_status);
     _parts text[] := CASE
         WHEN _status < 'queued' THEN ARRAY['status = $2 AND timer_at >= $6']
-        WHEN _status = 'queued' THEN ARRAY['NOT has_group AND position IS NOT NULL', 'has_group AND position IS NOT NULL']
+        WHEN _status = 'queued' THEN
+            ARRAY['NOT has_group AND position IS NOT NULL', 'has_group AND position IS NOT NULL']
         WHEN _status = 'running' THEN ARRAY[$c$status_name(status) = 'running' AND lease_until >= $6$c$]
         ELSE ARRAY['status = $2 AND delete_at > $3 AND discarded_at IS NULL'] END;
     _order text := format('ORDER BY major %1$s, minor %1$s LIMIT $5', CASE WHEN _is_reversed THEN 'DESC' END);
     _range text := CASE WHEN _request ? 'after' THEN
-        format('AND (%I, %I) %s (($4).%1$I, ($4).%2$I)', _columns[1], _columns[2], CASE WHEN _is_reversed THEN '<' ELSE '>' END) END;
+        format('AND (%I, %I) %s (($4).%1$I, ($4).%2$I)',
+               _columns[1], _columns[2], CASE WHEN _is_reversed THEN '<' ELSE '>' END) END;
     -- A small group is read through its own index, see `TaskQuery::group`.
-    _of_group bigint[] := ARRAY(SELECT id FROM tasks WHERE nullif(group_name, '') = _request ->> 'group' LIMIT max_scan());
+    _of_group bigint[] := ARRAY(SELECT id FROM tasks
+                                WHERE nullif(group_name, '') = _request ->> 'group' LIMIT max_scan());
     _source text := CASE WHEN _request ? 'group' AND cardinality(_of_group) < max_scan()
                          THEN '(SELECT * FROM tasks WHERE id = ANY ($7) OFFSET 0) AS tasks' ELSE 'tasks' END;
 BEGIN
     RETURN QUERY EXECUTE format(
         $page$SELECT id, replace(to_jsonb(major) #>> '{}', '+00:00', 'Z') || '_' || minor FROM (%s) AS parts %s$page$,
         (SELECT string_agg(format('(SELECT id, %I AS major, %I AS minor FROM %s WHERE queue = $1 AND %s %s %s)',
-                                  _columns[1], _columns[2], _source, part, _range, _order), ' UNION ALL ') FROM unnest(_parts) AS part),
+                                  _columns[1], _columns[2], _source, part, _range, _order), ' UNION ALL ')
+         FROM unnest(_parts) AS part),
         _order)
     USING _queue.id, _status, _now, _after, (_request -> 'limit')::int, _queue.min_time, _of_group;
 END $$;
@@ -135,7 +147,8 @@ DECLARE
     _tasks json;
 BEGIN
     BEGIN
-        _after := jsonb_populate_record(NULL::tasks, jsonb_object(listing_order(_status), string_to_array(_request ->> 'after', '_')));
+        _after := jsonb_populate_record(
+            NULL::tasks, jsonb_object(listing_order(_status), string_to_array(_request ->> 'after', '_')));
     EXCEPTION WHEN data_exception THEN
         RETURN;
     END;
@@ -157,13 +170,15 @@ BEGIN
             -- A read-only caller cannot apply requests, and one of them may cancel a workflow.
             WHEN has_actions(_queue) THEN clock()
             ELSE next_resumption(_queue) END),
-        'failing_since', (SELECT to_millis(failing_since) FROM tasks WHERE queue = _queue.id AND failing_since IS NOT NULL
+        'failing_since', (SELECT to_millis(failing_since) FROM tasks
+                          WHERE queue = _queue.id AND failing_since IS NOT NULL
                           ORDER BY failing_since LIMIT 1),
         'oldest_ready', (SELECT to_millis(least(min(waiting_since), first_commit(_queue)))
                          FROM generate_series(first_level(), last_level()) AS own, LATERAL (
             (SELECT waiting_since FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1)
             UNION ALL
-            (SELECT waiting_since FROM tasks WHERE queue = _queue.id AND level = own AND has_group AND position IS NOT NULL
+            (SELECT waiting_since FROM tasks
+             WHERE queue = _queue.id AND level = own AND has_group AND position IS NOT NULL
              ORDER BY position LIMIT 1)) AS first));
 END $$;
 
@@ -182,24 +197,30 @@ BEGIN
     RETURN (
         WITH groups AS (
             SELECT group_name, sum(queued) AS queued
-            FROM (SELECT * FROM turns_of(_queue) WHERE name = _limits.name LIMIT max_counted()) AS counted GROUP BY group_name
+            FROM (SELECT * FROM turns_of(_queue) WHERE name = _limits.name LIMIT max_counted()) AS counted
+            GROUP BY group_name
         )
         SELECT json_build_object(
-            'task', _limits.name, 'declared_concurrency', _limits.declared -> 'concurrency', 'declared_rate', _limits.declared -> 'rate',
+            'task', _limits.name, 'declared_concurrency', _limits.declared -> 'concurrency',
+            'declared_rate', _limits.declared -> 'rate',
             'concurrency_override', _limits.overrides -> 'concurrency', 'rate_override', _limits.overrides -> 'rate',
             -- See `GroupLimits::parts`.
             'groups', CASE WHEN _limits.declared ? 'has_groups' OR EXISTS (TABLE groups) THEN
-                coalesce(_limits.declared -> 'group_concurrency', '0') || coalesce(_limits.declared -> 'group_rate', '[0, 0, 0]') END,
+                coalesce(_limits.declared -> 'group_concurrency', '0')
+                || coalesce(_limits.declared -> 'group_rate', '[0, 0, 0]') END,
             'rate_limited_until', CASE WHEN _limits.cooldown_until > _now THEN to_millis(_limits.cooldown_until) END,
             'running', coalesce(_gate.running, 0),
             'throttled', (SELECT count(*) FROM (SELECT FROM queued_with_name(_queue.id, _limits.name)
-                                                WHERE _capacity IS NOT NULL OFFSET _capacity LIMIT max_counted()) AS counted),
+                                                WHERE _capacity IS NOT NULL
+                                                OFFSET _capacity LIMIT max_counted()) AS counted),
             'queued_groups', (SELECT count(*) FROM groups),
             'busiest_groups', ARRAY(
                 SELECT json_build_object('group', group_name, 'queued', queued, 'rate_limited_until', (
                     SELECT CASE WHEN cooldown_until > _now THEN to_millis(cooldown_until) END FROM group_states
-                    WHERE (queue, group_name, scope) = (_limits.queue, busiest.group_name, group_scope(_queue, _limits.name))))
-                FROM (SELECT * FROM groups ORDER BY queued DESC, group_name DESC LIMIT max_listed_groups()) AS busiest)));
+                    WHERE (queue, group_name, scope)
+                        = (_limits.queue, busiest.group_name, group_scope(_queue, _limits.name))))
+                FROM (SELECT * FROM groups
+                      ORDER BY queued DESC, group_name DESC LIMIT max_listed_groups()) AS busiest)));
 END $$;
 
 CREATE FUNCTION describe_limits(_id int) RETURNS json LANGUAGE plpgsql STABLE AS $$
@@ -219,7 +240,8 @@ BEGIN
             WHERE member.queue = _queue.id AND held_until IS NOT NULL
         )
         SELECT json_build_object(
-            'paused', _queue.pause, 'declared', _queue.declared, 'max_depth', _queue.max_depth, 'concurrency', _queue.concurrency,
+            'paused', _queue.pause, 'declared', _queue.declared,
+            'max_depth', _queue.max_depth, 'concurrency', _queue.concurrency,
             'rate', _queue.rate, 'depth', depth_of(_queue), 'running', counts_of(_queue) -> 'running',
             'tasks', ARRAY(SELECT describe_name(_queue, limits_of(_queue.id, name)) FROM names ORDER BY name),
             'overridden_group_count', (SELECT count(*) FROM overridden),
@@ -227,21 +249,27 @@ BEGIN
             'paused_groups', ARRAY(
                 SELECT json_build_object('group', group_name, 'pause', pause, 'queued', (
                     SELECT coalesce(sum(queued), 0) FROM turns_of(_queue) WHERE group_name = paused.group_name))
-                FROM (SELECT * FROM overridden WHERE pause IS NOT NULL ORDER BY pause -> 'since', group_name LIMIT max_listed_groups()) AS paused),
+                FROM (SELECT * FROM overridden WHERE pause IS NOT NULL
+                      ORDER BY pause -> 'since', group_name LIMIT max_listed_groups()) AS paused),
             'held_group_count', (SELECT count(*) FROM holds),
             'held_groups', ARRAY(
-                SELECT json_build_object('dead_letter', public_id, 'task', name, 'group', key, 'since', to_millis(finished_at),
-                                         'waiting', (SELECT count(*) - 1 FROM members_of(queue, key, name, _merges => false)))
+                SELECT json_build_object(
+                    'dead_letter', public_id, 'task', name, 'group', key, 'since', to_millis(finished_at),
+                    'waiting', (SELECT count(*) - 1 FROM members_of(queue, key, name, _merges => false)))
                 FROM (SELECT * FROM holds ORDER BY held_until, task LIMIT max_listed_groups()) AS oldest))
         WHERE _queue.id IS NOT NULL);
 END $$;
 
 CREATE FUNCTION read_overrides(_queue int, _request jsonb) RETURNS json STABLE
 RETURN to_json(ARRAY(
-    SELECT json_build_object('group', group_name, 'json', json_build_object('paused', pause, 'concurrency', concurrency, 'rate', rates)::text)
-    FROM group_overrides WHERE queue = _queue AND group_name >= _request ->> 'from' ORDER BY group_name LIMIT (_request -> 'limit')::bigint));
+    SELECT json_build_object(
+        'group', group_name,
+        'json', json_build_object('paused', pause, 'concurrency', concurrency, 'rate', rates)::text)
+    FROM group_overrides WHERE queue = _queue AND group_name >= _request ->> 'from'
+    ORDER BY group_name LIMIT (_request -> 'limit')::bigint));
 
 CREATE FUNCTION read_audit(_queue int, _request jsonb) RETURNS json STABLE
 RETURN (SELECT coalesce(json_agg(entry), '[]') FROM (
     SELECT number, to_millis(at) AS at, tasks, action, target, actor, reason FROM audit
-    WHERE queue = _queue AND number < (_request -> 'before')::bigint ORDER BY number DESC LIMIT (_request -> 'limit')::bigint) AS entry);
+    WHERE queue = _queue AND number < (_request -> 'before')::bigint
+    ORDER BY number DESC LIMIT (_request -> 'limit')::bigint) AS entry);

@@ -12,26 +12,30 @@ CREATE FUNCTION definition_of(_task text, OUT _definition jsonb) LANGUAGE plpgsq
 BEGIN
     SELECT definition::jsonb INTO _definition FROM definitions WHERE name = _task;
     IF NOT FOUND THEN
-        PERFORM reject(format('no worker has declared the task %L; check its name, or start a worker that defines it', _task));
+        PERFORM reject(
+            format('no worker has declared the task %L; check its name, or start a worker that defines it', _task));
     END IF;
 END $$;
 
 -- Like `check_key` in validation.rs. It also applies the escape of src/json.rs.
 CREATE FUNCTION checked_key(_parameter text, _key text) RETURNS text LANGUAGE plpgsql STRICT AS $$
 BEGIN
-    PERFORM reject(_parameter || CASE WHEN octet_length(_key) NOT BETWEEN 1 AND 512 THEN ' must be 1 to 512 bytes long; build it from ids'
-                                      WHEN starts_with(_key, 'dtq-submitter:') THEN ' must not start with the reserved "dtq-submitter:"' END);
+    PERFORM reject(_parameter || CASE
+        WHEN octet_length(_key) NOT BETWEEN 1 AND 512 THEN ' must be 1 to 512 bytes long; build it from ids'
+        WHEN starts_with(_key, 'dtq-submitter:') THEN ' must not start with the reserved "dtq-submitter:"' END);
     RETURN replace(_key, chr(1), chr(1) || chr(2));
 END $$;
 
 -- Returns the key that the caller has passed, or else fills in the task's template.
-CREATE FUNCTION key_of_call(_parameter text, _given text, _template text, _arguments argument[]) RETURNS text LANGUAGE plpgsql AS $$
+CREATE FUNCTION key_of_call(_parameter text, _given text, _template text, _arguments argument[]) RETURNS text
+LANGUAGE plpgsql AS $$
 DECLARE
     _key pg_catalog.text := coalesce(_given, key_of_template(_template, _arguments));
 BEGIN
     IF _key IS NULL AND _template IS NOT NULL THEN
-        PERFORM reject(format('SQL can fill in the template "%s" only with integers, booleans, strings and UUIDs that the call has; '
-                              'pass %s => the text that Rust would build', _template, _parameter));
+        PERFORM reject(format(
+            'SQL can fill in the template "%s" only with integers, booleans, strings and UUIDs that the call has; '
+            'pass %s => the text that Rust would build', _template, _parameter));
     END IF;
     RETURN checked_key(_parameter, _key);
 END $$;
@@ -41,10 +45,12 @@ CREATE FUNCTION add_key_options(INOUT _call call, _definition jsonb, _arguments 
 DECLARE
     _mode pg_catalog.jsonb := CASE WHEN _call.unique_key IS NOT NULL THEN _definition -> 'unique_mode' END;
 BEGIN
-    _call.ordering := coalesce(CASE WHEN _mode = '"latest"' OR _mode ? 'debounce' THEN 'merge' END, _definition ->> 'ordered');
+    _call.ordering := coalesce(CASE WHEN _mode = '"latest"' OR _mode ? 'debounce' THEN 'merge' END,
+                               _definition ->> 'ordered');
     _call.unique_period_ms := _mode -> 'period_ms';
     _call.max_wait_ms := _mode #> '{debounce,max_wait_ms}';
-    _call.delay_ms := coalesce(_call.delay_ms, CASE WHEN _call.due_at_ms IS NULL THEN (_mode #> '{debounce,wait_ms}')::bigint END);
+    _call.delay_ms := coalesce(_call.delay_ms,
+                               CASE WHEN _call.due_at_ms IS NULL THEN (_mode #> '{debounce,wait_ms}')::bigint END);
     IF _call.idempotency_key IS NOT NULL THEN
         _call.key_retention_ms := _definition -> 'idempotency_keep_ms';
         _call.retention_ms := greatest(_call.retention_ms, _call.key_retention_ms);
@@ -63,7 +69,8 @@ BEGIN
     END IF;
     -- The aggregates run over the entries, in the FROM at the end. `every` is NULL for an empty object.
     RETURN count(*) FILTER (WHERE key <> 'traceparent') <= 16 AND every(
-        key ~ '^[a-zA-Z0-9_.-]{1,64}$' AND jsonb_typeof(value) = 'string' AND octet_length(value #>> '{}') <= 256 AND value #>> '{}' !~ '[[:cntrl:]]'
+        key ~ '^[a-zA-Z0-9_.-]{1,64}$' AND jsonb_typeof(value) = 'string'
+        AND octet_length(value #>> '{}') <= 256 AND value #>> '{}' !~ '[[:cntrl:]]'
     ) IS NOT FALSE FROM jsonb_each(_metadata);
 END $$;
 
@@ -72,14 +79,18 @@ CREATE FUNCTION call_error(_call call, _definition jsonb) RETURNS text
 RETURN CASE
     WHEN _call.priority NOT BETWEEN 0 AND 9 THEN 'priorities range from 0 (lowest) to 9 (highest)'
     WHEN NOT is_valid_metadata(_call.metadata) THEN
-        'metadata must be an object of up to 16 strings with at most 256 bytes and no control characters, whose keys match [a-zA-Z0-9_.-]{1,64}'
+        'metadata must be an object of up to 16 strings with at most 256 bytes and no control characters, '
+        'whose keys match [a-zA-Z0-9_.-]{1,64}'
     WHEN _definition ->> 'ordered' IS NOT NULL
-         AND (_call.priority <> (_definition -> 'priority')::int OR _call.ordering = 'merge' OR coalesce(_call.delay_ms, _call.due_at_ms) IS NOT NULL) THEN
+         AND (_call.priority <> (_definition -> 'priority')::int OR _call.ordering = 'merge'
+              OR coalesce(_call.delay_ms, _call.due_at_ms) IS NOT NULL) THEN
         'its groups are ordered, so leave out priority, delay, due_at and unique_key'
     WHEN _call.due_at_ms IS NOT NULL AND _call.delay_ms IS NOT NULL THEN 'pass either delay or due_at'
-    WHEN millis(_call.delay_ms) NOT BETWEEN '0' AND '366 days' THEN 'the delay must be between 0 and 366 days; for other times, pass due_at'
+    WHEN millis(_call.delay_ms) NOT BETWEEN '0' AND '366 days' THEN
+        'the delay must be between 0 and 366 days; for other times, pass due_at'
     WHEN _call.due_at_ms >= never_ms() THEN 'due_at must be before the year 5138'
-    WHEN due_time(_call, clock()) >= expiry_of(_call, clock()) THEN 'it would expire before it is due; choose an earlier time, or raise its ttl'
+    WHEN due_time(_call, clock()) >= expiry_of(_call, clock()) THEN
+        'it would expire before it is due; choose an earlier time, or raise its ttl'
 END;
 
 -- Completes the options of a caller from a definition, or raises an error.
@@ -94,7 +105,8 @@ BEGIN
     -- A definition has the name of the failure handler in `task`, and a call has it in `name`.
     _call.on_failure := (_call.on_failure - 'task') || jsonb_build_object('name', _call.on_failure -> 'task');
     _call.group_name := key_of_call('group_name', _options.group_name, _definition ->> 'group', _arguments);
-    _call.idempotency_key := key_of_call('idempotency_key', _options.idempotency_key, _definition ->> 'idempotency_key', _arguments);
+    _call.idempotency_key := key_of_call('idempotency_key', _options.idempotency_key,
+                                         _definition ->> 'idempotency_key', _arguments);
     _call.unique_key := key_of_call('unique_key', _options.unique_key, _definition ->> 'unique', _arguments);
     _call := add_key_options(_call, _definition, _given);
     PERFORM reject(format('task "%s": ', _call.name) || call_error(_call, _definition));
@@ -125,8 +137,8 @@ END $$;
 -- `arguments` may be `jsonb`, `json` or text. `concat` converts it, because a cast could run the caller's code.
 CREATE FUNCTION enqueue(
     task text, arguments anycompatible DEFAULT '{}'::jsonb, priority int DEFAULT NULL, delay interval DEFAULT NULL,
-    due_at timestamptz DEFAULT NULL, group_name text DEFAULT NULL, idempotency_key text DEFAULT NULL, unique_key text DEFAULT NULL,
-    metadata jsonb DEFAULT NULL
+    due_at timestamptz DEFAULT NULL, group_name text DEFAULT NULL, idempotency_key text DEFAULT NULL,
+    unique_key text DEFAULT NULL, metadata jsonb DEFAULT NULL
 ) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
 AS $$
@@ -148,23 +160,27 @@ BEGIN
     _call.unique_key := unique_key;
     _call := call_for_any_version(_call, _definition, _arguments);
 
-    _outcome := submit_calls(_queue, jsonb_build_array(jsonb_strip_nulls(to_jsonb(_call)) || jsonb_build_object('payload', _arguments::text)));
+    _outcome := submit_calls(_queue, jsonb_build_array(
+        jsonb_strip_nulls(to_jsonb(_call)) || jsonb_build_object('payload', _arguments::text)));
     IF _outcome ? 'full' THEN
         RAISE configuration_limit_exceeded USING MESSAGE = format(
-            'queue "%s" is full: its depth limit is %s; try again later, or raise the limit', _queue.name, _queue.max_depth);
+            'queue "%s" is full: its depth limit is %s; try again later, or raise the limit',
+            _queue.name, _queue.max_depth);
     END IF;
     RETURN _outcome #>> '{enqueued,0}';
 END $$;
 
 -- Returns a request for the task's queue, and one for each queue in which another version has left tasks with the key
 -- or the group.
-CREATE FUNCTION requests_for(_kind text, _id text, _task text, _key text, _group text) RETURNS SETOF requests LANGUAGE plpgsql AS $$
+CREATE FUNCTION requests_for(_kind text, _id text, _task text, _key text, _group text) RETURNS SETOF requests
+LANGUAGE plpgsql AS $$
 DECLARE
     _request @schema@.requests;
     _definition pg_catalog.jsonb;
 BEGIN
     PERFORM reject(CASE
-        WHEN num_nonnulls(_id, _key, _group) <> 1 OR num_nonnulls(_id, _task) <> 1 THEN 'pass either id, or task with key or group_name; none may be NULL'
+        WHEN num_nonnulls(_id, _key, _group) <> 1 OR num_nonnulls(_id, _task) <> 1 THEN
+            'pass either id, or task with key or group_name; none may be NULL'
         WHEN _id !~ '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,63}:[0-9]-[0-9]{1,18}-[0-9]{1,18}$' THEN
             format('%L is not a task id; ids look like default:5-1796025140123-7', left(_id, 100)) END);
     _request.kind := _kind;
@@ -186,16 +202,22 @@ BEGIN
     _request.idempotency_key := _request.unique_key;
     RETURN NEXT _request;
 
-    FOR _request.queue IN SELECT unnest(others)::jsonb ->> 'queue' FROM definitions WHERE name = _task EXCEPT SELECT _definition ->> 'queue' LOOP
-        IF EXISTS (SELECT FROM requests_mentioning(_request.queue, coalesce(_request.unique_key, _request.group_name), '{enqueue}'))
-           OR named_targets((queue_named(_request.queue)).id, _request) || group_targets((queue_named(_request.queue)).id, _request) <> '{}' THEN
+    FOR _request.queue IN SELECT unnest(others)::jsonb ->> 'queue' FROM definitions WHERE name = _task
+                          EXCEPT SELECT _definition ->> 'queue'
+    LOOP
+        IF EXISTS (SELECT FROM requests_mentioning(_request.queue,
+                                                   coalesce(_request.unique_key, _request.group_name), '{enqueue}'))
+           OR named_targets((queue_named(_request.queue)).id, _request)
+              || group_targets((queue_named(_request.queue)).id, _request) <> '{}'
+        THEN
             RETURN NEXT _request;
         END IF;
     END LOOP;
 END $$;
 
 CREATE FUNCTION cancel(
-    id text DEFAULT NULL, reason text DEFAULT '', task text DEFAULT NULL, key text DEFAULT NULL, group_name text DEFAULT NULL
+    id text DEFAULT NULL, reason text DEFAULT '',
+    task text DEFAULT NULL, key text DEFAULT NULL, group_name text DEFAULT NULL
 ) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
 AS $$
@@ -208,15 +230,16 @@ BEGIN
         -- The statuses up to `running` are the unfinished ones.
         _request.body := jsonb_build_object(
             'name', 'cancel', 'statuses', enum_range(NULL, 'running'::status), 'reason', _reason,
-            'audit', jsonb_build_object('action', 'cancel', 'target', _target, 'actor', session_user, 'reason', _reason));
+            'audit', jsonb_build_object(
+                'action', 'cancel', 'target', _target, 'actor', session_user, 'reason', _reason));
         PERFORM submit_action(begin_request(_request.queue), _request);
     END LOOP;
 END $$;
 
 -- The limits are those of signals.rs.
 CREATE FUNCTION signal(
-    name text, value anycompatible DEFAULT 'null'::jsonb, id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL,
-    group_name text DEFAULT NULL
+    name text, value anycompatible DEFAULT 'null'::jsonb,
+    id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL, group_name text DEFAULT NULL
 ) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
 AS $$
@@ -234,9 +257,12 @@ BEGIN
         EXIT WHEN _refusal = '"too_many"' OR _refusal IS NULL AND group_name IS NULL;
     END LOOP;
     IF _refusal IS NOT NULL THEN
-        RAISE object_not_in_prerequisite_state USING MESSAGE = format('%sthe workflow %L ', _prefix, coalesce(id, key, group_name)) || CASE _refusal
+        RAISE object_not_in_prerequisite_state
+        USING MESSAGE = format('%sthe workflow %L ', _prefix, coalesce(id, key, group_name)) || CASE _refusal
             WHEN '"not_found"' THEN 'never existed, or its retention period has ended'
-            WHEN '"too_many"' THEN format('has %s unread signals; check that it is running, and that it waits for them', max_unread_signals())
-            ELSE CASE WHEN (_refusal ->> 'finished')::status > 'running' THEN 'has ended as ' || (_refusal ->> 'finished') ELSE 'is ending' END END;
+            WHEN '"too_many"' THEN format('has %s unread signals; check that it is running, and that it waits for them',
+                                          max_unread_signals())
+            ELSE CASE WHEN (_refusal ->> 'finished')::status > 'running'
+                      THEN 'has ended as ' || (_refusal ->> 'finished') ELSE 'is ending' END END;
     END IF;
 END $$;

@@ -5,7 +5,8 @@ CREATE FUNCTION keys_named(_queue int, _key text, _name text) RETURNS SETOF keys
 $$;
 
 -- Returns the task that owns a key. Only a key with a period and a latest call outlast their task's record.
-CREATE FUNCTION owner_of(_queue int, _kinds key_kind[], _key text, _name text, _except text DEFAULT '', _now timestamptz DEFAULT clock())
+CREATE FUNCTION owner_of(_queue int, _kinds key_kind[], _key text, _name text,
+                         _except text DEFAULT '', _now timestamptz DEFAULT clock())
 RETURNS text LANGUAGE plpgsql STRICT AS $$
 BEGIN
     RETURN owner FROM keys_named(_queue, _key, _name)
@@ -29,17 +30,20 @@ BEGIN
         ('idempotency', idempotency_key, NULL),
         (CASE WHEN unique_period_ms IS NULL THEN 'unique' ELSE 'unique_for_period'::key_kind END,
          CASE WHEN ordering IS DISTINCT FROM 'merge' THEN unique_key END,
-         CASE WHEN unique_period_ms IS NOT NULL THEN period_start(id) + millis(unique_period_ms) END)) AS own (kind, key, expires_at)
+         CASE WHEN unique_period_ms IS NOT NULL THEN period_start(id) + millis(unique_period_ms) END)
+    ) AS own (kind, key, expires_at)
     WHERE id = ANY (_ids) AND key IS NOT NULL
     ON CONFLICT (queue, key, name, kind) DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at;
 END $$;
 
 -- Keeps the latest call for a key until a time, and while the key has unfinished tasks.
-CREATE FUNCTION keep_latest_call(_queue int, _key text, _name text, _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION keep_latest_call(_queue int, _key text, _name text, _until timestamptz) RETURNS void
+LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE keys
     SET keep_until = greatest(keep_until, _until),
-        expires_at = CASE WHEN (SELECT task FROM members_of(queue, key, name, _merges => true) ORDER BY position LIMIT 1) IS NULL
+        expires_at = CASE WHEN (SELECT task FROM members_of(queue, key, name, _merges => true)
+                                ORDER BY position LIMIT 1) IS NULL
                           THEN greatest(keep_until, _until) END
     WHERE queue = _queue AND key = _key AND name = _name AND kind = 'latest_call';
 END $$;
@@ -56,12 +60,14 @@ BEGIN
     LOOP
         IF _task.idempotency_key IS NOT NULL THEN
             UPDATE keys SET expires_at = _task.key_expires_at
-            WHERE queue = _task.queue AND key = _task.idempotency_key AND kind = 'idempotency' AND owner = _task.public_id;
+            WHERE queue = _task.queue AND key = _task.idempotency_key
+              AND kind = 'idempotency' AND owner = _task.public_id;
         END IF;
         IF _task.ordering = 'merge' THEN
             PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.name, _task.delete_at);
         ELSIF _task.unique_key IS NOT NULL AND NOT _task.keeps_unique_key THEN
-            DELETE FROM keys WHERE queue = _task.queue AND key = _task.unique_key AND kind <> 'idempotency' AND owner = _task.public_id;
+            DELETE FROM keys
+            WHERE queue = _task.queue AND key = _task.unique_key AND kind <> 'idempotency' AND owner = _task.public_id;
         END IF;
     END LOOP;
 END $$;
@@ -69,7 +75,8 @@ END $$;
 -- Returns false if the task did not own its key.
 CREATE FUNCTION release_idempotency_key(_task tasks) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    DELETE FROM keys WHERE queue = _task.queue AND key = _task.idempotency_key AND kind = 'idempotency' AND owner = _task.public_id;
+    DELETE FROM keys
+    WHERE queue = _task.queue AND key = _task.idempotency_key AND kind = 'idempotency' AND owner = _task.public_id;
     RETURN FOUND;
 END $$;
 
@@ -79,8 +86,11 @@ BEGIN
     RETURN coalesce(
         owner_of(_task.queue, '{idempotency}', _task.idempotency_key, _task.name, _except => _task.public_id),
         CASE _task.ordering
-            WHEN 'merge' THEN (SELECT public_id FROM tasks WHERE id = (SELECT last_in_order(_task.queue, 'merge', _task.unique_key, _task.name)))
-            ELSE owner_of(_task.queue, '{unique,unique_for_period}', _task.unique_key, _task.name, _except => _task.public_id) END);
+            WHEN 'merge' THEN (
+                SELECT public_id FROM tasks
+                WHERE id = (SELECT last_in_order(_task.queue, 'merge', _task.unique_key, _task.name)))
+            ELSE owner_of(_task.queue, '{unique,unique_for_period}', _task.unique_key, _task.name,
+                          _except => _task.public_id) END);
 END $$;
 
 CREATE FUNCTION find_by_key(_queue int, _key text) RETURNS json LANGUAGE plpgsql AS $$

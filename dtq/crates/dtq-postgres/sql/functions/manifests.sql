@@ -9,7 +9,8 @@ CREATE FUNCTION stricter(_one jsonb, _other jsonb) RETURNS jsonb LANGUAGE plpgsq
 BEGIN
     IF jsonb_typeof(_one) = 'array' THEN
         -- Of two rates, take the slower one and the smaller burst.
-        RETURN (CASE WHEN (_one -> 0)::numeric * (_other -> 1)::numeric <= (_other -> 0)::numeric * (_one -> 1)::numeric THEN _one ELSE _other END - 2)
+        RETURN (CASE WHEN (_one -> 0)::numeric * (_other -> 1)::numeric <= (_other -> 0)::numeric * (_one -> 1)::numeric
+                     THEN _one ELSE _other END - 2)
                || least(_one -> 2, _other -> 2);
     ELSIF jsonb_typeof(_one) <> 'object' THEN
         RETURN least(_one, _other);
@@ -17,7 +18,8 @@ BEGIN
         -- A missing batch size means 1, so it is the strictest.
         RETURN stricter(_one - 'batch_size', _other - 'batch_size');
     END IF;
-    RETURN coalesce(jsonb_object_agg(key, coalesce(stricter(_one -> key, _other -> key), value)), '{}') FROM jsonb_each(_one || _other);
+    RETURN coalesce(jsonb_object_agg(key, coalesce(stricter(_one -> key, _other -> key), value)), '{}')
+    FROM jsonb_each(_one || _other);
 END $$;
 
 CREATE AGGREGATE strictest(jsonb) (SFUNC = stricter, STYPE = jsonb);
@@ -39,14 +41,16 @@ BEGIN
     IF _of_queue ?| '{group_concurrency,group_rate}' THEN
         -- Another version may give the queue's tasks group limits of their own. A manifest without `queue_limits` has
         -- only strays.
-        _of_queue := stricter(_of_queue, coalesce(strictest(value - '{concurrency,rate,has_groups,batch_size}'::text[]), '{}'))
+        _of_queue := stricter(_of_queue, coalesce(
+            strictest(value - '{concurrency,rate,has_groups,batch_size}'::text[]), '{}'))
         FROM manifests, jsonb_each(task_limits) WHERE queue = _name AND queue_limits IS NOT NULL;
     END IF;
     UPDATE queues SET declared = _of_queue WHERE id = _queue AND declared <> _of_queue;
     _has_changed := FOUND;
 
     INSERT INTO limits (queue, name, declared)
-    SELECT _queue, key, value FROM jsonb_each(_of_tasks) WHERE value <> coalesce((limits_of(_queue, key)).declared, '{}')
+    SELECT _queue, key, value FROM jsonb_each(_of_tasks)
+    WHERE value <> coalesce((limits_of(_queue, key)).declared, '{}')
     ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared;
     IF FOUND OR _has_changed THEN
         PERFORM rules_changed(_queue);
@@ -107,8 +111,11 @@ BEGIN
     UPDATE definitions SET stamp = '-infinity' WHERE declared_at <= _now - declaration_ttl() AND stamp > '-infinity';
     INSERT INTO definitions AS old (name, definition, stamp, declared_at)
     SELECT key, value, coalesce(_stamp, _now), _now FROM jsonb_each_text(_request -> 'definitions')
-    ON CONFLICT (name) DO UPDATE SET definition = excluded.definition, stamp = greatest(old.stamp, excluded.stamp), declared_at = _now,
-        others = CASE excluded.definition WHEN old.definition THEN old.others ELSE old.definition || array_remove(old.others, excluded.definition) END
+    ON CONFLICT (name) DO UPDATE
+    SET definition = excluded.definition, stamp = greatest(old.stamp, excluded.stamp), declared_at = _now,
+        others = CASE excluded.definition
+            WHEN old.definition THEN old.others
+            ELSE old.definition || array_remove(old.others, excluded.definition) END
     WHERE old.definition = excluded.definition OR _stamp IS NULL OR old.stamp < _stamp;
     RETURN to_millis(_now);
 END $$;

@@ -54,14 +54,17 @@ DECLARE
     _latest_due timestamptz := coalesce(_task.enqueued_at + millis(_call.max_wait_ms), _own_due);
     _due timestamptz := greatest(_now, least(due_time(_call, _now), _latest_due));
     _max_backoff interval := max_backoff(_task, _call.payload_hash, _call.has_secrets);
-    _needs_position boolean := _task.level >= front_level() AND (_call.priority > _task.priority OR coalesce(_call.group_name, '') <> _task.group_name);
+    _needs_position boolean := _task.level >= front_level()
+        AND (_call.priority > _task.priority OR coalesce(_call.group_name, '') <> _task.group_name);
 BEGIN
-    UPDATE tasks SET payload = _payload, payload_hash = _call.payload_hash, has_secrets = _call.has_secrets IS TRUE WHERE id = _task.id;
+    UPDATE tasks SET payload = _payload, payload_hash = _call.payload_hash, has_secrets = _call.has_secrets IS TRUE
+    WHERE id = _task.id;
     IF NOT _continues THEN
         PERFORM drop_checkpoint(_task);
     END IF;
     IF _task.status = 'retrying' AND _max_backoff IS NOT NULL THEN
-        _task.due_at := least(_task.due_at, greatest(least(_task.waiting_since, _now) + _max_backoff, due_time(_call, _now)));
+        _task.due_at := least(_task.due_at,
+                              greatest(least(_task.waiting_since, _now) + _max_backoff, due_time(_call, _now)));
         PERFORM note_work(_task.queue);
     END IF;
     IF _needs_position THEN
@@ -152,8 +155,8 @@ END $$;
 
 -- Ends a task whose attempt has not succeeded. Its successor inherits the failure, the crash count and the backoff.
 -- `_due_at` is when the task itself would have run again.
-CREATE FUNCTION supersede(_task tasks, _successor tasks, _outcome text, _failure jsonb, _due_at timestamptz) RETURNS status
-LANGUAGE plpgsql AS $$
+CREATE FUNCTION supersede(_task tasks, _successor tasks, _outcome text, _failure jsonb, _due_at timestamptz)
+RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _own_due timestamptz := own_due_time(_successor, _now);

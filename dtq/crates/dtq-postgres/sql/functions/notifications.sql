@@ -13,7 +13,8 @@ RETURN add_item('dtq.work', concat(_kind, ' ', coalesce(_queue, 0)));
 
 -- Undoes `note_work`.
 CREATE FUNCTION forget_work(_queue int, _kind text) RETURNS text
-RETURN set_config('dtq.work', array_to_string(array_remove(items_of('dtq.work'), concat(_kind, ' ', _queue)), ','), true);
+RETURN set_config('dtq.work',
+                  array_to_string(array_remove(items_of('dtq.work'), concat(_kind, ' ', _queue)), ','), true);
 
 CREATE FUNCTION silence_ms() RETURNS int IMMUTABLE RETURN 500;
 
@@ -33,7 +34,8 @@ BEGIN
     ELSIF (_now - _last BETWEEN 0 AND 50) IS NOT TRUE THEN
         PERFORM setval(_sequence, _now);
         IF may_notify() THEN
-            PERFORM pg_notify('dtq.' || current_schema, json_build_object('kind', _kind, 'queue', (read_queue(_queue)).name)::text);
+            PERFORM pg_notify('dtq.' || current_schema,
+                              json_build_object('kind', _kind, 'queue', (read_queue(_queue)).name)::text);
             RETURN true;
         END IF;
     END IF;
@@ -56,7 +58,8 @@ BEGIN
             PERFORM unlock_early();
         END IF;
         _messages := _messages || json_build_object(
-            'kind', split_part(_note, ' ', 1), 'queue', CASE WHEN _queue <> _own.id THEN (read_queue(_queue)).name ELSE _own.name END);
+            'kind', split_part(_note, ' ', 1),
+            'queue', CASE WHEN _queue <> _own.id THEN (read_queue(_queue)).name ELSE _own.name END);
     END LOOP;
 END $$;
 

@@ -7,7 +7,8 @@
 CREATE FUNCTION order_key(_ordering text, _unique_key text, _group text) RETURNS text IMMUTABLE
 RETURN CASE _ordering WHEN 'merge' THEN _unique_key ELSE _group END;
 
-CREATE FUNCTION members_of(_queue int, _key text, _name text, _merges boolean) RETURNS SETOF order_members LANGUAGE sql STABLE AS $$
+CREATE FUNCTION members_of(_queue int, _key text, _name text, _merges boolean) RETURNS SETOF order_members
+LANGUAGE sql STABLE AS $$
     SELECT * FROM order_members WHERE (queue, merges, key, name) = (_queue, _merges, _key, _name)
 $$;
 
@@ -24,12 +25,14 @@ END $$;
 -- Returns the first task of the group in which a task waits.
 CREATE FUNCTION blocker(_task bigint) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN public_id FROM tasks WHERE id = nullif((SELECT first_in_order(queue, key, name, merges) FROM order_members WHERE task = _task), _task);
+    RETURN public_id FROM tasks
+    WHERE id = nullif((SELECT first_in_order(queue, key, name, merges) FROM order_members WHERE task = _task), _task);
 END $$;
 
 CREATE FUNCTION is_first(_task bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN NOT EXISTS (SELECT FROM order_members WHERE task = _task AND first_in_order(queue, key, name, merges) <> task);
+    RETURN NOT EXISTS (SELECT FROM order_members
+                       WHERE task = _task AND first_in_order(queue, key, name, merges) <> task);
 END $$;
 
 -- Appends tasks, whose order keys are all different. A requeued dead letter that has held its group stays at the front.
@@ -58,7 +61,8 @@ DECLARE
 BEGIN
     FOR _follower IN
         DELETE FROM order_members AS own WHERE task = ANY (_ids)
-        RETURNING (SELECT task FROM members_of(own.queue, own.key, own.name, own.merges) WHERE task <> ALL (_ids) ORDER BY position LIMIT 1)
+        RETURNING (SELECT task FROM members_of(own.queue, own.key, own.name, own.merges)
+                   WHERE task <> ALL (_ids) ORDER BY position LIMIT 1)
     LOOP
         CONTINUE WHEN _follower IS NULL;
         PERFORM start_if_first(_follower);

@@ -34,8 +34,8 @@ BEGIN
             _outcome := '"not_applied"';
         ELSE
             _payload := _payloads[_row.ordinality];
-            _outcome := jsonb_build_object(
-                'enqueue', coalesce(task_of_key(_queue, _row.call, _payload), insert_task(_queue, _row.call, _payload)));
+            _outcome := jsonb_build_object('enqueue', coalesce(
+                task_of_key(_queue, _row.call, _payload), insert_task(_queue, _row.call, _payload)));
             PERFORM add_receipt(_queue.id, _row.token, receipt_retention());
         END IF;
         _outcomes := _outcomes || _outcome;
@@ -46,7 +46,8 @@ END $$;
 -- Shortens the retention of receipts whose rows have left the outbox.
 CREATE FUNCTION release_receipts(_queue queues, _tokens text[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE receipts SET expires_at = clock() + released_receipt_retention() WHERE queue = _queue.id AND token = ANY (_tokens);
+    UPDATE receipts SET expires_at = clock() + released_receipt_retention()
+    WHERE queue = _queue.id AND token = ANY (_tokens);
 END $$;
 
 CREATE FUNCTION identify(_proposed text) RETURNS text LANGUAGE plpgsql AS $$

@@ -44,7 +44,8 @@ BEGIN
         _new.pause := coalesce(_old.pause, _pause);
     ELSIF _request -> 'paused' = 'false' THEN
         _new.pause := NULL;
-        UPDATE group_states SET cooldown_until = NULL WHERE queue = _queue AND group_name = _group AND cooldown_until > clock();
+        UPDATE group_states SET cooldown_until = NULL
+        WHERE queue = _queue AND group_name = _group AND cooldown_until > clock();
         _had_cooldown := FOUND;
     END IF;
 
@@ -74,7 +75,8 @@ END $$;
 -- With `has_more`, the client calls `end_group_cooldowns` for the remaining groups.
 CREATE FUNCTION change_queue(_queue queues, _request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    _pause jsonb := ((_request -> 'audit') - '{action,target}'::text[]) || jsonb_build_object('since', to_millis(clock()));
+    _pause jsonb := ((_request -> 'audit') - '{action,target}'::text[])
+        || jsonb_build_object('since', to_millis(clock()));
     _ended_cooldowns int;
     _has_changed boolean;
 BEGIN
@@ -90,7 +92,8 @@ BEGIN
         _ended_cooldowns := end_group_cooldowns(_queue);
         _has_changed := _ended_cooldowns > 0 OR FOUND OR _queue.pause IS NOT NULL;
     ELSE
-        _has_changed := bool_or(change_limit(_queue, own)) FROM jsonb_populate_recordset(NULL::limit_change, _request -> 'changes') AS own;
+        _has_changed := bool_or(change_limit(_queue, own))
+        FROM jsonb_populate_recordset(NULL::limit_change, _request -> 'changes') AS own;
     END IF;
 
     IF _has_changed THEN

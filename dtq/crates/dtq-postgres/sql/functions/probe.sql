@@ -7,7 +7,8 @@ CREATE FUNCTION own_tables() RETURNS TABLE (id oid, name text) LANGUAGE sql STAB
 $$;
 
 CREATE FUNCTION describe_process(_pid int) RETURNS text
-RETURN coalesce((SELECT format('process %s (user %s, application %L)', pid, usename, application_name) FROM pg_stat_activity WHERE pid = _pid),
+RETURN coalesce((SELECT format('process %s (user %s, application %L)', pid, usename, application_name)
+                 FROM pg_stat_activity WHERE pid = _pid),
                 'a prepared transaction');
 
 -- Returns the remedy for a transaction that is in the way. A prepared transaction has no process.
@@ -33,7 +34,8 @@ CREATE FUNCTION unsafe_settings() RETURNS TABLE (message text, remedy text) LANG
     UNION ALL
     SELECT 'synchronous_standby_names is set, and no replica is connected, so commits wait',
            'start a replica, or clear synchronous_standby_names'
-    WHERE current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') NOT IN ('off', 'local')
+    WHERE current_setting('synchronous_standby_names') <> ''
+      AND current_setting('synchronous_commit') NOT IN ('off', 'local')
       AND NOT EXISTS (SELECT FROM pg_stat_replication)
 $$;
 
@@ -48,7 +50,8 @@ CREATE FUNCTION scarce_connections(_needed bigint) RETURNS TABLE (message text, 
         SELECT 'the connection limit of this user', (SELECT count(*) FROM clients WHERE usename = rolname), rolconnlimit
         FROM pg_roles WHERE rolname = session_user
         UNION ALL
-        SELECT 'the connection limit of this database', (SELECT count(*) FROM clients WHERE datname = own.datname), datconnlimit
+        SELECT 'the connection limit of this database',
+               (SELECT count(*) FROM clients WHERE datname = own.datname), datconnlimit
         FROM pg_database AS own WHERE datname = current_database()
     ) AS all_limits (what, used, most)
     WHERE most >= 0 AND most - used < _needed
@@ -58,8 +61,9 @@ $$;
 -- as old as the oldest transaction that has written, so that transaction is the cause. Adding 1 to its age makes it win
 -- the tie.
 CREATE FUNCTION old_snapshots() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
-    SELECT format('%s holds a snapshot that is %s transactions old: vacuum cannot remove newer dead rows, so dtq''s tables grow and claims '
-                  'slow down', holder, lag), how_to_release
+    SELECT format('%s holds a snapshot that is %s transactions old: vacuum cannot remove newer dead rows, '
+                  'so dtq''s tables grow and claims slow down', holder, lag),
+           how_to_release
     FROM (
         SELECT describe_process(pid), greatest(age(backend_xmin), age(backend_xid) + 1),
                CASE WHEN datname IS NULL THEN 'end the long queries on its replica' ELSE how_to_end(pid) END
@@ -68,7 +72,8 @@ CREATE FUNCTION old_snapshots() RETURNS TABLE (message text, remedy text) LANGUA
         UNION ALL SELECT format('the replication slot %s', slot_name), age(xmin),
                'let its replica catch up, or drop the slot if that replica is gone'
         FROM pg_replication_slots
-        UNION ALL SELECT format('the prepared transaction %L', gid), age(transaction) + 1, how_to_end(NULL) FROM pg_prepared_xacts
+        UNION ALL
+        SELECT format('the prepared transaction %L', gid), age(transaction) + 1, how_to_end(NULL) FROM pg_prepared_xacts
     ) AS holders (holder, lag, how_to_release)
     WHERE lag > 20000 ORDER BY lag DESC LIMIT 1
 $$;
@@ -77,15 +82,18 @@ $$;
 -- `requests` have hardly any live rows, and would always seem bloated.
 CREATE FUNCTION bloat() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
     SELECT format('the table %s has %s dead rows and %s live ones', name, dead, live),
-           format('if this lasts for minutes, end old transactions, check that autovacuum keeps up, and run VACUUM %s', name)
+           format('if this lasts for minutes, end old transactions, check that autovacuum keeps up, and run VACUUM %s',
+                  name)
     FROM own_tables(), pg_stat_get_dead_tuples(id) AS dead, pg_stat_get_live_tuples(id) AS live
-    WHERE dead > greatest(100000, 5 * live) AND id NOT IN (to_regclass('changes'), to_regclass('requests')) ORDER BY dead DESC LIMIT 1
+    WHERE dead > greatest(100000, 5 * live) AND id NOT IN (to_regclass('changes'), to_regclass('requests'))
+    ORDER BY dead DESC LIMIT 1
 $$;
 
 CREATE FUNCTION table_locks(_modes text[], _effect text) RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
     SELECT format('%s locks %s, so dtq cannot %s it', describe_process(pid), min(name), _effect), how_to_end(pid)
     FROM pg_locks JOIN own_tables() ON id = relation
-    WHERE locktype = 'relation' AND mode = ANY (_modes) AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+    WHERE locktype = 'relation' AND mode = ANY (_modes)
+      AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
     GROUP BY pid
 $$;
 
@@ -102,7 +110,8 @@ BEGIN
     END LOOP;
     RETURN QUERY
     SELECT format('%s holds the lock of queue %s', describe_process(pid), min(name)), how_to_end(pid)
-    FROM queues JOIN pg_locks ON transactionid = queues.xmax WHERE granted AND transactionid = ANY (_holders) GROUP BY pid;
+    FROM queues JOIN pg_locks ON transactionid = queues.xmax
+    WHERE granted AND transactionid = ANY (_holders) GROUP BY pid;
 END $$;
 
 CREATE FUNCTION items_set_aside() RETURNS TABLE (message text, remedy text) LANGUAGE sql AS $$
@@ -110,19 +119,23 @@ CREATE FUNCTION items_set_aside() RETURNS TABLE (message text, remedy text) LANG
                   coalesce('task ' || coalesce(request.task, task.public_id), request.body #>> '{audit,target}',
                            'the tasks with ' || coalesce(request.group_name, request.unique_key), 'its tables'),
                   coalesce(error, 'an earlier call for the same task, key or group had failed')),
-           concat(format('remove the cause; workers try again in %s s, or at once after UPDATE %I.failed_chores SET retry_at = now()',
+           concat(format('remove the cause; workers try again in %s s, '
+                         'or at once after UPDATE %I.failed_chores SET retry_at = now()',
                          millis_until(retry_at) / 1000, current_schema),
                   format('; to discard the call, run DELETE FROM %I.requests WHERE number = ', current_schema)
                   || CASE WHEN error IS NOT NULL THEN request.number END)
-    FROM queues JOIN failed_chores AS chore ON chore.queue = queues.id AND cardinality(items) = 1 AND items[1] = ANY (set_aside)
+    FROM queues
+    JOIN failed_chores AS chore ON chore.queue = queues.id AND cardinality(items) = 1 AND items[1] = ANY (set_aside)
     LEFT JOIN requests AS request ON request.number = items[1] LEFT JOIN task_with_id(items[1]) AS task ON true
     WHERE coalesce(request.number, task.id, 0) = items[1]
-      AND NOT EXISTS (SELECT FROM failed_chores WHERE (queue, items) = (chore.queue, chore.items) AND number > chore.number)
+      AND NOT EXISTS (SELECT FROM failed_chores
+                      WHERE (queue, items) = (chore.queue, chore.items) AND number > chore.number)
     ORDER BY error IS NULL, chore.number LIMIT 10
 $$;
 
 -- Returns the warnings, or raises an error if the store cannot work.
-CREATE FUNCTION probe(_request jsonb) RETURNS json LANGUAGE plpgsql SET enable_seqscan = on SET enable_hashjoin = on AS $$
+CREATE FUNCTION probe(_request jsonb) RETURNS json
+LANGUAGE plpgsql SET enable_seqscan = on SET enable_hashjoin = on AS $$
 DECLARE
     _problem text;
 BEGIN
@@ -133,7 +146,8 @@ BEGIN
         SELECT format('%I.%I is missing; run `store migrate` as the owner of dtq''s tables', current_schema, name)
         FROM unnest('@relations@'::text[]) AS name WHERE to_regclass(name) IS NULL
         UNION ALL
-        SELECT format('row-level security hides rows of %s from this user; run ALTER TABLE %1$s DISABLE ROW LEVEL SECURITY', name)
+        SELECT format(
+            'row-level security hides rows of %s from this user; run ALTER TABLE %1$s DISABLE ROW LEVEL SECURITY', name)
         FROM own_tables() WHERE row_security_active(id)
     LOOP
         RAISE SQLSTATE 'DQ000' USING MESSAGE = _problem;

@@ -44,7 +44,9 @@ BEGIN
     IF _queue = own_queue() THEN
         RETURN true;
     END IF;
-    IF EXISTS (SELECT FROM queues WHERE id = _queue FOR NO KEY UPDATE SKIP LOCKED) OR NOT EXISTS (SELECT FROM queues WHERE id = _queue) THEN
+    IF EXISTS (SELECT FROM queues WHERE id = _queue FOR NO KEY UPDATE SKIP LOCKED)
+       OR NOT EXISTS (SELECT FROM queues WHERE id = _queue)
+    THEN
         PERFORM drop_future_bounds(queues) FROM queues WHERE id = _queue;
         RETURN true;
     END IF;
@@ -124,6 +126,7 @@ DECLARE
     _number bigint := coalesce((SELECT number FROM audit WHERE queue = _queue ORDER BY number DESC LIMIT 1), 0) + 1;
 BEGIN
     INSERT INTO audit (queue, number, at, tasks, action, target, actor, reason)
-    VALUES (_queue, _number, clock(), _tasks, _entry ->> 'action', _entry ->> 'target', _entry ->> 'actor', _entry ->> 'reason');
+    VALUES (_queue, _number, clock(), _tasks,
+            _entry ->> 'action', _entry ->> 'target', _entry ->> 'actor', _entry ->> 'reason');
     DELETE FROM audit WHERE queue = _queue AND number = _number - max_audit_entries();
 END $$;

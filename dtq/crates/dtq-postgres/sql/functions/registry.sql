@@ -1,6 +1,7 @@
 -- What belongs to no queue: workers, relays, time series and login sessions.
 
-CREATE FUNCTION record_worker_event(_worker text, _event text, _events_to_keep bigint) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION record_worker_event(_worker text, _event text, _events_to_keep bigint) RETURNS void
+LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO changes (queue, at, event, subjects, attempts) VALUES (0, clock(), _event, ARRAY[_worker], '{0}');
     PERFORM sum_up_changes(0, _events_to_keep);
@@ -13,7 +14,8 @@ BEGIN
         RETURN false;
     END IF;
     INSERT INTO duties AS old VALUES (_name, _at)
-    ON CONFLICT (name) DO UPDATE SET taken_at = _at WHERE NOT (_at > old.taken_at - _period AND _at < old.taken_at + _period);
+    ON CONFLICT (name) DO UPDATE SET taken_at = _at
+    WHERE NOT (_at > old.taken_at - _period AND _at < old.taken_at + _period);
     RETURN FOUND;
 END $$;
 
@@ -24,7 +26,8 @@ BEGIN
     INSERT INTO versions (name, since) SELECT _version, clock()
     WHERE _version <> '' AND _version IS DISTINCT FROM (SELECT name FROM versions ORDER BY number DESC LIMIT 1)
       AND NOT EXISTS (SELECT FROM members WHERE version = _version AND (expires_at > clock() OR id = _worker));
-    DELETE FROM versions WHERE number <= (SELECT number FROM versions ORDER BY number DESC LIMIT 1 OFFSET max_versions());
+    DELETE FROM versions
+    WHERE number <= (SELECT number FROM versions ORDER BY number DESC LIMIT 1 OFFSET max_versions());
 END $$;
 
 CREATE FUNCTION heartbeat(_request jsonb, _events_to_keep bigint) RETURNS json LANGUAGE plpgsql AS $$
@@ -38,7 +41,8 @@ BEGIN
     IF NOT FOUND AND _own.id IS NOT NULL THEN
         PERFORM lock_named('members'), record_version(_own.id, _own.version);
         DELETE FROM members WHERE id = _own.id OR expires_at < _now - interval '24 hours';
-        DELETE FROM duties WHERE name IN (SELECT name FROM duties WHERE taken_at < _now - interval '24 hours' FOR UPDATE SKIP LOCKED);
+        DELETE FROM duties
+        WHERE name IN (SELECT name FROM duties WHERE taken_at < _now - interval '24 hours' FOR UPDATE SKIP LOCKED);
         _own.started_at := _now;
         _own.seen_at := _now;
         INSERT INTO members SELECT _own.*;
@@ -48,8 +52,10 @@ BEGIN
     END IF;
     -- The workers with the same queues poll a silent store one after another, see src/notifications.rs.
     RETURN json_build_object(
-        'now', to_millis(_now), 'needs_manifest', take_duty('declare ' || (_request ->> 'manifest'), _now, declaration_interval()) IS TRUE,
-        'peers', json_build_object('queues', _own.queues, 'count', count(*), 'before', count(*) FILTER (WHERE id < _own.id)))
+        'now', to_millis(_now),
+        'needs_manifest', take_duty('declare ' || (_request ->> 'manifest'), _now, declaration_interval()) IS TRUE,
+        'peers', json_build_object('queues', _own.queues, 'count', count(*),
+                                   'before', count(*) FILTER (WHERE id < _own.id)))
     FROM members WHERE queues = _own.queues AND expires_at > _now;
 END $$;
 
@@ -57,7 +63,8 @@ CREATE FUNCTION deregister(_id text, _events_to_keep bigint) RETURNS void LANGUA
 DECLARE
     _is_worker boolean;
 BEGIN
-    UPDATE members SET expires_at = least(seen_at, clock()) WHERE id = _id AND expires_at > clock() RETURNING is_worker INTO _is_worker;
+    UPDATE members SET expires_at = least(seen_at, clock())
+    WHERE id = _id AND expires_at > clock() RETURNING is_worker INTO _is_worker;
     IF _is_worker THEN
         PERFORM record_worker_event(_id, 'worker_stopped', _events_to_keep);
     END IF;
@@ -83,11 +90,13 @@ BEGIN
          date_bin(millis(interval_ms), _now, 'epoch') AS at
     ORDER BY span.name, task
     ON CONFLICT (queue, span, task, at) DO UPDATE SET numbers = ARRAY(
-        SELECT CASE WHEN ordinality <= (_request -> 'maxima')::int THEN greatest(one, other) ELSE coalesce(one + other, one, other) END
+        SELECT CASE WHEN ordinality <= (_request -> 'maxima')::int THEN greatest(one, other)
+                    ELSE coalesce(one + other, one, other) END
         FROM unnest(old.numbers, excluded.numbers) WITH ORDINALITY AS pair (one, other));
 
-    DELETE FROM series WHERE ctid = ANY (ARRAY(SELECT ctid FROM series WHERE expires_at <= _now
-                                               LIMIT jsonb_array_length(_request -> 'additions') + batch_size() FOR UPDATE SKIP LOCKED));
+    DELETE FROM series WHERE ctid = ANY (ARRAY(
+        SELECT ctid FROM series WHERE expires_at <= _now
+        LIMIT jsonb_array_length(_request -> 'additions') + batch_size() FOR UPDATE SKIP LOCKED));
     PERFORM unlock_early();
 END $$;
 
@@ -98,7 +107,8 @@ DECLARE
     _interval interval := millis((_request #> '{span,interval_ms}')::bigint);
 BEGIN
     RETURN json_build_object('now', to_millis(_now), 'series', ARRAY(
-        SELECT json_build_object('task', task, 'values', array_agg(concat(to_millis(at), ' ', to_json(numbers)))) FROM series
+        SELECT json_build_object('task', task, 'values', array_agg(concat(to_millis(at), ' ', to_json(numbers))))
+        FROM series
         WHERE queue = _queue AND span = _request #>> '{span,name}'
           -- The default range has all task names, but not the empty name of the whole queue.
           AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', after_all_names())
@@ -114,7 +124,8 @@ BEGIN
     PERFORM lock_named('sessions');
     DELETE FROM sessions WHERE expires_at <= clock() OR (owner, hash) = (_owner, _request ->> 'hash');
     IF _request ? 'ttl_ms' THEN
-        DELETE FROM sessions WHERE owner = _owner AND hash IN (SELECT hash FROM sessions WHERE owner = _owner ORDER BY expires_at DESC OFFSET max_sessions() - 1);
+        DELETE FROM sessions WHERE owner = _owner AND hash IN (
+            SELECT hash FROM sessions WHERE owner = _owner ORDER BY expires_at DESC OFFSET max_sessions() - 1);
         INSERT INTO sessions VALUES (_owner, _request ->> 'hash', clock() + millis((_request -> 'ttl_ms')::bigint));
     END IF;
 END $$;

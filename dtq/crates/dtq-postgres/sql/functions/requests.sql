@@ -5,7 +5,8 @@
 -- depends on those that are left.
 
 -- `_name` is for a queue that has no row yet.
-CREATE FUNCTION committed_requests(_queue queues, _name text DEFAULT NULL) RETURNS SETOF requests LANGUAGE sql STABLE AS $$
+CREATE FUNCTION committed_requests(_queue queues, _name text DEFAULT NULL) RETURNS SETOF requests
+LANGUAGE sql STABLE AS $$
     SELECT * FROM requests WHERE queue = coalesce(_name, _queue.name) AND position >= coalesce(_queue.min_change, 0)
     AND NOT is_set_aside(_queue, number) ORDER BY position, number
 $$;
@@ -22,11 +23,13 @@ BEGIN
                    AND coalesce(position, 0) >= coalesce(_queue.min_change, 0) AND NOT is_set_aside(_queue, number));
 END $$;
 
-CREATE FUNCTION requests_mentioning(_queue text, _text text, _kinds_in_group text[] DEFAULT '{signal}') RETURNS SETOF requests
-LANGUAGE sql STABLE AS $$
+CREATE FUNCTION requests_mentioning(_queue text, _text text, _kinds_in_group text[] DEFAULT '{signal}')
+RETURNS SETOF requests LANGUAGE sql STABLE AS $$
     SELECT * FROM (
-        SELECT * FROM requests WHERE task = _text UNION ALL SELECT * FROM requests WHERE group_name = _text AND kind = ANY (_kinds_in_group)
-        UNION ALL SELECT * FROM requests WHERE idempotency_key = _text UNION ALL SELECT * FROM requests WHERE unique_key = _text
+        SELECT * FROM requests WHERE task = _text
+        UNION ALL SELECT * FROM requests WHERE group_name = _text AND kind = ANY (_kinds_in_group)
+        UNION ALL SELECT * FROM requests WHERE idempotency_key = _text
+        UNION ALL SELECT * FROM requests WHERE unique_key = _text
     ) AS mentions WHERE queue = _queue
 $$;
 
@@ -39,24 +42,31 @@ BEGIN
     END IF;
     RETURN EXISTS (
         SELECT FROM unnest(_ids) AS wanted, task_with_id(wanted) AS own, unnest(
-            ARRAY[public_id, group_name, idempotency_key, unique_key] || ARRAY(SELECT public_id FROM merged_calls WHERE owner = id)) AS text
+            ARRAY[public_id, group_name, idempotency_key, unique_key]
+            || ARRAY(SELECT public_id FROM merged_calls WHERE owner = id)) AS text
         WHERE (SELECT true FROM requests_mentioning(_queue.name, text, '{cancel,change}')
-               WHERE kind <> 'signal' AND (own.name = ANY (names)) IS NOT FALSE AND NOT is_set_aside(_queue, number) LIMIT 1));
+               WHERE kind <> 'signal' AND (own.name = ANY (names)) IS NOT FALSE
+                 AND NOT is_set_aside(_queue, number) LIMIT 1));
 END $$;
 
 -- Returns the tasks with one of two keys under any of these names, the oldest first. As in `KeyLookup`, an idempotency
 -- key takes precedence.
-CREATE FUNCTION owners_of(_queue int, _names text[], _idempotency_key text, _unique_key text, _at timestamptz) RETURNS SETOF bigint
-LANGUAGE plpgsql AS $$
+CREATE FUNCTION owners_of(_queue int, _names text[], _idempotency_key text, _unique_key text, _at timestamptz)
+RETURNS SETOF bigint LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN QUERY SELECT id_of(owner) FROM unnest(_names) AS own, owner_of(_queue, '{idempotency}', _idempotency_key, own, _now => _at) AS owner
+    RETURN QUERY SELECT id_of(owner)
+                 FROM unnest(_names) AS own,
+                      owner_of(_queue, '{idempotency}', _idempotency_key, own, _now => _at) AS owner
                  WHERE owner IS NOT NULL LIMIT 1;
     IF FOUND THEN
         RETURN;
     END IF;
-    RETURN QUERY SELECT id_of(owner) FROM unnest(_names) AS own, owner_of(_queue, '{unique,unique_for_period}', _unique_key, own, _now => _at) AS owner
+    RETURN QUERY SELECT id_of(owner)
+                 FROM unnest(_names) AS own,
+                      owner_of(_queue, '{unique,unique_for_period}', _unique_key, own, _now => _at) AS owner
                  WHERE owner IS NOT NULL;
-    RETURN QUERY SELECT task FROM unnest(_names) AS own, members_of(_queue, _unique_key, own, _merges => true) ORDER BY position;
+    RETURN QUERY SELECT task FROM unnest(_names) AS own, members_of(_queue, _unique_key, own, _merges => true)
+                 ORDER BY position;
 END $$;
 
 -- Returns the tasks that a request names by an id or a key. If a key has a running task and a successor, a signal goes
@@ -69,7 +79,9 @@ BEGIN
     IF _id IS NOT NULL THEN
         RETURN ARRAY(SELECT id FROM find_task(_id, _at));
     END IF;
-    RETURN ARRAY(SELECT id FROM owners_of(_queue, _request.names, _request.idempotency_key, _request.unique_key, _at) WITH ORDINALITY AS owner (id)
+    RETURN ARRAY(SELECT id
+                 FROM owners_of(_queue, _request.names, _request.idempotency_key, _request.unique_key, _at)
+                      WITH ORDINALITY AS owner (id)
                  ORDER BY CASE _request.kind WHEN 'signal' THEN ordinality ELSE -ordinality END
                  LIMIT CASE WHEN _request.kind <> 'cancel' THEN 1 END);
 END $$;
@@ -98,7 +110,8 @@ BEGIN
     _call.age_ms := age_of(_request.called_at);
     _call.delay_ms := _call.delay_ms - _call.age_ms;
     -- The task has been ready since its commit, the end of its delay or its due time, whichever is latest.
-    _call.waited_ms := greatest(least(age_of(_request.committed_at), -_call.delay_ms, to_millis(clock()) - _call.due_at_ms), 0);
+    _call.waited_ms := greatest(
+        least(age_of(_request.committed_at), -_call.delay_ms, to_millis(clock()) - _call.due_at_ms), 0);
     _call.is_repeated := _is_repeated;
 END $$;
 
@@ -107,7 +120,8 @@ END $$;
 --
 -- Of the calls with the same keys and options, only the first and the last can have an effect. The others just get the
 -- last one's task.
-CREATE FUNCTION apply_calls(_queue queues, _numbers bigint[], _deadline timestamptz) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION apply_calls(_queue queues, _numbers bigint[], _deadline timestamptz) RETURNS boolean
+LANGUAGE plpgsql AS $$
 DECLARE
     _own record;
     _calls call[];
@@ -123,9 +137,11 @@ BEGIN
         SELECT request, keys, number, first_value(number) OVER alike AS first, last_value(number) OVER alike AS last
         FROM unnest(_numbers) WITH ORDINALITY AS own (wanted), LATERAL (
             SELECT *, requests AS request,
-                   array_remove(ARRAY[idempotency_key, unique_key, CASE WHEN body ->> 'ordering' <> 'merge' THEN group_name END], NULL) AS keys
+                   array_remove(ARRAY[idempotency_key, unique_key,
+                                      CASE WHEN body ->> 'ordering' <> 'merge' THEN group_name END], NULL) AS keys
             FROM requests WHERE number = wanted LIMIT 1) AS found
-        WINDOW alike AS (PARTITION BY CASE WHEN coalesce(idempotency_key, unique_key) IS NULL THEN number END, idempotency_key, unique_key,
+        WINDOW alike AS (PARTITION BY CASE WHEN coalesce(idempotency_key, unique_key) IS NULL THEN number END,
+                                      idempotency_key, unique_key,
                                       body - '{payload_hash,metadata}'::text[],
                                       -- These keys can expire between two commits.
                                       CASE WHEN body ?| '{unique_period_ms,idempotency_key}' THEN position END
@@ -151,19 +167,24 @@ BEGIN
     IF _contested <> '{}' THEN
         WITH merged AS (
             SELECT request.task, owner.id, owner.public_id,
-                   owner.ordering IS DISTINCT FROM 'merge' AND (owner.payload_hash <> hash OR owner.cancel_reason IS NOT NULL) AS is_ignored
-            FROM jsonb_array_elements(_outcomes) WITH ORDINALITY, task_with_id(id_of(coalesce(value ->> 'owner', value #>> '{}'))) AS owner,
+                   owner.ordering IS DISTINCT FROM 'merge'
+                   AND (owner.payload_hash <> hash OR owner.cancel_reason IS NOT NULL) AS is_ignored
+            FROM jsonb_array_elements(_outcomes) WITH ORDINALITY,
+                 task_with_id(id_of(coalesce(value ->> 'owner', value #>> '{}'))) AS owner,
                  unnest(array_positions(_folded_into, _applied[ordinality])) AS place,
-                 LATERAL (SELECT task, (body -> 'payload_hash')::bigint AS hash FROM requests WHERE number = _numbers[place] LIMIT 1) AS request
+                 LATERAL (SELECT task, (body -> 'payload_hash')::bigint AS hash FROM requests
+                          WHERE number = _numbers[place] LIMIT 1) AS request
             WHERE owner.id <> _numbers[place]
         ), inserted AS (
             INSERT INTO merged_calls (public_id, owner) SELECT task, id FROM merged
         )
         SELECT string_agg(DISTINCT public_id, ', ') INTO _owners FROM merged WHERE is_ignored;
-        PERFORM warn('enqueues in transactions found existing tasks that have different arguments or are cancelled: ' || _owners)
+        PERFORM warn('enqueues in transactions found existing tasks that have different arguments or are cancelled: '
+                     || _owners)
         WHERE _owners IS NOT NULL;
     END IF;
-    DELETE FROM requests WHERE number = ANY (_numbers) AND _folded_into[array_position(_numbers, number)] = ANY (_applied);
+    DELETE FROM requests
+    WHERE number = ANY (_numbers) AND _folded_into[array_position(_numbers, number)] = ANY (_applied);
     RETURN cardinality(_applied) = cardinality(_calls);
 END $$;
 
@@ -175,7 +196,8 @@ DECLARE
     _action action := jsonb_populate_record(NULL::action, _request.body);
     _audit jsonb := _request.body -> 'audit';
     _is_for_group boolean := _request.task IS NULL AND _request.group_name IS NOT NULL;
-    _ids bigint[] := CASE WHEN _is_for_group THEN group_targets(_queue, _request) ELSE named_targets(_queue, _request) END;
+    _ids bigint[] := CASE WHEN _is_for_group THEN group_targets(_queue, _request)
+                          ELSE named_targets(_queue, _request) END;
     _id bigint;
     _task tasks;
     _outcome jsonb;
@@ -185,7 +207,8 @@ BEGIN
     IF _request.kind = 'signal' AND _ids = '{}' AND NOT _is_for_group THEN
         -- The workflow has ended since the call, and has released its key.
         _ids := ARRAY(SELECT id FROM tasks WHERE id = (_request.body -> 'recipient')::bigint);
-        PERFORM warn(format('workflow %s was deleted before a transaction committed its signal', coalesce(_request.task, _request.unique_key)))
+        PERFORM warn(format('workflow %s was deleted before a transaction committed its signal',
+                            coalesce(_request.task, _request.unique_key)))
         WHERE _ids = '{}';
     END IF;
     _action.delay_ms := _action.delay_ms - age_of(_request.called_at);
@@ -197,23 +220,27 @@ BEGIN
             PERFORM finish_if_completed(_task);
         ELSIF _request.kind = 'signal' THEN
             IF NOT accepts_signals(_task) AND NOT _is_for_group THEN
-                PERFORM warn(format('workflow %s ended before a transaction committed its signal, which stays unread', _task.public_id));
+                PERFORM warn(format('workflow %s ended before a transaction committed its signal, which stays unread',
+                                    _task.public_id));
             END IF;
             -- The history also shows a signal that has come too late.
             PERFORM append_signal(_task, _request.payload) WHERE accepts_signals(_task) OR _task.workflow_started;
         ELSE
-            _outcome := coalesce(refusal(_task, _action, _seen_finished_at => NULL), apply_action(_task, _action, _payload => NULL));
+            _outcome := coalesce(refusal(_task, _action, _seen_finished_at => NULL),
+                                 apply_action(_task, _action, _payload => NULL));
         END IF;
         IF _outcome ->> 'outcome' IN ('done', 'requested') THEN
             _applied := _applied + 1;
         ELSIF _outcome ->> 'outcome' IN ('unchangeable', 'protected', 'too_late') THEN
-            _refused := _refused || format('%s (%s)', _task.public_id, coalesce(_outcome ->> 'other', _outcome ->> 'outcome'));
+            _refused := _refused
+                || format('%s (%s)', _task.public_id, coalesce(_outcome ->> 'other', _outcome ->> 'outcome'));
         END IF;
         EXIT WHEN _is_for_group AND clock_timestamp() > _deadline;
     END LOOP;
 
     IF _refused IS NOT NULL THEN
-        _audit := _audit || jsonb_build_object('target', format('%s; %s refused, such as %s', _audit ->> 'target', cardinality(_refused), _refused[1]));
+        _audit := _audit || jsonb_build_object(
+            'target', format('%s; %s refused, such as %s', _audit ->> 'target', cardinality(_refused), _refused[1]));
     END IF;
     IF _applied > 0 OR _refused IS NOT NULL THEN
         PERFORM write_audit(_queue, _audit, _applied);
@@ -233,15 +260,19 @@ CREATE FUNCTION requests_per_call() RETURNS int IMMUTABLE RETURN 512;
 CREATE FUNCTION set_followers_aside(_queue queues, _now timestamptz) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     WITH other AS MATERIALIZED (
-        SELECT request.*, retry_at FROM failed_chores, LATERAL (SELECT * FROM requests WHERE number = items[1] LIMIT 1) AS request
-        WHERE failed_chores.queue = _queue.id AND cardinality(items) = 1 AND retry_at > _now ORDER BY failed_chores.number
+        SELECT request.*, retry_at
+        FROM failed_chores, LATERAL (SELECT * FROM requests WHERE number = items[1] LIMIT 1) AS request
+        WHERE failed_chores.queue = _queue.id AND cardinality(items) = 1 AND retry_at > _now
+        ORDER BY failed_chores.number
     )
     INSERT INTO failed_chores (queue, kind, items, retry_at)
     SELECT _queue.id, own.kind, ARRAY[own.number], earlier.retry_at
     FROM (SELECT * FROM committed_requests(_queue) LIMIT requests_per_call()) AS own, LATERAL (
         SELECT retry_at FROM other WHERE (other.position, other.number) < (own.position, own.number)
-          AND (ARRAY[other.task, other.idempotency_key, other.unique_key] && ARRAY[own.task, own.idempotency_key, own.unique_key]
-               OR other.group_name = own.group_name AND (own.task IS NULL OR other.task IS NULL OR own.body ->> 'ordering' <> 'merge'))
+          AND (ARRAY[other.task, other.idempotency_key, other.unique_key]
+               && ARRAY[own.task, own.idempotency_key, own.unique_key]
+               OR other.group_name = own.group_name
+                  AND (own.task IS NULL OR other.task IS NULL OR own.body ->> 'ordering' <> 'merge'))
         LIMIT 1) AS earlier;
     RETURN FOUND;
 END $$;
@@ -256,14 +287,17 @@ BEGIN
         _queue := update_set_aside(_queue.id);
     END IF;
     -- Consecutive enqueues form one chore.
-    SELECT coalesce(array_agg(chore), '{}'), (sum(size) < requests_per_call() AND sum(bytes) < batch_bytes()) IS NOT FALSE
+    SELECT coalesce(array_agg(chore), '{}'),
+           (sum(size) < requests_per_call() AND sum(bytes) < batch_bytes()) IS NOT FALSE
     INTO _chores, _is_done FROM (
         SELECT (kind, array_agg(number ORDER BY position, number))::chore, count(*), sum(bytes) FROM (
             SELECT position, number, kind, bytes, sum(bytes) OVER earlier - bytes AS bytes_before,
                    count(*) FILTER (WHERE kind <> 'enqueue') OVER earlier AS actions
-            FROM (SELECT *, coalesce(length(payload), 0) AS bytes FROM committed_requests(_queue) LIMIT requests_per_call()) AS first
+            FROM (SELECT *, coalesce(length(payload), 0) AS bytes
+                  FROM committed_requests(_queue) LIMIT requests_per_call()) AS first
             WINDOW earlier AS (ROWS UNBOUNDED PRECEDING)) AS counted
-        WHERE bytes_before < batch_bytes() GROUP BY actions, kind ORDER BY actions, kind = 'enqueue') AS runs (chore, size, bytes);
+        WHERE bytes_before < batch_bytes()
+        GROUP BY actions, kind ORDER BY actions, kind = 'enqueue') AS runs (chore, size, bytes);
     -- This comes second, so that it sees every request of the batch.
     IF (_queue.set_aside <> '{}') IS TRUE AND set_followers_aside(_queue, _now) THEN
         PERFORM update_set_aside(_queue.id);
@@ -282,7 +316,8 @@ CREATE FUNCTION queues_behind(_names text[]) RETURNS text[] LANGUAGE plpgsql STR
 BEGIN
     RETURN array_agg(own_name) FROM unnest(_names) AS own_name LEFT JOIN queue_with_name(own_name) AS own ON true
     WHERE (SELECT true FROM committed_requests(own, own_name)
-           WHERE NOT current_setting('transaction_read_only')::boolean AND has_table_privilege('requests', 'DELETE') LIMIT 1);
+           WHERE NOT current_setting('transaction_read_only')::boolean
+             AND has_table_privilege('requests', 'DELETE') LIMIT 1);
 END $$;
 
 -- Returns true if a request may concern a task that a call names. Any text in the call may be an id, a key or a group,
@@ -291,16 +326,21 @@ END $$;
 CREATE FUNCTION are_mentioned(_queue queues, _input jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _kinds text[] := '{cancel,change,signal}'::text[]
-        || CASE WHEN _input ? 'group' OR _input @? '$.**.ordering ? (@ != "merge")' THEN '{enqueue,complete}'::text[] END;
+        || CASE WHEN _input ? 'group' OR _input @? '$.**.ordering ? (@ != "merge")'
+                THEN '{enqueue,complete}'::text[] END;
 BEGIN
     RETURN EXISTS (
         WITH texts AS (
-            SELECT DISTINCT resolve_id(value #>> '{}') AS text FROM jsonb_path_query(_input, 'strict $.** ? (@.type() == "string")') AS value
+            SELECT DISTINCT resolve_id(value #>> '{}') AS text
+            FROM jsonb_path_query(_input, 'strict $.** ? (@.type() == "string")') AS value
         ), related AS (
-            SELECT unnest(ARRAY[public_id, group_name, idempotency_key, unique_key] || ARRAY(SELECT public_id FROM merged_calls WHERE owner = id))
+            SELECT unnest(ARRAY[public_id, group_name, idempotency_key, unique_key]
+                          || ARRAY(SELECT public_id FROM merged_calls WHERE owner = id))
             FROM texts, LATERAL (
                 SELECT * FROM tasks WHERE public_id = text
-                UNION ALL SELECT task.* FROM keys, task_with_id(id_of(keys.owner)) AS task WHERE keys.queue = _queue.id AND key = text) AS named
+                UNION ALL
+                SELECT task.* FROM keys, task_with_id(id_of(keys.owner)) AS task
+                WHERE keys.queue = _queue.id AND key = text) AS named
         )
         SELECT FROM (SELECT text FROM texts UNION TABLE related) AS own
         WHERE (SELECT true FROM requests_mentioning(_queue.name, own.text, _kinds)
@@ -311,15 +351,16 @@ END $$;
 -- Returns true if the remaining requests can change the outcome of a call, other than by the order of unrelated tasks.
 -- `claim_reply` checks a claim afterwards.
 CREATE FUNCTION depends_on_requests(_queue queues, _operation text, _input jsonb) RETURNS boolean
-RETURN CASE WHEN _operation IN ('claim', 'claim_resumptions') OR _operation = 'may_start' AND NOT has_actions(_queue) THEN false
+RETURN CASE WHEN _operation IN ('claim', 'claim_resumptions') OR _operation = 'may_start' AND NOT has_actions(_queue)
+            THEN false
             -- Only a call with a key or an order has a hash.
             WHEN _operation = 'enqueue' AND NOT _input @? '$.calls[*].payload_hash' THEN false
             WHEN _input @> '{"is_exhaustive": true}' AND NOT _input ?| '{group,key}' THEN true
             ELSE are_mentioned(_queue, _input) END;
 
 -- Applies a batch of requests. `_must_wait` is true if the call depends on some that are left.
-CREATE FUNCTION catch_up(_name text, _operation text, _input jsonb, _events_to_keep bigint, OUT _has_more boolean, OUT _must_wait boolean)
-LANGUAGE plpgsql AS $$
+CREATE FUNCTION catch_up(_name text, _operation text, _input jsonb, _events_to_keep bigint,
+                         OUT _has_more boolean, OUT _must_wait boolean) LANGUAGE plpgsql AS $$
 DECLARE
     _queue queues := queue_named(_name);
 BEGIN
@@ -345,7 +386,8 @@ END $$;
 CREATE FUNCTION counts_with_requests(_queue queues, OUT _counts jsonb) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     _counts := counts_of(_queue);
-    _counts := _counts || jsonb_build_object('queued', coalesce((_counts -> 'queued')::bigint, 0) + pending_calls(_queue));
+    _counts := _counts
+        || jsonb_build_object('queued', coalesce((_counts -> 'queued')::bigint, 0) + pending_calls(_queue));
 END $$;
 
 -- A loose index scan adds the queues that have only requests so far.
@@ -354,7 +396,8 @@ CREATE FUNCTION queue_names() RETURNS SETOF text LANGUAGE sql STABLE AS $$
         SELECT '' COLLATE "C"
         UNION ALL
         SELECT next.queue FROM requested, LATERAL (
-            SELECT queue FROM requests WHERE queue > requested.name AND position IS NOT NULL ORDER BY queue LIMIT 1) AS next
+            SELECT queue FROM requests
+            WHERE queue > requested.name AND position IS NOT NULL ORDER BY queue LIMIT 1) AS next
     )
     SELECT name FROM queues UNION SELECT name FROM requested WHERE name <> '' ORDER BY name
 $$;

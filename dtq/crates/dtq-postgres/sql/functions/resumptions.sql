@@ -7,7 +7,8 @@ CREATE FUNCTION track_resumption(_task tasks) RETURNS void LANGUAGE plpgsql AS $
 BEGIN
     UPDATE workflows
     SET waits_for = NULL, is_interrupted = false,
-        resume_at = CASE WHEN _task.cancel_reason IS NOT NULL AND _task.due_at <= clock() THEN '-infinity' ELSE nullif(_task.due_at, 'infinity') END
+        resume_at = CASE WHEN _task.cancel_reason IS NOT NULL AND _task.due_at <= clock() THEN '-infinity'
+                         ELSE nullif(_task.due_at, 'infinity') END
     WHERE task = _task.id;
     IF _task.due_at < 'infinity' OR _task.level < suspect_level() THEN
         PERFORM note_work(_task.queue, 'resumptions');
@@ -23,7 +24,8 @@ CREATE FUNCTION ready_resumptions(_queue queues, _count int) RETURNS SETOF bigin
 $$;
 
 CREATE FUNCTION cancelled_workflows_due(_queue queues) RETURNS SETOF workflows LANGUAGE sql STABLE AS $$
-    SELECT * FROM workflows WHERE queue = _queue.id AND resume_at = '-infinity' AND NOT is_set_aside(_queue, task) ORDER BY task
+    SELECT * FROM workflows
+    WHERE queue = _queue.id AND resume_at = '-infinity' AND NOT is_set_aside(_queue, task) ORDER BY task
 $$;
 
 -- The workflows that are due by `_until`, apart from those of `cancelled_workflows_due`.
@@ -53,7 +55,8 @@ DECLARE
     _ids bigint[];
 BEGIN
     PERFORM do_chores(_queue, chore_for_each('promote', ARRAY(
-        SELECT task FROM cancelled_workflows_due(_queue) UNION ALL SELECT task FROM workflows_due(_queue, _due_by) LIMIT batch_size())));
+        SELECT task FROM cancelled_workflows_due(_queue)
+        UNION ALL SELECT task FROM workflows_due(_queue, _due_by) LIMIT batch_size())));
     FOR _id IN SELECT * FROM ready_resumptions(_queue, _claim.slots) LOOP
         EXIT WHEN _claim.bytes_left <= 0 OR is_overdue();
         _task := lock_task(_id);
@@ -68,8 +71,8 @@ BEGIN
     _claim := start_tasks(_claim, _ids);
 END $$;
 
-CREATE FUNCTION claim_resumptions(_queue queues, _request jsonb, _events_to_keep bigint, _has_requests_left boolean) RETURNS reply
-LANGUAGE plpgsql AS $$
+CREATE FUNCTION claim_resumptions(_queue queues, _request jsonb, _events_to_keep bigint, _has_requests_left boolean)
+RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _claim claim := new_claim(_queue.id, _request, _has_requests_left, _is_for_resumptions => true);
     _report claim_report;

@@ -10,14 +10,16 @@ RETURN convert_to(format(E'%s\n%s\n', json_build_object(
     'name', _schedule.name, 'revision', _schedule.revision, 'paused', _schedule.paused,
     'in_code', _schedule.declared_until IS NOT NULL, 'declared', is_declared(_schedule) AND NOT _schedule.is_suspended,
     'since', to_millis(_schedule.since), 'next', to_millis(_schedule.next_at), 'last', to_millis(_schedule.last_at),
-    'last_task', _schedule.last_task, 'enqueued', _schedule.enqueued, 'skipped', _schedule.skipped), _schedule.spec), 'UTF8') || _schedule.payload;
+    'last_task', _schedule.last_task, 'enqueued', _schedule.enqueued, 'skipped', _schedule.skipped
+), _schedule.spec), 'UTF8') || _schedule.payload;
 
 -- `_select` is the kind of a `ScheduleQuery`.
 CREATE FUNCTION list_schedules(_queue int, _select text, _name text) RETURNS reply LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _page schedules[] := CASE _select
         WHEN 'named' THEN ARRAY(SELECT schedules FROM schedules WHERE queue = _queue AND name = _name)
-        WHEN 'after' THEN ARRAY(SELECT schedules FROM schedules WHERE queue = _queue AND name > _name ORDER BY name LIMIT schedules_per_page())
+        WHEN 'after' THEN ARRAY(SELECT schedules FROM schedules
+                                WHERE queue = _queue AND name > _name ORDER BY name LIMIT schedules_per_page())
         ELSE ARRAY(SELECT schedules FROM schedules WHERE queue = _queue AND check_at IS NOT NULL
                    ORDER BY check_at, name LIMIT schedules_per_page()) END;
 BEGIN
@@ -42,8 +44,10 @@ END $$;
 -- Stores a new or changed definition.
 CREATE FUNCTION store_schedule(_queue int, _name text, _spec text, _payload bytea) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO schedules (queue, name, spec, payload, since, planned_at) VALUES (_queue, _name, _spec, _payload, clock(), clock())
-    ON CONFLICT (queue, name) DO UPDATE SET spec = _spec, payload = _payload, declared_until = NULL, is_suspended = false;
+    INSERT INTO schedules (queue, name, spec, payload, since, planned_at)
+    VALUES (_queue, _name, _spec, _payload, clock(), clock())
+    ON CONFLICT (queue, name) DO UPDATE
+    SET spec = _spec, payload = _payload, declared_until = NULL, is_suspended = false;
     PERFORM restart_schedule(_queue, _name);
 END $$;
 
@@ -69,7 +73,9 @@ BEGIN
     ELSE
         PERFORM store_schedule(_queue, _name, _spec, _payload);
     END IF;
-    UPDATE schedules SET payload = _payload, declared_until = clock() + declaration_ttl(), stamp = greatest(_old_stamp, coalesce(_stamp, clock()))
+    UPDATE schedules
+    SET payload = _payload, declared_until = clock() + declaration_ttl(),
+        stamp = greatest(_old_stamp, coalesce(_stamp, clock()))
     WHERE queue = _queue AND name = _name;
     RETURN 'stored';
 END $$;
@@ -101,7 +107,8 @@ BEGIN
             UPDATE schedules SET last_at = NULL, last_task = NULL, enqueued = 0, skipped = 0
             WHERE queue = _queue.id AND name = _name AND _action = 'add';
         WHEN 'pause' THEN
-            UPDATE schedules SET paused = true, revision = nextval('numbers'), check_at = CASE WHEN is_suspended THEN check_at END
+            UPDATE schedules
+            SET paused = true, revision = nextval('numbers'), check_at = CASE WHEN is_suspended THEN check_at END
             WHERE queue = _queue.id AND name = _name;
         WHEN 'resume' THEN
             UPDATE schedules SET paused = false WHERE queue = _queue.id AND name = _name;
@@ -123,13 +130,17 @@ DECLARE
     _own schedules;
     _bytes bigint := 0;
 BEGIN
-    FOR _own IN SELECT * FROM schedules WHERE queue = _queue AND check_at <= _now ORDER BY check_at, name LIMIT schedules_per_claim() LOOP
+    FOR _own IN SELECT * FROM schedules WHERE queue = _queue AND check_at <= _now
+                ORDER BY check_at, name LIMIT schedules_per_claim()
+    LOOP
         IF _own.is_suspended THEN
             DELETE FROM schedules WHERE queue = _queue AND name = _own.name;
         ELSIF _own.declared_until <= _now THEN
-            UPDATE schedules SET is_suspended = true, check_at = _now + undeclared_retention() WHERE queue = _queue AND name = _own.name;
+            UPDATE schedules SET is_suspended = true, check_at = _now + undeclared_retention()
+            WHERE queue = _queue AND name = _own.name;
         ELSE
-            UPDATE schedules SET planned_at = _now, check_at = _now + schedule_visibility_timeout() WHERE queue = _queue AND name = _own.name;
+            UPDATE schedules SET planned_at = _now, check_at = _now + schedule_visibility_timeout()
+            WHERE queue = _queue AND name = _own.name;
             _due := _due || _own;
             _bytes := _bytes + octet_length(_own.payload);
             EXIT WHEN _bytes >= batch_bytes();
@@ -142,18 +153,21 @@ RETURN _task.schedule IS NOT NULL AND _task.requeues = 0 AND NOT _task.workflow_
 
 -- Returns the later run of a task's schedule that replaces the task's retries, or NULL.
 CREATE FUNCTION later_run(_task tasks) RETURNS text STABLE
-RETURN CASE WHEN yields_to_later_runs(_task) THEN nullif((find_schedule(_task.queue, _task.schedule)).last_task, _task.public_id) END;
+RETURN CASE WHEN yields_to_later_runs(_task)
+            THEN nullif((find_schedule(_task.queue, _task.schedule)).last_task, _task.public_id) END;
 
 CREATE FUNCTION supersede_run(_task tasks, _later text) RETURNS status LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE tasks SET failing_since = least(failing_since, _task.failing_since, clock()) WHERE id = id_of(_later) AND status <= 'running';
+    UPDATE tasks SET failing_since = least(failing_since, _task.failing_since, clock())
+    WHERE id = id_of(_later) AND status <= 'running';
     RETURN finish_as_superseded(_task, _later);
 END $$;
 
 -- Returns true if a queued task waits for a limit, a cooldown or a pause of its group.
 CREATE FUNCTION is_throttled(_queue queues, _task tasks) RETURNS boolean
 RETURN (0 IN ((queue_gate(_queue)).capacity, (name_gate(_queue, limits_of(_queue.id, _task.name))).capacity,
-              CASE WHEN _task.group_name <> '' THEN (group_gate(_queue, limits_of(_queue.id, _task.name), _task.group_name)).capacity END)) IS TRUE;
+              CASE WHEN _task.group_name <> ''
+                   THEN (group_gate(_queue, limits_of(_queue.id, _task.name), _task.group_name)).capacity END)) IS TRUE;
 
 -- Returns the `outcome`, and the `ids` of the new tasks. A run has an `audit` entry if it was requested by hand.
 CREATE FUNCTION run_schedule(_queue queues, _request jsonb, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
@@ -168,7 +182,8 @@ DECLARE
     _is_skipped boolean := false;
     _ids text[] := '{}';
 BEGIN
-    IF (_own.revision, _own.next_at) IS DISTINCT FROM ((_request -> 'revision')::bigint, from_millis((_request -> 'from')::bigint))
+    IF (_own.revision, _own.next_at)
+       IS DISTINCT FROM ((_request -> 'revision')::bigint, from_millis((_request -> 'from')::bigint))
        OR NOT _is_by_hand AND (_queue.pause IS NOT NULL OR _own.paused OR _own.is_suspended)
     THEN
         RETURN '{"outcome": "stale"}';
@@ -177,7 +192,9 @@ BEGIN
     IF _yields AND _previous.status = 'retrying' THEN
         -- The new task continues the attempt numbers, so that the backoff keeps growing during an outage.
         _ids := insert_tasks(_queue, _calls, _payloads);
-        UPDATE tasks SET attempt = least(_previous.attempt + 1, max_counter()), max_attempts = allow_attempts(max_attempts, _previous.attempt, 1)
+        UPDATE tasks
+        SET attempt = least(_previous.attempt + 1, max_counter()),
+            max_attempts = allow_attempts(max_attempts, _previous.attempt, 1)
         WHERE id = id_of(_ids[1]);
         PERFORM supersede_run(_previous, _ids[1]);
     ELSIF _count > 0 THEN
@@ -186,7 +203,8 @@ BEGIN
         IF _previous.status <= 'running' AND NOT _is_by_hand THEN
             -- Postgres cannot parse JSON that contains U+0000.
             _is_skipped := replace(_own.spec, E'\\u0000', E'\\u0001')::json ->> 'overlap' = 'skip'
-                OR _yields AND _previous.status = 'queued' AND _previous.enqueued_at >= _own.since AND is_throttled(_queue, _previous);
+                OR _yields AND _previous.status = 'queued'
+                   AND _previous.enqueued_at >= _own.since AND is_throttled(_queue, _previous);
         END IF;
         IF _is_skipped IS NOT TRUE THEN
             _ids := insert_tasks(_queue, _calls, _payloads);

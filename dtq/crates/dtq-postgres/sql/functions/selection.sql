@@ -12,8 +12,8 @@
 
 -- A `Claim` and its progress. `slots`, `quota`, `bytes_left` and `skips_left` count down.
 CREATE TYPE claim AS (
-    worker text, lease_ms bigint, slots int, unknown text[], quota_names text[], quota int, manifest text, reclaim_until_ms bigint,
-    accepts_suspect boolean, owned_leases jsonb,
+    worker text, lease_ms bigint, slots int, unknown text[], quota_names text[], quota int, manifest text,
+    reclaim_until_ms bigint, accepts_suspect boolean, owned_leases jsonb,
     -- Set by the store:
     queue int, is_for_resumptions boolean, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
     has_requests_left boolean,
@@ -24,8 +24,8 @@ CREATE TYPE claim AS (
     by_name boolean     -- true if a restricted name has queued tasks without a group
 );
 
-CREATE FUNCTION new_claim(_queue int, _request jsonb, _has_requests_left boolean, _is_for_resumptions boolean, OUT _claim claim)
-LANGUAGE plpgsql AS $$
+CREATE FUNCTION new_claim(_queue int, _request jsonb, _has_requests_left boolean, _is_for_resumptions boolean,
+                          OUT _claim claim) LANGUAGE plpgsql AS $$
 BEGIN
     _claim := jsonb_populate_record(NULL::claim, _request);
     _claim.queue := _queue;
@@ -39,8 +39,8 @@ END $$;
 -- A queued task, with the capacities that its name, its group and its batch had when it was read. Without an id, it is
 -- the turn of a group. Either way, the rest of its lane begins at `position`.
 CREATE TYPE candidate AS (
-    id bigint, name text COLLATE "C", group_name text COLLATE "C", level int, name_capacity bigint, group_capacity bigint,
-    batch_capacity bigint, has_rate boolean, position bigint
+    id bigint, name text COLLATE "C", group_name text COLLATE "C", level int,
+    name_capacity bigint, group_capacity bigint, batch_capacity bigint, has_rate boolean, position bigint
 );
 
 CREATE FUNCTION skipped_names(_claim claim) RETURNS text[] IMMUTABLE
@@ -48,13 +48,16 @@ RETURN _claim.unknown || CASE WHEN _claim.quota <= 0 THEN _claim.quota_names END
 
 -- The queued tasks of a level that have no group, or are suspects or resumptions.
 CREATE FUNCTION queued_at(_queue queues, _level int, _has_group boolean) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
-    SELECT * FROM tasks WHERE queue = _queue.id AND has_group = _has_group AND level = _level AND position >= min_position(_queue, _level)
+    SELECT * FROM tasks
+    WHERE queue = _queue.id AND has_group = _has_group AND level = _level AND position >= min_position(_queue, _level)
 $$;
 
 -- The queued tasks of a lane, in their order. The expression selects the index `tasks_by_name`.
-CREATE FUNCTION queued_in_lane(_queue int, _group text, _name text, _level int, _from bigint) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+CREATE FUNCTION queued_in_lane(_queue int, _group text, _name text, _level int, _from bigint) RETURNS SETOF tasks
+LANGUAGE sql STABLE AS $$
     SELECT * FROM tasks
-    WHERE queue = _queue AND status = 'queued' AND (group_name, name, level) = (_group, _name, _level) AND coalesce(position, 0) >= _from
+    WHERE queue = _queue AND status = 'queued'
+      AND (group_name, name, level) = (_group, _name, _level) AND coalesce(position, 0) >= _from
     ORDER BY coalesce(position, 0)
 $$;
 
@@ -66,7 +69,8 @@ $$;
 -- The queued tasks with a name and no group, apart from suspects and resumptions. They are unordered, and no bound
 -- applies.
 CREATE FUNCTION queued_with_name(_queue int, _name text) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
-    SELECT * FROM tasks WHERE queue = _queue AND status = 'queued' AND group_name = '' AND name = _name AND level >= front_level()
+    SELECT * FROM tasks
+    WHERE queue = _queue AND status = 'queued' AND group_name = '' AND name = _name AND level >= front_level()
 $$;
 
 -- Returns the level and the name of each lane without a group. The frequent names are known from `min_by_name`
@@ -78,11 +82,13 @@ CREATE FUNCTION ungrouped_lanes(_queue queues) RETURNS TABLE (level int, name te
         UNION ALL
         SELECT next.name, next_frequent FROM found, LATERAL (
             SELECT name FROM tasks
-            WHERE queue = _queue.id AND status = 'queued' AND group_name = '' AND name > found.name AND name < next_frequent
+            WHERE queue = _queue.id AND status = 'queued' AND group_name = ''
+              AND name > found.name AND name < next_frequent
             ORDER BY name LIMIT 1) AS next
     )
     SELECT own, lane.name FROM generate_series(front_level(), last_level()) AS own, LATERAL (
-        SELECT name FROM found WHERE name <> '' AND (SELECT true FROM ungrouped(_queue, own, found.name) LIMIT 1) OFFSET 0) AS lane
+        SELECT name FROM found
+        WHERE name <> '' AND (SELECT true FROM ungrouped(_queue, own, found.name) LIMIT 1) OFFSET 0) AS lane
     WHERE (SELECT true FROM queued_at(_queue, own, _has_group => false) ORDER BY position LIMIT 1)
 $$;
 
@@ -94,7 +100,8 @@ BEGIN
     _claim.counted := '{}';
     IF _claim.restricted <> '{}' THEN
         _claim.capacities := jsonb_object_agg(name, (name_gate(_queue, limits_of(_queue.id, name))).capacity)
-        FROM (SELECT name FROM rotations(_queue) UNION SELECT name FROM ungrouped_lanes(_queue) WHERE _claim.by_name) AS queued
+        FROM (SELECT name FROM rotations(_queue)
+              UNION SELECT name FROM ungrouped_lanes(_queue) WHERE _claim.by_name) AS queued
         WHERE name = ANY (_claim.restricted);
     END IF;
 END $$;
@@ -113,7 +120,8 @@ END $$;
 
 -- While a large commit is being applied, the tasks that it may cancel or change must not hold up the others. Skipping
 -- many takes long, so a scan gives up after a moment, and `claim_reply` then rolls the claim back.
-CREATE FUNCTION should_skip(_queue queues, _scan_began timestamptz, _ids bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION should_skip(_queue queues, _scan_began timestamptz, _ids bigint[]) RETURNS boolean
+LANGUAGE plpgsql AS $$
 BEGIN
     RETURN clock() < _scan_began + interval '50 ms' AND have_pending_actions(_queue, _ids);
 END $$;
@@ -130,8 +138,8 @@ BEGIN
     WITH started AS (
         UPDATE tasks
         SET status = 'running', level = NULL, position = NULL, timer_at = NULL, settled_lease = NULL, started_at = _now,
-            lease = _claim.lease, lease_ms = _claim.lease_ms, lease_until = _now + millis(_claim.lease_ms), worker = _claim.worker,
-            is_resumption = _claim.is_for_resumptions
+            lease = _claim.lease, lease_ms = _claim.lease_ms, lease_until = _now + millis(_claim.lease_ms),
+            worker = _claim.worker, is_resumption = _claim.is_for_resumptions
         WHERE id = ANY (_ids)
         RETURNING id, public_id, attempt
     )
@@ -143,7 +151,8 @@ BEGIN
 END $$;
 
 -- Starts the first tasks that no limit of a name or a group concerns. Any number of claims do this at once.
-CREATE FUNCTION start_unrestricted(INOUT _claim claim, _queue queues, _last_level int, _count int) LANGUAGE plpgsql AS $$
+CREATE FUNCTION start_unrestricted(INOUT _claim claim, _queue queues, _last_level int, _count int)
+LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _ids bigint[];
@@ -154,8 +163,10 @@ BEGIN
         SELECT *, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before FROM (
             SELECT id, bytes FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS own, LATERAL (
                 SELECT id, length(payload) AS bytes FROM tasks
-                WHERE queue = _queue.id AND NOT has_group AND level BETWEEN own AND least(own + levels_per_scan(_queue) - 1, _last_level)
-                  AND position >= min_position(_queue, own) AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
+                WHERE queue = _queue.id AND NOT has_group
+                  AND level BETWEEN own AND least(own + levels_per_scan(_queue) - 1, _last_level)
+                  AND position >= min_position(_queue, own)
+                  AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
                   AND NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY[id]))
                 ORDER BY level, position FOR NO KEY UPDATE SKIP LOCKED) AS of_levels
             -- Start nothing if a pause, a limit or a cooldown has changed since this claim read the queue.
@@ -167,13 +178,16 @@ BEGIN
 END $$;
 
 -- Counts starts towards the rates of a name and a group. Returns when the group may start the next task.
-CREATE FUNCTION use_rates(_queue queues, _limits limits, _group text, _starts bigint) RETURNS timestamptz LANGUAGE plpgsql AS $$
+CREATE FUNCTION use_rates(_queue queues, _limits limits, _group text, _starts bigint) RETURNS timestamptz
+LANGUAGE plpgsql AS $$
 DECLARE
     _gate gate;
 BEGIN
     IF _limits.rate IS NOT NULL THEN
         _gate := name_gate(_queue, _limits);
-        UPDATE limits SET rate_used_at = clock(), rate_used_to = rate_used_after(_gate, _starts), rate_interval = micros_per_start(_gate.rate)
+        UPDATE limits
+        SET rate_used_at = clock(), rate_used_to = rate_used_after(_gate, _starts),
+            rate_interval = micros_per_start(_gate.rate)
         WHERE queue = _limits.queue AND name = _limits.name;
     END IF;
     IF _group = '' THEN
@@ -187,19 +201,22 @@ BEGIN
     VALUES (_limits.queue, _group, group_scope(_queue, _limits.name), clock(), rate_used_after(_gate, _starts),
             micros_per_start(_gate.rate))
     ON CONFLICT (queue, group_name, scope) DO UPDATE
-    SET rate_used_at = excluded.rate_used_at, rate_used_to = excluded.rate_used_to, rate_interval = excluded.rate_interval;
+    SET rate_used_at = excluded.rate_used_at,
+        rate_used_to = excluded.rate_used_to, rate_interval = excluded.rate_interval;
     RETURN (group_gate(_queue, _limits, _group)).start_at;
 END $$;
 
 -- Counts tasks towards their rates, and moves their groups to the back. A worker keeps the turn if it lacks tasks for
 -- its batch.
-CREATE FUNCTION count_starts(_claim claim, _queue queues, _started candidate[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
+CREATE FUNCTION count_starts(_claim claim, _queue queues, _started candidate[]) RETURNS void
+LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _now timestamptz := clock();
     _own record;
     _start_at timestamptz;
 BEGIN
-    FOR _own IN SELECT name, group_name, level, count(*) AS starts, min(batch_capacity) - count(*) AS batch_left, bool_or(has_rate) AS has_rate,
+    FOR _own IN SELECT name, group_name, level, count(*) AS starts,
+                       min(batch_capacity) - count(*) AS batch_left, bool_or(has_rate) AS has_rate,
                        max(position) AS last_position
                 FROM unnest(_started) WITH ORDINALITY GROUP BY name, group_name, level ORDER BY max(ordinality)
     LOOP
@@ -209,18 +226,24 @@ BEGIN
             _start_at := _now;
         END IF;
         CONTINUE WHEN _own.group_name = '';
-        DELETE FROM turns WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _own.group_name, _own.name, _own.level)
+        DELETE FROM turns
+        WHERE (queue, generation, group_name, name, level)
+            = (_queue.id, _queue.generation, _own.group_name, _own.name, _own.level)
           AND queued <= _own.starts;
         CONTINUE WHEN FOUND;
         UPDATE turns
-        SET queued = queued - _own.starts, start_at = _start_at, position = nextval('numbers'), batch_left = _own.batch_left,
-            min_position = _own.last_position, batch_worker = CASE WHEN _own.batch_left > 0 AND _start_at <= clock() THEN _claim.worker END
-        WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _own.group_name, _own.name, _own.level);
+        SET queued = queued - _own.starts, start_at = _start_at,
+            position = nextval('numbers'), batch_left = _own.batch_left,
+            min_position = _own.last_position,
+            batch_worker = CASE WHEN _own.batch_left > 0 AND _start_at <= clock() THEN _claim.worker END
+        WHERE (queue, generation, group_name, name, level)
+            = (_queue.id, _queue.generation, _own.group_name, _own.name, _own.level);
     END LOOP;
 END $$;
 
 -- Starts up to `_count` candidates, as far as the limits permit them together. Ends those whose time to live is over.
-CREATE FUNCTION start_candidates(INOUT _claim claim, _queue queues, _candidates candidate[], _count int) LANGUAGE plpgsql AS $$
+CREATE FUNCTION start_candidates(INOUT _claim claim, _queue queues, _candidates candidate[], _count int)
+LANGUAGE plpgsql AS $$
 DECLARE
     _next candidate;
     _task record;
@@ -259,7 +282,9 @@ BEGIN
         -- Each pass has a subtransaction, so it counts as several skips.
         _claim.skips_left := _claim.skips_left - greatest(cardinality(_expired), 8);
         -- This does not use the turn of a group, unless so many have ended that others would wait.
-        IF NOT do_chores(_queue, chore_for_each('promote', _expired)) OR _claim.skips_left <= 0 OR clock_timestamp() > chore_deadline() THEN
+        IF NOT do_chores(_queue, chore_for_each('promote', _expired))
+           OR _claim.skips_left <= 0 OR clock_timestamp() > chore_deadline()
+        THEN
             PERFORM move_to_back(_queue, _last_expired.name, _last_expired.group_name, _last_expired.level);
             _claim.skips_left := 0;
         END IF;
@@ -270,22 +295,27 @@ BEGIN
 END $$;
 
 -- Merges the first tasks of each name that may start, so that the backlog of another name costs nothing.
-CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
+CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int, _count int) RETURNS candidate[]
+LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
 BEGIN
     RETURN ARRAY(
-        SELECT (task.id, limits.name, '', task.level, capacity, NULL, NULL, limits.rate IS NOT NULL, task.position)::candidate
-        FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits, capacity_of_name(_claim, limits) AS capacity, LATERAL (
+        SELECT (task.id, limits.name, '', task.level, capacity, NULL, NULL,
+                limits.rate IS NOT NULL, task.position)::candidate
+        FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits,
+             capacity_of_name(_claim, limits) AS capacity, LATERAL (
             SELECT id, level, position FROM ungrouped(_queue, own.level, own.name)
-            WHERE NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY[id])) LIMIT least(_count, capacity)) AS task
+            WHERE NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY[id]))
+            LIMIT least(_count, capacity)) AS task
         WHERE own.level <= _last_level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY task.level, task.position LIMIT _count);
 END $$;
 
 -- Returns the turn of a batch that the worker can continue, or else the next turns of groups with a free permit. Few
 -- groups are skipped, because each one without a permit has a running task.
-CREATE FUNCTION next_turns(_claim claim, _queue queues, _level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
+CREATE FUNCTION next_turns(_claim claim, _queue queues, _level int, _count int) RETURNS candidate[]
+LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _turns candidate[];
@@ -296,7 +326,8 @@ BEGIN
         FROM (SELECT * FROM turns_of(_queue) WHERE batch_worker = _claim.worker ORDER BY batch_worker) AS turn,
              limits_of(_queue.id, turn.name) AS limits, capacity_of_name(_claim, limits) AS name_capacity,
              group_gate(_queue, limits, turn.group_name) AS of_group
-        WHERE turn.level = _level AND turn.name <> ALL (skipped_names(_claim)) AND least(name_capacity, of_group.capacity, 1) > 0
+        WHERE turn.level = _level AND turn.name <> ALL (skipped_names(_claim))
+          AND least(name_capacity, of_group.capacity, 1) > 0
         LIMIT 1);
     IF _turns <> '{}' THEN
         RETURN _turns;
@@ -305,15 +336,20 @@ BEGIN
     RETURN ARRAY(
         SELECT (NULL, own.name, turn.group_name, _level, name_capacity, turn.capacity, limits.declared ->> 'batch_size',
                 coalesce(limits.rate, turn.rate) IS NOT NULL, turn.min_position)::candidate
-        FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits, capacity_of_name(_claim, limits) AS name_capacity, LATERAL (
+        FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits,
+             capacity_of_name(_claim, limits) AS name_capacity, LATERAL (
             SELECT turn.*, of_group.capacity, of_group.rate
-            FROM rotation(_queue, _level, own.name, _now) AS turn, group_gate(_queue, limits, turn.group_name) AS of_group
+            FROM rotation(_queue, _level, own.name, _now) AS turn,
+                 group_gate(_queue, limits, turn.group_name) AS of_group
             WHERE of_group.has_permit
               AND NOT (_claim.has_requests_left AND should_skip(_queue, _now, ARRAY(
-                  SELECT id FROM queued_in_lane(_queue.id, turn.group_name, own.name, _level, turn.min_position) LIMIT _count)))
+                  SELECT id FROM queued_in_lane(_queue.id, turn.group_name, own.name, _level, turn.min_position)
+                  LIMIT _count)))
               -- The group's limit may have opened after the claim skipped its higher-priority tasks; those go first.
-              AND (of_group.capacity = 0 OR (SELECT true FROM turns_of(_queue)
-                                             WHERE group_name = turn.group_name AND name = own.name AND level < _level LIMIT 1) IS NULL)
+              AND (of_group.capacity = 0
+                   OR (SELECT true FROM turns_of(_queue)
+                       WHERE group_name = turn.group_name AND name = own.name AND level < _level
+                       LIMIT 1) IS NULL)
             LIMIT least(_count, name_capacity)) AS turn
         WHERE own.level = _level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY turn.start_at, turn.position LIMIT _count);
@@ -344,7 +380,8 @@ BEGIN
     -- The tasks are interleaved (a1 b1 a2 b2), but batches stay together (a1 a2 b1 b2).
     _share := CASE WHEN _has_batches THEN 1 ELSE (_count - 1) / cardinality(_turns) + 1 END;
     _claim := start_candidates(_claim, _queue, ARRAY(
-        SELECT (task.id, name, group_name, level, name_capacity, group_capacity, batch_capacity, has_rate, task.position)::candidate
+        SELECT (task.id, name, group_name, level,
+                name_capacity, group_capacity, batch_capacity, has_rate, task.position)::candidate
         FROM unnest(_turns) WITH ORDINALITY AS turn, LATERAL (
             SELECT *, row_number() OVER () AS round FROM (
                 SELECT id, position FROM queued_in_lane(_queue.id, turn.group_name, turn.name, _level, turn.position)
@@ -355,17 +392,20 @@ BEGIN
     -- A group would keep its turn forever if its tasks were set aside, or deleted by hand.
     IF _claim.slots = _slots THEN
         FOREACH _turn IN ARRAY _turns LOOP
-            CONTINUE WHEN EXISTS (SELECT FROM queued_in_lane(_queue.id, _turn.group_name, _turn.name, _level, _turn.position)
-                                  WHERE NOT is_set_aside(_queue, id));
+            CONTINUE WHEN EXISTS (
+                SELECT FROM queued_in_lane(_queue.id, _turn.group_name, _turn.name, _level, _turn.position)
+                WHERE NOT is_set_aside(_queue, id));
             UPDATE turns SET start_at = clock() + interval '1 s'
-            WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level);
+            WHERE (queue, generation, group_name, name, level)
+                = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level);
             _claim.skips_left := _claim.skips_left - FOUND::int;
         END LOOP;
     END IF;
 END $$;
 
 -- Starts up to `_count` tasks: those of the groups at a level, or those without a group up to that level.
-CREATE FUNCTION start_some(INOUT _claim claim, _queue queues, _level int, _count int, _of_groups boolean) LANGUAGE plpgsql AS $$
+CREATE FUNCTION start_some(INOUT _claim claim, _queue queues, _level int, _count int, _of_groups boolean)
+LANGUAGE plpgsql AS $$
 DECLARE
     _slots_to_leave int := _claim.slots - _count;
     _before int;
@@ -400,7 +440,8 @@ BEGIN
     _wants_more := _claim.slots = _slots / 2;
     IF _claim.slots < _slots THEN
         UPDATE claim_states
-        SET groups_second = CASE WHEN _groups_first THEN groups_second || _level ELSE array_remove(groups_second, _level) END
+        SET groups_second = CASE WHEN _groups_first THEN groups_second || _level
+                                 ELSE array_remove(groups_second, _level) END
         WHERE queue = _queue.id;
     END IF;
 
@@ -414,11 +455,13 @@ BEGIN
     END IF;
 END $$;
 
-CREATE FUNCTION has_ungrouped(_queue queues, _last_level int DEFAULT last_level()) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION has_ungrouped(_queue queues, _last_level int DEFAULT last_level()) RETURNS boolean
+LANGUAGE plpgsql AS $$
 BEGIN
     RETURN EXISTS (SELECT FROM generate_series(front_level(), _last_level, levels_per_scan(_queue)) AS own, LATERAL (
         SELECT FROM tasks
-        WHERE queue = _queue.id AND NOT has_group AND level BETWEEN own AND least(own + levels_per_scan(_queue) - 1, _last_level)
+        WHERE queue = _queue.id AND NOT has_group
+          AND level BETWEEN own AND least(own + levels_per_scan(_queue) - 1, _last_level)
           AND position >= min_position(_queue, own) ORDER BY level, position LIMIT 1) AS first);
 END $$;
 
@@ -441,18 +484,24 @@ END $$;
 
 -- Returns when the rates and cooldowns let the queued tasks of each name start. Leaves out tasks that wait for a
 -- concurrency permit.
-CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _start_at timestamptz) LANGUAGE plpgsql STABLE AS $$
+CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _start_at timestamptz)
+LANGUAGE plpgsql STABLE AS $$
 BEGIN
     IF NOT has_ungrouped(_queue) AND NOT has_turns(_queue) THEN
         RETURN;
     END IF;
     RETURN QUERY
     SELECT own.name, gate.start_at
-    FROM (SELECT DISTINCT name FROM ungrouped_lanes(_queue)) AS own, name_gate(_queue, limits_of(_queue.id, own.name)) AS gate WHERE gate.has_permit
+    FROM (SELECT DISTINCT name FROM ungrouped_lanes(_queue)) AS own,
+         name_gate(_queue, limits_of(_queue.id, own.name)) AS gate
+    WHERE gate.has_permit
     UNION ALL
     SELECT own.name, greatest(gate.start_at, turn.start_at)
-    FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(_queue, limits) AS gate, LATERAL (
-        SELECT turn.start_at FROM rotation(_queue, own.level, own.name, 'infinity') AS turn, group_gate(_queue, limits, turn.group_name) AS of_group
+    FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits,
+         name_gate(_queue, limits) AS gate, LATERAL (
+        SELECT turn.start_at
+        FROM rotation(_queue, own.level, own.name, 'infinity') AS turn,
+             group_gate(_queue, limits, turn.group_name) AS of_group
         WHERE of_group.has_permit LIMIT 1) AS turn
     WHERE gate.has_permit;
 END $$;

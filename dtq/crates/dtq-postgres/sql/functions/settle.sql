@@ -25,7 +25,8 @@ CREATE FUNCTION follow_up(_task tasks, _settlement settlement) RETURNS status LA
 DECLARE
     _outcome text := _settlement.outcome;
     _due_at timestamptz := clock() + millis(coalesce(_settlement.delay_ms, 0));
-    _failure jsonb := CASE WHEN _settlement.kind IS NOT NULL THEN failure_of(_task, _settlement.kind, _settlement.message) END;
+    _failure jsonb := CASE WHEN _settlement.kind IS NOT NULL
+                           THEN failure_of(_task, _settlement.kind, _settlement.message) END;
     _successor tasks := successor_of(_task, _would_run_again => _outcome <> 'failed');
 BEGIN
     IF _outcome = 'rate_limited' THEN
@@ -54,7 +55,8 @@ BEGIN
     -- all priorities. With one, it goes to the front of its lane, unless it is a started workflow, which returns as a
     -- resumption.
     IF _outcome <> 'rate_limited' THEN
-        RETURN delay(_task, CASE _outcome WHEN 'retry' THEN 'retrying' ELSE 'delayed'::status END, _due_at, 'retry_scheduled');
+        RETURN delay(_task, CASE _outcome WHEN 'retry' THEN 'retrying' ELSE 'delayed'::status END,
+                     _due_at, 'retry_scheduled');
     END IF;
     -- It keeps `waiting_since`, so that the queue shows its true age.
     _task.is_reclaimed := false;
@@ -62,7 +64,9 @@ BEGIN
         RETURN set_status(_task, 'queued', 'released', _level => front_level());
     END IF;
     -- A negative position is before all tasks that have not started.
-    RETURN set_status(_task, 'queued', 'released', _position => CASE WHEN NOT _task.workflow_started THEN nextval('numbers') - (1::bigint << 62) END);
+    RETURN set_status(_task, 'queued', 'released',
+                      _position => CASE WHEN NOT _task.workflow_started
+                                        THEN nextval('numbers') - (1::bigint << 62) END);
 END $$;
 
 -- Lets a task succeed if its attempt has committed a completion. Call this after `try_lock_lease`, before a lease ends
@@ -75,14 +79,16 @@ BEGIN
     END IF;
     _task.settled_lease := _task.lease;
     _task.settled_as := 'completed';
-    PERFORM finish(_task, 'succeeded'), note_free_permits(read_queue(_task.queue), jsonb_build_array(jsonb_build_object('id', _task.public_id)));
+    PERFORM finish(_task, 'succeeded'),
+            note_free_permits(read_queue(_task.queue), jsonb_build_array(jsonb_build_object('id', _task.public_id)));
     RETURN true;
 END $$;
 
 -- Returns true if a completion has ended this lease. The function of the task may still be running.
 CREATE FUNCTION was_completed(_public_id text, _lease bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM tasks WHERE id = id_of(_public_id) AND (settled_lease, settled_as) = (_lease, 'completed'));
+    RETURN EXISTS (SELECT FROM tasks
+                   WHERE id = id_of(_public_id) AND (settled_lease, settled_as) = (_lease, 'completed'));
 END $$;
 
 -- Returns the status of the task, or NULL if the lease is stale.
@@ -128,7 +134,8 @@ END $$;
 
 -- Returns true if the end of a task can affect other tasks, through a key, an order or a step. It then needs the
 -- queue's lock.
-CREATE FUNCTION concerns_others(_has_key_or_order boolean, _is_step boolean, _is_shared boolean) RETURNS boolean IMMUTABLE
+CREATE FUNCTION concerns_others(_has_key_or_order boolean, _is_step boolean, _is_shared boolean)
+RETURNS boolean IMMUTABLE
 RETURN _has_key_or_order OR _is_step OR _is_shared;
 
 -- Does what `finish` does for many successes at once. Skips locked tasks, shared and kept steps, and without the
@@ -143,14 +150,18 @@ DECLARE
 BEGIN
     WITH finished AS (
         UPDATE tasks
-        SET status = 'succeeded', result = _results[ordinality], finished_at = _now, delete_at = _now + millis(retention_ms),
-            settled_lease = tasks.lease, settled_as = 'succeeded', lease = NULL, lease_until = NULL, failing_since = NULL,
+        SET status = 'succeeded', result = _results[ordinality],
+            finished_at = _now, delete_at = _now + millis(retention_ms),
+            settled_lease = tasks.lease, settled_as = 'succeeded',
+            lease = NULL, lease_until = NULL, failing_since = NULL,
             prunable_bytes = CASE WHEN requeues = 0 AND retention_ms > 0
-                                  THEN prunable_size(coalesce(idempotency_key, unique_key) IS NOT NULL, payload, _results[ordinality]) END
+                                  THEN prunable_size(coalesce(idempotency_key, unique_key) IS NOT NULL,
+                                                     payload, _results[ordinality]) END
         FROM jsonb_populate_recordset(NULL::settlement, _settlements) WITH ORDINALITY AS own, LATERAL (
             SELECT ctid FROM tasks
             WHERE id = id_of(own.id) AND (public_id, lease, attempt) = (own.id, own.lease, own.attempt)
-              AND (_has_lock OR NOT concerns_others(has_key_or_order(idempotency_key, unique_key, ordering), is_step, is_shared))
+              AND (_has_lock
+                   OR NOT concerns_others(has_key_or_order(idempotency_key, unique_key, ordering), is_step, is_shared))
               AND NOT (is_shared OR is_step AND requeues > 0)
             FOR UPDATE SKIP LOCKED) AS locked
         WHERE own.outcome = 'succeeded' AND tasks.ctid = locked.ctid
@@ -158,7 +169,8 @@ BEGIN
                   has_key_or_order(idempotency_key, unique_key, ordering)
     ), recorded AS (
         INSERT INTO changes (queue, at, event, was, became, prunable_bytes, subjects, attempts)
-        SELECT _queue, _now, 'succeeded', 'running', 'succeeded', sum(prunable_bytes), array_agg(public_id), array_agg(attempt)
+        SELECT _queue, _now, 'succeeded', 'running', 'succeeded',
+               sum(prunable_bytes), array_agg(public_id), array_agg(attempt)
         FROM finished HAVING count(*) > 0
     )
     SELECT array_agg(ordinality), array_agg(id) FILTER (WHERE has_key_or_order), array_agg(id) FILTER (WHERE is_step)
@@ -220,7 +232,8 @@ BEGIN
     RETURN to_json(_statuses);
 END $$;
 
-CREATE FUNCTION reason_of_loss(_worker text) RETURNS text STABLE RETURN format('worker %s died or was paused longer than its lease', _worker);
+CREATE FUNCTION reason_of_loss(_worker text) RETURNS text STABLE
+RETURN format('worker %s died or was paused longer than its lease', _worker);
 
 CREATE FUNCTION end_lost_attempt(_task tasks) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
@@ -278,7 +291,8 @@ BEGIN
         SELECT * FROM running_tasks(_queue) WHERE lease_until <= _now AND NOT is_set_aside(_queue, id)
         ORDER BY lease_until, id LIMIT batch_size()) AS lost;
     PERFORM do_chores(_queue, chore_for_each('reclaim', _ids));
-    RETURN ARRAY(SELECT json_build_object('id', public_id, 'name', name, 'attempt', own.attempt, 'reason', reason_of_loss(worker),
-                                          'metadata', metadata, 'status', status)
-                 FROM unnest(_ids, _attempts) AS own (id, attempt), task_with_id(own.id) WHERE status NOT IN ('running', 'succeeded'));
+    RETURN ARRAY(SELECT json_build_object('id', public_id, 'name', name, 'attempt', own.attempt,
+                                          'reason', reason_of_loss(worker), 'metadata', metadata, 'status', status)
+                 FROM unnest(_ids, _attempts) AS own (id, attempt), task_with_id(own.id)
+                 WHERE status NOT IN ('running', 'succeeded'));
 END $$;

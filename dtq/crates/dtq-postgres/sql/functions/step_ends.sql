@@ -9,7 +9,8 @@ BEGIN
     SELECT * INTO _parent FROM parents WHERE task = _task;
 END $$;
 
-CREATE FUNCTION has_steps(_workflow bigint) RETURNS boolean STABLE RETURN EXISTS (SELECT FROM steps WHERE workflow = _workflow);
+CREATE FUNCTION has_steps(_workflow bigint) RETURNS boolean STABLE
+RETURN EXISTS (SELECT FROM steps WHERE workflow = _workflow);
 
 CREATE FUNCTION end_value(_status status, _result bytea, _failures jsonb[]) RETURNS text STABLE
 RETURN CASE _status WHEN 'succeeded' THEN coalesce(convert_from(_result, 'UTF8'), 'null')
@@ -29,7 +30,8 @@ BEGIN
         WHEN _status = 'succeeded' THEN NULL
         WHEN has_committed(_task) THEN 'committed'
         WHEN NOT was_claimed(_task) THEN 'never_started'
-        WHEN _task.workflow THEN CASE WHEN (workflow_of(_task.id)).is_forced OR may_owe_cleanups(_task, _error) THEN 'in_doubt' END
+        WHEN _task.workflow THEN
+            CASE WHEN (workflow_of(_task.id)).is_forced OR may_owe_cleanups(_task, _error) THEN 'in_doubt' END
         WHEN NOT _cancels_itself AND _error IS DISTINCT FROM 'permanent' THEN 'in_doubt'
     END;
 END $$;
@@ -44,7 +46,8 @@ BEGIN
         SELECT (step).workflow, (step).workflow_queue, array_agg(DISTINCT (step).number) AS numbers,
                bool_or((step).is_pivot AND (status = 'succeeded' OR stage = 'committed')) AS commits,
                array_agg(format('{"step":{"number":%s,"part":%s,"task":%s,"shared":%s,%s"status":"%s","value":%s}}',
-                                (step).number, coalesce((step).part::text, 'null'), coalesce(to_json(task), 'null'), (step).is_shared::text,
+                                (step).number, coalesce((step).part::text, 'null'), coalesce(to_json(task), 'null'),
+                                (step).is_shared::text,
                                 '"stage":"' || stage || '",', status, value) ORDER BY ordinality) AS entries
         FROM unnest(_ends) WITH ORDINALITY GROUP BY 1, 2
     LOOP
@@ -68,11 +71,13 @@ DECLARE
     _steps steps[];
 BEGIN
     -- Each step gets a copy of the result, so those of all workflows together could exceed the size of an array.
-    FOR _steps IN WITH ended AS (DELETE FROM steps WHERE task = ANY (_ids) RETURNING workflow, task, position, steps AS step)
-                  SELECT array_agg(step ORDER BY array_position(_ids, task), position) FROM ended GROUP BY workflow
+    FOR _steps IN
+        WITH ended AS (DELETE FROM steps WHERE task = ANY (_ids) RETURNING workflow, task, position, steps AS step)
+        SELECT array_agg(step ORDER BY array_position(_ids, task), position) FROM ended GROUP BY workflow
     LOOP
-        PERFORM record_ends(ARRAY(SELECT (step, public_id, status, _stage, end_value(status, result, failures))::step_end
-                                  FROM unnest(_steps) AS step, task_with_id(step.task)));
+        PERFORM record_ends(ARRAY(
+            SELECT (step, public_id, status, _stage, end_value(status, result, failures))::step_end
+            FROM unnest(_steps) AS step, task_with_id(step.task)));
     END LOOP;
 END $$;
 
@@ -84,13 +89,14 @@ DECLARE
 BEGIN
     WITH checked AS (
         -- The pause is the step's age, between `KeptStep::MIN_PAUSE` and `KeptStep::MAX_PAUSE`.
-        UPDATE parents SET check_at = _now + least(greatest(_now - (SELECT finished_at FROM tasks WHERE id = task), '5 s'), '1 hour')
-        WHERE task = ANY (ARRAY(SELECT task FROM parents WHERE queue = _queue AND check_at <= _now ORDER BY check_at LIMIT batch_size()
-                                FOR NO KEY UPDATE SKIP LOCKED))
+        UPDATE parents
+        SET check_at = _now + least(greatest(_now - (SELECT finished_at FROM tasks WHERE id = task), '5 s'), '1 hour')
+        WHERE task = ANY (ARRAY(SELECT task FROM parents WHERE queue = _queue AND check_at <= _now
+                                ORDER BY check_at LIMIT batch_size() FOR NO KEY UPDATE SKIP LOCKED))
         RETURNING task, workflow, number
     )
-    SELECT coalesce(json_agg(json_build_object('id', public_id, 'finished_at', to_millis(finished_at), 'workflow', checked.workflow,
-                                               'number', number)), '[]')
+    SELECT coalesce(json_agg(json_build_object('id', public_id, 'finished_at', to_millis(finished_at),
+                                               'workflow', checked.workflow, 'number', number)), '[]')
     INTO _due FROM checked, task_with_id(task) WHERE finished_at IS NOT NULL;
     RETURN _due;
 END $$;
@@ -98,6 +104,8 @@ END $$;
 CREATE FUNCTION delete_kept_steps(_queue queues, _steps jsonb) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM delete_records(_queue.id, ARRAY(
-        SELECT task.id FROM jsonb_to_recordset(_steps) AS step (id text, finished_at bigint), task_with_id(id_of(step.id)) AS task
-        WHERE task.queue = _queue.id AND to_millis(task.finished_at) = step.finished_at AND (parent_of(task.id)).check_at IS NOT NULL));
+        SELECT task.id
+        FROM jsonb_to_recordset(_steps) AS step (id text, finished_at bigint), task_with_id(id_of(step.id)) AS task
+        WHERE task.queue = _queue.id AND to_millis(task.finished_at) = step.finished_at
+          AND (parent_of(task.id)).check_at IS NOT NULL));
 END $$;

@@ -13,7 +13,8 @@ END $$;
 
 -- Returns the first suspect that the worker can run and the limits permit, or else when a rate or a cooldown lets one
 -- start. Examines a batch of them. If none may start, the next claim continues after those.
-CREATE FUNCTION next_suspect(_claim claim, _queue queues, OUT _found candidate[], OUT _start_at timestamptz) LANGUAGE plpgsql AS $$
+CREATE FUNCTION next_suspect(_claim claim, _queue queues, OUT _found candidate[], OUT _start_at timestamptz)
+LANGUAGE plpgsql AS $$
 DECLARE
     _after bigint := (SELECT suspects_after FROM claim_states WHERE queue = _claim.queue);
     _task record;
@@ -22,7 +23,8 @@ DECLARE
     _of_group gate;
 BEGIN
     _found := '{}';
-    FOR _task IN SELECT id, name, group_name, position FROM suspects(_queue) WHERE position > _after ORDER BY position LIMIT batch_size()
+    FOR _task IN SELECT id, name, group_name, position FROM suspects(_queue)
+                 WHERE position > _after ORDER BY position LIMIT batch_size()
     LOOP
         _examined := _examined + 1;
         _after := _task.position;
@@ -39,7 +41,8 @@ BEGIN
             _start_at := least(_start_at, greatest(_of_name.start_at, _of_group.start_at));
         ELSE
             -- Both capacities are 1. `has_rate` is true, so that `count_starts` looks the rates up.
-            _found := ARRAY[(_task.id, _task.name, _task.group_name, suspect_level(), 1, 1, NULL, true, _task.position)::candidate];
+            _found := ARRAY[(_task.id, _task.name, _task.group_name, suspect_level(),
+                             1, 1, NULL, true, _task.position)::candidate];
             EXIT;
         END IF;
     END LOOP;

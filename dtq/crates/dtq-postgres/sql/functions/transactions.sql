@@ -26,16 +26,20 @@ CREATE FUNCTION refusal_of_depth(_queue queues, _calls jsonb) RETURNS jsonb LANG
 DECLARE
     _depth bigint := depth_of(_queue);
     _new bigint := count(*) FROM jsonb_populate_recordset(NULL::call, _calls) AS call WHERE NOT EXISTS (
-        SELECT FROM owners_of(_queue.id, ARRAY[call.name], call.idempotency_key, call.unique_key, clock()) AS own, task_with_id(own) AS owner
+        SELECT FROM owners_of(_queue.id, ARRAY[call.name], call.idempotency_key, call.unique_key, clock()) AS own,
+                    task_with_id(own) AS owner
         WHERE call.ordering IS DISTINCT FROM 'merge' OR owner.idempotency_key = call.idempotency_key
            OR owner.status <> 'running' AND NOT owner.workflow_started);
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
         -- Each request has used a number, so the sequence often shows that counting them is needless.
-        _depth := _depth + CASE WHEN _depth + _new + pg_sequence_last_value('numbers') - (SELECT position FROM committed_requests(_queue) LIMIT 1)
-                                     > _queue.max_depth THEN pending_calls(_queue) ELSE 0 END;
+        _depth := _depth + CASE
+            WHEN _depth + _new + pg_sequence_last_value('numbers')
+                 - (SELECT position FROM committed_requests(_queue) LIMIT 1) > _queue.max_depth
+            THEN pending_calls(_queue) ELSE 0 END;
     END IF;
-    RETURN CASE WHEN _new > 0 AND _depth + _new > _queue.max_depth THEN jsonb_build_object('depth', _depth, 'limit', _queue.max_depth) END;
+    RETURN CASE WHEN _new > 0 AND _depth + _new > _queue.max_depth
+                THEN jsonb_build_object('depth', _depth, 'limit', _queue.max_depth) END;
 END $$;
 
 -- Call this after inserting requests. The commit announces their work.
@@ -54,9 +58,11 @@ BEGIN
         RETURN jsonb_build_object('full', _full);
     END IF;
     WITH inserted AS (
-        INSERT INTO requests (number, queue, kind, called_at, task, group_name, idempotency_key, unique_key, body, payload)
+        INSERT INTO requests (number, queue, kind, called_at, task, group_name, idempotency_key, unique_key,
+                              body, payload)
         SELECT number, _queue.name, 'enqueue', _now, public_id_of(_queue.name, (call -> 'priority')::int, _now, number),
-               call ->> 'group_name', call ->> 'idempotency_key', call ->> 'unique_key', call - 'payload', convert_to(call ->> 'payload', 'UTF8')
+               call ->> 'group_name', call ->> 'idempotency_key', call ->> 'unique_key',
+               call - 'payload', convert_to(call ->> 'payload', 'UTF8')
         FROM (SELECT value AS call, nextval('numbers') AS number FROM jsonb_array_elements(_calls)) AS numbered
         RETURNING task
     )
@@ -68,10 +74,14 @@ END $$;
 CREATE FUNCTION differing_calls(_queue queues, _calls jsonb) RETURNS bigint[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT ordinality - 1 FROM jsonb_populate_recordset(NULL::call, _calls) WITH ORDINALITY AS call WHERE call.payload_hash <> coalesce(
-            (SELECT task.payload_hash FROM owner_of(_queue.id, '{idempotency}', call.idempotency_key, call.name) AS own, task_with_id(id_of(own)) AS task),
+        SELECT ordinality - 1 FROM jsonb_populate_recordset(NULL::call, _calls) WITH ORDINALITY AS call
+        WHERE call.payload_hash <> coalesce(
+            (SELECT task.payload_hash
+             FROM owner_of(_queue.id, '{idempotency}', call.idempotency_key, call.name) AS own,
+                  task_with_id(id_of(own)) AS task),
             (SELECT (body -> 'payload_hash')::bigint FROM requests
-             WHERE current_setting('transaction_isolation') <> 'serializable' AND (idempotency_key, kind) = (call.idempotency_key, 'enqueue')
+             WHERE current_setting('transaction_isolation') <> 'serializable'
+               AND (idempotency_key, kind) = (call.idempotency_key, 'enqueue')
                AND queue = _queue.name AND body ->> 'name' = call.name LIMIT 1)));
 END $$;
 
@@ -84,29 +94,37 @@ DECLARE
     _requested pg_catalog.text;
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
-        _pending := count(DISTINCT number) FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key, _signal.group_name))
-                    WHERE kind = 'signal' AND names IS NOT DISTINCT FROM _signal.names;
+        _pending := count(DISTINCT number)
+        FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key, _signal.group_name))
+        WHERE kind = 'signal' AND names IS NOT DISTINCT FROM _signal.names;
     END IF;
     IF _signal.group_name IS NOT NULL THEN
         RETURN jsonb_build_object('signal', 'too_many', 'id', public_id) FROM tasks
-        WHERE queue = (queue_named(_signal.queue)).id AND has_group AND finished_at IS NULL AND group_name = _signal.group_name
+        WHERE queue = (queue_named(_signal.queue)).id AND has_group
+          AND finished_at IS NULL AND group_name = _signal.group_name
           AND name = ANY (_signal.names) AND has_too_many_signals(id, _pending) LIMIT 1;
     END IF;
 
     FOR _pass IN 1..2 LOOP
-        SELECT task.* INTO _task FROM unnest(named_targets((queue_named(_signal.queue)).id, _signal)) AS own, task_with_id(own) AS task;
+        SELECT task.* INTO _task
+        FROM unnest(named_targets((queue_named(_signal.queue)).id, _signal)) AS own, task_with_id(own) AS task;
         IF accepts_signals(_task) THEN
-            RETURN jsonb_build_object('signal', 'too_many', 'id', _task.public_id) WHERE has_too_many_signals(_task.id, _pending);
+            RETURN jsonb_build_object('signal', 'too_many', 'id', _task.public_id)
+            WHERE has_too_many_signals(_task.id, _pending);
         END IF;
         EXIT WHEN _pass = 2;
         SELECT task INTO _requested FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key))
-        WHERE kind = 'enqueue' AND (task = _signal.task OR _signal.unique_key IN (idempotency_key, unique_key) AND body ->> 'name' = ANY (_signal.names));
+        WHERE kind = 'enqueue'
+          AND (task = _signal.task
+               OR _signal.unique_key IN (idempotency_key, unique_key) AND body ->> 'name' = ANY (_signal.names));
         IF FOUND THEN
-            RETURN jsonb_build_object('signal', 'too_many', 'id', _requested) WHERE has_too_many_signals(id_of(_requested), _pending);
+            RETURN jsonb_build_object('signal', 'too_many', 'id', _requested)
+            WHERE has_too_many_signals(id_of(_requested), _pending);
         END IF;
     END LOOP;
     RETURN CASE WHEN _task.id IS NULL THEN '{"signal": "not_found"}'
-                ELSE jsonb_build_object('signal', jsonb_build_object('finished', _task.status), 'id', _task.public_id) END;
+                ELSE jsonb_build_object('signal', jsonb_build_object('finished', _task.status), 'id', _task.public_id)
+           END;
 END $$;
 
 -- Records a cancellation, a change or a signal. Returns NULL, or why a task that it names cannot take it.
@@ -119,9 +137,12 @@ BEGIN
     IF _action.kind = 'signal' THEN
         _action.body := jsonb_strip_nulls(jsonb_build_object('recipient', (named_targets(_queue.id, _action))[1]));
         _refusal := refusal_of_signal(_action);
-    ELSIF _action.task IS NOT NULL AND _queue.id IS NULL AND current_setting('transaction_isolation') = 'read committed' THEN
+    ELSIF _action.task IS NOT NULL AND _queue.id IS NULL
+          AND current_setting('transaction_isolation') = 'read committed'
+    THEN
         -- An invented id must not create a queue.
-        IF NOT EXISTS (SELECT FROM requests WHERE task = _action.task UNION ALL SELECT FROM queues WHERE name = _queue.name) THEN
+        IF NOT EXISTS (SELECT FROM requests WHERE task = _action.task
+                       UNION ALL SELECT FROM queues WHERE name = _queue.name) THEN
             RETURN NULL;
         END IF;
     ELSIF _action.kind = 'change' AND _action.group_name IS NULL THEN
@@ -150,9 +171,10 @@ END $$;
 
 CREATE FUNCTION submit_completion(_queue queues, _lease lease, _result bytea) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO requests (number, queue, kind, called_at, task, lease, payload, group_name, idempotency_key, unique_key, body)
-    SELECT nextval('numbers'), _queue.name, 'complete', clock(), public_id, lease, _result, nullif(group_name, ''), idempotency_key,
-           unique_key, jsonb_build_object('name', name)
+    INSERT INTO requests (number, queue, kind, called_at, task, lease, payload,
+                          group_name, idempotency_key, unique_key, body)
+    SELECT nextval('numbers'), _queue.name, 'complete', clock(), public_id, lease, _result,
+           nullif(group_name, ''), idempotency_key, unique_key, jsonb_build_object('name', name)
     FROM leased_task(_lease) ON CONFLICT DO NOTHING;
     IF NOT FOUND THEN
         PERFORM reject_completion(_lease.id);
@@ -163,7 +185,8 @@ END $$;
 CREATE FUNCTION begin_request(_name text, _test_time bigint DEFAULT NULL, OUT _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     IF current_setting('session_replication_role') = 'replica' THEN
-        PERFORM reject('session_replication_role is replica, which disables the trigger that dtq needs; reset it before this call');
+        PERFORM reject('session_replication_role is replica, which disables the trigger that dtq needs; '
+                       'reset it before this call');
     END IF;
     -- The application may have made all constraints immediate.
     SET CONSTRAINTS commit_request DEFERRED;
@@ -183,7 +206,9 @@ DECLARE
 BEGIN
     IF (_request -> 'version')::int NOT BETWEEN oldest_version() AND installed_version() THEN
         RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
-            'the store has schema version @version@, and this program needs %s; run `store migrate`, or upgrade the program', _request -> 'version');
+            'the store has schema version @version@, and this program needs %s; '
+            'run `store migrate`, or upgrade the program',
+            _request -> 'version');
     ELSIF EXISTS (SELECT FROM identity WHERE id <> _request ->> 'store') THEN
         RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
             'the database %I has a store other than the client''s, whose workers would not see this call; '
@@ -193,7 +218,8 @@ BEGIN
 
     IF _request ? 'calls' THEN
         RETURN submit_calls(_queue, _request -> 'calls') || jsonb_build_object(
-            'differing', CASE WHEN _request @? '$.calls[*].idempotency_key' THEN differing_calls(_queue, _request -> 'calls') ELSE '{}' END);
+            'differing', CASE WHEN _request @? '$.calls[*].idempotency_key'
+                              THEN differing_calls(_queue, _request -> 'calls') ELSE '{}' END);
     ELSIF _request ? 'lease' THEN
         PERFORM submit_completion(_queue, jsonb_populate_record(NULL::lease, _request -> 'lease'), _payload);
         RETURN 'null';
@@ -216,7 +242,9 @@ BEGIN
         -- Default privileges may let others attach this function. The casts of their columns would then run with its
         -- rights.
         RAISE insufficient_privilege USING MESSAGE = 'commit_request works only on dtq''s own table';
-    ELSIF _position IS NULL AND current_query() ~* 'set[[:space:]]+constraints' AND NEW.committed_at IS DISTINCT FROM statement_timestamp() THEN
+    ELSIF _position IS NULL AND current_query() ~* 'set[[:space:]]+constraints'
+          AND NEW.committed_at IS DISTINCT FROM statement_timestamp()
+    THEN
         -- SET CONSTRAINTS fires the trigger early, so this schedules it again. It does so only once, because the query
         -- may also commit.
         SET CONSTRAINTS commit_request DEFERRED;
@@ -227,7 +255,9 @@ BEGIN
         LOCK cleanups IN ROW SHARE MODE;
         _position := set_config('dtq.position', nextval('numbers')::text, true);
     END IF;
-    UPDATE requests SET position = _position, task_position = nextval('numbers'), committed_at = date_bin('1 ms', clock_timestamp(), 'epoch')
+    UPDATE requests
+    SET position = _position, task_position = nextval('numbers'),
+        committed_at = date_bin('1 ms', clock_timestamp(), 'epoch')
     WHERE ctid = NEW.ctid;
 
     IF NEW.kind = 'complete' THEN

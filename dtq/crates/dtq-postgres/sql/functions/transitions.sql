@@ -2,7 +2,8 @@
 --
 -- A caller changes its copy of the row, except for the status and the level, and passes it on.
 
-CREATE FUNCTION resumption_level(_is_cancelled boolean) RETURNS int IMMUTABLE RETURN CASE WHEN _is_cancelled THEN -3 ELSE -2 END;
+CREATE FUNCTION resumption_level(_is_cancelled boolean) RETURNS int IMMUTABLE
+RETURN CASE WHEN _is_cancelled THEN -3 ELSE -2 END;
 
 CREATE FUNCTION was_claimed(_task tasks) RETURNS boolean IMMUTABLE RETURN _task.started_at IS NOT NULL;
 
@@ -13,7 +14,8 @@ CREATE FUNCTION used_attempts(_task tasks) RETURNS bigint IMMUTABLE
 RETURN CASE _task.status WHEN 'retrying' THEN _task.attempt ELSE _task.attempt - 1 END;
 
 -- A reclaimed task does not expire, because it had started in time.
-CREATE FUNCTION has_expired(_task tasks) RETURNS boolean RETURN NOT _task.is_reclaimed AND (_task.expires_at <= clock()) IS TRUE;
+CREATE FUNCTION has_expired(_task tasks) RETURNS boolean
+RETURN NOT _task.is_reclaimed AND (_task.expires_at <= clock()) IS TRUE;
 
 -- Writes what a transition can change. The payload, `has_checkpoint` and the flags of steps and workflows are updated
 -- directly.
@@ -24,15 +26,19 @@ BEGIN
                         THEN timer_of(_task.due_at, _task.expires_at, least(timer_at, clock())) END,
         status = _task.status, attempt = _task.attempt, waiting_since = _task.waiting_since, due_at = _task.due_at,
         expires_at = _task.expires_at, position = _task.position, level = _task.level, priority = _task.priority,
-        lease = _task.lease, lease_until = _task.lease_until, settled_lease = _task.settled_lease, settled_as = _task.settled_as,
+        lease = _task.lease, lease_until = _task.lease_until,
+        settled_lease = _task.settled_lease, settled_as = _task.settled_as,
         finished_at = _task.finished_at, delete_at = _task.delete_at, discarded_at = _task.discarded_at,
         prunable_bytes = _task.prunable_bytes, result = _task.result, cancel_reason = _task.cancel_reason,
         failures = _task.failures, failing_since = _task.failing_since, crashes = _task.crashes,
         requeued_at = _task.requeued_at, earlier_attempts = _task.earlier_attempts, requeues = _task.requeues,
         max_attempts = _task.max_attempts, max_crashes = _task.max_crashes, timeout_ms = _task.timeout_ms,
-        retention_ms = _task.retention_ms, ttl_ms = _task.ttl_ms, dead_letter = _task.dead_letter, workflow = _task.workflow,
-        is_reclaimed = _task.is_reclaimed, is_suspect = _task.is_suspect, group_name = _task.group_name, has_group = _task.group_name <> '',
-        due_is_absolute = _task.due_is_absolute AND (_task.status IN ('delayed', 'retrying') OR _task.status = 'waiting' AND _task.workflow_started),
+        retention_ms = _task.retention_ms, ttl_ms = _task.ttl_ms,
+        dead_letter = _task.dead_letter, workflow = _task.workflow,
+        is_reclaimed = _task.is_reclaimed, is_suspect = _task.is_suspect,
+        group_name = _task.group_name, has_group = _task.group_name <> '',
+        due_is_absolute = _task.due_is_absolute
+            AND (_task.status IN ('delayed', 'retrying') OR _task.status = 'waiting' AND _task.workflow_started),
         metadata = _task.metadata, on_failure = _task.on_failure
     WHERE id = _task.id;
 END $$;
@@ -49,12 +55,14 @@ END $$;
 
 -- Saves a task with a new status, and ends its lease. Also updates the counts and the turns, and writes `_event` unless
 -- it is NULL.
-CREATE FUNCTION set_status(_task tasks, _status status, _event text, _level int DEFAULT NULL, _position bigint DEFAULT NULL)
+CREATE FUNCTION set_status(_task tasks, _status status, _event text,
+                           _level int DEFAULT NULL, _position bigint DEFAULT NULL)
 RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _concerns_task_claims boolean;
 BEGIN
-    PERFORM record_change(_task, _event, CASE WHEN _task.status <= 'running' THEN _task.status END, _status, _task.prunable_bytes);
+    PERFORM record_change(_task, _event,
+                          CASE WHEN _task.status <= 'running' THEN _task.status END, _status, _task.prunable_bytes);
     _task := dequeue(_task);
     _task.status := _status;
     _task.lease := NULL;
@@ -85,15 +93,16 @@ BEGIN
 END $$;
 
 -- By default, the task goes to the end of its priority.
-CREATE FUNCTION make_ready(_task tasks, _event text, _level int DEFAULT NULL, _position bigint DEFAULT NULL) RETURNS status
-LANGUAGE plpgsql AS $$
+CREATE FUNCTION make_ready(_task tasks, _event text, _level int DEFAULT NULL, _position bigint DEFAULT NULL)
+RETURNS status LANGUAGE plpgsql AS $$
 BEGIN
     _task.waiting_since := clock();
     _task.is_reclaimed := _level IS NOT DISTINCT FROM suspect_level();
     RETURN set_status(_task, 'queued', _event, _level, _position);
 END $$;
 
-CREATE FUNCTION delay(_task tasks, _status status, _due_at timestamptz, _event text) RETURNS status LANGUAGE plpgsql AS $$
+CREATE FUNCTION delay(_task tasks, _status status, _due_at timestamptz, _event text) RETURNS status
+LANGUAGE plpgsql AS $$
 BEGIN
     _task.waiting_since := clock();
     _task.is_reclaimed := false;
@@ -117,7 +126,9 @@ DECLARE
     _count int := cardinality(_task.failures);
 BEGIN
     -- Repeated postponements must not displace the other failures.
-    IF _kind IN ('missing_key', 'undecodable') AND _task.failures[_count] ->> 'kind' = _kind AND _task.failures[_count - 1] ->> 'kind' = _kind THEN
+    IF _kind IN ('missing_key', 'undecodable') AND _task.failures[_count] ->> 'kind' = _kind
+       AND _task.failures[_count - 1] ->> 'kind' = _kind
+    THEN
         _task.failures := trim_array(_task.failures, 1);
     END IF;
     _task.failures := last_items(_task.failures || _failure, max_failures());
@@ -179,14 +190,18 @@ CREATE FUNCTION fail(_task tasks, _failure jsonb) RETURNS status LANGUAGE plpgsq
 DECLARE
     -- The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
     _is_abandoned boolean := _task.is_step AND _task.workflow_started AND _task.cancel_reason IS NOT NULL;
-    _becomes_dead_letter boolean := _task.dead_letter OR _is_abandoned OR has_committed(_task) OR may_owe_cleanups(_task, _failure ->> 'kind');
+    _becomes_dead_letter boolean := _task.dead_letter OR _is_abandoned
+        OR has_committed(_task) OR may_owe_cleanups(_task, _failure ->> 'kind');
 BEGIN
-    RETURN finish(add_failure(_task, _failure), CASE WHEN _becomes_dead_letter THEN 'dead_lettered' ELSE 'failed'::status END);
+    RETURN finish(add_failure(_task, _failure),
+                  CASE WHEN _becomes_dead_letter THEN 'dead_lettered' ELSE 'failed'::status END);
 END $$;
 
 CREATE FUNCTION finish_as_superseded(_task tasks, _by text) RETURNS status
 RETURN finish(
-    add_failure(_task, failure_of(_task, 'superseded', 'superseded by task ' || _by) || jsonb_build_object('superseded_by', _by)),
+    add_failure(_task,
+                failure_of(_task, 'superseded', 'superseded by task ' || _by)
+                || jsonb_build_object('superseded_by', _by)),
     'cancelled');
 
 -- Makes a task ready, unless its time to live has ended or it must wait for an earlier task.
@@ -197,7 +212,9 @@ BEGIN
     ELSIF _task.status = 'retrying' THEN
         _task.attempt := least(_task.attempt + 1, max_counter());
         RETURN make_ready(_task, 'retried');
-    ELSIF _task.status = 'delayed' AND _task.ordering IS NOT DISTINCT FROM 'merge' AND NOT _task.workflow_started AND NOT is_first(_task.id) THEN
+    ELSIF _task.status = 'delayed' AND _task.ordering IS NOT DISTINCT FROM 'merge'
+          AND NOT _task.workflow_started AND NOT is_first(_task.id)
+    THEN
         RETURN delay(_task, 'waiting', 'infinity', _event => NULL);
     END IF;
     RETURN make_ready(_task, 'queued');

@@ -35,17 +35,22 @@ DECLARE
     _generation bigint := (read_queue(_task.queue)).generation;
 BEGIN
     DELETE FROM turns
-    WHERE (queue, generation, group_name, name, level) = (_task.queue, _generation, _task.group_name, _task.name, _task.level) AND queued = 1;
+    WHERE (queue, generation, group_name, name, level)
+        = (_task.queue, _generation, _task.group_name, _task.name, _task.level)
+      AND queued = 1;
     IF NOT FOUND THEN
         UPDATE turns SET queued = queued - 1
-        WHERE (queue, generation, group_name, name, level) = (_task.queue, _generation, _task.group_name, _task.name, _task.level);
+        WHERE (queue, generation, group_name, name, level)
+            = (_task.queue, _generation, _task.group_name, _task.name, _task.level);
     END IF;
 END $$;
 
 -- Ends the turn of a group that has started no task.
 CREATE FUNCTION move_to_back(_queue queues, _name text, _group text, _level int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE turns SET start_at = (group_gate(_queue, limits_of(_queue.id, _name), _group)).start_at, position = nextval('numbers'), batch_worker = NULL
+    UPDATE turns
+    SET start_at = (group_gate(_queue, limits_of(_queue.id, _name), _group)).start_at,
+        position = nextval('numbers'), batch_worker = NULL
     WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _group, _name, _level);
 END $$;
 
@@ -55,8 +60,9 @@ DECLARE
     _queue queues := read_queue(_id);
 BEGIN
     UPDATE turns
-    SET start_at = (SELECT CASE WHEN greatest(gate.start_at, turns.start_at) > clock() THEN gate.start_at ELSE turns.start_at END
-                    FROM group_gate(_queue, limits_of(_id, name), _group) AS gate)
+    SET start_at = (
+        SELECT CASE WHEN greatest(gate.start_at, turns.start_at) > clock() THEN gate.start_at ELSE turns.start_at END
+        FROM group_gate(_queue, limits_of(_id, name), _group) AS gate)
     WHERE (queue, generation, group_name) = (_id, _queue.generation, _group);
 END $$;
 
@@ -85,13 +91,16 @@ CREATE FUNCTION rotations(_queue queues) RETURNS TABLE (level int, name text) LA
         SELECT front_level() - 1, '' COLLATE "C"
         UNION ALL
         SELECT next.* FROM found, LATERAL (
-            SELECT level, name FROM turns_of(_queue) WHERE start_at < 'infinity' AND (level, name) > (found.level, found.name)
+            SELECT level, name FROM turns_of(_queue)
+            WHERE start_at < 'infinity' AND (level, name) > (found.level, found.name)
             ORDER BY level, name LIMIT 1) AS next
     )
     SELECT * FROM found WHERE level >= front_level()
 $$;
 
-CREATE FUNCTION rotation(_queue queues, _level int, _name text, _until timestamptz) RETURNS SETOF turns LANGUAGE sql STABLE AS $$
-    SELECT * FROM turns_of(_queue) WHERE (level, name) = (_level, _name) AND start_at < 'infinity' AND start_at <= _until
+CREATE FUNCTION rotation(_queue queues, _level int, _name text, _until timestamptz) RETURNS SETOF turns
+LANGUAGE sql STABLE AS $$
+    SELECT * FROM turns_of(_queue)
+    WHERE (level, name) = (_level, _name) AND start_at < 'infinity' AND start_at <= _until
     ORDER BY start_at, position
 $$;

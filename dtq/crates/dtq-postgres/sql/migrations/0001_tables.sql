@@ -8,14 +8,16 @@
 -- The order matters: the backlog comes before `running`, and the finished statuses after it.
 IF to_regtype('status') IS NULL THEN
     CREATE TYPE status AS ENUM (
-        'delayed', 'retrying', 'waiting', 'queued', 'running', 'succeeded', 'failed', 'cancelled', 'expired', 'dead_lettered'
+        'delayed', 'retrying', 'waiting', 'queued', 'running',
+        'succeeded', 'failed', 'cancelled', 'expired', 'dead_lettered'
     );
 END IF;
 
 -- Unlike the cast to text, this can be used in an index.
 CREATE OR REPLACE FUNCTION status_name(_status status) RETURNS text IMMUTABLE PARALLEL SAFE
 RETURN ('{delayed,retrying,waiting,queued,running,succeeded,failed,cancelled,expired,dead_lettered}'::text[])[
-    array_position('{delayed,retrying,waiting,queued,running,succeeded,failed,cancelled,expired,dead_lettered}', _status)];
+    array_position('{delayed,retrying,waiting,queued,running,succeeded,failed,cancelled,expired,dead_lettered}',
+                   _status)];
 GRANT EXECUTE ON FUNCTION status_name TO PUBLIC;
 
 -- Clients cannot read other values. Unlike a constraint of the table, a domain costs nothing in a statement that leaves
@@ -23,12 +25,16 @@ GRANT EXECUTE ON FUNCTION status_name TO PUBLIC;
 IF to_regtype('priority') IS NULL THEN
     CREATE DOMAIN priority AS int CHECK (VALUE BETWEEN 0 AND 9);
     CREATE DOMAIN counter AS bigint CHECK (VALUE BETWEEN 0 AND 4294967295);
-    CREATE DOMAIN metadata AS jsonb CHECK (jsonb_typeof(VALUE) = 'object' AND NOT VALUE @? 'strict $.* ? (@.type() != "string")');
-    CREATE DOMAIN failures AS jsonb[] CHECK (cardinality(VALUE) = jsonb_array_length(jsonb_path_query_array(to_jsonb(VALUE), 'strict $[*] ? (
+    CREATE DOMAIN metadata AS jsonb CHECK (
+        jsonb_typeof(VALUE) = 'object' AND NOT VALUE @? 'strict $.* ? (@.type() != "string")');
+    CREATE DOMAIN failures AS jsonb[] CHECK (cardinality(VALUE) = jsonb_array_length(jsonb_path_query_array(
+        to_jsonb(VALUE), 'strict $[*] ? (
         @.number % 1 == 0 && @.number >= 0 && @.number <= 4294967295 && @.started_at % 1 == 0 && @.ended_at % 1 == 0
-        && @.kind.type() == "string" && @.message.type() == "string" && (@.worker.type() == "string" || @.worker == null))')));
+        && @.kind.type() == "string" && @.message.type() == "string"
+        && (@.worker.type() == "string" || @.worker == null))')));
     CREATE DOMAIN failure_handler AS jsonb CHECK (VALUE @? 'strict $ ? (
-        @.name.type() == "string" && @.argument.type() == "string" && @.priority >= 0 && @.priority <= 9 && @.max_crashes >= 0
+        @.name.type() == "string" && @.argument.type() == "string" && @.priority >= 0 && @.priority <= 9
+        && @.max_crashes >= 0
         && @.retention_ms >= 0 && @.dead_letter.type() == "boolean" && @.workflow.type() == "boolean"
         && !exists(@.keyvalue() ? ((@.key like_regex "^max_|_ms$") && @.value.type() != "number" && @.value != null))
         && !exists(@.keyvalue() ? (@.value < 0 || @.value % 1 != 0 || @.value > 18446744073709551615
@@ -64,7 +70,8 @@ CREATE TABLE IF NOT EXISTS queues (
     concurrency   bigint GENERATED ALWAYS AS (nullif((declared || overrides) -> 'concurrency', '-1')::bigint) STORED,
     rate          jsonb GENERATED ALWAYS AS (nullif((declared || overrides) -> 'rate', '-1')) STORED,
     revision      bigint NOT NULL DEFAULT 0,  -- increases with each pause, limit and cooldown
-    recheck_after text COLLATE "C",           -- while claims compute `turns.start_at` again: the last group that is done
+    recheck_after text COLLATE "C",           -- while claims compute `turns.start_at` again:
+                                              -- the last group that is done
     set_aside     bigint[],                   -- the items that chores skip, see chores.sql
 
     -- See bounds.sql.
@@ -82,7 +89,8 @@ CREATE TABLE IF NOT EXISTS claim_states (
     rate_used_to   timestamptz,                  -- see gates.sql
     rate_used_at   timestamptz,
     rate_interval  bigint,
-    groups_second  int[] NOT NULL DEFAULT '{}',  -- the levels at which the next claim begins with the tasks without a group
+    groups_second  int[] NOT NULL DEFAULT '{}',  -- the levels at which the next claim begins with the tasks
+                                                 -- without a group
     suspects_after bigint NOT NULL DEFAULT 0     -- the position at which the search for a suspect continues
 ) WITH (fillfactor = 20);
 
@@ -119,7 +127,8 @@ CREATE TABLE IF NOT EXISTS tasks (
     expires_at       timestamptz,
     timer_at         timestamptz,  -- when a claim must promote it, or let it expire
     position         bigint,       -- of a queued task within its level
-    level            int,          -- -3 and -2: resumptions; -1: suspects; 0: before all priorities; 1 to 10: the priorities 9 to 0
+    level            int,          -- -3 and -2: resumptions; -1: suspects; 0: before all priorities; 1 to 10:
+                                   -- the priorities 9 to 0
     priority         priority NOT NULL,
 
     -- While it runs.
@@ -191,23 +200,27 @@ CREATE TABLE IF NOT EXISTS tasks (
 -- A condition on `status_name` lets the view use the index for that status.
 CREATE INDEX IF NOT EXISTS tasks_in_order ON tasks (queue, has_group, level, position)
     WHERE position IS NOT NULL OR status_name(status) = 'queued';
-CREATE INDEX IF NOT EXISTS tasks_by_name ON tasks (queue, group_name, name, level, coalesce(position, 0)) WHERE status = 'queued';
+CREATE INDEX IF NOT EXISTS tasks_by_name ON tasks (queue, group_name, name, level, coalesce(position, 0))
+    WHERE status = 'queued';
 CREATE INDEX IF NOT EXISTS tasks_running_in_groups ON tasks (queue, group_name, coalesce(lease_until, 'infinity'))
     WHERE status = 'running' AND has_group;
-CREATE INDEX IF NOT EXISTS tasks_unfinished_in_groups ON tasks (queue, group_name, (-id), name) WHERE has_group AND finished_at IS NULL;
+CREATE INDEX IF NOT EXISTS tasks_unfinished_in_groups ON tasks (queue, group_name, (-id), name)
+    WHERE has_group AND finished_at IS NULL;
 CREATE INDEX IF NOT EXISTS tasks_by_timer ON tasks (queue, status, timer_at, id)
     WHERE timer_at IS NOT NULL OR status_name(status) = ANY ('{delayed,retrying,waiting}');
 -- 5 is the default priority.
 CREATE INDEX IF NOT EXISTS tasks_urgent ON tasks (queue, due_at, id) WHERE priority > 5 AND status < 'waiting';
 CREATE INDEX IF NOT EXISTS tasks_by_lease ON tasks (queue, lease_until, name) WHERE status_name(status) = 'running';
 CREATE INDEX IF NOT EXISTS tasks_by_deletion ON tasks (queue, status, delete_at, id) WHERE delete_at IS NOT NULL;
-CREATE INDEX IF NOT EXISTS tasks_to_prune ON tasks (queue, coalesce(delete_at, 'infinity')) WHERE prunable_bytes IS NOT NULL;
+CREATE INDEX IF NOT EXISTS tasks_to_prune ON tasks (queue, coalesce(delete_at, 'infinity'))
+    WHERE prunable_bytes IS NOT NULL;
 CREATE INDEX IF NOT EXISTS tasks_failing ON tasks (queue, failing_since) WHERE failing_since IS NOT NULL;
 
 -- These serve searches and the view. `commit_request` explains why the first has the lease.
 CREATE UNIQUE INDEX IF NOT EXISTS tasks_by_public_id ON tasks (public_id, lease);
 CREATE INDEX IF NOT EXISTS tasks_of_name ON tasks (nullif(name, ''), id) WHERE nullif(name, '') IS NOT NULL;
-CREATE INDEX IF NOT EXISTS tasks_of_group ON tasks (nullif(group_name, ''), nullif(name, ''), id) WHERE nullif(group_name, '') IS NOT NULL;
+CREATE INDEX IF NOT EXISTS tasks_of_group ON tasks (nullif(group_name, ''), nullif(name, ''), id)
+    WHERE nullif(group_name, '') IS NOT NULL;
 CREATE INDEX IF NOT EXISTS tasks_of_idempotency_key ON tasks (idempotency_key, id) WHERE idempotency_key IS NOT NULL;
 CREATE INDEX IF NOT EXISTS tasks_of_unique_key ON tasks (unique_key, id) WHERE unique_key IS NOT NULL;
 
@@ -235,10 +248,12 @@ CREATE TABLE IF NOT EXISTS requests (
 ) WITH (autovacuum_vacuum_cost_delay = 0, vacuum_truncate = off);
 CREATE INDEX IF NOT EXISTS requests_in_order ON requests (queue, position, number) WHERE position IS NOT NULL;
 -- With IN, the planner would also read all of this index to find one cancellation.
-CREATE INDEX IF NOT EXISTS requests_to_act ON requests (queue, coalesce(position, 0)) WHERE ARRAY[kind] <@ '{cancel,change}';
+CREATE INDEX IF NOT EXISTS requests_to_act ON requests (queue, coalesce(position, 0))
+    WHERE ARRAY[kind] <@ '{cancel,change}';
 CREATE UNIQUE INDEX IF NOT EXISTS requests_by_task ON requests (task, lease);
 CREATE INDEX IF NOT EXISTS requests_by_group ON requests (group_name, kind) WHERE group_name IS NOT NULL;
-CREATE INDEX IF NOT EXISTS requests_by_idempotency_key ON requests (idempotency_key, kind) WHERE idempotency_key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS requests_by_idempotency_key ON requests (idempotency_key, kind)
+    WHERE idempotency_key IS NOT NULL;
 CREATE INDEX IF NOT EXISTS requests_by_unique_key ON requests (unique_key, kind) WHERE unique_key IS NOT NULL;
 
 -- Maps the id that a transaction got for its call to the task that already owned the key.
@@ -274,13 +289,15 @@ CREATE TABLE IF NOT EXISTS workflows (
     wakes                  bigint NOT NULL DEFAULT 0,
     signals                bigint NOT NULL DEFAULT 0,
     handled_signals        bigint NOT NULL DEFAULT 0,
-    resume_at              timestamptz,  -- its due time; '-infinity' if it is due and cancelled, because a pause does not stop it then
+    resume_at              timestamptz,  -- its due time; '-infinity' if it is due and cancelled,
+                                         -- because a pause does not stop it then
     queue                  int NOT NULL,
     has_unreadable_signals boolean NOT NULL DEFAULT false,
     has_committed          boolean NOT NULL DEFAULT false,  -- see `Milestone`
     is_closed              boolean NOT NULL DEFAULT false,  -- see `AdvanceRequest::closes_after`
     is_forced              boolean NOT NULL DEFAULT false,  -- its cancellation was forced
-    is_interrupted         boolean NOT NULL DEFAULT false,  -- it was cancelled during this attempt, so a retry has no delay
+    is_interrupted         boolean NOT NULL DEFAULT false,  -- it was cancelled during this attempt,
+                                                            -- so a retry has no delay
     waits_for              text                             -- NULL unless it is suspended
 ) WITH (fillfactor = 70);
 CREATE INDEX IF NOT EXISTS workflows_to_resume ON workflows (queue, resume_at, task) WHERE resume_at IS NOT NULL;
@@ -289,7 +306,8 @@ CREATE INDEX IF NOT EXISTS workflows_with_unreadable_signals ON workflows (queue
 CREATE TABLE IF NOT EXISTS history (
     task     bigint,
     at       timestamptz NOT NULL,
-    nonce    bigint NOT NULL DEFAULT random() * 2 ^ 52,  -- tells it from the entry at this position before a replacement or a failover
+    nonce    bigint NOT NULL DEFAULT random() * 2 ^ 52,  -- tells it from the entry at this position
+                                                         -- before a replacement or a failover
     position int CHECK (position > 0),
     entry    text NOT NULL,  -- a `HistoryEntry`, as JSON that only clients read
     PRIMARY KEY (task, position)
@@ -393,7 +411,8 @@ CREATE TABLE IF NOT EXISTS group_states (
     PRIMARY KEY (queue, group_name, scope)
 );
 CREATE INDEX IF NOT EXISTS group_states_by_expiry ON group_states (queue, expires_at) WHERE expires_at IS NOT NULL;
-CREATE INDEX IF NOT EXISTS group_states_in_cooldown ON group_states (queue, cooldown_until) WHERE cooldown_until IS NOT NULL;
+CREATE INDEX IF NOT EXISTS group_states_in_cooldown ON group_states (queue, cooldown_until)
+    WHERE cooldown_until IS NOT NULL;
 
 -- What an operator has set for a group. The limits are by task name, where the empty name stands for all.
 CREATE TABLE IF NOT EXISTS group_overrides (
@@ -420,8 +439,10 @@ CREATE TABLE IF NOT EXISTS turns (
     name         text COLLATE "C",
     PRIMARY KEY (queue, generation, group_name, name, level)
 ) WITH (fillfactor = 70);
-CREATE INDEX IF NOT EXISTS turns_in_order ON turns (queue, generation, level, name, start_at, position) WHERE start_at < 'infinity';
-CREATE INDEX IF NOT EXISTS turns_with_open_batch ON turns (queue, generation, batch_worker) WHERE batch_worker IS NOT NULL;
+CREATE INDEX IF NOT EXISTS turns_in_order ON turns (queue, generation, level, name, start_at, position)
+    WHERE start_at < 'infinity';
+CREATE INDEX IF NOT EXISTS turns_with_open_batch ON turns (queue, generation, batch_worker)
+    WHERE batch_worker IS NOT NULL;
 
 -- Work that is done at most once per key.
 CREATE TABLE IF NOT EXISTS once (

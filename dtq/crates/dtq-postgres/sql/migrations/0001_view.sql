@@ -3,7 +3,8 @@
 
 -- Like `stored_secrets::redact`. Returns NULL for what `jsonb` cannot represent, such as U+0000, so that one task
 -- cannot fail a query.
-CREATE OR REPLACE FUNCTION redacted_json(_stored bytea) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE STRICT SET search_path FROM CURRENT AS $$
+CREATE OR REPLACE FUNCTION redacted_json(_stored bytea) RETURNS jsonb
+LANGUAGE plpgsql IMMUTABLE STRICT SET search_path FROM CURRENT AS $$
 DECLARE
     _field constant pg_catalog.text := '"[$]secret":"[^"]*"';
 BEGIN
@@ -38,9 +39,12 @@ SELECT own.id, own.number, split_part(own.id, ':', 1) AS queue, own.name AS task
                SELECT FROM (
                    SELECT * FROM requests WHERE task = coalesce(other.public_id, own.id)
                    UNION ALL SELECT * FROM requests WHERE group_name = coalesce(other.group_name, own.group_name)
-                   UNION ALL SELECT * FROM requests WHERE idempotency_key = coalesce(other.idempotency_key, own.idempotency_key)
-                   UNION ALL SELECT * FROM requests WHERE unique_key = coalesce(other.unique_key, own.unique_key)) AS request
-               WHERE kind = 'cancel' AND queue = split_part(own.id, ':', 1) AND (coalesce(other.name, own.name) = ANY (names)) IS NOT FALSE
+                   UNION ALL
+                   SELECT * FROM requests WHERE idempotency_key = coalesce(other.idempotency_key, own.idempotency_key)
+                   UNION ALL
+                   SELECT * FROM requests WHERE unique_key = coalesce(other.unique_key, own.unique_key)) AS request
+               WHERE kind = 'cancel' AND queue = split_part(own.id, ':', 1)
+                 AND (coalesce(other.name, own.name) = ANY (names)) IS NOT FALSE
                  -- The requests of the reader's own transaction have no position yet, and an array sorts NULL last.
                  AND ARRAY[position, number] > own.place)) AS cancel_requested,
        nullif(other.public_id, own.id) AS merged_into,
@@ -49,27 +53,38 @@ SELECT own.id, own.number, split_part(own.id, ':', 1) AS queue, own.name AS task
        coalesce(other.started_at, own.started_at) AS started_at,
        coalesce(own.finished_at, other.finished_at) AS finished_at
 FROM (
-    SELECT public_id AS id, id AS number, nullif(name, '') AS name, status_name(status) AS status, nullif(group_name, '') AS group_name,
-           idempotency_key, unique_key, payload, result, metadata::jsonb, priority::int, attempt::bigint, max_attempts::bigint,
+    SELECT public_id AS id, id AS number, nullif(name, '') AS name,
+           status_name(status) AS status, nullif(group_name, '') AS group_name,
+           idempotency_key, unique_key, payload, result, metadata::jsonb,
+           priority::int, attempt::bigint, max_attempts::bigint,
            failures[cardinality(failures)] AS failure, cancel_reason, enqueued_at, due_at, started_at, finished_at,
            ARRAY[id] AS place, NULL::bigint AS other_task, CASE WHEN has_report THEN id END AS reporter,
            lease, coalesce(delete_at > statement_timestamp(), true) AS is_shown
     FROM tasks
     UNION ALL
     SELECT task, coalesce(completed, number), (body ->> 'name') COLLATE "C",
-           CASE WHEN kind = 'complete' THEN 'succeeded' WHEN due_at > statement_timestamp() THEN 'delayed' ELSE 'queued' END,
-           group_name, idempotency_key, unique_key, payload, CASE kind WHEN 'complete' THEN payload END, body -> 'metadata',
-           (body -> 'priority')::int, 1::bigint, (body -> 'max_attempts')::bigint, NULL::jsonb, NULL::text, called_at, due_at, NULL::timestamptz,
-           CASE kind WHEN 'complete' THEN coalesce(committed_at, called_at) END, ARRAY[position, number], completed, completed,
+           CASE WHEN kind = 'complete' THEN 'succeeded'
+                WHEN due_at > statement_timestamp() THEN 'delayed' ELSE 'queued' END,
+           group_name, idempotency_key, unique_key, payload,
+           CASE kind WHEN 'complete' THEN payload END, body -> 'metadata',
+           (body -> 'priority')::int, 1::bigint, (body -> 'max_attempts')::bigint,
+           NULL::jsonb, NULL::text, called_at, due_at, NULL::timestamptz,
+           CASE kind WHEN 'complete' THEN coalesce(committed_at, called_at) END,
+           ARRAY[position, number], completed, completed,
            NULL::bigint, kind = 'enqueue' OR lease = (SELECT lease FROM tasks WHERE id = completed)
     FROM (SELECT *, CASE kind WHEN 'complete' THEN split_part(task, '-', -1)::bigint END AS completed,
-                 coalesce(to_timestamp((body -> 'due_at_ms')::float8 / 1000), called_at + (body -> 'delay_ms')::float8 * interval '1 ms') AS due_at
+                 coalesce(to_timestamp((body -> 'due_at_ms')::float8 / 1000),
+                          called_at + (body -> 'delay_ms')::float8 * interval '1 ms') AS due_at
           FROM requests) AS request
     UNION ALL
-    SELECT public_id, split_part(public_id, '-', -1)::bigint, NULL::text COLLATE "C", (SELECT status_name(status) FROM tasks WHERE id = owner),
-           NULL::text COLLATE "C", NULL::text COLLATE "C", NULL::text COLLATE "C", NULL::bytea, NULL::bytea, NULL::jsonb, NULL::int, NULL::bigint,
-           NULL::bigint, NULL::jsonb, NULL::text, NULL::timestamptz, NULL::timestamptz, NULL::timestamptz, NULL::timestamptz,
-           ARRAY[owner], owner, owner, NULL::bigint, (SELECT coalesce(delete_at > statement_timestamp(), true) FROM tasks WHERE id = owner)
+    SELECT public_id, split_part(public_id, '-', -1)::bigint,
+           NULL::text COLLATE "C", (SELECT status_name(status) FROM tasks WHERE id = owner),
+           NULL::text COLLATE "C", NULL::text COLLATE "C", NULL::text COLLATE "C",
+           NULL::bytea, NULL::bytea, NULL::jsonb, NULL::int, NULL::bigint,
+           NULL::bigint, NULL::jsonb, NULL::text, NULL::timestamptz,
+           NULL::timestamptz, NULL::timestamptz, NULL::timestamptz,
+           ARRAY[owner], owner, owner, NULL::bigint,
+           (SELECT coalesce(delete_at > statement_timestamp(), true) FROM tasks WHERE id = owner)
     FROM merged_calls
 ) AS own
 -- The keys of these joins are NULL for most rows, which then read nothing here.
@@ -77,4 +92,5 @@ LEFT JOIN tasks AS other ON other.id = own.other_task
 LEFT JOIN reports AS report ON report.task = own.reporter
 -- The planner expects nearly all rows to pass `IS NOT NULL`. If it expected few, it would sort them instead of stopping
 -- at a limit.
-WHERE nullif(own.is_shown, false) IS NOT NULL AND NOT EXISTS (SELECT FROM requests WHERE (task, lease) = (own.id, own.lease));
+WHERE nullif(own.is_shown, false) IS NOT NULL
+  AND NOT EXISTS (SELECT FROM requests WHERE (task, lease) = (own.id, own.lease));
