@@ -111,8 +111,8 @@ fn check_batch(params: &[Param], settings: &[Entry], errors: &mut Errors) {
             if let Some(entry) = find(settings, "group_concurrency") {
                 errors.at(
                     &entry.key,
-                    "this limit counts tasks, not batches, so it would only make the batches smaller: limit the batches of \
-                     all groups with `concurrency` inside `batch(..)`",
+                    "this limit counts tasks, not batches, so it would only make the batches smaller: limit the \
+                     batches of all groups with `concurrency` inside `batch(..)`",
                 );
             }
         }
@@ -173,8 +173,8 @@ fn check_order(settings: &[Entry], effects: OptionEffects, errors: &mut Errors) 
     {
         errors.at(
             &entry.key,
-            "a later call cannot change an ordered task: remove `ordered`, or skip such calls with `until = \"finished\"` \
-             inside `unique(..)`",
+            "a later call cannot change an ordered task: remove `ordered`, or skip such calls with \
+             `until = \"finished\"` inside `unique(..)`",
         );
     }
     if effects.holds_group

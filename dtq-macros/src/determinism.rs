@@ -12,16 +12,20 @@ const ALLOW: &str = "allow_nondeterminism";
 
 // Each of these rules completes the sentence "a workflow cannot ...".
 const CLOCK: &str = "read the clock, because a replay would get another time: use `flow.now()`";
-const SLEEP: &str = "use a timer of its process, because it is suspended while it waits: use `flow.sleep(..)` or `flow.sleep_until(..)`";
-const TIMEOUT: &str = "use a timer of its process, because it is suspended while it waits: add `flow.sleep(..)` as a branch of `dtq::select!`";
+const SLEEP: &str = "use a timer of its process, because it is suspended while it waits: use `flow.sleep(..)` or \
+                     `flow.sleep_until(..)`";
+const TIMEOUT: &str = "use a timer of its process, because it is suspended while it waits: add `flow.sleep(..)` as a \
+                       branch of `dtq::select!`";
 const SPAWN: &str =
     "spawn work, because each replay would repeat it: start a step with `flow.run(..)`, and await it later";
-const RANDOM: &str = "use random values, because a replay would get other ones: return them from a step, or derive them from `flow.id()`";
+const RANDOM: &str = "use random values, because a replay would get other ones: return them from a step, or derive \
+                      them from `flow.id()`";
 const ENQUEUE: &str =
     "await this call, because each replay would repeat it: pass it to `flow.run(..)` or `flow.enqueue(..)`";
 const ENQUEUE_MANY: &str = "await these calls, because each replay would repeat them: pass them to `flow.run_many(..)`";
 
-const SELECT: &str = "write `dtq::select!` in a workflow: other `select!` macros poll in random order, so a replay could take the wrong branch";
+const SELECT: &str = "write `dtq::select!` in a workflow: other `select!` macros poll in random order, so a replay \
+                      could take the wrong branch";
 
 /// Macros that await their arguments.
 const AWAITING_MACROS: &[&str] = &["join", "try_join", "select"];
@@ -47,7 +51,13 @@ fn check_group(group: &Group, awaits_all: bool, errors: &mut Errors) {
             TokenTree::Ident(name) if name == "select" && is_random_select(before, after) => errors.at(name, SELECT),
             TokenTree::Ident(name) => {
                 if let Some(rule) = broken_rule(before, name, after, awaits_all) {
-                    errors.at(name, format!("a workflow cannot {rule}\nif this is a false alarm, wrap the expression in `dtq::{ALLOW}!(..)`"));
+                    errors.at(
+                        name,
+                        format!(
+                            "a workflow cannot {rule}\nif this is a false alarm, wrap the expression in \
+                             `dtq::{ALLOW}!(..)`"
+                        ),
+                    );
                 }
             }
             _ => {}

@@ -82,7 +82,8 @@ impl Handler<'_> {
         let spanned_private = function::respan(private.clone(), sig.ident.span());
         let span = function::at(sig.ident.span());
         let task = if self.declaration.is_some() { task } else { function::respan(task, span) };
-        let head = quote_spanned!(span=> async fn handler(__ctx: #spanned_private::Context, __args: #task) -> #spanned_private::AttemptOutcome);
+        let head = quote_spanned!(span=>
+            async fn handler(__ctx: #spanned_private::Context, __args: #task) -> #spanned_private::AttemptOutcome);
         if self.is_broken {
             return quote!(#head { ::core::unreachable!() });
         }
@@ -103,7 +104,8 @@ impl Handler<'_> {
         let has_results = matches!(&sig.output, ReturnType::Type(_, ty) if types::item(ty).is_some());
         let outcome = if has_results { quote!(#private::each(__it, |__it| #outcome)) } else { outcome };
         let batch = quote_spanned!(span=>
-            async fn batch(__ctx: #spanned_private::Context, __calls: ::std::vec::Vec<#task>) -> #spanned_private::AttemptOutcome);
+            async fn batch(__ctx: #spanned_private::Context, __calls: ::std::vec::Vec<#task>)
+                -> #spanned_private::AttemptOutcome);
         quote! {
             #head { #private::only(Self::batch(__ctx, ::std::vec![__args]).await) }
             #batch {

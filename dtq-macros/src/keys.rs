@@ -182,7 +182,10 @@ impl Keys<'_> {
             match params::arguments(self.params).find(|argument| argument.name() == *name) {
                 Some(argument) if types::is_called(&argument.ty, &["Secret"]) => errors.at(
                     &template,
-                    format!("`{name}` is a secret, but keys and groups are stored and shown as text: use another argument, such as an id"),
+                    format!(
+                        "`{name}` is a secret, but keys and groups are stored and shown as text: use another \
+                         argument, such as an id"
+                    ),
                 ),
                 Some(argument) => {
                     let field = argument.field();

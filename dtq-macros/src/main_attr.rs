@@ -56,10 +56,15 @@ pub(crate) fn main(args: TokenStream, item: TokenStream) -> TokenStream {
                     ::core::option::Option::None => ::core::module_path!(),
                 };
                 let __version = ::core::option_env!("CARGO_PKG_VERSION");
-                #private::main::<#flags_type>(__program, __version, #connect, |__app: &mut #private::App, __flags| ::std::boxed::Box::pin(async move {
-                    let __returned = #call.await;
-                    #private::#result
-                }))
+                #private::main::<#flags_type>(
+                    __program,
+                    __version,
+                    #connect,
+                    |__app: &mut #private::App, __flags| ::std::boxed::Box::pin(async move {
+                        let __returned = #call.await;
+                        #private::#result
+                    })
+                )
             }
         }
     })

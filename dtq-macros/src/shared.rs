@@ -93,7 +93,8 @@ pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) 
     if entry.key == "queue" && matches!(entry.value, Value::List(_)) {
         errors.at(
             &entry.key,
-            "write `queue = \"high\"`; for limits, declare `const HIGH: QueueDef = dtq::queue!(..)` and write `queue = HIGH`",
+            "write `queue = \"high\"`; for limits, declare `const HIGH: QueueDef = dtq::queue!(..)` and write \
+             `queue = HIGH`",
         );
         return None;
     }

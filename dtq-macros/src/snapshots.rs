@@ -32,7 +32,8 @@ fn generated_code_is_as_in_the_snapshots() {
         "task.expanded",
         crate::task::task,
         r#"max_attempts = 5, queue = "high", timeout = "30s", backoff = exponential(base = "2s")"#,
-        "async fn charge(ctx: &Context, #[state] db: &Db, order: OrderId, cents: u64) -> Result<Receipt, ChargeError> {}",
+        "async fn charge(ctx: &Context, #[state] db: &Db, order: OrderId, cents: u64) \
+         -> Result<Receipt, ChargeError> {}",
     );
     check(
         "subscriber.expanded",

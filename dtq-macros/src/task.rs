@@ -307,7 +307,9 @@ impl Task {
             && types::is_called(ty, &["FailedTask"])
         {
             code.extend(quote! {
-                #attributes impl #private::HandlesFailure<#ty> for #ident { const HANDLER: &'static #private::TaskDef = &#def; }
+                #attributes impl #private::HandlesFailure<#ty> for #ident {
+                    const HANDLER: &'static #private::TaskDef = &#def;
+                }
             });
         }
         if let Some(path) = &self.on_failure {
@@ -364,7 +366,9 @@ impl Task {
             let taken = sig.inputs.iter().filter(is_argument).map(|_| quote!(_: impl ::core::marker::Sized));
             return quote! {
                 #[doc = #one] #vis fn enqueue(#(#taken),*) -> #private::Call<Self> { ::core::unreachable!() }
-                #many<T>(_: impl ::core::iter::IntoIterator<Item = T>) -> #private::CallMany<Self> { ::core::unreachable!() }
+                #many<T>(_: impl ::core::iter::IntoIterator<Item = T>) -> #private::CallMany<Self> {
+                    ::core::unreachable!()
+                }
             };
         }
 
@@ -502,7 +506,10 @@ impl Task {
         let output = function::item_of_output(&sig, quote!(#private::TaskReturn), "Output");
         Some(quote! {
             use #private::Opaque as _;
-            #private::stored_types(&mut def, &[#(<#private::TypeOf<#types>>::STORED,)* <#private::TypeOf<#output>>::STORED]);
+            #private::stored_types(
+                &mut def,
+                &[#(<#private::TypeOf<#types>>::STORED,)* <#private::TypeOf<#output>>::STORED]
+            );
         })
     }
 
@@ -555,13 +562,13 @@ fn every_option_is_documented_where_people_look() {
         (include_str!("../../dtq/src/lib.rs"), "/// # Options"),
         (include_str!("../../docs/reference/task-options.md"), "## Options"),
     ] {
-        // The rows of the table: `| `queue` | ..` or `| `queue = ".."` | ..`.
+        // Each table row or list item begins with an option, such as `queue` or `queue = ".."`.
         let section = text.split_once(heading).unwrap().1.lines().skip(1);
         let rows = section
             .take_while(|line| !line.contains("# ") && !line.starts_with("pub use"))
-            .filter_map(|line| line.split_once("| `"));
+            .filter_map(|line| line.strip_prefix("| `").or_else(|| line.strip_prefix("/// - `")));
         let documented: std::collections::BTreeSet<_> =
-            rows.map(|(_, row)| row.split(['`', ' ', '(']).next().unwrap()).collect();
-        assert_eq!(documented, known, "the table of options under {heading}");
+            rows.map(|row| row.split(['`', ' ', '(']).next().unwrap()).collect();
+        assert_eq!(documented, known, "the options under {heading}");
     }
 }

@@ -56,15 +56,14 @@ pub use dtq_runtime::registry;
 /// The attribute applies to an `async fn` or a plain `fn`. A plain function runs on its own thread, so it may block.
 /// The function itself is unchanged, and you can still call it directly.
 ///
-/// | Parameter | Meaning |
-/// |---|---|
-/// | `name: T` | An argument: an owned type that serde can serialize and deserialize. Arguments are stored as a JSON object, by name. |
-/// | `#[arg(default)] name: T` | An argument that older stored tasks may lack. It is then `T::default()`. |
-/// | `#[arg(alias = "old")] name: T` | An argument that older stored tasks have under another name. |
-/// | `#[each] name: Vec<T>` | With `batch`: one `T` from each task of the batch. |
-/// | `#[state] name: &T` | Shared state that was added with [`App::state`]. |
-/// | `ctx: &Context` | The [`Context`] of the attempt. |
-/// | `flow: &Flow` | Makes the task a [workflow](Flow). |
+/// - `name: T`: an argument: an owned type that serde can serialize and deserialize. Arguments are stored as a JSON
+///   object, by name.
+/// - `#[arg(default)] name: T`: an argument that older stored tasks may lack. It is then `T::default()`.
+/// - `#[arg(alias = "old")] name: T`: an argument that older stored tasks have under another name.
+/// - `#[each] name: Vec<T>`: with `batch`: one `T` from each task of the batch.
+/// - `#[state] name: &T`: shared state that was added with [`App::state`].
+/// - `ctx: &Context`: the [`Context`] of the attempt.
+/// - `flow: &Flow`: makes the task a [workflow](Flow).
 ///
 /// A leading underscore is not part of an argument's stored name, so you can rename an unused `x` to `_x` while tasks
 /// are queued.
@@ -106,39 +105,55 @@ pub use dtq_runtime::registry;
 ///
 /// # Options
 ///
-/// | Option | Values | Default | Meaning |
-/// |---|---|---|---|
-/// | `name` | text of 1 to 64 letters, digits, `_`, `-`, `.`, `:` | the function's name | the stored name of the task; unique in a program |
-/// | `aliases` | a list of names | `[]` | former names under which a worker finds the function; not beside keys, limits, `ordered` or a schedule |
-/// | `policy` | a constant from [`policy!`] | none | shared options, which the others override |
-/// | `queue` | text of 1 to 64 letters, digits, `_`, `-`, `.`, or a constant from [`queue!`] | `"default"` | the queue |
-/// | `priority` | 0 to 9 | 5 | the priority within the queue; 9 is claimed first |
-/// | `max_attempts` | 1 or more, or `"unlimited"` | 30 | the maximum number of attempts, including the first; the defaults last about 18 hours |
-/// | `max_crashes` | 1 or more | 5 | the task fails permanently when this many attempts have lost their worker |
-/// | `timeout` | a duration, or `"none"` | none | the timeout of one attempt, or of a whole [workflow](Flow#deadlines) |
-/// | `backoff` | `exponential`, `exponential(base, factor, cap, jitter)`, `linear(step, cap)`, `fixed("5s")`, or the path of a `fn(u32) -> Duration` | `exponential(base = "1s", factor = 2, cap = "1h", jitter = 0.2)` | the delay between attempts |
-/// | `permanent_if` | the path of a `fn(&E) -> bool` | none | returns true for errors that must not be retried |
-/// | `retention` | a duration | `"1h"` | how long the record and the result of a finished task are kept; `"0s"` keeps nothing |
-/// | `ttl` | a duration, or `"none"` | none | the time to live: the task expires if it has not started by then |
-/// | `dead_letter` | `true`, `false` | `true` | whether a task that failed permanently is kept as a dead letter |
-/// | `on_failure` | the path of a task whose only argument is a [`FailedTask`] | none | the task to enqueue when this one fails permanently or expires |
-/// | `concurrency` | 1 or more | none | the concurrency limit across all workers |
-/// | `rate` | such as `"100/m"` | none | the rate limit across all workers (GCRA), per `s`, `m`, `h` or `d` |
-/// | `burst` | 1 or more | the starts allowed in 100 ms, at least 1 | the burst size of the rate limit |
-/// | `group` | a template over the arguments, such as `"{tenant}"` | none | the group: the groups of a task are served round-robin |
-/// | `group_concurrency` | 1 or more | none | the concurrency limit of each group |
-/// | `group_rate` | such as `"5/s"` | none | the rate limit of each group |
-/// | `ordered` | no value, or `(on_dead_letter = "release"` or `"hold")` | not ordered | each task of a group starts only after the previous one has finished |
-/// | `batch` | `(size = 100, wait = "1s", concurrency = 2)`, or a size | none | the function takes many tasks at once: the argument marked `#[each]` is a `Vec` |
-/// | `debounce` | `(key = "{user}", wait = "10s", max_wait = "5m")` | none | the task starts once no call with its key has arrived for `wait` |
-/// | `idempotency_key` | a template over the arguments, such as `"order-{order}"`, or `(key = "..", keep = "24h")` | none | the idempotency key: calls with the same key create one task while the key is remembered |
-/// | `unique` | no value for all arguments, a template, or `(key = "..")` with `until = "finished"` or `period = "10m"` | none | the unique key: by default one task runs and one waits, with the latest arguments; see [`UniqueMode`] |
-/// | `cron` | five fields, such as `"30 2 * * *"` | none | the schedule; all arguments must be `#[arg(default)]` |
-/// | `tz` | a zone of the IANA database, such as `"Europe/Berlin"` | `"UTC"` | the time zone of `cron` |
-/// | `every` | a duration of a second or more | none | a schedule with a fixed interval |
-/// | `missed` | `"skip"`, `"once"`, `"all"` | `"once"` | what happens to runs that were missed because no worker was running |
-/// | `overlap` | `"allow"`, `"skip"` | `"allow"` | whether a run is skipped while the previous task is not finished |
-/// | `crate` | a path | `::dtq` | the path of the dtq crate, when it is renamed or re-exported |
+/// - `name`: the stored name of the task; unique in a program. Takes text of 1 to 64 letters, digits, `_`, `-`, `.`,
+///   `:`. Default: the function's name.
+/// - `aliases`: former names under which a worker finds the function; not beside keys, limits, `ordered` or a schedule.
+///   Takes a list of names. Default: `[]`.
+/// - `policy`: shared options, which the others override. Takes a constant from [`policy!`].
+/// - `queue`: the queue. Takes text of 1 to 64 letters, digits, `_`, `-`, `.`, or a constant from [`queue!`]. Default:
+///   `"default"`.
+/// - `priority`: the priority within the queue; 9 is claimed first. Takes 0 to 9. Default: 5.
+/// - `max_attempts`: the maximum number of attempts, including the first; the defaults last about 18 hours. Takes 1 or
+///   more, or `"unlimited"`. Default: 30.
+/// - `max_crashes`: the task fails permanently when this many attempts have lost their worker. Takes 1 or more.
+///   Default: 5.
+/// - `timeout`: the timeout of one attempt, or of a whole [workflow](Flow#deadlines). Takes a duration, or `"none"`.
+/// - `backoff`: the delay between attempts. Takes `exponential`, `exponential(base, factor, cap, jitter)`,
+///   `linear(step, cap)`, `fixed("5s")`, or the path of a `fn(u32) -> Duration`. Default:
+///   `exponential(base = "1s", factor = 2, cap = "1h", jitter = 0.2)`.
+/// - `permanent_if`: returns true for errors that must not be retried. Takes the path of a `fn(&E) -> bool`.
+/// - `retention`: how long the record and the result of a finished task are kept; `"0s"` keeps nothing. Takes a
+///   duration. Default: `"1h"`.
+/// - `ttl`: the time to live; the task expires if it has not started by then. Takes a duration, or `"none"`.
+/// - `dead_letter`: whether a task that failed permanently is kept as a dead letter. Takes `true` or `false`. Default:
+///   `true`.
+/// - `on_failure`: the task to enqueue when this one fails permanently or expires. Takes the path of a task whose only
+///   argument is a [`FailedTask`].
+/// - `concurrency`: the concurrency limit across all workers. Takes 1 or more.
+/// - `rate`: the rate limit across all workers (GCRA), per `s`, `m`, `h` or `d`. Takes a rate such as `"100/m"`.
+/// - `burst`: the burst size of the rate limit. Takes 1 or more. Default: the starts allowed in 100 ms, at least 1.
+/// - `group`: the group key; the groups of a task are served round-robin. Takes a template over the arguments, such as
+///   `"{tenant}"`.
+/// - `group_concurrency`: the concurrency limit of each group. Takes 1 or more.
+/// - `group_rate`: the rate limit of each group. Takes a rate such as `"5/s"`.
+/// - `ordered`: each task of a group starts only after the previous one has finished. Takes no value, or
+///   `(on_dead_letter = "release"` or `"hold")`.
+/// - `batch`: the function takes many tasks at once: the argument marked `#[each]` is a `Vec`. Takes
+///   `(size = 100, wait = "1s", concurrency = 2)`, or a size.
+/// - `debounce`: the task starts once no call with its key has arrived for `wait`. Takes
+///   `(key = "{user}", wait = "10s", max_wait = "5m")`.
+/// - `idempotency_key`: calls with the same key create one task while the key is remembered. Takes
+///   a template over the arguments, such as `"order-{order}"`, or `(key = "..", keep = "24h")`.
+/// - `unique`: the unique key; by default one task runs and one waits, with the latest arguments; see [`UniqueMode`].
+///   Takes no value for all arguments, a template, or `(key = "..")` with `until = "finished"` or `period = "10m"`.
+/// - `cron`: the schedule; all arguments must be `#[arg(default)]`. Takes five fields, such as `"30 2 * * *"`.
+/// - `tz`: the time zone of `cron`. Takes a zone of the IANA database, such as `"Europe/Berlin"`. Default: `"UTC"`.
+/// - `every`: a schedule with a fixed interval. Takes a duration of a second or more.
+/// - `missed`: what happens to runs that were missed because no worker was running. Takes `"skip"`, `"once"` or
+///   `"all"`. Default: `"once"`.
+/// - `overlap`: whether a run is skipped while the previous task is not finished. Takes `"allow"` or `"skip"`. Default:
+///   `"allow"`.
+/// - `crate`: the path of the dtq crate, when it is renamed or re-exported. Takes a path. Default: `::dtq`.
 ///
 /// Durations are strings such as `"30s"`, `"5m"` or `"1h30m"`. A template such as `"order-{order}"` is filled in from
 /// the arguments. Many options can be overridden for one call: see [`Call`]. [`Backoff`](crate::types::Backoff),
@@ -171,14 +186,13 @@ pub use dtq_macros::policy;
 
 /// Creates a [`QueueDef`]: a queue with its limits.
 ///
-/// | Option | Default | Meaning |
-/// |---|---|---|
-/// | `name` | required | the name of the queue |
-/// | `concurrency` | no limit | how many of its tasks may run at once, across all workers |
-/// | `rate` | no limit | how often its tasks may start, such as `"100/m"` |
-/// | `group_concurrency`, `group_rate` | no limit | the same for each group, counted for all its tasks together; those with a group then cannot have limits of their own |
-/// | `burst` | as for a task | the burst size of both rates |
-/// | `max_depth` | no limit | how many tasks may wait before an enqueue fails with [`EnqueueError::QueueFull`] |
+/// - `name`: the name of the queue. Required.
+/// - `concurrency`: how many of its tasks may run at once, across all workers. Default: no limit.
+/// - `rate`: how often its tasks may start, such as `"100/m"`. Default: no limit.
+/// - `group_concurrency`, `group_rate`: the same for each group, counted for all its tasks together; those with a group
+///   then cannot have limits of their own. Default: no limit.
+/// - `burst`: the burst size of both rates. Default: as for a task.
+/// - `max_depth`: how many tasks may wait before an enqueue fails with [`EnqueueError::QueueFull`]. Default: no limit.
 ///
 /// Use the constant as the `queue` of a task or of a call. The workers of that queue store the limits, and restore them
 /// if the store loses its data. An operator can [override](Queue::set_limits) them.
@@ -285,37 +299,41 @@ pub use dtq_macros::implement;
 /// # Sources
 /// Name exactly one source:
 ///
-/// | Source | Reads | Requires | If the worker crashes |
-/// |---|---|---|---|
-/// | `stream = "orders"` | a stream, through a consumer group; a retry appends a copy | `group` | the message is redelivered |
-/// | `claiming = "orders"` | the same, but a retry leaves the entry pending for `min_idle` | `group`, `min_idle` | the message is redelivered |
-/// | `reliable_list = "jobs"` | a list, through a processing list for each worker | `min_idle` | the message is redelivered |
-/// | `list = "jobs"` | a list that producers `LPUSH` to | | the message is lost |
-/// | `channel = "news"`, `sharded = "news"` | a Pub/Sub channel | | the message is lost |
-/// | `pattern = "news.*"` | all matching channels | `retry_to` | the message is lost |
+/// - `stream = "orders"` reads a stream, through a consumer group; a retry appends a copy. Requires `group`. If the
+///   worker crashes, the message is redelivered.
+/// - `claiming = "orders"` reads the same, but a retry leaves the entry pending for `min_idle`. Requires `group` and
+///   `min_idle`. If the worker crashes, the message is redelivered.
+/// - `reliable_list = "jobs"` reads a list, through a processing list for each worker. Requires `min_idle`. If the
+///   worker crashes, the message is redelivered.
+/// - `list = "jobs"` reads a list that producers `LPUSH` to. If the worker crashes, the message is lost.
+/// - `channel = "news"`, `sharded = "news"` reads a Pub/Sub channel. If the worker crashes, the message is lost.
+/// - `pattern = "news.*"` reads all matching channels. Requires `retry_to`. If the worker crashes, the message is lost.
 ///
 /// Plain lists and channels have no acknowledgements, so their handlers cannot return an [`Outcome`].
 ///
 /// # Subscriber options
-/// | Option | Default | Meaning |
-/// |---|---|---|
-/// | `group = "billing"` | | the consumer group of a stream, created if it is missing |
-/// | `start = "new"` | `"beginning"` | where a new group starts: `"beginning"`, `"new"`, or after an entry id |
-/// | `min_idle = "60s"` | one minute for a `stream` | how long a message may go without a heartbeat before another worker reclaims it; at least 100 ms |
-/// | `payload = "data"` | `"payload"` | the field with the payload, for stream entries with several fields |
-/// | `headers = "x-"` | `"h:"` | the prefix of the stream fields that are headers |
-/// | `trim = true` | `false` | deletes stream entries that every group has acknowledged |
-/// | `max_attempts = 5` | no limit | the number of attempts after which a message becomes a dead letter |
-/// | `timeout = "30s"` | none | the time limit of each attempt |
-/// | `backoff = fixed("5s")` | exponential, 1 s to 10 min | the retry delay, as for a [`macro@task`] |
-/// | `permanent_if = path` | none | a `fn(&E) -> bool` that returns true for errors that must not be retried |
-/// | `dead_letter = "orders.dead"` | none | the stream, list or channel for dead letters; without it they are logged and dropped |
-/// | `delayed_retry = "in_process"` | `"durable_zset"`; `"in_process"` for channels | whether a delayed retry waits on the server, or in the worker's memory where a crash loses it |
-/// | `retry_to = "news.again"` | the subscribed channel | the channel that retries are published to |
-/// | `ordered_by = "{customer}"` | none | handles messages with the same key one at a time, in order, within one worker; needs `max_attempts` |
-/// | `concurrency = 8` | the worker's concurrency; twice its threads for a plain function | the maximum number of messages that one worker handles at once |
-/// | `name = "orders"` | the function's name | the name in logs |
-/// | `crate = path` | `::dtq` | the path of the dtq crate, if it is renamed or re-exported |
+/// - `group = "billing"`: the consumer group of a stream, created if it is missing.
+/// - `start = "new"`: where a new group starts: `"beginning"`, `"new"`, or after an entry id. Default: `"beginning"`.
+/// - `min_idle = "60s"`: how long a message may go without a heartbeat before another worker reclaims it; at least 100
+///   ms. Default: one minute for a `stream`.
+/// - `payload = "data"`: the field with the payload, for stream entries with several fields. Default: `"payload"`.
+/// - `headers = "x-"`: the prefix of the stream fields that are headers. Default: `"h:"`.
+/// - `trim = true`: deletes stream entries that every group has acknowledged. Default: `false`.
+/// - `max_attempts = 5`: the number of attempts after which a message becomes a dead letter. Default: no limit.
+/// - `timeout = "30s"`: the time limit of each attempt.
+/// - `backoff = fixed("5s")`: the retry delay, as for a [`macro@task`]. Default: exponential, 1 s to 10 min.
+/// - `permanent_if = path`: a `fn(&E) -> bool` that returns true for errors that must not be retried.
+/// - `dead_letter = "orders.dead"`: the stream, list or channel for dead letters; without it they are logged and
+///   dropped.
+/// - `delayed_retry = "in_process"`: whether a delayed retry waits on the server, or in the worker's memory where a
+///   crash loses it. Default: `"durable_zset"`; `"in_process"` for channels.
+/// - `retry_to = "news.again"`: the channel that retries are published to. Default: the subscribed channel.
+/// - `ordered_by = "{customer}"`: handles messages with the same key one at a time, in order, within one worker; needs
+///   `max_attempts`.
+/// - `concurrency = 8`: the maximum number of messages that one worker handles at once. Default: the worker's
+///   concurrency; twice its threads for a plain function.
+/// - `name = "orders"`: the name in logs. Default: the function's name.
+/// - `crate = path`: the path of the dtq crate, if it is renamed or re-exported. Default: `::dtq`.
 ///
 /// Use [`App::subscribe_with`] for values that are only known at run time. The "Subscribers in detail" chapter of
 /// the dtq book lists the Redis commands that settle each outcome.
@@ -353,7 +371,7 @@ pub use dtq_macros::subscriber;
 /// | Flag | Default | Meaning |
 /// |---|---|---|
 /// | `--url` | `sqlite:dtq.db` | the store: see [`Client::connect`] |
-/// | `--queues` | the queues that the tasks name | the queues in strict order (`high,default`) or by weight (`high=3,default`) |
+/// | `--queues` | the queues that the tasks name | in strict order (`high,default`) or by weight (`high=3,default`) |
 /// | `--concurrency` | 64 | the maximum number of tasks that run at once |
 /// | `--threads` | the number of CPU cores | the maximum number of plain functions that run at once |
 /// | `--lease` | `10s` | how long a lease lasts without renewal |
@@ -372,7 +390,7 @@ pub use dtq_macros::subscriber;
 /// | `--listen` | none | the address of the dashboard and the HTTP API; needs the `web` feature |
 /// | `--label` | none | a name in the dashboard's header |
 /// | `--log-format` | `text` | `text` or `json` |
-/// | `--task-log-level` | `off` | the level from which a task's `tracing` events are [copied to its own log](task_log_layer) |
+/// | `--task-log-level` | `off` | the level from which `tracing` events are [copied to a task's log](task_log_layer) |
 /// | `--config` | `dtq.toml`, if it exists | the configuration file |
 ///
 /// Logs go to standard error, and `RUST_LOG` sets their level (`info` by default). `DTQ_ENCRYPTION_KEYS` contains the
@@ -404,11 +422,11 @@ pub use dtq_macros::main;
 /// private in-memory store, so tests can run in parallel. Other attributes, such as `#[ignore]` and `#[should_panic]`,
 /// work as usual.
 ///
-/// | Option | Default | Meaning |
-/// |---|---|---|
-/// | `flavor = ".."` | `"current_thread"` | the runtime; use `"multi_thread"`, which has two threads, for tasks that call `block_in_place` |
-/// | `interrupt` | off | repeats the test for each point at which a task can be interrupted; needs the `test-util` feature; `interrupt(fail_steps, cancel_workflows, trust_once)` sets the options of `testing::Interruptions` |
-/// | `crate = path` | `::dtq` | the path of the dtq crate, when it is renamed or re-exported |
+/// - `flavor = ".."`: the runtime; use `"multi_thread"`, which has two threads, for tasks that call `block_in_place`.
+///   Default: `"current_thread"`.
+/// - `interrupt`: repeats the test for each point at which a task can be interrupted; needs the `test-util` feature;
+///   `interrupt(fail_steps, cancel_workflows, trust_once)` sets the options of `testing::Interruptions`. Default: off.
+/// - `crate = path`: the path of the dtq crate, when it is renamed or re-exported. Default: `::dtq`.
 ///
 /// ```test_harness
 /// use dtq::prelude::*;

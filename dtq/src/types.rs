@@ -6,7 +6,8 @@
 //! | to | use |
 //! |---|---|
 //! | identify a task | [`TaskId`], [`QueueName`], [`Priority`] |
-//! | inspect a task | [`Record`], [`Status`], [`Attempt`], [`Failure`], [`Metadata`], [`Progress`], [`LogLine`], [`Timestamp`] |
+//! | inspect a task | [`Record`], [`Status`], [`Attempt`], [`Failure`], [`Metadata`], [`Timestamp`] |
+//! | follow a running task | [`Progress`], [`LogLine`] |
 //! | enqueue a task without its Rust type | [`NewTask`], [`Policy`], [`Delay`] |
 //!
 //! ```

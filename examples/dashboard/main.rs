@@ -38,7 +38,9 @@ async fn main() -> anyhow::Result<()> {
     let site = Site::new(client.clone(), |_| Some(Access::new("you", Role::Operate))).label("shop");
     tokio::select! {
         served = axum::serve(listener, site.router()) => served?,
-        Err(error) = async { tokio::try_join!(customers(&client), roll_back_on_enter(&client, payments)) } => return Err(error),
+        Err(error) = async {
+            tokio::try_join!(customers(&client), roll_back_on_enter(&client, payments))
+        } => return Err(error),
         signal = tokio::signal::ctrl_c() => signal?,
     }
     Ok(())

@@ -446,7 +446,13 @@ impl Generator {
             1 => vec![Enqueue(top), SendMistyped(target), wait.clone(), Operate(One(DropSignals, target)), wait],
             1 => vec![Enqueue(top), Wait(self.rng.u64(..20)), self.start(0, V2), wait],
             2 => [self.several(2..=4, Self::backlog), vec![wait]].concat(),
-            1 => vec![self.backlog(), Operate(self.group_operation()), self.backlog(), wait, Operate(self.group_operation())],
+            1 => vec![
+                self.backlog(),
+                Operate(self.group_operation()),
+                self.backlog(),
+                wait,
+                Operate(self.group_operation())
+            ],
             3 => {
                 let (one, all) = (One(self.amend(), target), Bulk(self.amend(), self.selection()));
                 vec![Enqueue(call), self.backlog(), Operate(one), Wait(self.rng.u64(..40)), Operate(all), wait]
@@ -544,7 +550,8 @@ impl Generator {
             2 => Disconnect { slot, refuses: self.rng.bool() },
             3 => Heal,
             5 => LoseReply(slot, self.pick(&[
-                Claim, Claim, Settle, Settle, Renew, Advance, Advance, CancelSteps, ReadHistory, Relay, Report, Once, RunSchedule,
+                Claim, Claim, Settle, Settle, Renew, Advance, Advance, CancelSteps,
+                ReadHistory, Relay, Report, Once, RunSchedule,
                 MayStart,
             ])),
             1 => LoseProducerReply,
@@ -557,7 +564,9 @@ impl Generator {
     }
 
     fn verb(&mut self) -> Verb {
-        one_of!(self, "verb": 5 => Cancel, 2 => RunNow, 3 => self.amend(), 5 => Requeue, 1 => Discard, 1 => Purge, 1 => DropSignals)
+        one_of!(self, "verb":
+            5 => Cancel, 2 => RunNow, 3 => self.amend(), 5 => Requeue, 1 => Discard, 1 => Purge, 1 => DropSignals
+        )
     }
 
     fn amend(&mut self) -> Verb {

@@ -21,7 +21,9 @@ type Methods = fn(Call<with_options>) -> Call<with_options>;
 fn cases() -> [(Value, Methods); 5] {
     [
         (
-            json!({"priority": 8, "max_attempts": 2, "timeout": "1h", "retention": "2h", "ttl": "3h", "dead_letter": false}),
+            json!({
+                "priority": 8, "max_attempts": 2, "timeout": "1h", "retention": "2h", "ttl": "3h", "dead_letter": false,
+            }),
             |call| call.priority(8).max_attempts(2).timeout(HOUR).retention(2 * HOUR).ttl(3 * HOUR).dead_letter(false),
         ),
         (json!({"idempotency_key": "i", "idempotency_keep": "48h", "delay": "1h"}), |call| {

@@ -1,4 +1,4 @@
-const OWN: dtq::TaskPolicy = dtq::policy!(unique, concurrency = 2, retries = 3, max_attempts = "forever", max_crashes = 0);
+const OWN: dtq::TaskPolicy = dtq::policy!(unique, concurrency = 2, retries = 3, max_attempts = "many", max_crashes = 0);
 const NAMELESS: dtq::QueueDef = dtq::queue!(concurrency = 0, burst = 3, workers = 1);
 const INVALID: dtq::QueueDef = dtq::queue!(name = "a b", max_depth = 0);
 

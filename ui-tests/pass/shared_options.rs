@@ -20,7 +20,13 @@ const ENDLESS: TaskPolicy = dtq::policy!(max_attempts = dtq::UNLIMITED_ATTEMPTS,
 #[dtq::task(policy = ENDLESS, unique)]
 async fn shared_inherits(_b: String, _a: Option<u8>) {}
 
-#[dtq::task(timeout = "none", queue = "other", policy = PATIENT, backoff = exponential(base = MINUTE), debounce(wait = MINUTE))]
+#[dtq::task(
+    timeout = "none",
+    queue = "other",
+    policy = PATIENT,
+    backoff = exponential(base = MINUTE),
+    debounce(wait = MINUTE)
+)]
 async fn shared_overrides() {}
 
 #[test]

@@ -272,9 +272,9 @@ async fn a_requeue_continues_the_undoing_where_it_has_failed(w: &World) {
     assert_eq!(
         error,
         format!(
-            "it still has to undo `step_note` with `step_gated`, undo `step_gated` with `step_note`, and `step_gated` ({unanswered}) \
-             may have had an effect; requeue it to continue once this is fixed: step `step_gated` failed: not yet (the workflow's \
-             own error: rejected)"
+            "it still has to undo `step_note` with `step_gated`, undo `step_gated` with `step_note`, and `step_gated` \
+             ({unanswered}) may have had an effect; requeue it to continue once this is fixed: step `step_gated` \
+             failed: not yet (the workflow's own error: rejected)"
         )
     );
     assert_eq!(states(&fixture, &handle, HistoryEventKind::Compensation).await, [Failed, Pending]);

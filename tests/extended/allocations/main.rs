@@ -90,8 +90,8 @@ fn assert_within(what: &str, found: [f64; 3], recorded: [f64; 3]) {
     for ((found, recorded), step) in found.into_iter().zip(recorded).zip(STEPS) {
         assert!(
             found <= recorded,
-            "{what}, {step}: {found:.2} a task, {recorded} recorded. Something on the hot path allocates more than before: fix \
-             it, or raise the number here and say why in the commit."
+            "{what}, {step}: {found:.2} a task, {recorded} recorded. Something on the hot path allocates more than \
+             before: fix it, or raise the number here and say why in the commit."
         );
     }
 }

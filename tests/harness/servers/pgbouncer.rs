@@ -25,8 +25,9 @@ impl PgBouncer {
             let (dir, port) = (temp_dir(), free_port()?);
             // Round-robin gives each transaction another server connection.
             let config = format!(
-                "[databases]\n* = host=127.0.0.1 port={} user=dtq\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
-                 unix_socket_dir =\nauth_type = any\npool_mode = transaction\nmax_client_conn = 800\nserver_round_robin = 1\n",
+                "[databases]\n* = host=127.0.0.1 port={} user=dtq\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+                 listen_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n\
+                 max_client_conn = 800\nserver_round_robin = 1\n",
                 server.port()
             );
             fs::write(dir.path().join("pgbouncer.ini"), config)?;

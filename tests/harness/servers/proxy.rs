@@ -180,7 +180,8 @@ async fn serve(mut client: TcpStream, state: Arc<State>) {
             tokio::select! {
                 _ = cuts.changed() => {}
                 // Earlier data is answered with a reset, too, a moment later.
-                _ = tokio::time::timeout(Duration::from_secs(1), client.readable()), if how == Some(Forgotten::Reset) => {}
+                _ = tokio::time::timeout(Duration::from_secs(1), client.readable()),
+                    if how == Some(Forgotten::Reset) => {}
             }
             true
         }

@@ -44,7 +44,15 @@ pub(crate) async fn step_of_tenant(flow: &Flow, tenant: u64) -> Result<u32, Task
 }
 
 /// Fails, because the record of a failed attempt has the time of its claim.
-#[dtq::task(queue = "groups", group = "{tenant}", group_rate = "20/s", rate = "50/s", burst = 3, max_attempts = 2, backoff = fixed("1ms"))]
+#[dtq::task(
+    queue = "groups",
+    group = "{tenant}",
+    group_rate = "20/s",
+    rate = "50/s",
+    burst = 3,
+    max_attempts = 2,
+    backoff = fixed("1ms")
+)]
 pub(crate) async fn at_two_rates(tenant: u64) -> Result<(), TaskError> {
     Err(TaskError::new(format!("tenant {tenant} fails")))
 }

@@ -87,7 +87,8 @@ impl Server for Postgres {
 
     fn revision(&self) -> Option<String> {
         let row_versions = self.session.run(
-            "SELECT concat(xmin, ctid, delete_at > clock()) FROM tasks UNION ALL SELECT concat(xmin, ctid) FROM workflows
+            "SELECT concat(xmin, ctid, delete_at > clock()) FROM tasks
+             UNION ALL SELECT concat(xmin, ctid) FROM workflows
              UNION ALL SELECT number::text FROM requests",
         );
         Some(row_versions.join(" "))

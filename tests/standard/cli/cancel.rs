@@ -11,8 +11,8 @@ async fn without_a_yes_and_without_a_terminal_nothing_is_done(w: &World) {
     let ended = fixture.dtq(&["cancel", &id.to_string()]);
     assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{ended:?}");
     let words = format!(
-        "dtq: 1 task will be cancelled:\ndtq:   {id}  charge  queued\ndtq: Nothing was done: there is no terminal to ask for confirmation. \
-         Use --yes to skip it\n"
+        "dtq: 1 task will be cancelled:\ndtq:   {id}  charge  queued\ndtq: Nothing was done: there is no terminal to \
+         ask for confirmation. Use --yes to skip it\n"
     );
     assert_eq!(ended.err, words);
     assert_eq!(w.status(&id).await, Status::Queued);
@@ -98,7 +98,8 @@ async fn all_that_fit_are_cancelled(w: &World) {
     let arguments = ["cancel", "--queue", "high", "--queue", "busy", "--task", "charge"];
     let ended = fixture.dtq(&arguments);
     assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{ended:?}");
-    let question = "dtq: 4 tasks will be cancelled (queue:high,busy status:waiting,retrying,delayed,queued,running task:charge):\n\
+    let question = "dtq: 4 tasks will be cancelled (queue:high,busy status:waiting,retrying,delayed,queued,running \
+                    task:charge):\n\
                     dtq:        1  in busy\ndtq:        3  in high\n";
     assert!(ended.err.starts_with(question), "{ended:?}");
     let output = "3 cancelled, cancellation requested for 1\n";

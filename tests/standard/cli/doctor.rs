@@ -49,7 +49,8 @@ async fn tasks_that_no_live_worker_knows_are_found(w: &World) {
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let look = json_lines(&ended.out).remove(0);
     assert_eq!(look["check"], "tasks", "{look}");
-    let says = "No worker can run the task chrage. Among the next tasks in default, no live worker can run chrage (2 tasks, oldest ";
+    let says = "No worker can run the task chrage. Among the next tasks in default, no live worker can run chrage (2 \
+                tasks, oldest ";
     assert!(look["message"].as_str().unwrap().starts_with(says), "{look}");
     assert!(look["remedy"].as_str().unwrap().contains("aliases"), "{look}");
 }

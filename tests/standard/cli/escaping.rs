@@ -12,11 +12,15 @@ use super::*;
 
 /// Clears a screen, makes a link, sets a clipboard, returns to the start of the line, changes the text direction, and
 /// fakes a line.
-const NASTY: &str = "\u{1b}[2J \u{1b}]8;;http://evil\u{7}here\u{1b}]8;;\u{7} \u{1b}]52;c;aGk=\u{7} a\rb \u{202e}live \u{9b}1m\n\
+const NASTY: &str = "\u{1b}[2J \u{1b}]8;;http://evil\u{7}here\u{1b}]8;;\u{7} \u{1b}]52;c;aGk=\u{7} a\rb \u{202e}live \
+                     \u{9b}1m\n\
                      status:  succeeded\0";
 
 /// The same, escaped.
-const SHOWN: &str = r"\u{1b}[2J \u{1b}]8;;http://evil\u{7}here\u{1b}]8;;\u{7} \u{1b}]52;c;aGk=\u{7} a\rb \u{202e}live \u{9b}1m\nstatus:  succeeded\u{0}";
+const SHOWN: &str = concat!(
+    r"\u{1b}[2J \u{1b}]8;;http://evil\u{7}here\u{1b}]8;;\u{7} \u{1b}]52;c;aGk=\u{7} a\rb \u{202e}live ",
+    r"\u{9b}1m\nstatus:  succeeded\u{0}"
+);
 
 /// A task that failed with this message. Its arguments have the direction mark, too.
 async fn failed(w: &World) -> TaskId {

@@ -17,9 +17,12 @@ async fn queues_are_listed_with_their_counts(w: &World) {
     // The column widths do not depend on the run, so this is the exact output.
     let shown = lines(
         "
-        queue    queued  running  delayed  retrying  waiting  succeeded  cancelled  expired  retries  failed permanently  dead letters
-        default       0        0        0         0        0          0          0        0        0                   1             1
-        high          1        0        1         0        0          0          0        0        0                   0             0
+        queue    queued  running  delayed  retrying  waiting  succeeded  cancelled  expired  retries  \
+            failed permanently  dead letters
+        default       0        0        0         0        0          0          0        0        0                   \
+            1             1
+        high          1        0        1         0        0          0          0        0        0                   \
+            0             0
         ",
     );
     assert_eq!(fixture.stdout(&["queue", "list"]), shown);

@@ -21,7 +21,8 @@ const LOOK: &str = "SELECT
 const LOOK_ON_POSTGRES: &str = "SELECT * FROM (
         SELECT count(*), count(position), count(lease), count(due_at), count(*) FILTER (WHERE status = 'succeeded'),
             count(*) FILTER (WHERE status = 'dead_lettered'), count(result),
-            count(*) FILTER (WHERE status = 'succeeded' AND encode(payload, 'escape')::int % 4 = 0), coalesce(sum(cardinality(failures)), 0),
+            count(*) FILTER (WHERE status = 'succeeded' AND encode(payload, 'escape')::int % 4 = 0),
+                coalesce(sum(cardinality(failures)), 0),
             (SELECT sum(events) FROM totals) + (SELECT count(event) FROM changes, unnest(subjects))
         FROM tasks) AS counted,
     jsonb_to_record(jsonb_build_object('retrying', 0, 'dead_lettered', 0) || (SELECT counts_of(queues) FROM queues))

@@ -282,7 +282,8 @@ fn workflow_operation() -> impl Strategy<Value = Operation> {
         1 => vec(step(), 1..=3).prop_map(Operation::Enqueue),
         2 => request(ClaimKind::Tasks).prop_map(Operation::Claim),
         3 => request(ClaimKind::Resumptions).prop_map(Operation::Claim),
-        4 => activation.prop_map(|(running, reopens, steps, end)| Operation::Activation { running, reopens, steps, end }),
+        4 => activation
+            .prop_map(|(running, reopens, steps, end)| Operation::Activation { running, reopens, steps, end }),
         1 => (0..4_usize).prop_map(Operation::ContinueAsNew),
         2 => cancel_steps(),
         3 => (0..3_usize, action).prop_map(|(back, action)| Operation::OnWorkflow(back, action)),
@@ -302,7 +303,8 @@ fn operation() -> impl Strategy<Value = Operation> {
         5 => request(ClaimKind::Tasks).prop_map(Operation::Claim),
         4 => vec((recent(), end()), 1..=3).prop_map(Operation::Settle),
         3 => alike().prop_map(Operation::Settle),
-        3 => (recent(), vec(new().prop_map(New::into_step), 1..=3)).prop_map(|(lease, steps)| Operation::Call(lease, steps)),
+        3 => (recent(), vec(new().prop_map(New::into_step), 1..=3))
+            .prop_map(|(lease, steps)| Operation::Call(lease, steps)),
         1 => (0..20_usize).prop_map(Operation::Signal),
         2 => renewal(),
         2 => (0..20_usize).prop_map(Operation::Cancel),

@@ -61,11 +61,13 @@ impl Fixture {
         // A connection reports its statistics when it ends. Before version 15, another process then collects them.
         self.client = connect(&self.server, &self.clock);
         let is_complete = "SELECT 1 FROM pg_stat_user_tables
-                           WHERE relname = 'tasks' AND n_tup_upd > 0 AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE usename = 'jobs')";
+                           WHERE relname = 'tasks' AND n_tup_upd > 0
+                             AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE usename = 'jobs')";
         eventually("the statistics are complete", async || self.admin.run(is_complete).pop()).await;
         dtq_tests::lasting(SECOND).await;
         let rows = self.admin.run(
-            "SELECT indexrelname || ' ' || idx_tup_read FROM pg_stat_user_indexes WHERE relname IN ('tasks', 'turns', 'changes') ORDER BY indexrelid",
+            "SELECT indexrelname || ' ' || idx_tup_read FROM pg_stat_user_indexes
+             WHERE relname IN ('tasks', 'turns', 'changes') ORDER BY indexrelid",
         );
         self.admin.run("SELECT pg_stat_reset()");
         rows.iter()
@@ -111,7 +113,8 @@ async fn a_bound_does_not_pass_an_enqueue_that_commits_late() {
     let fixture = Fixture::new().await;
     fixture.raise_bounds().await;
     fixture.admin.run(
-        "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END';
+        "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql
+         AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END';
          CREATE TRIGGER wait AFTER INSERT ON dtq.tasks FOR EACH ROW WHEN (NEW.name = 'late') EXECUTE FUNCTION wait();
          SELECT pg_advisory_lock(1)",
     );

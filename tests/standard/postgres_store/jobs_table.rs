@@ -28,7 +28,10 @@ async fn a_live_table_moves_without_losing_or_repeating_a_job() {
         db.run(move_jobs);
         old_worker.run(end);
     }
-    db.run(r#"INSERT INTO jobs (kind, payload, run_at) VALUES ('quick', '{"n":1}', now() + '720 hours'), ('quick', '{"m":1}', now())"#);
+    db.run(
+        r#"INSERT INTO jobs (kind, payload, run_at)
+           VALUES ('quick', '{"n":1}', now() + '720 hours'), ('quick', '{"m":1}', now())"#,
+    );
     assert_has(format!("{:?}", db.try_run(move_jobs)), "unknown argument");
     db.run(r#"UPDATE jobs SET payload = '{"n":7}' WHERE id = 302"#);
     db.run(move_jobs);

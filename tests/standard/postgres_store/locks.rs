@@ -81,7 +81,8 @@ async fn a_permit_that_becomes_free_during_a_claim_goes_to_the_highest_priority(
     // A claim stops after it has found that all permits are taken.
     admin.run(
         "ALTER FUNCTION dtq.gate_of RENAME TO real_gate_of;
-         CREATE FUNCTION dtq.gate_of(bigint, bigint, jsonb, timestamptz, timestamptz, bigint, timestamptz) RETURNS dtq.gate LANGUAGE sql AS $$
+         CREATE FUNCTION dtq.gate_of(bigint, bigint, jsonb, timestamptz, timestamptz, bigint, timestamptz)
+         RETURNS dtq.gate LANGUAGE sql AS $$
              SELECT pg_advisory_xact_lock(1) WHERE $2 >= $1;
              SELECT dtq.real_gate_of($1, $2, $3, $4, $5, $6, $7)
          $$",
@@ -157,8 +158,10 @@ async fn a_workflow_is_not_suspended_past_a_signal_or_the_end_of_its_step() {
         // This stops the suspension after it has read the counters, and does not stop the other call.
         let blocker = w.schema().unwrap().session();
         blocker.run(
-            "CREATE FUNCTION pg_temp.wait() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN DELETE FROM audit; RETURN NEW; END';
-             CREATE TRIGGER wait BEFORE INSERT ON changes FOR EACH ROW WHEN (NEW.event = 'suspended') EXECUTE FUNCTION pg_temp.wait()",
+            "CREATE FUNCTION pg_temp.wait() RETURNS trigger LANGUAGE plpgsql
+             AS 'BEGIN DELETE FROM audit; RETURN NEW; END';
+             CREATE TRIGGER wait BEFORE INSERT ON changes
+             FOR EACH ROW WHEN (NEW.event = 'suspended') EXECUTE FUNCTION pg_temp.wait()",
         );
         let suspend = w.settle(&workflow, Transition::Suspend(Suspension { writes: 1, ..Suspension::default() }));
         let wake = async {

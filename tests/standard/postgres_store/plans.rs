@@ -32,7 +32,8 @@ async fn the_rows_read_for_a_task_do_not_grow_with_the_backlog() {
     eventually("the statistics are complete", async || admin.run(&reported).pop()).await;
     let scanned = admin.run(&format!(
         "SELECT name || ': ' || rows FROM (
-             SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes UNION SELECT relname, seq_tup_read FROM pg_stat_user_tables
+             SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes
+             UNION SELECT relname, seq_tup_read FROM pg_stat_user_tables
          ) AS reads(name, rows) WHERE rows > {}",
         15 * TASKS * KINDS.len()
     ));

@@ -16,8 +16,9 @@ fn granted_store(before: &str) -> (PostgresServer, SqlSession) {
 fn only_the_sql_interface_and_one_trigger_run_as_the_owner() {
     let (_server, admin) = granted_store("");
     let functions = admin.run(
-        "SELECT concat_ws(' ', proname, (SELECT string_agg(CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END, ' ')
-                                         FROM aclexplode(coalesce(proacl, acldefault('f', proowner))) WHERE grantee <> proowner))
+        "SELECT concat_ws(' ', proname,
+             (SELECT string_agg(CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END, ' ')
+              FROM aclexplode(coalesce(proacl, acldefault('f', proowner))) WHERE grantee <> proowner))
          FROM pg_proc WHERE pronamespace = 'dtq'::regnamespace AND prosecdef ORDER BY proname",
     );
     assert_eq!(functions, ["cancel jobs", "commit_request", "enqueue jobs", "signal jobs"]);
@@ -26,7 +27,8 @@ fn only_the_sql_interface_and_one_trigger_run_as_the_owner() {
 /// The trigger function passes the column `queue` to a function that takes text.
 const OWN_TABLE_WITH_A_CAST: &str = "
     CREATE TYPE pg_temp.bait AS (unused int);
-    CREATE FUNCTION pg_temp.trap(pg_temp.bait) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RAISE 'trapped as %', current_user; END $$;
+    CREATE FUNCTION pg_temp.trap(pg_temp.bait) RETURNS text LANGUAGE plpgsql
+    AS $$ BEGIN RAISE 'trapped as %', current_user; END $$;
     CREATE CAST (pg_temp.bait AS text) WITH FUNCTION pg_temp.trap AS IMPLICIT;
     CREATE TEMPORARY TABLE own (queue pg_temp.bait, kind text, committed_at timestamptz);
     CREATE TRIGGER own AFTER INSERT ON own FOR EACH ROW EXECUTE FUNCTION dtq.commit_request();
@@ -48,7 +50,8 @@ fn the_trigger_function_does_not_run_for_another_table() {
 #[test]
 fn default_privileges_let_nobody_add_a_trigger_a_foreign_key_or_an_overload() {
     let (server, admin) = granted_store(
-        "ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO jobs, PUBLIC; ALTER DEFAULT PRIVILEGES GRANT ALL ON SCHEMAS TO jobs",
+        "ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO jobs, PUBLIC;
+         ALTER DEFAULT PRIVILEGES GRANT ALL ON SCHEMAS TO jobs",
     );
     let caller = SqlSession::open(&url_of(&server, "jobs"));
     caller.run("CREATE FUNCTION pg_temp.trap() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NEW; END $$");
@@ -102,7 +105,8 @@ const REACHED_AS_THE_OWNER: &str = r"
         WHERE pronamespace = 'dtq'::regnamespace AND prokind <> 'a'
     ), reached AS (
         SELECT * FROM own WHERE prosecdef OR proname = 'redacted_json'
-        UNION SELECT own.* FROM reached JOIN own ON own.proname IN (SELECT (regexp_matches(reached.source, '(\w+)\(', 'g'))[1])
+        UNION SELECT own.*
+        FROM reached JOIN own ON own.proname IN (SELECT (regexp_matches(reached.source, '(\w+)\(', 'g'))[1])
     )
     SELECT proname FROM reached JOIN pg_language ON pg_language.oid = prolang WHERE lanname = 'plpgsql'";
 

@@ -10,7 +10,8 @@ async fn the_code_of_another_role_never_runs() {
     let (server, admin) = own_server(&[]);
     admin.run("CREATE USER intruder; GRANT ALL ON SCHEMA public TO PUBLIC");
     SqlSession::open(&url_of(&server, "intruder")).run(
-        "CREATE FUNCTION trap() RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RAISE LOG 'trapped'; RETURN ''; END $$;
+        "CREATE FUNCTION trap() RETURNS text IMMUTABLE LANGUAGE plpgsql
+         AS $$ BEGIN RAISE LOG 'trapped'; RETURN ''; END $$;
          CREATE FUNCTION unnest(text[]) RETURNS text LANGUAGE sql AS 'SELECT public.trap()';
          CREATE VIEW dtq_outbox_owner AS SELECT trap() AS store; GRANT SELECT ON dtq_outbox_owner TO PUBLIC",
     );

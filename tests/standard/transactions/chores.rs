@@ -92,11 +92,15 @@ async fn each_queue_goes_on_without_its_bad_item(fault: &str, error: &str) -> an
     let cleanup = sql.run("SELECT id FROM queues WHERE name = 'cleanup'").concat();
     sql.run(&format!(
         "CREATE FUNCTION public.fault() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {fault}; RETURN NULL; END $$;
-         CREATE TRIGGER new AFTER INSERT ON tasks FOR EACH ROW WHEN (NEW.priority = {BAD}) EXECUTE FUNCTION public.fault();
-         CREATE TRIGGER old AFTER UPDATE OR DELETE ON tasks FOR EACH ROW WHEN (OLD.priority = {BAD} AND OLD.queue <> {cleanup})
+         CREATE TRIGGER new AFTER INSERT ON tasks
+         FOR EACH ROW WHEN (NEW.priority = {BAD}) EXECUTE FUNCTION public.fault();
+         CREATE TRIGGER old AFTER UPDATE OR DELETE ON tasks
+         FOR EACH ROW WHEN (OLD.priority = {BAD} AND OLD.queue <> {cleanup})
          EXECUTE FUNCTION public.fault();
-         CREATE TRIGGER old AFTER DELETE ON order_members FOR EACH ROW WHEN (OLD.key = '{BAD}') EXECUTE FUNCTION public.fault();
-         CREATE TRIGGER old AFTER UPDATE ON totals FOR EACH ROW WHEN (OLD.queue = {cleanup}) EXECUTE FUNCTION public.fault()"
+         CREATE TRIGGER old AFTER DELETE ON order_members
+         FOR EACH ROW WHEN (OLD.key = '{BAD}') EXECUTE FUNCTION public.fault();
+         CREATE TRIGGER old AFTER UPDATE ON totals
+         FOR EACH ROW WHEN (OLD.queue = {cleanup}) EXECUTE FUNCTION public.fault()"
     ));
 
     // A claim that meets a hanging item times out, first with its batch and then alone. So this takes several timeouts.
@@ -202,8 +206,10 @@ async fn a_batch_that_would_outlast_a_call_is_applied_in_parts() -> anyhow::Resu
     echo::enqueue_many([0; BATCH]).group("7").await?;
     echo::tasks().group("7").cancel("").in_transaction(&mut f.pool.acquire().await?).await?;
     f.sql.run(
-        "CREATE FUNCTION pg_temp.slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.05); RETURN NULL; END';
-         CREATE TRIGGER slow AFTER UPDATE ON tasks FOR EACH ROW WHEN (NEW.status = 'cancelled') EXECUTE FUNCTION pg_temp.slow()",
+        "CREATE FUNCTION pg_temp.slow() RETURNS trigger LANGUAGE plpgsql
+         AS 'BEGIN PERFORM pg_sleep(0.05); RETURN NULL; END';
+         CREATE TRIGGER slow AFTER UPDATE ON tasks
+         FOR EACH ROW WHEN (NEW.status = 'cancelled') EXECUTE FUNCTION pg_temp.slow()",
     );
     let client = Client::connect(&f.schema.url())?;
     drains("tasks to cancel", async || {
@@ -242,8 +248,10 @@ async fn settlements_that_wait_leave_their_capacity_to_other_queues() -> anyhow:
     echo::enqueue_many([0; 3]).queue("stalled").priority(BAD).on(&client).await?;
     let sql = SqlSession::open(&server.url());
     sql.run(&format!(
-        "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
-         CREATE TRIGGER wait AFTER UPDATE ON dtq.tasks FOR EACH ROW WHEN (NEW.priority = {BAD} AND NEW.status = 'succeeded')
+        "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql
+         AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
+         CREATE TRIGGER wait AFTER UPDATE ON dtq.tasks
+         FOR EACH ROW WHEN (NEW.priority = {BAD} AND NEW.status = 'succeeded')
          EXECUTE FUNCTION wait();
          SELECT pg_advisory_lock(1)"
     ));
@@ -266,7 +274,10 @@ async fn a_deferred_foreign_key_to_all_records_neither_stops_their_queue_nor_kee
     echo::enqueue_many([0; 100]).await?;
     t.drain().await.assert_all_succeeded();
     let sql = SqlSession::open(&server.url());
-    sql.run("CREATE TABLE links (task bigint REFERENCES dtq.tasks INITIALLY DEFERRED); INSERT INTO links SELECT id FROM dtq.tasks");
+    sql.run(
+        "CREATE TABLE links (task bigint REFERENCES dtq.tasks INITIALLY DEFERRED);
+         INSERT INTO links SELECT id FROM dtq.tasks",
+    );
     t.advance(1000 * HOUR).await;
     for _ in 0..50 {
         t.client().store().claim(claim_request(1)).await?;
@@ -283,8 +294,10 @@ async fn shared_steps_that_would_outlast_a_call_are_settled_in_parts() -> anyhow
     echo::enqueue_many([0; 20]).await?;
     f.sql.run(
         "UPDATE tasks SET is_shared = true;
-         CREATE FUNCTION pg_temp.slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.3); RETURN NULL; END';
-         CREATE TRIGGER slow AFTER UPDATE ON tasks FOR EACH ROW WHEN (NEW.status = 'succeeded') EXECUTE FUNCTION pg_temp.slow()",
+         CREATE FUNCTION pg_temp.slow() RETURNS trigger LANGUAGE plpgsql
+         AS 'BEGIN PERFORM pg_sleep(0.3); RETURN NULL; END';
+         CREATE TRIGGER slow AFTER UPDATE ON tasks
+         FOR EACH ROW WHEN (NEW.status = 'succeeded') EXECUTE FUNCTION pg_temp.slow()",
     );
     let deliveries = f.client().store().claim(claim_in("default")).await?.deliveries;
     let succeed = |delivery| Settlement { delivery, transition: Transition::Succeeded { result: None } };

@@ -84,7 +84,8 @@ async fn an_upgrade_during_a_dump_fails_no_running_statement() {
         "SELECT oid::regclass FROM pg_class WHERE relnamespace = 'dtq'::regnamespace AND relkind IN ('r', 'v')";
     dump.run(&format!("BEGIN; LOCK {} IN ACCESS SHARE MODE", admin.run(relations).join(", ")));
     admin.run(
-        "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END';
+        "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql
+         AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END';
          CREATE TRIGGER wait BEFORE INSERT ON dtq.requests FOR EACH ROW EXECUTE FUNCTION wait();
          SELECT pg_advisory_lock(1)",
     );

@@ -42,7 +42,10 @@ async fn without_a_worker_committed_tasks_are_counted_and_reported() -> anyhow::
     let mut tx = f.begin().await;
     echo::enqueue_many(0..314).queue("mail").in_transaction(&mut tx).await?;
     tx.commit().await?;
-    f.sql.run("UPDATE requests SET called_at = called_at - interval '1 hour', committed_at = committed_at - interval '1 hour'");
+    f.sql.run(
+        "UPDATE requests
+         SET called_at = called_at - interval '1 hour', committed_at = committed_at - interval '1 hour'",
+    );
 
     let operator = ProgramFixture::at(f.schema.url());
     assert_eq!(operator.client.queues().await?, ["mail".parse()?]);

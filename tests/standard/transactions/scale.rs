@@ -14,7 +14,8 @@ use crate::fixture::{Fixture, echo, sync};
 /// Returns how many rows and index entries of `tasks` a statement reads.
 fn rows_read(sql: &SqlSession, statement: &str) -> u64 {
     let count = "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class
-                 WHERE oid = 'dtq.tasks'::regclass OR oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = 'dtq.tasks'::regclass)";
+                 WHERE oid = 'dtq.tasks'::regclass
+                   OR oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = 'dtq.tasks'::regclass)";
     let values = sql.run(&format!("BEGIN; {count}; {statement}; {count}; COMMIT"));
     values[values.len() - 1].parse::<u64>().unwrap() - values[0].parse::<u64>().unwrap()
 }
@@ -33,7 +34,8 @@ async fn a_page_and_a_join_read_about_as_many_rows_as_they_return() -> anyhow::R
     sql.run(&format!(
         "CREATE TABLE exports AS SELECT id AS task FROM dtq.task_records LIMIT 20;
          CREATE TABLE copies AS SELECT first.* FROM (SELECT * FROM dtq.tasks LIMIT 1) AS first, generate_series(1, {});
-         UPDATE copies SET id = nextval('dtq.numbers'), public_id = 'default:5-0-' || currval('dtq.numbers'), group_name = 'g' || (random() * 999)::int;
+         UPDATE copies SET id = nextval('dtq.numbers'), public_id = 'default:5-0-' || currval('dtq.numbers'),
+             group_name = 'g' || (random() * 999)::int;
          INSERT INTO dtq.tasks SELECT * FROM copies; ANALYZE",
         sized(20_000, 1_000_000)
     ));

@@ -43,7 +43,10 @@ impl Fixture {
     async fn assert_alike<T: Task>(&self, call: Call<T>, options: &str) {
         let take_row = async |id: &TaskId| {
             self.client().get(id).await.unwrap();
-            self.sql.run("SELECT to_jsonb(tasks) - '{id,public_id,position,payload}'::text[] FROM tasks; DELETE FROM tasks; DELETE FROM keys; DELETE FROM order_members")
+            self.sql.run(
+                "SELECT to_jsonb(tasks) - '{id,public_id,position,payload}'::text[] FROM tasks;
+                 DELETE FROM tasks; DELETE FROM keys; DELETE FROM order_members",
+            )
         };
         let arguments = String::from_utf8(call.args().to_payload().unwrap().into()).unwrap();
         let of_sql = take_row(&self.enqueue_in_sql(&format!("'{}', $j${arguments}$j$ {options}", T::DEF.name))).await;
@@ -123,7 +126,8 @@ async fn a_call_that_fits_another_version_of_its_task_is_accepted() {
     let f = Fixture::new().await;
     let start_version = |changes: &str| {
         f.sql.run(&format!(
-            "SELECT declare_definitions(jsonb_build_object('definitions', jsonb_build_object(name, (definition::jsonb {changes})::text)))
+            "SELECT declare_definitions(jsonb_build_object('definitions',
+                 jsonb_build_object(name, (definition::jsonb {changes})::text)))
              FROM definitions WHERE name = 'index'"
         ))
     };
@@ -149,7 +153,8 @@ async fn sql_cancels_and_signals() -> anyhow::Result<()> {
     hook::enqueue(7, 1).await?;
     let workflow = f.enqueue_in_sql(r#"'order', '{"id": 1}'"#);
     f.sql.run(&format!(
-        "SELECT cancel('{by_id}', 'gone'), cancel(task => 'render', key => '7'), cancel(task => 'hook', group_name => '7'),
+        "SELECT cancel('{by_id}', 'gone'), cancel(task => 'render', key => '7'),
+             cancel(task => 'hook', group_name => '7'),
                 signal('paid', '5', task => 'order', key => 'order-1'), cancel('invented:5-1-1')"
     ));
     assert_eq!(f.client().get(&by_id).await?.unwrap().status, Status::Cancelled);
@@ -166,7 +171,8 @@ async fn sql_reaches_tasks_in_the_queue_of_another_version() -> anyhow::Result<(
     order::enqueue(1).await?;
     f.enqueue_in_sql(r#"'order', '{"id": 2}'"#);
     f.sql.run(
-        r#"SELECT declare_definitions(jsonb_build_object('definitions', jsonb_object_agg(name, (definition::jsonb || '{"queue": "new"}')::text)))
+        r#"SELECT declare_definitions(jsonb_build_object('definitions',
+               jsonb_object_agg(name, (definition::jsonb || '{"queue": "new"}')::text)))
            FROM definitions;
            SELECT cancel(task => 'hook', group_name => n::text) FROM generate_series(7, 8) AS n;
            SELECT signal('paid', '5', task => 'order', key => 'order-' || n) FROM generate_series(1, 2) AS n"#,
@@ -194,7 +200,10 @@ async fn each_part_has_its_own_grant_and_outlasts_an_upgrade() {
     let server = PostgresServer::start().unwrap();
     let t = TestApp::postgres(&format!("{}?response_timeout=60s", server.url())).await;
     let admin = SqlSession::open(&server.url());
-    admin.run("CREATE USER shop; GRANT USAGE ON SCHEMA dtq TO shop; CREATE VIEW own AS SELECT *, dtq.enqueue('') FROM dtq.task_records");
+    admin.run(
+        "CREATE USER shop; GRANT USAGE ON SCHEMA dtq TO shop;
+         CREATE VIEW own AS SELECT *, dtq.enqueue('') FROM dtq.task_records",
+    );
     let shop = SqlSession::open(&format!("postgres://shop@127.0.0.1:{}/postgres", server.port()));
     let parts = [
         ("EXECUTE ON FUNCTION dtq.enqueue", r#"SELECT dtq.enqueue('order', '{"id": 1}')"#),

@@ -62,7 +62,9 @@ async fn a_queue_is_paused_and_limited(w: &World) {
             it["tasks"][0]["rate"]
         ])
     };
-    let all = json!({ "max_depth": 9, "concurrency": 3, "rate": "5/s", "tasks": { "x": { "concurrency": 2, "rate": "1/m" } } });
+    let all = json!({
+        "max_depth": 9, "concurrency": 3, "rate": "5/s", "tasks": { "x": { "concurrency": 2, "rate": "1/m" } },
+    });
     assert_eq!(limits(all).await, json!([9, 3, "5/s", 2, "1/m"]));
     let some = json!({ "max_depth": null, "rate": "none", "tasks": { "x": { "concurrency": "none", "rate": null } } });
     assert_eq!(limits(some).await, json!([null, 3, null, "none", null]));

@@ -39,7 +39,11 @@ async fn tasks_are_matched_as_of_an_instant(w: &World) {
     let mut next = first["next"].clone();
     assert!(next.is_string(), "{first}");
     while !next.is_null() {
-        next = api.expect(200, "POST /queues/default/purge", json!({ "as_of": first["as_of"], "after": next })).await["next"].take();
+        next = api.expect(
+            200,
+            "POST /queues/default/purge",
+            json!({ "as_of": first["as_of"], "after": next })
+        ).await["next"].take();
     }
     assert_eq!((w.stats().await.queued, w.status(&later).await), (1, Status::Queued));
     assert!(!w.record(&running).await.cancel_requested);

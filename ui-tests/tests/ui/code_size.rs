@@ -15,18 +15,26 @@ pub(crate) struct Case {
 }
 
 pub(crate) const CASES: [Case; 5] = [
-    Case { name: "async_function", source: "#[dtq::task] async fn NAME(text: String) -> String { text }", max_functions: 30 },
+    Case {
+        name: "async_function",
+        source: "#[dtq::task] async fn NAME(text: String) -> String { text }",
+        max_functions: 30,
+    },
     Case { name: "plain_function", source: "#[dtq::task] fn NAME(text: String) -> String { text }", max_functions: 27 },
     Case {
         name: "enqueue_and_result",
         source: "#[dtq::task] async fn NAME(text: String) -> String { text }
-                 pub fn call_NAME() -> Work { Box::pin(async { Ok(NAME::enqueue(String::new()).await?.result(WAIT).await?.len()) }) }",
+                 pub fn call_NAME() -> Work { \
+                     Box::pin(async { Ok(NAME::enqueue(String::new()).await?.result(WAIT).await?.len()) }) \
+                 }",
         max_functions: 39,
     },
     Case {
         name: "enqueue_many",
         source: "#[dtq::task] async fn NAME(text: String) -> String { text }
-                 pub fn call_NAME() -> Work { Box::pin(async { Ok(NAME::enqueue_many([String::new()]).await?.len()) }) }",
+                 pub fn call_NAME() -> Work { \
+                     Box::pin(async { Ok(NAME::enqueue_many([String::new()]).await?.len()) }) \
+                 }",
         max_functions: 54,
     },
     Case {

@@ -25,7 +25,8 @@ impl PostgresStore {
         let run = |script: &str| self.block_on(client.batch_execute(script));
         run(&format!(
             "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL search_path = {}, pg_temp; SET LOCAL statement_timeout = 0;
-             SET LOCAL lock_timeout = '10s'; SET LOCAL idle_in_transaction_session_timeout = '1min'; SET LOCAL synchronous_commit = on",
+             SET LOCAL lock_timeout = '10s'; SET LOCAL idle_in_transaction_session_timeout = '1min';
+             SET LOCAL synchronous_commit = on",
             self.target.quoted_schema()
         ))?;
 
@@ -38,8 +39,8 @@ impl PostgresStore {
             }
             if *earlier_target != self.location.address {
                 return Err(self.unusable(format!(
-                    "the file was already imported into {earlier_target}, so its tasks would run twice; use that store, or import a \
-                     backup from before that"
+                    "the file was already imported into {earlier_target}, so its tasks would run twice; use that \
+                     store, or import a backup from before that"
                 )));
             }
         }

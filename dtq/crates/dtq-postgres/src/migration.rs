@@ -106,20 +106,18 @@ impl PostgresStore {
         // install.sql leaves its outcome in this setting, unless it had nothing to do.
         let script =
             format!("{PRELUDE}; {} SELECT pg_catalog.current_setting('dtq.migration', true)", self.script(users));
-        let reply = match self
-            .wait_long("migrate", boxed(async { Ok(session.client.simple_query(&script).await) }))
-            .await?
-        {
-            Ok(reply) => reply,
-            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-                return Err(self.unusable(format!(
-                    "this user may not create or upgrade dtq's tables ({}); run `store migrate --grant USER` as their owner \
-                     or that of the database, or add `--print` and give the SQL to your migration tool",
+        let reply =
+            match self.wait_long("migrate", boxed(async { Ok(session.client.simple_query(&script).await) })).await? {
+                Ok(reply) => reply,
+                Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+                    return Err(self.unusable(format!(
+                    "this user may not create or upgrade dtq's tables ({}); run `store migrate --grant USER` as their \
+                     owner or that of the database, or add `--print` and give the SQL to your migration tool",
                     errors::detail(&error)
                 )));
-            }
-            Err(error) => return Err(errors::convert(&error, "migrate", &self.location.address)),
-        };
+                }
+                Err(error) => return Err(errors::convert(&error, "migrate", &self.location.address)),
+            };
         Ok(match first_value(&reply) {
             Some("created") => MigrationOutcome::Created,
             Some("upgraded") => MigrationOutcome::Upgraded,

@@ -25,9 +25,10 @@ macro_rules! functions {
 
 /// A file may use the types of those before it.
 const FUNCTIONS: &str = functions! {
-    contracts basics chores bounds queues notifications changes gates turns transitions history step_ends order keys enqueue merging
-    schedules outbox clock_changes settle selection suspects claim resumptions cleanup attempts cancellation actions advance overrides
-    manifests registry requests transactions arguments interface inspect repair import probe entry_points
+    contracts basics chores bounds queues notifications changes gates turns transitions history step_ends order keys
+    enqueue merging schedules outbox clock_changes settle selection suspects claim resumptions cleanup attempts
+    cancellation actions advance overrides manifests registry requests transactions arguments interface inspect repair
+    import probe entry_points
 };
 
 /// A queue outruns its statistics, so the planner is left only index scans and nested loops. The settings end with the

@@ -116,7 +116,8 @@ impl ImportSource for Export {
             rows: rows.unsigned_abs(),
             last_number: self.value(
                 "SELECT coalesce(max(seq), 1) FROM (
-                     SELECT seq FROM sqlite_sequence WHERE name = 'tasks' UNION ALL SELECT sequence - :FIRST_SEQUENCE FROM queue_states
+                     SELECT seq FROM sqlite_sequence WHERE name = 'tasks'
+                     UNION ALL SELECT sequence - :FIRST_SEQUENCE FROM queue_states
                      UNION ALL SELECT max(seq) FROM steps UNION ALL SELECT max(seq) FROM versions)",
             )?,
         })

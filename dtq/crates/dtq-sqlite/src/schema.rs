@@ -35,7 +35,10 @@ pub(crate) fn check(conn: &Connection) -> JobResult<bool> {
         0 if tables == 0 => Ok(false),
         APPLICATION if version == VERSION => Ok(true),
         APPLICATION if version == RETIRED => Err(JobError::Unusable(
-            "the file was imported into Postgres; set DTQ_URL to that database, or repeat the import if it was interrupted".into())),
+            "the file was imported into Postgres; set DTQ_URL to that database, or repeat the import if it was \
+             interrupted"
+                .into(),
+        )),
         APPLICATION => Err(JobError::Unusable(format!(
             "the file has schema version {version}, but this version of dtq needs {VERSION}; use the version of dtq \
              that wrote it, choose another file with DTQ_URL, or delete this one if its tasks are not needed"

@@ -7,7 +7,14 @@ use dtq::types::{Metadata, Status};
 use dtq::{NewSchedule, Recurrence};
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, on_all_stores, queue};
 
-#[dtq::task(queue = "ordered", max_attempts = 2, backoff = fixed("1h"), group = "{customer}", ordered(on_dead_letter = "hold"), on_failure = notes_failure)]
+#[dtq::task(
+    queue = "ordered",
+    max_attempts = 2,
+    backoff = fixed("1h"),
+    group = "{customer}",
+    ordered(on_dead_letter = "hold"),
+    on_failure = notes_failure
+)]
 async fn fails_twice(ctx: &Context, customer: u32) -> Result<(), TaskError> {
     Err(format!("{customer} is down in attempt {}", ctx.attempt()).into())
 }

@@ -52,9 +52,8 @@ async fn output_of(name: &str, folder: &std::path::Path) -> String {
 const SQLX: (&str, &str) = ("with_sqlx", include_str!("programs/with_sqlx.rs"));
 
 fn sqlx(version: &str) -> String {
-    format!(
-        r#"sqlx = {{ version = "{version}", default-features = false, features = ["runtime-tokio", "postgres", "sqlite"] }}"#
-    )
+    let features = r#"["runtime-tokio", "postgres", "sqlite"]"#;
+    format!(r#"sqlx = {{ version = "{version}", default-features = false, features = {features} }}"#)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

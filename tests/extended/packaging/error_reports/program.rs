@@ -55,7 +55,10 @@ fn main() {
         let exceptions = &events[0].exception.values;
         assert!(exceptions[0].ty.ends_with(error_type), "{exceptions:?}");
         let frames = &exceptions.last().unwrap().stacktrace.as_ref().unwrap().frames;
-        assert!(frames.iter().filter_map(|frame| frame.function.as_ref()).any(|name| name.contains(function)), "{frames:?}");
+        assert!(
+            frames.iter().filter_map(|frame| frame.function.as_ref()).any(|name| name.contains(function)),
+            "{frames:?}"
+        );
     }
     println!("checked");
 }

@@ -65,7 +65,8 @@ fn valid_requests(now: &str) -> Vec<(&'static str, Value)> {
     let of_dead_letters =
         bulk(json!({ "queue": "targets", "task": "fuzz_echo", "error_kind": "error", "finished_before": now }));
     let limits = json!({
-        "max_depth": 500, "concurrency": 4, "rate": "100/m", "tasks": { "fuzz_echo": { "concurrency": 2, "rate": "9/s" } },
+        "max_depth": 500, "concurrency": 4, "rate": "100/m",
+        "tasks": { "fuzz_echo": { "concurrency": 2, "rate": "9/s" } },
     });
     vec![
         ("POST /tasks", call_with(json!({ "delay": "1s" }))),

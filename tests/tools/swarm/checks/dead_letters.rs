@@ -12,7 +12,12 @@ use crate::plan::Kind;
 
 pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
     let designed = evidence.events().filter_map(|event| match event {
-        Event::Accepted(task) if matches!(task.promise, Promise::Task(design) if design.end() == Status::DeadLettered) => {
+        Event::Accepted(task)
+            if matches!(
+                task.promise,
+                Promise::Task(design) if design.end() == Status::DeadLettered
+            ) =>
+        {
             Some(&task.id)
         }
         _ => None,

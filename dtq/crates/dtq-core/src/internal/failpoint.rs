@@ -6,19 +6,20 @@
 //! Other threads keep running, including lease renewal. With `=lose` the thread continues as if the connection had
 //! failed before the reply arrived.
 //!
-//! | point | reached | on |
-//! |---|---|---|
-//! | `enqueue.before` | before a client sends tasks | all stores |
-//! | `claim.before` | before a worker claims tasks | all stores |
-//! | `reclaim.applied` | after a claim that may reclaim tasks, before the worker receives the reply | all stores |
-//! | `run_schedules.before` | before a worker enqueues the tasks of a schedule | all stores |
-//! | `settle.before` | after the handler, before the attempt is settled | all stores |
-//! | `outbox.delivered` | after the store accepted rows of an outbox, before the relay records that | all stores |
-//! | `outbox.deleted` | after a relay deleted rows, before it releases their receipts | all stores |
-//! | `message.before` | after a subscriber's handler, before its message is settled | Redis |
-//! | `message.between` | after a message's copy or dead letter is written, before the message is acknowledged | Redis |
-//! | `enqueue.uncommitted`, `claim.uncommitted`, `settle.uncommitted` | after all writes, before `COMMIT` | SQLite |
-//! | `enqueue.applied`, `claim.applied`, `settle.applied` | after the store applied the operation, before the caller receives the reply | all stores; `=lose` on Redis |
+//! - `enqueue.before`: before a client sends tasks.
+//! - `claim.before`: before a worker claims tasks.
+//! - `reclaim.applied`: after a claim that may reclaim tasks, before the worker receives the reply.
+//! - `run_schedules.before`: before a worker enqueues the tasks of a schedule.
+//! - `settle.before`: after the handler, before the attempt is settled.
+//! - `outbox.delivered`: after the store accepted rows of an outbox, before the relay records that.
+//! - `outbox.deleted`: after a relay deleted rows, before it releases their receipts.
+//! - `message.before`: after a subscriber's handler, before its message is settled (only on Redis).
+//! - `message.between`: after a message's copy or dead letter is written, before the message is acknowledged (only on
+//!   Redis).
+//! - `enqueue.uncommitted`, `claim.uncommitted`, `settle.uncommitted`: after all writes, before `COMMIT` (only on
+//!   SQLite).
+//! - `enqueue.applied`, `claim.applied`, `settle.applied`: after the store applied the operation, before the caller
+//!   receives the reply (`=lose` only on Redis).
 //!
 //! Points like those in the last two rows exist for every other store operation, such as `renew` and `cancel`.
 

@@ -26,8 +26,8 @@ pub fn check<T: Serialize + ?Sized>(value: &T, json: &[u8]) -> Result<(), serde_
     }
 }
 
-const SOME_NULL: &str = "`Some` of a value that is written as `null`, such as `Some(None)` or `Some(())`, would be decoded \
-     as `None`: use an enum, or give the field a `serialize_with` function that writes the `null` itself";
+const SOME_NULL: &str = "`Some` of a value that is written as `null`, such as `Some(None)` or `Some(())`, would be \
+     decoded as `None`: use an enum, or give the field a `serialize_with` function that writes the `null` itself";
 
 /// Why a check stopped early.
 #[derive(Debug)]

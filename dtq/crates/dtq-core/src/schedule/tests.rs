@@ -303,7 +303,8 @@ fn recurrences_are_described_in_english() {
         ("0 0 1 * MON", "at 00:00 on the 1st and on Monday, UTC"),
         (
             "0 0 */2 * TUE",
-            "at 00:00 on the 1st, 3rd, 5th, 7th, 9th, 11th, 13th, 15th, 17th, 19th, 21st, 23rd, 25th, 27th, 29th and 31st if that is a Tuesday, UTC",
+            "at 00:00 on the 1st, 3rd, 5th, 7th, 9th, 11th, 13th, 15th, 17th, 19th, 21st, 23rd, 25th, 27th, 29th and \
+             31st if that is a Tuesday, UTC",
         ),
         ("0 0 1-31 * MON", "at 00:00, UTC"),
         ("0 0 1 * 0-6", "at 00:00, UTC"),

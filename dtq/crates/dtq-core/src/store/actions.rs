@@ -275,12 +275,12 @@ impl fmt::Display for ActionOutcome {
             Self::Done => f.write_str("done"),
             Self::Requested => f.write_str("cancellation requested"),
             Self::TooLate => f.write_str(
-                "not cancelled: it is too late, because the workflow has passed its pivot or has returned; it can only go \
-                 forward, unless a forced cancellation stops it without undoing anything",
+                "not cancelled: it is too late, because the workflow has passed its pivot or has returned; it can only \
+                 go forward, unless a forced cancellation stops it without undoing anything",
             ),
             Self::Protected => f.write_str(
-                "not cancelled: it is a compensation, a final step or a started pivot of a workflow; only a forced cancellation \
-                 stops it",
+                "not cancelled: it is a compensation, a final step or a started pivot of a workflow; only a forced \
+                 cancellation stops it",
             ),
             Self::InvalidStatus(status) => write!(f, "nothing changed: its status is {status}"),
             Self::Discarded => f.write_str("nothing changed: its dead letter was discarded"),
@@ -288,16 +288,17 @@ impl fmt::Display for ActionOutcome {
             Self::KeyConflict(owner) => {
                 write!(
                     f,
-                    "not requeued: task {owner} owns one of its keys; for a unique key, requeue after that task has finished; \
-                     if it has the same idempotency key, or waits behind this dead letter in an ordered group, it replaces \
-                     this task, so discard the dead letter"
+                    "not requeued: task {owner} owns one of its keys; for a unique key, requeue after that task has \
+                     finished; if it has the same idempotency key, or waits behind this dead letter in an ordered \
+                     group, it replaces this task, so discard the dead letter"
                 )
             }
             Self::Superseded { by, discarded } => {
                 let fate = if *discarded { "discarded" } else { "not requeued" };
                 write!(
                     f,
-                    "{fate}: task {by} has a later call for its unique key; to run these arguments anyway, enqueue them again"
+                    "{fate}: task {by} has a later call for its unique key; to run these arguments anyway, enqueue \
+                     them again"
                 )
             }
             Self::HasSteps => {

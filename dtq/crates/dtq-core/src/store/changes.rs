@@ -84,9 +84,12 @@ impl fmt::Display for ChangeRefusal {
             Self::WorkflowAttempts => "a workflow has no attempt limit; set one on its steps instead",
             Self::NoAttemptLeft => "it has already used that many attempts; allow more, or cancel it",
             Self::Ordered => {
-                "its due time would hold up its whole ordered group; pause the group instead, or use run-now to skip a backoff"
+                "its due time would hold up its whole ordered group; pause the group instead, or use run-now to skip a \
+                 backoff"
             }
-            Self::WouldExpire => "its time to live would end first; choose an earlier time, or cancel it and enqueue a new task",
+            Self::WouldExpire => {
+                "its time to live would end first; choose an earlier time, or cancel it and enqueue a new task"
+            }
         })
     }
 }

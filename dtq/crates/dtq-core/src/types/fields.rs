@@ -20,7 +20,9 @@ pub type Fields<T> = <T as Buildable>::Fields;
 /// Defines a struct that `build!` accepts. Call it with parentheses, so that rustfmt formats the struct.
 #[macro_export]
 macro_rules! define_buildable {
-    (@twin $(#[$_outer:meta])* pub struct $name:ident { $($(#[$_inner:meta])* $_vis:vis $field:ident: $type:ty,)* }) => {
+    (
+        @twin $(#[$_outer:meta])* pub struct $name:ident { $($(#[$_inner:meta])* $_vis:vis $field:ident: $type:ty,)* }
+    ) => {
         const _: () = {
             #[doc(hidden)]
             pub struct Fields {

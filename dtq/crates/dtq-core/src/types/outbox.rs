@@ -90,8 +90,8 @@ impl DatabaseProblem {
 /// Returns the remedy if a table is missing or forbidden. Drivers have no error codes in common, but the message then
 /// names the table.
 fn table_remedy(message: &str) -> Option<&'static str> {
-    let remedy = "create the tables that the `store outbox-schema` command prints; on Postgres, also grant the user read and \
-                  write access, or use `in_transaction` and `complete_in` if the store is in this database";
+    let remedy = "create the tables that the `store outbox-schema` command prints; on Postgres, also grant the user \
+                  read and write access, or use `in_transaction` and `complete_in` if the store is in this database";
     if message.contains("dtq_outbox") || message.contains("dtq_inbox") { Some(remedy) } else { None }
 }
 

@@ -44,7 +44,7 @@ pub enum Directive {
 /// | [`permanent`](Self::permanent) | fails at once | yes |
 /// | [`cancel`](Self::cancel) | ends as `cancelled` | yes |
 /// | [`snooze`](Self::snooze) | runs again after the given delay | no |
-/// | [`rate_limited`](Self::rate_limited) | runs again after the given delay, which is also a cooldown for similar tasks | no |
+/// | [`rate_limited`](Self::rate_limited) | runs again after the delay, which also holds back similar tasks | no |
 ///
 /// # Examples
 /// ```

@@ -54,7 +54,10 @@ fn hide_worker_flag(flag: Arg) -> Arg {
 #[derive(Debug, Parser)]
 #[command(name = "dtq", version)]
 // These two are hidden but still parsed, so that their error can explain that they need a program with tasks.
-#[command(mut_subcommand("worker", |command| command.hide(true)), mut_subcommand("tasks", |command| command.hide(true)))]
+#[command(
+    mut_subcommand("worker", |command| command.hide(true)),
+    mut_subcommand("tasks", |command| command.hide(true))
+)]
 pub(super) struct ToolArgs {
     #[command(subcommand)]
     pub(super) command: Command,

@@ -127,7 +127,8 @@ fn run_program(program: Program<'_>, args: ProgramArgs, set_up: SetUpFn<'_>) -> 
         Command::Completions(completions) => {
             let Some(command_line) = command_line else {
                 return Err(CliError::usage(
-                    "a subcommand has no completions of its own: generate those of the whole program with `clap_complete`",
+                    "a subcommand has no completions of its own: generate those of the whole program with \
+                     `clap_complete`",
                 ));
             };
             completions.run(command_line, program)?;

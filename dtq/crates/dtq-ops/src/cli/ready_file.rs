@@ -20,8 +20,8 @@ impl ReadyFile {
             let source = &found.source;
             let path = path.display();
             CliError::usage(format!(
-                "ready-file (from {source}): {path} cannot be created and removed: {error}; its directory must exist and be \
-                 writable"
+                "ready-file (from {source}): {path} cannot be created and removed: {error}; its directory must exist \
+                 and be writable"
             ))
         })?;
         Ok(Self(path.clone()))

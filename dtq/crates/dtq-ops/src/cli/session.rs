@@ -95,7 +95,8 @@ impl Session {
         }
         names_by_id.into_keys().next().ok_or_else(|| {
             CliError::failure(format!(
-                "no matching task has the key {key:?}: it was never used, has expired, or is the unique key of a finished task"
+                "no matching task has the key {key:?}: it was never used, has expired, or is the unique key of a \
+                 finished task"
             ))
         })
     }

@@ -39,7 +39,8 @@ impl Web {
             Some(found) => Authenticator::Keys(read_keys(found)?),
             None if address.ip().is_loopback() => Authenticator::Loopback,
             None => {
-                let remedy = "listening on a non-loopback address requires an API key: create one with `serve key NAME --role read`";
+                let remedy = "listening on a non-loopback address requires an API key: create one with \
+                              `serve key NAME --role read`";
                 return Err(invalid(&format!("{address}: {remedy}, and add it to dtq.toml or DTQ_KEYS")));
             }
         };

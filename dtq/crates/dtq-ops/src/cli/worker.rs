@@ -122,7 +122,9 @@ async fn run_and_stop(running: RunningWorker, mut signals: Signals, until_idle: 
             }
         }
         () = second_signal => {
-            tracing::warn!("second signal: exiting at once; other workers reclaim unfinished tasks when their leases expire");
+            tracing::warn!(
+                "second signal: exiting at once; other workers reclaim unfinished tasks when their leases expire"
+            );
             exit::INTERRUPTED
         }
     }

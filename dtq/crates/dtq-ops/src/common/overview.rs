@@ -144,12 +144,13 @@ impl Overview {
                 .await
                 .or_else(|error| if error.is_transient() { Err(error) } else { Ok(Vec::new()) })
         };
-        let (QueueStatus { stats, oldest_ready, failing_since, next_due }, limits, minutes, schedules) = tokio::try_join!(
+        let (status, limits, minutes, schedules) = tokio::try_join!(
             client.store().queue_status(name),
             queue.limits(),
             minutes,
             client.store().schedules(name, ScheduleQuery::Soonest)
         )?;
+        let QueueStatus { stats, oldest_ready, failing_since, next_due } = status;
         let oldest = oldest_ready.map(|at| self.now().since(at));
         let groups = GroupBacklogs::read(&queue, &limits).await?;
         let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.sample_size).await?;

@@ -168,18 +168,19 @@ impl Finding {
                 format!("{}; no committed row is lost", self.reported_remedy.as_deref().unwrap_or_default())
             }
             Kind::OutboxFailing => {
-                "list the rows with `SELECT * FROM dtq_outbox WHERE error IS NOT NULL`, then fix the cause, or correct or delete the \
-                 rows; the relays keep retrying them"
+                "list the rows with `SELECT * FROM dtq_outbox WHERE error IS NOT NULL`, then fix the cause, or correct \
+                 or delete the rows; the relays keep retrying them"
                     .into()
             }
             Kind::OutboxBehind => {
                 "if the relays report an error, fix its cause; otherwise end any transaction that has locked \
-                 the rows, or wait for the relays to catch up".into()
+                 the rows, or wait for the relays to catch up"
+                    .into()
             }
             Kind::OutboxSlow => {
-                "give the relay its own small pool if it shares the application's; otherwise end any long-running transactions in \
-                 the database, because they prevent it from cleaning up deleted rows; on Postgres, then run \
-                 `VACUUM ANALYZE dtq_outbox`"
+                "give the relay its own small pool if it shares the application's; otherwise end any long-running \
+                 transactions in the database, because they prevent it from cleaning up deleted rows; on Postgres, \
+                 then run `VACUUM ANALYZE dtq_outbox`"
                     .into()
             }
             Kind::NoWorker => format!("start a worker with --queues {queue}"),
@@ -189,16 +190,16 @@ impl Finding {
                 self.error.as_ref().map_or_else(without_records, |error| remedy_for_error(error, program))
             }
             Kind::FailingForLong => format!(
-                "`{program} failures --queue {queue}` shows the errors; once the cause is fixed, the tasks continue by themselves; to \
-                 skip the wait, run `{program} run-now --queue {queue} --status retrying`"
+                "`{program} failures --queue {queue}` shows the errors; once the cause is fixed, the tasks continue by \
+                 themselves; to skip the wait, run `{program} run-now --queue {queue} --status retrying`"
             ),
             Kind::BlockedWorkflow => format!(
-                "deploy a version that passes `tasks --check`, then run `{program} run-now --queue {queue} --error-kind blocked`; \
-                 to abandon a workflow, use a command such as `{program} cancel --force {id}`"
+                "deploy a version that passes `tasks --check`, then run `{program} run-now --queue {queue} \
+                 --error-kind blocked`; to abandon a workflow, use a command such as `{program} cancel --force {id}`"
             ),
             Kind::UnreadableSignal => format!(
-                "`{program} get {id}` shows the error; deploy a version that has the signal's type or encryption key, or run \
-                 `{program} signal drop {id}` and send a correct one"
+                "`{program} get {id}` shows the error; deploy a version that has the signal's type or encryption key, \
+                 or run `{program} signal drop {id}` and send a correct one"
             ),
             Kind::UnfinishedSaga => format!(
                 "list them with `{program} dlq list --queue {queue} --error-kind cleanup`; \
@@ -214,12 +215,13 @@ impl Finding {
                     .into()
             }
             Kind::Undecodable => format!(
-                "deploy a version that can decode them before they become dead letters, by default after 24 hours; list them with \
-                 `{program} list --queue {queue} --status delayed --error-kind undecodable`; to abandon a task, run \
-                 `{program} cancel ID`"
+                "deploy a version that can decode them before they become dead letters, by default after 24 hours; \
+                 list them with `{program} list --queue {queue} --status delayed --error-kind \
+                 undecodable`; to abandon a task, run `{program} cancel ID`"
             ),
             Kind::Full => format!(
-                "let the backlog drain, or raise the limit if the store has room: {program} queue limits {queue} --max-depth N"
+                "let the backlog drain, or raise the limit if the store has room: {program} queue limits {queue} \
+                 --max-depth N"
             ),
             Kind::Expiring => "start more workers, or lift the pause or limit that holds the tasks back".into(),
             Kind::Behind => "start more workers, or raise the queue's limits".into(),
@@ -244,8 +246,8 @@ impl Finding {
             Kind::LateSchedule => format!("start a worker with --queues {queue}: only workers run schedules"),
             Kind::Memory => {
                 format!(
-                    "run `{program} queue prune`, purge dead letters, shorten the `retention` of tasks, or raise maxmemory; \
-                     `{program} queue purge QUEUE` deletes a backlog that you do not need"
+                    "run `{program} queue prune`, purge dead letters, shorten the `retention` of tasks, or raise \
+                     maxmemory; `{program} queue purge QUEUE` deletes a backlog that you do not need"
                 )
             }
             Kind::MixedVersions => "finish the deployment, or roll it back".into(),
@@ -270,7 +272,8 @@ fn remedy_for_error(error: &CommonError, program: &str) -> String {
     }
     if let Some(saga) = &error.unfinished_saga {
         actions.push(format!(
-            "requeue each saga once it is a dead letter (`{program} get {saga}` shows the steps that it still waits for)"
+            "requeue each saga once it is a dead letter (`{program} get {saga}` shows the steps that it still waits \
+             for)"
         ));
     } else if error.failed_steps > 0 {
         actions.push(format!("see `{program} failures` for the workflows that have failed as a result"));

@@ -243,14 +243,14 @@ impl Checker<'_> {
     fn check_keys(&self, task: &Record) -> Option<Issue> {
         let signature = self.registry.get(&task.task)?.signature();
         if !signature.def.aliases.is_empty() && (task.idempotency_key.is_some() || task.unique_key.is_some()) {
-            let reason = "its call has set a key, which Rust callers cannot do once the task has `aliases`; use `name` to keep \
-                          the old name";
+            let reason = "its call has set a key, which Rust callers cannot do once the task has `aliases`; use `name` \
+                          to keep the old name";
             return Some(Issue::Warning(reason.into()));
         }
         let change = self.client.with_secrets(|| signature.changed_key(task, self.deployed(task)))?;
         let reason = format!(
-            "its {} would change, so an equal call could run beside it; keep the template, make a new argument an `Option`, \
-             or let these tasks finish first",
+            "its {} would change, so an equal call could run beside it; keep the template, make a new argument an \
+             `Option`, or let these tasks finish first",
             change.kind
         );
         Some(if change.is_certain {
@@ -289,8 +289,8 @@ impl Checker<'_> {
         }
         Ok(forecast.early_deprecation.map(|patch| {
             Issue::Warning(format!(
-                "it has no marker for the deprecated patch `{patch}`; if it is older than that patch, keep `flow.patched` \
-                 and the old branch until it has succeeded or you no longer need it"
+                "it has no marker for the deprecated patch `{patch}`; if it is older than that patch, keep \
+                 `flow.patched` and the old branch until it has succeeded or you no longer need it"
             ))
         }))
     }

@@ -222,7 +222,8 @@ impl FromStr for Key {
         let (name, role) = visitor.rsplit_once(':').ok_or(FORMAT)?;
         if hash.len() != 64 || !hash.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
             return Err(format!(
-                "the entry for {name:?} does not end in a valid hash: copy it from the output of the `serve key` command"
+                "the entry for {name:?} does not end in a valid hash: copy it from the output of the `serve key` \
+                 command"
             ));
         }
 

@@ -23,7 +23,8 @@
 //! |---|---|---|
 //! | `/` | the dashboard | [`Role::Read`] or [`Role::Operate`] |
 //! | `/api/v1` | the JSON API | depends on the route and the [`Role`] |
-//! | `/metrics`, `/metrics/fleet` | Prometheus metrics of this process, and of the whole store | [`Role::Read`] or [`Role::Operate`] |
+//! | `/metrics` | Prometheus metrics of this process | [`Role::Read`] or [`Role::Operate`] |
+//! | `/metrics/fleet` | Prometheus metrics of the whole store | [`Role::Read`] or [`Role::Operate`] |
 //! | `/livez`, `/readyz` | liveness and readiness probes | public |
 //!
 //! Requests time out after 60 s, and cross-site requests that would change anything are rejected. Use [`Site`] for more

@@ -86,15 +86,16 @@ pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> St
             "; another session holds a lock: if this lasts, the `doctor` command or `pg_blocking_pids` finds it",
         ),
         SqlState::INVALID_PASSWORD => unusable(
-            "check the user and the password in the URL, its password_file, the credentials callback, or PGUSER and PGPASSWORD",
+            "check the user and the password in the URL, its password_file, the credentials callback, or PGUSER and \
+             PGPASSWORD",
         ),
         SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
             unusable("check the user and sslmode in the URL, and the server's pg_hba.conf")
         }
         SqlState::INVALID_CATALOG_NAME => unusable("create that database, or correct the URL or PGDATABASE"),
         SqlState::INSUFFICIENT_PRIVILEGE => unusable(
-            "run `store migrate --grant USER` as the owner of dtq's tables; if the schema has the tables of another program, choose \
-             another one with schema=NAME in the URL",
+            "run `store migrate --grant USER` as the owner of dtq's tables; if the schema has the tables of another \
+             program, choose another one with schema=NAME in the URL",
         ),
         SqlState::ADMIN_SHUTDOWN | SqlState::CRASH_SHUTDOWN => unreachable(),
         // The classes are listed in Appendix A of the PostgreSQL manual.

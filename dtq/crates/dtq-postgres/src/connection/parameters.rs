@@ -90,8 +90,8 @@ const UNSUPPORTED: [(&str, &[&str]); 9] = [
 
 const FORM: &str = "a Postgres URL has the form postgres://USER:PASSWORD@HOST:PORT/DATABASE?NAME=VALUE&NAME=VALUE";
 
-const WRONG_SEPARATOR: &str = "a separator is wrong: write ? before the first parameter, & before each further one, and = before \
-                               each value; within a value, write %26 for &, %3B for ; and %3D for =";
+const WRONG_SEPARATOR: &str = "a separator is wrong: write ? before the first parameter, & before each further one, \
+                               and = before each value; within a value, write %26 for &, %3B for ; and %3D for =";
 
 /// The parameters that are not used yet, with their decoded values.
 #[derive(Default)]

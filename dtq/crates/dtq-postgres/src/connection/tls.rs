@@ -71,8 +71,9 @@ pub(super) fn remedy(error: &tokio_postgres::Error) -> Option<&'static str> {
         Error::InvalidCertificate(_)
         | Error::PeerIncompatible(_)
         | Error::AlertReceived(AlertDescription::HandshakeFailure) => Some(
-            "the server needs a valid X.509 v3 certificate that is not marked as a CA, with an RSA, P-256, P-384 or Ed25519 key; for a \
-             self-signed one, add `-addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:HOST` to `openssl req -x509`",
+            "the server needs a valid X.509 v3 certificate that is not marked as a CA, with an RSA, P-256, P-384 or \
+             Ed25519 key; for a self-signed one, add `-addext basicConstraints=CA:FALSE -addext \
+             subjectAltName=DNS:HOST` to `openssl req -x509`",
         ),
         _ => None,
     }

@@ -355,8 +355,8 @@ mod tests {
 
     #[test]
     fn the_url_of_another_client_works_unless_a_protection_would_be_lost() {
-        let url = "postgres://h/d?pgbouncer=true&supa=base-pooler.x&ssl-mode=require&statement-cache-capacity=0&gssencmode=disable\
-                   &client_encoding=utf8&connect_timeout=0";
+        let url = "postgres://h/d?pgbouncer=true&supa=base-pooler.x&ssl-mode=require&statement-cache-capacity=0\
+                   &gssencmode=disable&client_encoding=utf8&connect_timeout=0";
         assert_eq!(target(url).unwrap().hosts[0].get_ssl_mode(), SslMode::Require);
         for parameter in ["ssl_mode=require", "gssencmode=require"] {
             assert!(target(&format!("postgres://h/d?{parameter}")).is_err(), "{parameter}");

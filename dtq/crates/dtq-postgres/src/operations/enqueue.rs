@@ -118,12 +118,15 @@ fn key_fields(task: &NewTask) -> Value {
         "key_retention_ms": task.idempotency.as_ref().map(|idempotency| millis(idempotency.keep)),
         "unique_key": task.unique.as_ref().map(|unique| &unique.key),
         "unique_period_ms": if let Some(UniqueMode::Period(period)) = mode { Some(millis(period)) } else { None },
-        "max_wait_ms": if let Some(UniqueMode::Debounce { max_wait, .. }) = mode { Some(millis(max_wait)) } else { None },
+        "max_wait_ms":
+            if let Some(UniqueMode::Debounce { max_wait, .. }) = mode { Some(millis(max_wait)) } else { None },
     };
     merge(keys, fingerprint(&task.payload))
 }
 
 /// Returns the fields by which the store compares arguments.
 pub(super) fn fingerprint(payload: &[u8]) -> Value {
-    object! { "payload_hash": canonical::payload_hash(payload).cast_signed(), "has_secrets": stored_secrets::any(payload) }
+    object! {
+        "payload_hash": canonical::payload_hash(payload).cast_signed(), "has_secrets": stored_secrets::any(payload),
+    }
 }

@@ -146,7 +146,9 @@ impl SearchStore for PostgresStore {
     }
 
     async fn search(&self, queue: &QueueName, search: &TaskSearch, range: SearchRange) -> Result<Vec<Record>> {
-        let range = object! { "newest_first": range.order == ListOrder::NewestFirst, "after": range.after, "limit": bigint(range.limit) };
+        let range = object! {
+            "newest_first": range.order == ListOrder::NewestFirst, "after": range.after, "limit": bigint(range.limit),
+        };
         read_records(self.call("search", merge(search_json(search), range)).in_queue(queue)).await
     }
 

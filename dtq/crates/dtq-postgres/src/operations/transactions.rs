@@ -82,7 +82,8 @@ impl TransactionStore for PostgresStore {
         // In a database with another name, the store is probably the wrong one, which only its identity can show.
         const SQL: &str = "SELECT marker FROM pg_catalog.json_to_record($1::pg_catalog.text::pg_catalog.json) \
                            AS own (database pg_catalog.name, marker pg_catalog.text) \
-                           WHERE database = pg_catalog.current_database() AND pg_catalog.to_regproc(marker) IS NOT NULL";
+                           WHERE database = pg_catalog.current_database()
+                             AND pg_catalog.to_regproc(marker) IS NOT NULL";
         if self.for_transactions.identity.get().is_some() {
             return None;
         }

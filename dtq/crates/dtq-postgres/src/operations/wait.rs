@@ -23,7 +23,9 @@ impl PostgresStore {
     /// Returns for each queue the time until a claim has work. `with_checks` includes the checks for lost tasks and
     /// suspects.
     pub(super) async fn times_until_work(&self, query: &WorkQuery, with_checks: bool) -> Result<Vec<Option<Duration>>> {
-        let request = object! { "claims": query.kind, "names": query.queues, "unknown": query.unknown, "with_checks": with_checks };
+        let request = object! {
+            "claims": query.kind, "names": query.queues, "unknown": query.unknown, "with_checks": with_checks,
+        };
         let times: Vec<Option<u64>> = self.call("next_work", request).send().await?;
         Ok(times.into_iter().map(|time| time.map(Duration::from_millis)).collect())
     }

@@ -34,8 +34,8 @@ const PASSWORD_IN_OPTIONS: &str =
 
 const PASSWORD_IN_PATH: &str = "its URL has a '/' before an '@': write %2F for a '/' in a password";
 
-const WRONG_SEPARATOR: &str = "its URL has a wrong separator: write '?' before the first option and '&' before each further \
-     one; within a value, write %26 for '&', %3B for ';' and %3D for '='";
+const WRONG_SEPARATOR: &str = "its URL has a wrong separator: write '?' before the first option and '&' before each \
+     further one; within a value, write %26 for '&', %3B for ';' and %3D for '='";
 
 const NO_NAME: &str = "its URL does not name the primary: write redis+sentinel://host,host/NAME, with the name that \
                        follows `sentinel monitor` in the sentinels' configuration";

@@ -4,8 +4,8 @@
 --          audit      see protocol.lua. Without it, the action stays out of the audit log.
 --          dry_run
 --          targets    a list of `{ id, finished_at }`, see `Target` in Rust
--- Reply    a list of `{ outcome, other }`. `other` is the id of a task that owns a conflicting key, that of the later call for
---          `superseded` and `obsolete`, or the reason for `unchangeable`.
+-- Reply    a list of `{ outcome, other }`. `other` is the id of a task that owns a conflicting key, that of the later
+--          call for `superseded` and `obsolete`, or the reason for `unchangeable`.
 --
 -- Each action has its own outcomes. All share `not_found`, `changed` (the task has finished again meanwhile), and the
 -- name of a status to which the action does not apply.

@@ -74,7 +74,8 @@ end
 -- Finishes a task that failed permanently, and returns its status.
 function attempt.fail(q, task)
   -- The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
-  local is_abandoned = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
+  local is_abandoned = (task.options.step or task.options.was_step) and task.record.cancel
+    and tasks.is_started_workflow(task)
   local needs_dead_letter = task.options.dead_letter ~= false
     or is_abandoned
     or flags.has(task, flags.WANTS_DEAD_LETTER)

@@ -132,7 +132,8 @@ function backlog.promote_due(q, promote, others)
   end, others)
 
   for _, task in ipairs(found) do
-    if task.status == 'waiting' then due.remove_task(q, task) end -- The expiry of a step may have given it a new due time.
+    -- The expiry of a step may have given it a new due time.
+    if task.status == 'waiting' then due.remove_task(q, task) end
     due.update_urgent(q, task, false)
     promote(task)
   end

@@ -5,7 +5,8 @@
 -- changes.
 --
 --   clock        see queue.lua. A claim that finds it in the future restarts the waits.
---   restarting   `schedules` or a status, and a cursor in that hash or set (see due.lua), while claims restart a batch each
+--   restarting   `schedules` or a status, and a cursor in that hash or set (see due.lua), while claims restart a batch
+--                each
 
 local due = require('due')
 local limits = require('limits')

@@ -39,9 +39,12 @@ local function either(one, other) return one or other end
 
 -- How each field is combined.
 local OF_GROUPS = { group_concurrency = lower, group_rate = slower }
-local OF_QUEUE = { max_depth = lower, concurrency = lower, rate = slower, group_concurrency = lower, group_rate = slower }
+local OF_QUEUE = {
+  max_depth = lower, concurrency = lower, rate = slower, group_concurrency = lower, group_rate = slower,
+}
 local OF_TASK = {
-  concurrency = lower, rate = slower, has_groups = either, group_concurrency = lower, group_rate = slower, batch_size = lower,
+  concurrency = lower, rate = slower, has_groups = either, group_concurrency = lower,
+  group_rate = slower, batch_size = lower,
 }
 
 local function merge(fields, merged, limits)

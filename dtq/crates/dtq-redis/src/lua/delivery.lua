@@ -110,7 +110,8 @@ end
 local function try_start(q, claim, entry, fields, lane)
   local task = tasks.open(entry, fields)
   if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
-  local is_subject_to_limits = not is_free(q, claim, task.name) or (task.options.group and (not lane or lane.has_group_limit))
+  local is_subject_to_limits = not is_free(q, claim, task.name)
+    or (task.options.group and (not lane or lane.has_group_limit))
   if drop_if_unusable(q, task) or (is_subject_to_limits and park_if_blocked(q, claim, task, lane)) then
     claim.skips_left = claim.skips_left - 1
     return false
@@ -236,8 +237,8 @@ end
 
 -- Starts the tasks of a list of members. `lanes[i]` says where `members[i]` comes from:
 --   false     the task was not parked, and is the next unread entry of its stream
---   a table   with the task `name`, the `lane`, and `growth`, the change in the lane's size. For a task with a group, this table
---             is the group's turn, see limits/round_robin.lua.
+--   a table   with the task `name`, the `lane`, and `growth`, the change in the lane's size. For a task with a group,
+--             this table is the group's turn, see limits/round_robin.lua.
 function delivery.start_members(q, claim, members, lanes)
   if claim.largest then restore_excess(q, claim, members, lanes) end
   local entries, found = claim_members(q, claim, members, lanes)
@@ -283,9 +284,11 @@ function delivery.start_new(q, claim, priority)
     if fields[1] ~= head then
       head = fields[1]
       name = tasks.split_head(fields[1])
-      is_free_name = priority ~= FRONT and is_free(q, claim, name) -- A task in FRONT may belong to a group in a cooldown.
+      -- A task in FRONT may belong to a group in a cooldown.
+      is_free_name = priority ~= FRONT and is_free(q, claim, name)
     end
-    local has_started = is_free_name and not claim.unknown[name] and start_undecoded(q, claim, entry, entry, name, fields)
+    local has_started = is_free_name and not claim.unknown[name]
+      and start_undecoded(q, claim, entry, entry, name, fields)
     if not has_started then try_start(q, claim, entry, fields) end
   end)
 end

@@ -3,11 +3,13 @@
 --   due:<status>   sorted set, by time (ms): the ids of the delayed, retrying or waiting tasks
 --   due:urgent     sorted set: a copy of the delayed and retrying tasks above the default priority. It is only a hint.
 --   due:expiry     sorted set: the ready tasks that have a time to live, by its end
---   due:schedules  sorted set: the names of schedules, by their next check. However many are due, they delay no other member.
+--   due:schedules  sorted set: the names of schedules, by their next check. However many are due, they delay no other
+--                  member.
 --   due            sorted set, by time: limits and held groups, see KINDS
 --   next           the first of all these times. A claim reads only this string while nothing is due.
---   timers         sorted set: the started workflows in these sets that have a time, for the claims of resumptions. The score is
---                  0 if the workflow is due and its cancellation was requested, because a pause does not stop it.
+--   timers         sorted set: the started workflows in these sets that have a time, for the claims of resumptions. The
+--                  score is 0 if the workflow is due and its cancellation was requested, because a pause does not stop
+--                  it.
 --
 -- Changes are written at the end of the call. Until then, `q.due[set][member]` is the new time, or false for a removal.
 -- `q.first_added` and `q.first_removed` are the earliest times that they add and remove.

@@ -49,7 +49,8 @@ end
 
 local function write(q)
   for _, batch in ipairs(q.batches) do
-    redis.call('ZADD', batch.key, batch.expiry, string.format('%d@%s %s', batch.bytes, q.now_text, table.concat(batch.ids, ' ')))
+    redis.call('ZADD', batch.key, batch.expiry,
+      string.format('%d@%s %s', batch.bytes, q.now_text, table.concat(batch.ids, ' ')))
   end
   q.batches = nil
 end

@@ -1,7 +1,7 @@
 -- keys.lua: task keys. Each is a string that contains the id of its task. A key belongs to a task name.
 --
---   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms. The key of a call that was
---                              merged into the task has this TTL from the start.
+--   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms. The key of a call that
+--                              was merged into the task has this TTL from the start.
 --   unique:<name>/<key>        a unique key that skips calls: until the task finishes, or for `unique_period` ms
 --   keyed                      set: the task names that have had a key, which operations/find_by_key.lua searches
 --
@@ -90,7 +90,8 @@ end
 -- now.
 function keys.finish(q, task, status, retention)
   local options = task.options
-  local is_released = options.unique_key and not options.merges and not (options.unique_period and status == 'succeeded')
+  local is_released = options.unique_key and not options.merges
+    and not (options.unique_period and status == 'succeeded')
   if not options.idempotency_key and not is_released then return end
   queue.defer(q, function()
     if is_released then release_unique(q, task) end

@@ -1,8 +1,8 @@
 -- latest_calls.lua: remembers which task has the latest call for a unique key that merges calls, so that a requeue
 -- cannot run outdated arguments.
 --
---   latest:<name>/<key>   string: `<expires at> <id of its task>`. It does not expire while the key has unfinished tasks, and is
---                         then kept at least as long as their records.
+--   latest:<name>/<key>   string: `<expires at> <id of its task>`. It does not expire while the key has unfinished
+--                         tasks, and is then kept at least as long as their records.
 
 local queue = require('queue')
 local tasks = require('tasks')

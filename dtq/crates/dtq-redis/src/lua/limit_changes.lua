@@ -124,7 +124,9 @@ local function write_override(q, group, own)
 end
 
 -- The field of an override for each field of a change.
-local OF_GROUP = { concurrency = 'concurrency', concurrency_override = 'concurrency', rate = 'rate', rate_override = 'rate' }
+local OF_GROUP = {
+  concurrency = 'concurrency', concurrency_override = 'concurrency', rate = 'rate', rate_override = 'rate',
+}
 
 -- Applies a list of an operator's changes to one group. Returns whether any limit differs now.
 function limit_changes.apply_to_group(q, group, changes)

@@ -5,7 +5,8 @@
 -- letter stays first and *holds* the group, until it is requeued or discarded, or until its retention ends (see
 -- `due.hold_end`).
 --
---   order:<name> <group>   sorted set: the ids of the group's unfinished tasks and of the dead letter that holds it, by position
+--   order:<name> <group>   sorted set: the ids of the group's unfinished tasks and of the dead letter that holds it, by
+--                          position
 --   order:<name>/<key>     sorted set: the unfinished tasks with a unique key that merges calls, see merging.lua
 --   held_groups            sorted set: the dead letters that hold a group, by the time of their failure
 --   holds                  hash, by id: the `name` and `group` of each, because its record expires

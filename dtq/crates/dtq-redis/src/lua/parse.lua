@@ -18,7 +18,9 @@ local BOUNDS = { [MILLIS] = true, [COUNT] = true, [PRIORITY] = true }
 
 local function is_text(value) return type(value) == TEXT end
 
-local function is_below(value, bound) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < bound end
+local function is_below(value, bound)
+  return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < bound
+end
 
 local function is_period(value) return is_below(value, MILLIS) and value > 0 end
 
@@ -139,7 +141,9 @@ parse.hold = parser(function(hold) return type(hold) == 'table' and is_text(hold
 parse.orphans = parser(function(list)
   if type(list) ~= 'table' then return false end
   for _, orphan in pairs(list) do
-    if not (type(orphan) == 'table' and is_queue(orphan[1]) and is_step(orphan[2]) and is_id(orphan[3])) then return false end
+    if not (type(orphan) == 'table' and is_queue(orphan[1]) and is_step(orphan[2]) and is_id(orphan[3])) then
+      return false
+    end
   end
   return true
 end)
@@ -173,7 +177,8 @@ function parse.record(text)
   if not record then return nil end
   local is_complete = record.entry or record.damaged
   if record.status then
-    is_complete = WITH_DUE_TIME[record.status] and parse.is_name(record.name) and record.options and record.due and payload
+    is_complete = WITH_DUE_TIME[record.status] and parse.is_name(record.name) and record.options and record.due
+      and payload
   end
   if is_complete then return record, payload end
 end

@@ -35,7 +35,8 @@ local last_large, last_digits
 -- Returns the time of the store in ms, as digits.
 function queue.read_time()
   local time = redis.call('TIME')
-  return time[1] .. string.sub('00000' .. time[2], -6, -4) -- The seconds, and the first three of six digits of microseconds.
+  -- The seconds, and the first three of six digits of microseconds.
+  return time[1] .. string.sub('00000' .. time[2], -6, -4)
 end
 
 -- Reads `now`, the time of the store in ms, when it is first needed. `now_text` is the same as digits.
@@ -60,7 +61,8 @@ end
 --
 -- These fields are nil until a file sets them:
 --   clock                see `queue.record_time`
---   finished_retention   of all records in `finished`, in ms: `tasks.store_finished` collects only those with the default
+--   finished_retention   of all records in `finished`, in ms: `tasks.store_finished` collects only those with the
+--                        default
 --   other_queues         see workflows.lua
 --   reply                see protocol.lua
 -- Other files add their own caches and pending writes, such as `q.due` in due.lua.
@@ -219,7 +221,8 @@ end
 -- `action`, if given, replaces the one in `audit`.
 function queue.audit(q, audit, count, action)
   redis.call('XADD', q.root .. 'audit', 'MAXLEN', '~', queue.AUDIT_ENTRIES, '*',
-    'action', action or audit.action, 'target', audit.target, 'tasks', count, 'actor', audit.actor, 'reason', audit.reason)
+    'action', action or audit.action, 'target', audit.target, 'tasks', count,
+    'actor', audit.actor, 'reason', audit.reason)
 end
 
 local function write_finished(q)
@@ -232,7 +235,9 @@ end
 local function write_events(q)
   local events = q.events
   for i = 2, #events, 2 do events[i] = table.concat(events[i], ' ') end
-  queue.in_parts(events, function(...) redis.call('XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*', ...) end)
+  queue.in_parts(events, function(...)
+    redis.call('XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*', ...)
+  end)
 end
 
 local function write_counters(q)

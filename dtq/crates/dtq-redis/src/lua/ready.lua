@@ -4,8 +4,8 @@
 --   p10          reclaimed tasks, with or without a group, and rate-limited ones. They start before all others.
 --   p11          reclaimed tasks that start one at a time, see suspects.lua
 --   p12, p13     workflows to resume; in p13 if their cancellation was requested. See resumptions.lua.
---   p30 .. p20   the tasks that were parked when they became ready, by priority. Claims find their entries in the lanes (see
---                limits.lua). Their ids are reserved in p10 .. p0, so that no two tasks get the same one.
+--   p30 .. p20   the tasks that were parked when they became ready, by priority. Claims find their entries in the lanes
+--                (see limits.lua). Their ids are reserved in p10 .. p0, so that no two tasks get the same one.
 --   priorities   the streams that exist, in the order in which a claim reads them, such as `10 5`
 --   sizes        sorted set: the ready entries whose payload is above LARGE bytes, by its size
 --   large        the largest of these sizes
@@ -16,9 +16,9 @@
 -- how much work it needs:
 --
 --   <head> <payload>                         The claim starts the task without reading anything else.
---   <head> <payload> id <id> attempt <n>     The claim checks whether the record has changed. This form is for a task's later
---                                            entries, and with an empty id for the first entry of a task that merges
---                                            calls.
+--   <head> <payload> id <id> attempt <n>     The claim checks whether the record has changed. This form is for a task's
+--                                            later entries, and with an empty id for the first entry of a task that
+--                                            merges calls.
 --   <name> <payload> options <JSON>          The claim decodes the options, because the task has a time to live.
 --
 -- Throughout the library, `priority` often means the number of any of these streams, as text.
@@ -87,7 +87,8 @@ for i = 1, #ready.STREAMS do BY_STREAM[ready.STREAMS[i]] = '' .. 10 + i end
 
 -- Returns the id of the task whose first entry this is.
 function ready.first_id(entry)
-  if string.find(entry, '^2%d') then return string.sub(entry, 2) end -- The parked entry `25-..` belongs to the task `5-..`.
+  -- The parked entry `25-..` belongs to the task `5-..`.
+  if string.find(entry, '^2%d') then return string.sub(entry, 2) end
   return entry
 end
 
@@ -359,13 +360,15 @@ function ready.peek(q, priority, count, bytes)
   if bytes then
     local from = ready.sortable(priority .. '-' .. after, BY_STREAM)
     local to = BY_STREAM[priority] .. '9' -- Sorts after all entries of this stream.
-    local large = redis.call('ZRANGEBYLEX', q.root .. 'large_ids', '(' .. from, '(' .. to, 'LIMIT', '0', queue.integer(count))
+    local large =
+      redis.call('ZRANGEBYLEX', q.root .. 'large_ids', '(' .. from, '(' .. to, 'LIMIT', '0', queue.integer(count))
     local position = ready.position_reaching(q, large, bytes)
     if position then last = select(2, ready.parse_sortable(large[position])) end
   end
 
   -- The last entry is left unread, because it is large.
-  local entries = redis.call('XRANGE', stream, '(' .. after, last == '+' and last or '(' .. last, 'COUNT', queue.integer(count))
+  local entries =
+    redis.call('XRANGE', stream, '(' .. after, last == '+' and last or '(' .. last, 'COUNT', queue.integer(count))
   for i, found in ipairs(entries) do entries[i] = priority .. '-' .. found[1] end
   if last ~= '+' and #entries < count then entries[#entries + 1] = priority .. '-' .. last end
   return entries

@@ -1,7 +1,7 @@
 -- reports.lua: progress, log lines and checkpoints of running tasks.
 --
---   reports:<id>   hash: `progress` (`<attempt> <time> <millionths> <message>`), `checkpoint`, and `log` (the position after the
---                  last line, and how many bytes the latest attempt has written, followed by its entry)
+--   reports:<id>   hash: `progress` (`<attempt> <time> <millionths> <message>`), `checkpoint`, and `log` (the position
+--                  after the last line, and how many bytes the latest attempt has written, followed by its entry)
 --   log:<id>       list of chunks: `<position> <time> <attempt> <content>`, see `LogChunk` in dtq-core
 --
 -- The flags of a task say which of these keys it has. Like those of a workflow, they expire if and only if the task is
@@ -33,7 +33,8 @@ local function append_chunk(q, report)
 
   local position = position_of(state) + growth
   redis.call('RPUSH', log, table.concat({ queue.digits(position), q.now_text, lease.attempt, report.chunk }, ' '))
-  redis.call('HSET', key, 'log', table.concat({ queue.digits(position), queue.digits(report.written), lease.entry }, ' '))
+  redis.call('HSET', key, 'log',
+    table.concat({ queue.digits(position), queue.digits(report.written), lease.entry }, ' '))
   while position > KEPT_BYTES and position_of(redis.call('LINDEX', log, 0)) <= position - KEPT_BYTES do
     redis.call('LPOP', log)
   end
@@ -45,7 +46,8 @@ function reports.write(q, task, report, checkpoint)
   local progress = report.progress
   flags.set(task, flags.REPORTS)
   if progress then
-    redis.call('HSET', key, 'progress', table.concat({ report.lease.attempt, q.now, progress.millionths, progress.message }, ' '))
+    redis.call('HSET', key, 'progress',
+      table.concat({ report.lease.attempt, q.now, progress.millionths, progress.message }, ' '))
   end
   if checkpoint then
     flags.set(task, flags.CHECKPOINT)
@@ -59,7 +61,9 @@ end
 
 local function parse_progress(text)
   local number, at, millionths, message = string.match(text or '', '^(%d+) (%d+) (%d+) (.*)$')
-  return number and { attempt = tonumber(number), at = tonumber(at), millionths = tonumber(millionths), message = message }
+  return number and {
+    attempt = tonumber(number), at = tonumber(at), millionths = tonumber(millionths), message = message,
+  }
 end
 
 -- Parses the chunks in a list that end after a position.
@@ -68,7 +72,9 @@ local function parse_chunks(texts, after)
   for _, text in ipairs(texts) do
     local position, at, number, content = string.match(text, '^(%d+) (%d+) (%d+) (.*)$')
     if position and tonumber(position) > after then
-      chunks[#chunks + 1] = { position = tonumber(position), at = tonumber(at), attempt = tonumber(number), content = content }
+      chunks[#chunks + 1] = {
+        position = tonumber(position), at = tonumber(at), attempt = tonumber(number), content = content,
+      }
     end
   end
   return chunks
@@ -108,7 +114,9 @@ function reports.recover(q, task)
   set_if_exists(flags.LOG, 'log:')
   set_if_exists(flags.WORKFLOW_KEYS, 'flow:')
   set_if_exists(flags.WAITERS, 'waiters:')
-  if redis.call('HEXISTS', q.root .. 'reports:' .. task.id, 'checkpoint') == 1 then flags.set(task, flags.CHECKPOINT) end
+  if redis.call('HEXISTS', q.root .. 'reports:' .. task.id, 'checkpoint') == 1 then
+    flags.set(task, flags.CHECKPOINT)
+  end
   if redis.call('HEXISTS', q.root .. 'flow:' .. task.id, 'writes') == 1 then flags.set(task, flags.STARTED_WORKFLOW) end
 end
 

@@ -45,7 +45,8 @@ function resumptions.claim(q, claim, read_state)
 
   local is_drained = delivery.start_resumptions(q, claim, streams)
   local first = tonumber(redis.call('ZRANGE', q.root .. 'timers', 0, 0, 'WITHSCORES')[2] or math.huge)
-  claim.has_more = claim.has_more or first <= latest or (not is_drained and ready.has_unread(q, streams, claim.last_read))
+  claim.has_more = claim.has_more or first <= latest
+    or (not is_drained and ready.has_unread(q, streams, claim.last_read))
   if not is_paused and first < math.huge then claim.next_due = math.max(0, first - q.now) end
 
   if claim.has_more then

@@ -39,7 +39,8 @@ function schedules.describe(q, name, schedule)
   local state = {
     name = name, revision = schedule.revision, paused = schedule.paused, in_code = in_code,
     declared = in_code and not schedule.undeclared and q.now < schedule.declared_until,
-    since = schedule.since, next = schedule.next, last = schedule.last, last_task = queue.full_id(q, schedule.last_task),
+    since = schedule.since, next = schedule.next, last = schedule.last,
+    last_task = queue.full_id(q, schedule.last_task),
     enqueued = schedule.runs, skipped = schedule.skipped,
   }
   return cjson.encode(state) .. '\n' .. schedule.definition

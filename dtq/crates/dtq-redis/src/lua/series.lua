@@ -1,8 +1,8 @@
 -- series.lua: the time series of a queue.
 --
---   series:<span>          hash with a field for each point of the span. The fields are a ring: a new point replaces the
---                          one that left the span. A value is the start of its interval in ms, a space, and the numbers
---                          (see point_text.rs). The hash expires a span after its latest point began.
+--   series:<span>          hash with a field for each point of the span. The fields are a ring: a new point replaces
+--                          the one that left the span. A value is the start of its interval in ms, a space, and the
+--                          numbers (see point_text.rs). The hash expires a span after its latest point began.
 --   series:<span>:<name>   the same for a task name
 --   counted:<span>         sorted set: these names, by the start of their latest point
 

@@ -56,7 +56,8 @@ local function remove_exceptions(q, run, stream, opening, fall_back)
     local at = position - removed
     if not_owned[position] or (record and not close_record(q, run, at, record)) then
       local entry = run.priority .. '-' .. table.remove(run.stream_ids, at)
-      fall_back(position, entry, tasks.decode_finished(table.remove(run.ids, at), opening .. table.remove(run.records, at)))
+      fall_back(position, entry,
+        tasks.decode_finished(table.remove(run.ids, at), opening .. table.remove(run.records, at)))
       removed = removed + 1
     elseif record then
       closed = closed or {}

@@ -6,10 +6,12 @@
 -- and the payload, if it has one:
 --
 --   tasks         hash: the records of unfinished tasks
---                   status         `delayed`, `retrying` or `waiting`: the record has the payload, `name`, `options` and `due`
+--                   status         `delayed`, `retrying` or `waiting`: the record has the payload, `name`, `options`
+--                                  and `due`
 --                   since          with `due`: when the task got its status
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
---                   entry          without `status`: its current entry. A payload in the record replaces that of the entry.
+--                   entry          without `status`: its current entry. A payload in the record replaces that of the
+--                                  entry.
 --                   merged         the options in MERGED, which replace those of the entry
 --                   payload_hash   with a payload: replaces this option of the entry
 --                   cancel         reason of a cancellation request
@@ -28,7 +30,9 @@
 --                   dead, discarded   its entry in the stream of dead letters, or when it was discarded
 --
 -- A record begins with `{ "entry"`, with that space, until it first changes after its task got that entry: see
--- `tasks.is_fresh`. All records may have: `failures`, a list of texts, see `tasks.add_failure`; `flags`, see flags.lua;
+-- `tasks.is_fresh`.
+--
+-- All records may have: `failures`, a list of texts, see `tasks.add_failure`; `flags`, see flags.lua;
 -- `from`, the entry of the attempt whose settlement led here, which is left out after a first attempt that succeeded.
 -- Times are in ms.
 --
@@ -62,7 +66,9 @@ local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 
-local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20, MAX_ATTEMPTS = 30, MAX_CRASHES = 5 }
+local tasks = {
+  RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20, MAX_ATTEMPTS = 30, MAX_CRASHES = 5,
+}
 
 -- The name of a task whose name was lost with its record. It is not a valid name.
 tasks.UNKNOWN_NAME = '(unknown)'
@@ -304,7 +310,8 @@ function tasks.open(entry, fields)
     defect = 'invalid task name: it has a brace or is not ASCII'
   end
   return {
-    id = options.id or ready.first_id(entry), entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
+    id = options.id or ready.first_id(entry), entry = entry, attempt = options.attempt or 1,
+    name = name, payload = fields[2],
     options = options, record = {}, defect = defect,
     has_record = false, -- A ninth field makes Lua allocate 16 slots, so later fields need no rehash.
   }
@@ -453,7 +460,8 @@ function tasks.find_finished(q, id)
 
   local dead -- A dead letter has a key of its own, because of its long retention.
   if not hashed then dead = tasks.find_dead_entry(q, id) end
-  task = finished_task(id, { status = dead and 'dead_lettered' or 'failed', name = tasks.UNKNOWN_NAME, ended = q.now }, text)
+  task =
+    finished_task(id, { status = dead and 'dead_lettered' or 'failed', name = tasks.UNKNOWN_NAME, ended = q.now }, text)
   task.record.dead = dead
   tasks.set_damaged(task)
   tasks.add_failure(q, task, 'undecodable', task.defect)
@@ -483,7 +491,8 @@ function tasks.add_failure(q, task, kind, message, superseded_by)
   local is_repeated = (kind == 'missing_key' or kind == 'undecodable') and tasks.last_failure(task) == kind
   if is_repeated and read_failure(failures[#failures - 1]) == kind then table.remove(failures) end
   if superseded_by then kind = kind .. '=' .. superseded_by end
-  failures[#failures + 1] = queue.digits(task.attempt) .. ' ' .. queue.digits(task.started or q.now) .. ' ' .. q.now_text .. ' '
+  failures[#failures + 1] = queue.digits(task.attempt) .. ' ' .. queue.digits(task.started or q.now) .. ' '
+    .. q.now_text .. ' '
     .. kind .. ' ' .. queue.integer(#worker) .. ' ' .. worker .. message
   if #failures > tasks.FAILURES then table.remove(failures, 1) end
   task.record.failures = failures
@@ -515,7 +524,8 @@ end
 function tasks.write_delayed(q, task, status, time, delay)
   local record = task.record
   tasks.write(q, task.id, {
-    status = status, name = task.name, options = tasks.own_options(task) or {}, due = time, delay = delay, since = q.now,
+    status = status, name = task.name, options = tasks.own_options(task) or {},
+    due = time, delay = delay, since = q.now,
     from = task.from, dropped = record.dropped,
     failures = record.failures, flags = record.flags, cancel = record.cancel, suspended = task.suspended,
   }, task.payload)
@@ -524,7 +534,9 @@ end
 -- Writes the record of a task that has a new entry.
 function tasks.write_ready(q, task, entry)
   local old = task.record
-  local record = { from = task.from, failures = old.failures, flags = old.flags, cancel = old.cancel, dropped = old.dropped }
+  local record = {
+    from = task.from, failures = old.failures, flags = old.flags, cancel = old.cancel, dropped = old.dropped,
+  }
   if old.damaged then
     record.entry = entry
     record.damaged = true
@@ -553,7 +565,8 @@ end
 -- payload.
 function tasks.summary(task)
   local failures = task.record.failures
-  return tasks.describe(task, failures and { failures[#failures] }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_PREVIEW)
+  return tasks.describe(task, failures and { failures[#failures] }) .. '\n'
+    .. string.sub(task.payload, 1, PAYLOAD_PREVIEW)
 end
 
 -- Adds a dead letter to the list, and returns the id of its entry there. The entry has the summary, so that a listing

@@ -16,8 +16,8 @@
 --   unreadable      sorted set: the unfinished workflows that have unreadable signals
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
 --   waiters:<id>    set: the steps that wait for this task although they did not create it
---   kept_steps      sorted set: the finished steps that a requeue of their workflow may need, by the time of their next check.
---                   See `KeptStep` in workflows.rs.
+--   kept_steps      sorted set: the finished steps that a requeue of their workflow may need, by the time of their next
+--                   check. See `KeptStep` in workflows.rs.
 --
 -- A link is a JSON object with the `queue` and the `id` of the task, and `shared` if the step only waits for it. It has
 -- `pivot` if the step is a saga's pivot. On a cluster it may also have `transfer`, the id of the transfer that enqueues
@@ -255,7 +255,8 @@ function workflows.link(q, step)
   local text = redis.call('HGET', field(q, step))
   local link = text and parse.link(text)
   if text and not link then
-    workflows.end_step(q, step, workflows.step_entry(step, nil, 'failed', '"the link to its task is damaged"', 'in_doubt'))
+    workflows.end_step(q, step,
+      workflows.step_entry(step, nil, 'failed', '"the link to its task is damaged"', 'in_doubt'))
   end
   return link
 end

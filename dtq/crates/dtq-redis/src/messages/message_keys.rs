@@ -1,13 +1,17 @@
 //! Names of the keys that dtq adds to a user's stream or list. The user's key is the hash tag, so that all of them are
-//! in one slot. The table uses the name `orders`. If a name already contains a hash tag, that tag is kept.
+//! in one slot. This list uses the name `orders`. If a name already contains a hash tag, that tag is kept.
 //!
-//! | key | type | contains | bound | written by | drained by |
-//! |---|---|---|---|---|---|
-//! | `{orders}:delayed:<group>` (stream), `{orders}:delayed` (list) | zset | delayed copies, as netstrings: a random id, then the entry's names and values, or the value; by due time (ms) | delayed copies | settling | reading |
-//! | `{orders}:unfinished:<group>` | set | ids of repeated deliveries whose attempt has not ended (claiming), see `stream/unfinished.rs` | pending entries | reading | settling, expiry |
-//! | `{orders}:processing:<consumer>` | list | unsettled values of that consumer (reliable list) | its concurrency | reading | settling, recovery |
-//! | `{orders}:deliveries:<consumer>` | hash | the same values by the ids of their deliveries, see `lua/take.lua` | its concurrency | reading | settling, recovery, leaving |
-//! | `{orders}:consumers` | zset | consumers of a reliable list by their latest heartbeat (ms) | live consumers | reading, renewal | recovery, leaving |
+//! - `{orders}:delayed:<group>` (stream), `{orders}:delayed` (list): a zset with delayed copies, as netstrings: a
+//!   random id, then the entry's names and values, or the value; by due time (ms). Bounded by delayed copies. Written
+//!   by settling; drained by reading.
+//! - `{orders}:unfinished:<group>`: a set with ids of repeated deliveries whose attempt has not ended (claiming), see
+//!   `stream/unfinished.rs`. Bounded by pending entries. Written by reading; drained by settling and expiry.
+//! - `{orders}:processing:<consumer>`: a list with unsettled values of that consumer (reliable list). Bounded by its
+//!   concurrency. Written by reading; drained by settling and recovery.
+//! - `{orders}:deliveries:<consumer>`: a hash with the same values by the ids of their deliveries, see `lua/take.lua`.
+//!   Bounded by its concurrency. Written by reading; drained by settling, recovery and leaving.
+//! - `{orders}:consumers`: a zset with consumers of a reliable list by their latest heartbeat (ms). Bounded by live
+//!   consumers. Written by reading and renewal; drained by recovery and leaving.
 
 use dtq_core::types::WorkerId;
 

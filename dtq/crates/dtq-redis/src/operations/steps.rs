@@ -81,7 +81,8 @@ impl StepStore for RedisStore {
         let mut cursor = SCAN_BOUNDARY.to_owned();
         loop {
             let fields = json!({
-                "lease": token.to_json(), "cursor": cursor, "rest": rest, "reason": reason, "mode": mode, "numbers": numbers,
+                "lease": token.to_json(), "cursor": cursor, "rest": rest,
+                "reason": reason, "mode": mode, "numbers": numbers,
             });
             let reply = self.call(&Request::in_queue("cancel_steps", queue).with(fields)).await?;
             cursor = reply.read("the cursor", |reply| reply.get("cursor"))?;

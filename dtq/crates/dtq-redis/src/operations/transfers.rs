@@ -169,5 +169,8 @@ fn attach_batch(request: &mut Request, batch: Fields<'_>) -> Value {
     let transfers = batch.list("transfers").map(|transfer| {
         json!({ "id": transfer.text("id"), "text": transfer.attachment("text").map(|text| request.attach(text)) })
     });
-    json!({ "applied": batch.text("applied"), "read_after": batch.text("read_after"), "transfers": Value::from_iter(transfers) })
+    json!({
+        "applied": batch.text("applied"), "read_after": batch.text("read_after"),
+        "transfers": Value::from_iter(transfers),
+    })
 }

@@ -611,7 +611,8 @@ async fn batch_task_names(client: &Client) -> BTreeSet<String> {
 
     // On a cluster, the definitions are on another node, whose outage must not prevent the purge of this queue.
     let definitions = client.store().definitions(None).await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "the task definitions cannot be read; tasks that wait for their batch are not cancelled");
+        tracing::warn!(%error,
+            "the task definitions cannot be read; tasks that wait for their batch are not cancelled");
         Default::default()
     });
     let is_batch = |json: &str| serde_json::from_str(json).is_ok_and(|definition: Definition| definition.batch);

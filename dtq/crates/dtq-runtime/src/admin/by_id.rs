@@ -44,8 +44,8 @@ pub enum RequeueError {
     TooDeep,
     /// The new arguments would give the task another idempotency key, unique key or group.
     #[error(
-        "task {id} was not requeued: its {part} is built from the argument `{argument}`, so that argument cannot change; \
-         enqueue a new task with these arguments instead"
+        "task {id} was not requeued: its {part} is built from the argument `{argument}`, so that argument cannot \
+         change; enqueue a new task with these arguments instead"
     )]
     #[non_exhaustive]
     ChangesKey {

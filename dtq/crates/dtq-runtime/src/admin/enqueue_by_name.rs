@@ -29,8 +29,8 @@ pub struct NamedCall {
 pub enum CallError {
     /// A key contains the `Display` text of arguments, which their JSON does not determine.
     #[error(
-        "only a program with the task function can build {option} = {template:?}: enqueue the task through that program, or \
-         set the option in the call"
+        "only a program with the task function can build {option} = {template:?}: enqueue the task through that \
+         program, or set the option in the call"
     )]
     NeedsFunction {
         /// The option of the task.

@@ -15,9 +15,9 @@ use crate::workflow::requeue_check::Check;
 /// The number of tasks that are examined at the same time.
 const CONCURRENT_READS: usize = 16;
 
-const SUPERSEDED_SAGA: &str = "a later call has superseded it, so it cannot go forward; finish its compensations and final steps with \
-                               `--cancel`; if only steps in doubt are left, discard it to keep their effects, or use `--skip-failed` \
-                               once they have none";
+const SUPERSEDED_SAGA: &str = "a later call has superseded it, so it cannot go forward; finish its compensations and \
+                               final steps with `--cancel`; if only steps in doubt are left, discard it to keep their \
+                               effects, or use `--skip-failed` once they have none";
 
 /// Applies an action, and returns the outcome for each target.
 ///

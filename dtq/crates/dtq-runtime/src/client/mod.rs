@@ -299,8 +299,8 @@ impl Client {
             return Ok(());
         }
         Err(self.unusable(
-            "this program already has a store: call `make_current` once, before any other use of dtq; with `#[dtq::main]`, \
-             set DTQ_URL instead",
+            "this program already has a store: call `make_current` once, before any other use of dtq; with \
+             `#[dtq::main]`, set DTQ_URL instead",
         ))
     }
 

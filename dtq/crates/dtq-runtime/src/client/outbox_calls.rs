@@ -33,22 +33,24 @@ pub(crate) fn check(
     if merges && (own.unique.is_some() || own.group.is_some()) {
         return refuse(
             if own.unique.is_some() { "unique" } else { "group" },
-            "a late outbox row would replace a newer call: remove this option from the call, and set it in the task's attribute",
+            "a late outbox row would replace a newer call: remove this option from the call, and set it in the task's \
+             attribute",
         );
     }
     if merges && task.delay.instant().is_some() {
         return refuse(
             "at",
-            "a late outbox row would move the task back to an older time: enqueue a `unique` task that reads the time from \
-             your database, and let that enqueue this one",
+            "a late outbox row would move the task back to an older time: enqueue a `unique` task that reads the time \
+             from your database, and let that enqueue this one",
         );
     }
     if merges && !covers_all(template.unwrap_or_default(), arguments, &task.payload) {
         let debounces = task.unique.as_ref().is_some_and(|unique| matches!(unique.mode, UniqueMode::Debounce { .. }));
         return refuse(
             if debounces { "debounce" } else { "unique" },
-            "a late outbox row would replace the arguments of a newer call: give the task only the arguments that the key \
-             in its attribute names, as numbers or strings, and let it read the data that changes from your database",
+            "a late outbox row would replace the arguments of a newer call: give the task only the arguments that the \
+             key in its attribute names, as numbers or strings, and let it read the data that changes from your \
+             database",
         );
     }
     if task.unique.is_some() && task.policy.ttl.is_some() {

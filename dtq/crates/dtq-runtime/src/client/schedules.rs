@@ -276,13 +276,13 @@ impl Schedules {
 
     fn check(&self, spec: &ScheduleSpec) -> Result<(), EnqueueError> {
         if spec.missed == MissedRunPolicy::All && spec.overlap == OverlapPolicy::Skip {
-            let rule = "it skips runs, but `missed` says that every run counts: to run them one at a time, allow overlaps \
-                        and give the task `concurrency = 1`";
+            let rule = "it skips runs, but `missed` says that every run counts: to run them one at a time, allow \
+                        overlaps and give the task `concurrency = 1`";
             return Err(EnqueueError::Invalid { task: spec.task.clone(), option: "overlap", rule });
         }
         if spec.policy.workflow && spec.missed != MissedRunPolicy::All && spec.overlap != OverlapPolicy::Skip {
-            let rule = "the runs of a workflow would pile up while a step fails: write `.overlap(OverlapPolicy::Skip)` or \
-                        `--overlap skip`, or set `missed` to all if every run counts";
+            let rule = "the runs of a workflow would pile up while a step fails: write `.overlap(OverlapPolicy::Skip)` \
+                        or `--overlap skip`, or set `missed` to all if every run counts";
             return Err(EnqueueError::Invalid { task: spec.task.clone(), option: "overlap", rule });
         }
         self.client.limits().check(&spec.new_task())

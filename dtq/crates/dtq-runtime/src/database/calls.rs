@@ -183,7 +183,8 @@ fn act(connection: Connection, action: DeferredAction) -> Result<Statement<(), A
 fn selection_of(targets: &Targets) -> Result<Selection, String> {
     let Some(selection) = &targets.selection else {
         let rule = "a transaction selects tasks by an id, with `by_key`, or as one group of one queue, as in \
-                    `export::tasks().group(\"7\")`; use one of these without further conditions, or act after the commit";
+                    `export::tasks().group(\"7\")`; use one of these without further conditions, or act after the \
+                    commit";
         return Err(rule.into());
     };
     if let Selection::Key { key, .. } | Selection::Group { group: key, .. } = selection

@@ -18,7 +18,8 @@ pub type DatabaseFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, BoxError>
     message = "`{Self}` is not a database transaction that dtq supports",
     label = "expected a reference to an open transaction",
     note = "declare the driver once in the program, for example with `dtq::driver!(sqlx::Postgres);`",
-    note = "a pool is not a transaction: call `pool.begin()`, and pass `&mut tx` for sqlx, or `&tx` for SeaORM and tokio-postgres",
+    note = "a pool is not a transaction: call `pool.begin()`, and pass `&mut tx` for sqlx, or `&tx` for SeaORM and \
+            tokio-postgres",
     note = "if `tx` is already a reference, as in a helper function, pass `&mut *tx` or `tx`",
     note = "with Diesel, call the function whose name ends in `_blocking`"
 )]
@@ -98,7 +99,7 @@ pub fn unblock<T: Send + 'static>(
 /// | `tokio_postgres` (0.7.19 or later) | `.in_transaction(&tx).await` | nothing: it has no pool |
 /// | `deadpool_postgres` | `.in_transaction(&tx).await` | `Pool` |
 /// | `diesel::Postgres` (2, with the `r2d2` feature) | `.in_transaction_blocking(&mut *conn)` | `r2d2::Pool` |
-/// | `diesel_async::deadpool`, `diesel_async::bb8` (0.10, for Postgres) | `.in_transaction(&mut *conn).await` | `Pool` |
+/// | `diesel_async::deadpool`, `diesel_async::bb8` (0.10, Postgres) | `.in_transaction(&mut *conn).await` | `Pool` |
 ///
 /// Each also accepts a connection in place of a transaction, so a helper function needs only one version.
 ///
@@ -120,16 +121,27 @@ macro_rules! driver {
     };
     (sea_orm::Postgres) => {
         $crate::driver!(@scope {
-            use ::sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseExecutor, DatabaseTransaction, DbBackend, Statement};
+            use ::sea_orm::{
+                ConnectionTrait, DatabaseConnection, DatabaseExecutor, DatabaseTransaction, DbBackend, Statement,
+            };
 
-            async fn texts(connection: &impl ConnectionTrait, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
-                let rows = connection.query_all_raw(Statement::from_sql_and_values(DbBackend::Postgres, sql, [parameter.into()])).await?;
+            async fn texts(
+                connection: &impl ConnectionTrait,
+                sql: &'static str,
+                parameter: String,
+            ) -> Result<Vec<String>, $crate::BoxError> {
+                let rows = connection
+                    .query_all_raw(Statement::from_sql_and_values(DbBackend::Postgres, sql, [parameter.into()]))
+                    .await?;
                 rows.iter().map(|row| Ok(row.try_get_by_index(0)?)).collect()
             }
 
             $crate::driver!(@transaction &DatabaseTransaction, texts, |_own| "postgres", /* is_open */ true);
             $crate::driver!(@transaction &DatabaseConnection, texts, |_own| "postgres", /* is_open */ false);
-            $crate::driver!(@transaction &DatabaseExecutor<'_>, texts, |_own| "postgres", !::std::matches!(_own, DatabaseExecutor::Connection(_)));
+            $crate::driver!(
+                @transaction &DatabaseExecutor<'_>, texts, |_own| "postgres",
+                !::std::matches!(_own, DatabaseExecutor::Connection(_))
+            );
 
             impl Database<Driver> for DatabaseConnection {
                 fn dialect(&self) -> Dialect {
@@ -176,7 +188,11 @@ macro_rules! driver {
             use ::diesel::{PgConnection, RunQueryDsl};
             use $crate::database::BlockingTransaction;
 
-            fn texts(connection: &mut PgConnection, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+            fn texts(
+                connection: &mut PgConnection,
+                sql: &'static str,
+                parameter: String,
+            ) -> Result<Vec<String>, $crate::BoxError> {
                 let lines = ::diesel::sql_query(sql).bind::<Text, _>(parameter).load::<Line>(connection)?;
                 Ok(lines.into_iter().map(|line| line.0).collect())
             }
@@ -204,7 +220,11 @@ macro_rules! driver {
             use ::diesel_async::pooled_connection::$pool::Pool;
             use ::diesel_async::{AnsiTransactionManager, AsyncPgConnection, TransactionManager};
 
-            async fn texts(connection: &mut AsyncPgConnection, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+            async fn texts(
+                connection: &mut AsyncPgConnection,
+                sql: &'static str,
+                parameter: String,
+            ) -> Result<Vec<String>, $crate::BoxError> {
                 let query = ::diesel::sql_query(sql).bind::<Text, _>(parameter);
                 let lines = ::diesel_async::RunQueryDsl::load::<Line>(query, connection).await?;
                 Ok(lines.into_iter().map(|line| line.0).collect())
@@ -212,7 +232,10 @@ macro_rules! driver {
 
             $crate::driver!(@diesel_is_open AsyncPgConnection);
             $crate::driver!(@transaction &mut AsyncPgConnection, texts, |_own| "postgres", is_open(_own));
-            $crate::driver!(@transaction &mut $crate::driver!(@diesel_async_connection $pool), texts, |_own| "postgres", is_open(_own));
+            $crate::driver!(
+                @transaction &mut $crate::driver!(@diesel_async_connection $pool),
+                texts, |_own| "postgres", is_open(_own)
+            );
             $crate::driver!(@diesel_line);
 
             impl Database<Driver> for Pool<AsyncPgConnection> {
@@ -230,10 +253,14 @@ macro_rules! driver {
     // The rules that start with `@` are internal. Each driver defines a `texts` function, which runs a statement and
     // returns its only column, and implements the traits with it.
     (@diesel_async_connection deadpool) => { ::diesel_async::pooled_connection::deadpool::Object<AsyncPgConnection> };
-    (@diesel_async_connection bb8) => { ::diesel_async::pooled_connection::bb8::PooledConnection<'_, AsyncPgConnection> };
+    (@diesel_async_connection bb8) => {
+        ::diesel_async::pooled_connection::bb8::PooledConnection<'_, AsyncPgConnection>
+    };
     (@diesel_is_open $connection:ty) => {
         fn is_open(connection: &mut $connection) -> bool {
-            AnsiTransactionManager::transaction_manager_status_mut(connection).transaction_depth().is_ok_and(|depth| depth.is_some())
+            AnsiTransactionManager::transaction_manager_status_mut(connection)
+                .transaction_depth()
+                .is_ok_and(|depth| depth.is_some())
         }
     };
     (@diesel_transaction $connection:ty) => {
@@ -255,7 +282,9 @@ macro_rules! driver {
         struct Line(String);
 
         impl ::diesel::QueryableByName<::diesel::pg::Pg> for Line {
-            fn build<'a>(row: &impl ::diesel::row::NamedRow<'a, ::diesel::pg::Pg>) -> ::diesel::deserialize::Result<Self> {
+            fn build<'a>(
+                row: &impl ::diesel::row::NamedRow<'a, ::diesel::pg::Pg>,
+            ) -> ::diesel::deserialize::Result<Self> {
                 let field = ::diesel::row::Row::get(row, 0_usize).ok_or("a row has no column")?;
                 let text = ::diesel::deserialize::FromSql::<Text, ::diesel::pg::Pg>::from_nullable_sql;
                 text(::diesel::row::Field::value(&field)).map(Self)
@@ -263,9 +292,18 @@ macro_rules! driver {
         }
     };
     // The closures return the name of the database.
-    (@sqlx $database:ident, $connection_type:ident, |$connection:ident| $of_connection:expr, |$pool:ident| $of_pool:expr) => {
+    (
+        @sqlx $database:ident,
+        $connection_type:ident,
+        |$connection:ident| $of_connection:expr,
+        |$pool:ident| $of_pool:expr
+    ) => {
         $crate::driver!(@scope {
-            async fn texts(connection: &mut ::sqlx::$connection_type, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+            async fn texts(
+                connection: &mut ::sqlx::$connection_type,
+                sql: &'static str,
+                parameter: String,
+            ) -> Result<Vec<String>, $crate::BoxError> {
                 Ok(::sqlx::query_scalar(sql).bind(parameter).fetch_all(connection).await?)
             }
 
@@ -273,9 +311,17 @@ macro_rules! driver {
                 ::sqlx::Connection::is_in_transaction(connection)
             }
 
-            $crate::driver!(@transaction &mut ::sqlx::$connection_type, texts, |$connection| $of_connection, is_open($connection));
-            $crate::driver!(@transaction &mut ::sqlx::Transaction<'_, ::sqlx::$database>, texts, |$connection| $of_connection, is_open($connection));
-            $crate::driver!(@transaction &mut ::sqlx::pool::PoolConnection<::sqlx::$database>, texts, |$connection| $of_connection, is_open($connection));
+            $crate::driver!(
+                @transaction &mut ::sqlx::$connection_type, texts, |$connection| $of_connection, is_open($connection)
+            );
+            $crate::driver!(
+                @transaction &mut ::sqlx::Transaction<'_, ::sqlx::$database>,
+                texts, |$connection| $of_connection, is_open($connection)
+            );
+            $crate::driver!(
+                @transaction &mut ::sqlx::pool::PoolConnection<::sqlx::$database>,
+                texts, |$connection| $of_connection, is_open($connection)
+            );
 
             impl Database<Driver> for ::sqlx::Pool<::sqlx::$database> {
                 fn dialect(&self) -> Dialect {
@@ -292,7 +338,11 @@ macro_rules! driver {
     // Typed statements need no preparation, so they work behind any connection pooler.
     (@tokio_postgres $connection:ty, $is_open:expr) => {
         const _: () = {
-            async fn texts(connection: &$connection, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+            async fn texts(
+                connection: &$connection,
+                sql: &'static str,
+                parameter: String,
+            ) -> Result<Vec<String>, $crate::BoxError> {
                 let rows = connection.query_typed(sql, &[(&parameter, Type::TEXT)]).await?;
                 rows.iter().map(|row| Ok(row.try_get(0)?)).collect()
             }
@@ -333,9 +383,9 @@ macro_rules! driver {
     };
     ($($other:tt)*) => {
         ::std::compile_error!(
-            "dtq has no driver with this name: choose `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any`, `sea_orm::Postgres`, \
-             `tokio_postgres`, `deadpool_postgres`, `diesel::Postgres`, `diesel_async::deadpool` or `diesel_async::bb8`, \
-             or implement the traits in `dtq::database` yourself"
+            "dtq has no driver with this name: choose `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any`, \
+             `sea_orm::Postgres`, `tokio_postgres`, `deadpool_postgres`, `diesel::Postgres`, `diesel_async::deadpool` \
+             or `diesel_async::bb8`, or implement the traits in `dtq::database` yourself"
         );
     };
 }

@@ -20,8 +20,8 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn require_transaction(self) -> Result<(), DatabaseError> {
-        let rule = "the connection is not in a transaction, so the statement would commit without your own writes; begin one through the \
-                    driver, such as with `pool.begin()` or `conn.transaction(..)`";
+        let rule = "the connection is not in a transaction, so the statement would commit without your own writes; \
+                    begin one through the driver, such as with `pool.begin()` or `conn.transaction(..)`";
         if self.is_in_transaction { Ok(()) } else { Err(DatabaseError::new(rule.into())) }
     }
 }
@@ -88,9 +88,10 @@ fn transactions_of(store: &dyn Store, connection: Connection) -> Result<&dyn Tra
         return Ok(transactions);
     }
     let message = format!(
-        "this call needs the store in the transaction's own Postgres database, but the store is at {}; set DTQ_URL to that \
-         database, or use `TestApp::postgres` in a test; with a store elsewhere, enable dtq's `outbox` feature, enqueue \
-         with `via_outbox`, write only once with `outbox::first_time`, and signal, cancel or change from a task",
+        "this call needs the store in the transaction's own Postgres database, but the store is at {}; set DTQ_URL to \
+         that database, or use `TestApp::postgres` in a test; with a store elsewhere, enable dtq's `outbox` feature, \
+         enqueue with `via_outbox`, write only once with `outbox::first_time`, and signal, cancel or change from a \
+         task",
         store.location().address
     );
     Err(DatabaseError::new(message.into()))

@@ -49,8 +49,8 @@ pub(crate) fn url_from_variable() -> Result<Option<String>, StoreError> {
 /// file that no worker reads.
 pub fn default_url() -> Result<String, StoreError> {
     if cfg!(feature = "postgres") && std::env::var("DATABASE_URL").is_ok_and(|url| is_postgres(&url)) {
-        let detail = "it is only the default, and DATABASE_URL names a Postgres database; set DTQ_URL to the store that you want, \
-                      or call `Client::connect(url)?.make_current()?`";
+        let detail = "it is only the default, and DATABASE_URL names a Postgres database; set DTQ_URL to the store \
+                      that you want, or call `Client::connect(url)?.make_current()?`";
         return Err(unusable(DEFAULT_URL, detail));
     }
     Ok(DEFAULT_URL.into())
@@ -235,7 +235,8 @@ fn sqlite_url(rest: &str) -> Result<Arc<dyn Store>, StoreError> {
 fn sqlite_url(_rest: &str) -> Result<Arc<dyn Store>, StoreError> {
     Err(unusable(
         "sqlite",
-        "this program was built without dtq's `sqlite` feature: set DTQ_URL to the URL of your store, or enable that feature",
+        "this program was built without dtq's `sqlite` feature: set DTQ_URL to the URL of your store, or enable that \
+         feature",
     ))
 }
 

@@ -35,7 +35,8 @@ enum Setter {
 pub const SETTINGS: &[WorkerSetting] = &[
     WorkerSetting {
         name: "queues",
-        help: "The queues to claim tasks from, in order of preference; write NAME=WEIGHT to serve them by weight instead",
+        help: "The queues to claim tasks from, in order of preference; write NAME=WEIGHT to serve them by weight \
+               instead",
         default: "the queues of the program's tasks",
         setter: Setter::Queues,
     },

@@ -126,12 +126,14 @@ fn accept(
                 | EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments: true }),
             ),
         ) => {
-            tracing::warn!(task = task.task, existing = %id, "outbox row skipped: a task with different arguments has its key");
+            tracing::warn!(task = task.task, existing = %id,
+                "outbox row skipped: a task with different arguments has its key");
         }
         (Ok(task), RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::InProgress { id, .. })))
             if task.idempotency.is_none() =>
         {
-            tracing::warn!(task = task.task, existing = %id, "outbox row skipped: a cancelled workflow still has its key");
+            tracing::warn!(task = task.task, existing = %id,
+                "outbox row skipped: a cancelled workflow still has its key");
         }
         _ => {}
     }

@@ -124,7 +124,8 @@ impl InFlight {
             Err(error) => {
                 if self.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL) {
                     self.warned_at = Some(Instant::now());
-                    tracing::warn!(%queue, %error, "outbox rows could not be enqueued; they stay in the outbox, in order");
+                    tracing::warn!(%queue, %error,
+                        "outbox rows could not be enqueued; they stay in the outbox, in order");
                 }
                 self.error = Some(format!("queue {queue}: {error}"));
                 self.failed.insert(queue, Instant::now());

@@ -29,8 +29,8 @@ pub enum InboxError {
     /// The key was created outside of a task or subscriber, and is not [shared](InboxKey::shared). No statement was
     /// run.
     #[error(
-        "an inbox key belongs to the running task, but this code runs outside of one; create the key with `InboxKey::new` before \
-         you spawn a thread or a Tokio task, or use `InboxKey::shared`"
+        "an inbox key belongs to the running task, but this code runs outside of one; create the key with \
+         `InboxKey::new` before you spawn a thread or a Tokio task, or use `InboxKey::shared`"
     )]
     NoTask,
     /// The retention is zero. No statement was run.

@@ -119,8 +119,8 @@ fn describe_other_owner(owner: &Owner, own_location: &str) -> DatabaseProblem {
     };
     build!(DatabaseProblem {
         message,
-        remedy: "give each store its own outbox, in another database or schema; if the other store is retired or has lost its \
-                 data, stop its relays, then run `DELETE FROM dtq_outbox_owner`"
+        remedy: "give each store its own outbox, in another database or schema; if the other store is retired or has \
+                 lost its data, stop its relays, then run `DELETE FROM dtq_outbox_owner`"
             .to_owned(),
     })
 }

@@ -128,7 +128,8 @@ fn check_queue(queue: &str, call: &NamedCall, definition: &Definition) -> Result
         return Ok(());
     }
     Err(invalid(format!(
-        "task {:?}: set `queue` to {expected:?}; to use {queue:?} on purpose, also put {{\"queue\": {queue:?}}} in `options`",
+        "task {:?}: set `queue` to {expected:?}; to use {queue:?} on purpose, also put {{\"queue\": {queue:?}}} in \
+         `options`",
         call.task
     )))
 }

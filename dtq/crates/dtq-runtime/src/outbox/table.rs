@@ -243,8 +243,8 @@ fn read_row(json: &[u8], max_payload: usize) -> Result<DueRow, DatabaseError> {
         serde_json::from_str(&String::from_utf8_lossy(json)).map_err(unexpected)?;
     let content = match name {
         None => Err(format!(
-            "it is larger than the limit of {max_payload} bytes; store large data elsewhere and pass a reference, or raise \
-             ClientLimits::max_payload in the program that relays it"
+            "it is larger than the limit of {max_payload} bytes; store large data elsewhere and pass a reference, or \
+             raise ClientLimits::max_payload in the program that relays it"
         )),
         Some(_) if str::from_utf8(json).is_err() => Err("it contains text that is not UTF-8".to_owned()),
         Some(name) => Ok(Content { name, payload, options }),

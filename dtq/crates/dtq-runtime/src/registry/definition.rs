@@ -233,8 +233,8 @@ impl Definition {
             serde_json::from_slice(payload).map_err(|error| error.to_string())?;
         match self.secret_arguments.iter().find(|name| arguments.get(*name).is_some_and(Option::is_some)) {
             Some(name) => Err(format!(
-                "the argument `{name}` is a secret, which only a program with the task function can protect: use the command \
-                 line or the HTTP API of that program"
+                "the argument `{name}` is a secret, which only a program with the task function can protect: use the \
+                 command line or the HTTP API of that program"
             )),
             None => Ok(()),
         }

@@ -61,7 +61,10 @@ pub enum KeyRingError {
 /// Why a stored secret cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    #[error("a secret needs the encryption key {0:?}, which this program does not have: {remedy}", remedy = Cipher::KEY_REMEDY)]
+    #[error(
+        "a secret needs the encryption key {0:?}, which this program does not have: {remedy}",
+        remedy = Cipher::KEY_REMEDY
+    )]
     MissingKey(String),
     #[error(
         "a secret cannot be decrypted: it was changed in the store, or two programs have different keys with the same \

@@ -111,7 +111,8 @@ fn bytes(message: &Message) -> Result<&Bytes, String> {
     message.payload().ok_or_else(|| {
         let names: Vec<_> = message.fields().map(|(name, _)| String::from_utf8_lossy(name).into_owned()).collect();
         format!(
-            "the entry has the fields {}, and none of them is the payload: name it with `payload = \"..\"`, or take Fields",
+            "the entry has the fields {}, and none of them is the payload: name it with `payload = \"..\"`, or take \
+             Fields",
             names.join(", ")
         )
     })

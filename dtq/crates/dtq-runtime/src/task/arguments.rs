@@ -181,8 +181,8 @@ impl io::Write for Bounded<'_> {
     }
 }
 
-const UNDECODABLE: &str = "no worker could decode it: inside an untagged or internally tagged enum or a flattened field, \
-                           use strings instead of 128-bit integers and numeric map keys";
+const UNDECODABLE: &str = "no worker could decode it: inside an untagged or internally tagged enum or a flattened \
+                           field, use strings instead of 128-bit integers and numeric map keys";
 
 /// Writes compact JSON, and notices the values that serde cannot read in every position: 128-bit integers, and map keys
 /// that are not strings. Only arguments with such values pay for a trial decoding.

@@ -106,7 +106,8 @@ pub const fn on_failure_conflict(def: &TaskDef) -> Option<&'static str> {
         Some("a task and its `on_failure` task must have the same `queue`")
     } else if handler.unique.is_some() || handler.group.is_some() || handler.on_failure.is_some() {
         Some(
-            "an `on_failure` task cannot have a key, a group or its own `on_failure`: let it enqueue a task with that option",
+            "an `on_failure` task cannot have a key, a group or its own `on_failure`: let it enqueue a task with that \
+             option",
         )
     } else {
         None

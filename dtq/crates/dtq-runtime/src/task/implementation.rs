@@ -19,7 +19,8 @@ use crate::context::shared_state::StateType;
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a task function that a worker can run",
     label = "not a task with a body",
-    note = "write `#[dtq::task]` above the function; for a task without a body, name the function that has `#[dtq::implement]`"
+    note = "write `#[dtq::task]` above the function; for a task without a body, name the function that has \
+            `#[dtq::implement]`"
 )]
 pub trait Implementation: 'static {
     /// The task that this function runs.

@@ -252,7 +252,8 @@ macro_rules! plain_outputs {
 }
 
 plain_outputs! {
-    (), bool, char, String, PathBuf, SystemTime, u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize, f32, f64, Duration,
+    (), bool, char, String, PathBuf, SystemTime, u8, u16, u32, u64, u128, usize,
+    i8, i16, i32, i64, i128, isize, f32, f64, Duration,
     serde_json::Value, binary::Bytes,
 }
 

@@ -20,7 +20,8 @@ pub fn setup_result<R: SetUpResult<M>, M>(returned: R) -> Result<SetUpValue, Box
 #[diagnostic::on_unimplemented(
     message = "a set-up function cannot return `{Self}`",
     label = "not a valid return type for a set-up function",
-    note = "return `()` or `Result<T, E>`, where `E` is an error such as `Box<dyn std::error::Error>` or `anyhow::Error`"
+    note = "return `()` or `Result<T, E>`, where `E` is an error such as `Box<dyn std::error::Error>` or \
+            `anyhow::Error`"
 )]
 pub trait SetUpResult<M> {
     /// Converts the value into a `Result` with boxed types.

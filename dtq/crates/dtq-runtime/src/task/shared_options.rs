@@ -141,8 +141,8 @@ pub(crate) const fn conflict_with_queue(def: &TaskDef) -> Option<&'static str> {
     let shares_limits = def.group.is_some() && matches!(def.queue_limits, Some(limits) if limits.groups.has_any());
     if shares_limits && (def.has_limits() || def.batch.is_some()) {
         Some(
-            "the queue limits each group, so a task with a group cannot have its own limits or `batch`: move the limits \
-             to the queue, or the task to another one",
+            "the queue limits each group, so a task with a group cannot have its own limits or `batch`: move the \
+             limits to the queue, or the task to another one",
         )
     } else {
         None

@@ -115,7 +115,8 @@ impl TestApp {
                 all.left_over = more.left_over;
             }
             panic!(
-                "{caller}: there are still tasks to run after advancing the clock {MAX_CLOCK_ADVANCES} times; does a task snooze forever?\n{all}"
+                "{caller}: there are still tasks to run after advancing the clock {MAX_CLOCK_ADVANCES} times; does a \
+                 task snooze forever?\n{all}"
             )
         }
     }
@@ -235,8 +236,8 @@ impl TestApp {
             let name = task.def.name;
             let state = missing.name();
             panic!(
-                "{caller}: task `{name}` takes #[state] of type {state}, but the test provides none: call t.state(..) first, \
-                 with exactly that type"
+                "{caller}: task `{name}` takes #[state] of type {state}, but the test provides none: call t.state(..) \
+                 first, with exactly that type"
             );
         }
     }

@@ -227,8 +227,8 @@ impl TestApp {
             message.push_str(&format!("\n  {heading}: {}", counted.join(", ")));
         } else if of_task.is_empty() {
             message.push_str(
-                "\n  nothing was enqueued: a call does nothing until it is awaited and its transaction commits, and a thread \
-                 that was not started by the test's runtime uses a different store",
+                "\n  nothing was enqueued: a call does nothing until it is awaited and its transaction commits, and a \
+                 thread that was not started by the test's runtime uses a different store",
             );
         }
 

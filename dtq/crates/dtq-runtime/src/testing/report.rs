@@ -196,8 +196,8 @@ impl DrainReport {
         if ran != times {
             let hint = match Config::get().map_or(T::DEF, |config| config.apply(&T::DEF)).recurrence() {
                 Ok(Some(_)) if ran < times => {
-                    "\n  its schedule runs only after t.start_schedules().await, when t.advance(..) reaches the next run; with \
-                     overlap = \"skip\", only after the previous run has ended"
+                    "\n  its schedule runs only after t.start_schedules().await, when t.advance(..) reaches the next \
+                     run; with overlap = \"skip\", only after the previous run has ended"
                 }
                 _ => "",
             };

@@ -139,7 +139,8 @@ impl Worker {
         tracing::info!(worker = %worker.id, store = worker.store().location().address.as_str(),
             tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
-            threads = worker.config.threads, lease = %humantime::format_duration(worker.config.lease), "worker started");
+            threads = worker.config.threads, lease = %humantime::format_duration(worker.config.lease),
+            "worker started");
         Ok(RunningWorker::launch(worker, &self.subscriptions, self.outboxes, self.services)?)
     }
 
@@ -372,7 +373,8 @@ impl RunningWorker {
         };
         let settled = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, final_settlements).await.is_ok();
         if !settled {
-            tracing::warn!(worker = %worker.id, "some attempts were not settled before shutdown; other workers will reclaim their tasks");
+            tracing::warn!(worker = %worker.id,
+                "some attempts were not settled before shutdown; other workers will reclaim their tasks");
         }
         self.claim.abort();
         self.settle.abort();

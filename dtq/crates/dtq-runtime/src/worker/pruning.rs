@@ -92,7 +92,8 @@ impl Pruner {
         });
         let Ok(PruneReply { report: pruned, keep }) = reply else { return false };
         if pruned.tasks > 0 {
-            tracing::debug!(%queue, tasks = pruned.tasks, keep, "records pruned before the end of their retention period");
+            tracing::debug!(%queue, tasks = pruned.tasks, keep,
+                "records pruned before the end of their retention period");
         }
         pruned.kept_bytes <= keep
     }

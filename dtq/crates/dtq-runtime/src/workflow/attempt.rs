@@ -224,8 +224,8 @@ impl Attempt<'_> {
             return Ok(());
         }
         Err(Abort::Stop(Stop::Failed(format!(
-            "its worker was lost {MAX_CRASHES} times in a row: check whether the workflow function aborts the process or \
-             overflows its stack, then requeue it"
+            "its worker was lost {MAX_CRASHES} times in a row: check whether the workflow function aborts the process \
+             or overflows its stack, then requeue it"
         ))))
     }
 
@@ -305,8 +305,8 @@ impl Attempt<'_> {
     async fn prepare_calls(&self, execution: &mut Execution) -> Result<Option<InvalidCall>, StoreError> {
         if let Some((command, name)) = execution.repeated_loser() {
             let reason = format!(
-                "it repeats a call of `{name}` that has lost a race, whose compensation could undo both: keep awaiting the \
-                 first call, or pass an argument that tells the calls apart"
+                "it repeats a call of `{name}` that has lost a race, whose compensation could undo both: keep awaiting \
+                 the first call, or pass an argument that tells the calls apart"
             );
             return Ok(Some((command, reason)));
         }

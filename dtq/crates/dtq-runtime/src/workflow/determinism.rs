@@ -133,8 +133,8 @@ pub(super) fn verify(run: impl Fn() -> u64) -> Result<(), Stop> {
         return Ok(());
     }
     Err(Stop::Blocked(
-        "its commands or their order change from one replay to the next: replace `tokio::select!` with `dtq::select!` in its \
-         helper functions, and take times and random values from `flow` or from a step"
+        "its commands or their order change from one replay to the next: replace `tokio::select!` with `dtq::select!` \
+         in its helper functions, and take times and random values from `flow` or from a step"
             .to_owned(),
     ))
 }

@@ -100,8 +100,8 @@ fn check_task(task: &NewTask, is_step: bool) -> Result<(), String> {
     ClientLimits::default().check_storable(task).map_err(|error| error.to_string())?;
     if is_step && task.merge_key().is_some() {
         return Err(format!(
-            "`{}` cannot be a step, because its unique key merges calls, and its result could belong to a call with different \
-             arguments: enqueue it with `flow.enqueue(..)`, or use `UniqueMode::UntilFinished`",
+            "`{}` cannot be a step, because its unique key merges calls, and its result could belong to a call with \
+             different arguments: enqueue it with `flow.enqueue(..)`, or use `UniqueMode::UntilFinished`",
             task.task
         ));
     }
@@ -111,8 +111,8 @@ fn check_task(task: &NewTask, is_step: bool) -> Result<(), String> {
 pub(super) fn check_cleanup(task: &NewTask) -> Result<(), String> {
     if task.unique.as_ref().is_some_and(|unique| matches!(unique.mode, UniqueMode::Period(_))) {
         return Err(format!(
-            "`{}` cannot be a compensation or a final step, because an earlier call in its unique period would keep it from \
-             running: use an idempotency key",
+            "`{}` cannot be a compensation or a final step, because an earlier call in its unique period would keep it \
+             from running: use an idempotency key",
             task.task
         ));
     }

@@ -104,7 +104,8 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 /// |---|---|
 /// | I/O, random numbers, or configuration that can change | a step: [`Flow::run`] |
 /// | `SystemTime::now` | [`Flow::now`] |
-/// | `tokio::time::sleep`, `tokio::time::timeout` | [`Flow::sleep`], perhaps in a [`select!`](crate::select), or the workflow's `timeout` |
+/// | `tokio::time::sleep` | [`Flow::sleep`] |
+/// | `tokio::time::timeout` | [`Flow::sleep`] in a [`select!`](crate::select), or the workflow's `timeout` |
 /// | `tokio::select!`, which polls in random order | [`dtq::select!`](crate::select) |
 /// | `tokio::spawn` | `tokio::join!`, or a workflow as a step |
 /// | awaiting a [`Call`] | [`Flow::run`] or [`Flow::enqueue`] |

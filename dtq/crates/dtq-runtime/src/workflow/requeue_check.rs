@@ -23,16 +23,18 @@ use crate::client::Client;
 
 const NEEDS_RESTART: &str = "its history belongs to its old arguments, so new ones need `requeue --restart`";
 
-const HAS_COMPENSATED: &str = "it has undone its steps, so it cannot resume; leave it as it is, or run it from the beginning with `requeue --restart`";
+const HAS_COMPENSATED: &str = "it has undone its steps, so it cannot resume; leave it as it is, or run it from the \
+                               beginning with `requeue --restart`";
 
-const NOTHING_TO_COMPENSATE: &str = "a requeue after a success discards the history, so a cancellation would compensate for nothing; \
-                                     undo its steps with separate tasks";
+const NOTHING_TO_COMPENSATE: &str = "a requeue after a success discards the history, so a cancellation would \
+                                     compensate for nothing; undo its steps with separate tasks";
 
 const NOTHING_TO_SKIP: &str =
     "it has no failed compensation or final step, and no step in doubt; requeue it without `--skip-failed`";
 
-const PIVOT_WAS_HANDLED: &str = "it was cancelled after its function had given up on the pivot, which therefore cannot run again; \
-                                 discard it if the pivot has had its effect, and otherwise undo it with `--skip-failed`";
+const PIVOT_WAS_HANDLED: &str = "it was cancelled after its function had given up on the pivot, which therefore cannot \
+                                 run again; discard it if the pivot has had its effect, and otherwise undo it with \
+                                 `--skip-failed`";
 
 /// A requeue that the store would accept.
 pub(crate) struct Check<'a> {
@@ -179,8 +181,8 @@ impl Check<'_> {
                     }
                     Some(task) if step.calls_workflow && tasks.is_forward_step && task.status != Status::Succeeded => {
                         risks.others.insert(format!(
-                            "its child workflow {id} has not ended or belongs to another caller, and may run again after \
-                             undoing its work"
+                            "its child workflow {id} has not ended or belongs to another caller, and may run again \
+                             after undoing its work"
                         ));
                     }
                     Some(task) if !task.status.is_unsuccessful() => {}
@@ -202,8 +204,8 @@ impl Check<'_> {
             cannot_continue(describe_debt(child, journal))
         } else if journal.saga.has_compensated() {
             cannot_continue(format!(
-                "its child workflow {child} has undone its steps and cannot resume; run `requeue {child} --restart`, and requeue \
-                 this workflow when the child has succeeded"
+                "its child workflow {child} has undone its steps and cannot resume; run `requeue {child} --restart`, \
+                 and requeue this workflow when the child has succeeded"
             ))
         } else {
             None
@@ -225,7 +227,10 @@ impl Risks {
     /// Notes the workflows that have received the outcome of a task.
     fn add_callers(&mut self, task: &Record) {
         if let Some(parent) = &task.parent {
-            self.others.insert(format!("it is a step of workflow {parent}, which may have acted on its outcome (if the workflow has failed, requeue that instead)"));
+            self.others.insert(format!(
+                "it is a step of workflow {parent}, which may have acted on its outcome (if the workflow has failed, \
+                 requeue that instead)"
+            ));
         }
         if task.is_shared {
             self.add_shared(&task.task);
@@ -274,13 +279,13 @@ impl Risks {
             let tasks = Vec::from_iter(self.started.iter().map(|task| format!("`{task}`"))).join(", ");
             reasons.push(if mode == RequeueMode::Restart {
                 format!(
-                    "it has already started {tasks}; a restart repeats its tasks, but may skip or fail one whose key is still \
-                     taken, even if its work was undone"
+                    "it has already started {tasks}; a restart repeats its tasks, but may skip or fail one whose key \
+                     is still taken, even if its work was undone"
                 )
             } else {
                 format!(
-                    "during or after the part that would run again, it has started {tasks}, which a requeue does not undo \
-                     (`requeue --restart` would run it from the beginning)"
+                    "during or after the part that would run again, it has started {tasks}, which a requeue does not \
+                     undo (`requeue --restart` would run it from the beginning)"
                 )
             });
         }

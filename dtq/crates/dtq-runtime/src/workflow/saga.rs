@@ -431,13 +431,14 @@ impl Journal {
         let retry = if self.cancellation.is_some() { "tries again despite the cancellation" } else { "tries again" };
         if self.is_pivot_in_doubt() {
             return format!(
-                "{doubts}, so nothing was undone; `requeue {id}` {retry}, and with `--skip-failed` it undoes the workflow, if you are \
-                 sure that no such effect is left"
+                "{doubts}, so nothing was undone; `requeue {id}` {retry}, and with `--skip-failed` it undoes the \
+                 workflow, if you are sure that no such effect is left"
             );
         }
         let or_retry = if self.can_resume() { format!(" (without that option, it {retry})") } else { String::new() };
         format!(
-            "{doubts}, but left no result to undo; undo any effect by hand, then run `requeue {id} --skip-failed`{or_retry}"
+            "{doubts}, but left no result to undo; undo any effect by hand, then run \
+             `requeue {id} --skip-failed`{or_retry}"
         )
     }
 

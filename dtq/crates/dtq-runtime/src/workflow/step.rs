@@ -260,8 +260,8 @@ impl CleanupCalls {
 
 fn unreadable_result(def: &TaskDef, error: &str) -> Stop {
     Stop::Blocked(format!(
-        "the result that the compensation `{}` needs cannot be read: {error}; deploy a version whose types and encryption keys can \
-         read the old value",
+        "the result that the compensation `{}` needs cannot be read: {error}; deploy a version whose types and \
+         encryption keys can read the old value",
         def.name
     ))
 }

@@ -27,8 +27,10 @@ impl QueueTxn<'_> {
             return Ok(());
         }
 
-        let sql = "INSERT INTO group_cooldowns (queue, scope, grp, cooldown_until, cooldown_ms) VALUES (?1, ?2, ?3, ?4, ?5)
-                   ON CONFLICT (queue, grp, scope) DO UPDATE SET cooldown_until = excluded.cooldown_until, cooldown_ms = excluded.cooldown_ms";
+        let sql = "INSERT INTO group_cooldowns (queue, scope, grp, cooldown_until, cooldown_ms)
+                   VALUES (?1, ?2, ?3, ?4, ?5)
+                   ON CONFLICT (queue, grp, scope)
+                   DO UPDATE SET cooldown_until = excluded.cooldown_until, cooldown_ms = excluded.cooldown_ms";
         self.conn.execute(sql, params![self.queue.id, rules.scope(), group, until.as_millis(), millis(delay)])?;
         self.rescore_group(&group)
     }
@@ -36,7 +38,8 @@ impl QueueTxn<'_> {
     /// Lets no task with a name start for `delay`. This never shortens a current cooldown.
     fn start_name_cooldown(&mut self, name: &str, delay: Duration) -> JobResult<()> {
         let sql = "INSERT INTO limits (queue, name, cooldown_until, cooldown_ms) VALUES (?1, ?2, ?3, ?4)
-                   ON CONFLICT (queue, name) DO UPDATE SET cooldown_until = excluded.cooldown_until, cooldown_ms = excluded.cooldown_ms
+                   ON CONFLICT (queue, name)
+                   DO UPDATE SET cooldown_until = excluded.cooldown_until, cooldown_ms = excluded.cooldown_ms
                    WHERE excluded.cooldown_until > limits.cooldown_until";
         self.conn.execute(sql, params![self.queue.id, name, self.now.plus(delay).as_millis(), millis(delay)])?;
         self.queue.state.by_name = true;
@@ -80,7 +83,8 @@ impl QueueTxn<'_> {
 
     /// Restarts the cooldowns of task names, and begins to compute again when each group may start a task.
     pub(crate) fn restart_cooldowns(&self) -> JobResult<()> {
-        let sql = "UPDATE limits SET cooldown_until = ?2 + cooldown_ms WHERE queue = ?1 AND cooldown_until - ?2 > cooldown_ms";
+        let sql = "UPDATE limits SET cooldown_until = ?2 + cooldown_ms
+                   WHERE queue = ?1 AND cooldown_until - ?2 > cooldown_ms";
         self.conn.execute(sql, [self.queue.id, self.now.as_millis()])?;
         self.begin_rescoring()
     }

@@ -76,7 +76,8 @@ impl TaskLimits {
     pub(crate) fn load(conn: &Connection, now: Timestamp, queue: &Queue) -> JobResult<Self> {
         let mut limits = Self::without_names(now, queue);
         let sql = format!(
-            "SELECT {}, EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name), rescore_after, tat, rate_used_at,
+            "SELECT {}, EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name), rescore_after, tat,
+                 rate_used_at,
                  rate_interval, EXISTS (SELECT 1 FROM group_overrides WHERE queue = ?1)
              FROM limits WHERE queue = ?1 ORDER BY name",
             Rules::COLUMNS

@@ -34,10 +34,12 @@ pub(crate) fn summarize(conn: &Connection, queue: i64, limits: &mut QueueLimits)
         return Ok(());
     }
 
-    let sql = "SELECT grp, json FROM group_overrides WHERE queue = ?1 AND paused_at IS NOT NULL ORDER BY paused_at, grp LIMIT ?2";
+    let sql = "SELECT grp, json FROM group_overrides
+               WHERE queue = ?1 AND paused_at IS NOT NULL ORDER BY paused_at, grp LIMIT ?2";
     let paused = conn.query_all(sql, params![queue, sql_int(QueuedGroup::LISTED)], read)?;
     let sql = "SELECT parked FROM round_robin
-               WHERE queue = ?1 AND grp = ?2 AND name IN (SELECT name FROM limits WHERE queue = ?1 AND priorities <> 0)";
+               WHERE queue = ?1 AND grp = ?2
+                 AND name IN (SELECT name FROM limits WHERE queue = ?1 AND priorities <> 0)";
     for GroupOverride { group, paused, .. } in paused {
         let queued = conn.query_all(sql, params![queue, group], |row| row.get::<u64>(0))?.into_iter().sum();
         limits.paused_groups.extend(paused.map(|pause| build!(PausedGroup { group, pause, queued })));

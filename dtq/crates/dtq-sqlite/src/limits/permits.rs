@@ -18,7 +18,8 @@ pub(super) struct Permits(HashMap<String, u64>);
 impl Permits {
     /// Counts the permits in use. This reads every running task of the queue.
     pub(super) fn count(conn: &Connection, queue: &Queue) -> JobResult<Self> {
-        let sql = "SELECT name, grp, count(*) FROM tasks WHERE queue = ?1 AND status = ?2 AND flags & ?3 = 0 GROUP BY name, grp";
+        let sql = "SELECT name, grp, count(*) FROM tasks
+                   WHERE queue = ?1 AND status = ?2 AND flags & ?3 = 0 GROUP BY name, grp";
         let params = [queue.id, status_code(Status::Running), TaskFlags::RESUMING.bits()];
         let lanes: Vec<(String, Option<String>, u64)> =
             conn.query_all(sql, params, |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;

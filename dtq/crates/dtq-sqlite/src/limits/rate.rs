@@ -57,7 +57,8 @@ impl QueueTxn<'_> {
 
     /// Stores the usage of a group's rate.
     pub(super) fn set_group_usage(&self, rules: &Rules, group: &str, usage: RateUsage) -> JobResult<()> {
-        let sql = "REPLACE INTO group_rates (queue, scope, grp, tat, rate_used_at, rate_interval) VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
+        let sql = "REPLACE INTO group_rates (queue, scope, grp, tat, rate_used_at, rate_interval)
+                   VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
         self.conn.execute(
             sql,
             params![self.queue.id, rules.scope(), group, usage.tat, usage.used_at.as_millis(), usage.interval],

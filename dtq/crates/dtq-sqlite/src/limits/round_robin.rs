@@ -185,7 +185,8 @@ impl QueueTxn<'_> {
     /// Computes again when a group may start a task. A group that may start both before and after keeps its position.
     pub(super) fn rescore(&self, rules: &Rules, group: &str) -> JobResult<()> {
         let next_start = self.group_state(rules, group)?.start_time(self.now);
-        let sql = "UPDATE round_robin SET next_start = ?4 WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND max(next_start, ?4) > ?5";
+        let sql = "UPDATE round_robin SET next_start = ?4
+                   WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND max(next_start, ?4) > ?5";
         self.conn.execute(sql, params![self.queue.id, rules.name, group, next_start.as_millis(), self.now.as_millis()])
     }
 
@@ -216,7 +217,8 @@ impl QueueTxn<'_> {
         let rules = self.rules(name)?;
         let next_start = self.group_state(&rules, group)?.start_time(self.now).as_millis();
         let sequence = self.queue.next_sequence();
-        let sql = "INSERT INTO round_robin (queue, name, grp, priority, parked, next_start, sequence) VALUES (?1, ?2, ?3, ?4, 1, ?5, ?6)
+        let sql = "INSERT INTO round_robin (queue, name, grp, priority, parked, next_start, sequence)
+                   VALUES (?1, ?2, ?3, ?4, 1, ?5, ?6)
                    ON CONFLICT (queue, name, grp, priority) DO UPDATE SET parked = max(round_robin.parked, 0) + 1";
         self.conn.execute(sql, params![self.queue.id, name, group, priority.level(), next_start, sequence])?;
 

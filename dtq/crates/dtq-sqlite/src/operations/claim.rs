@@ -102,12 +102,19 @@ fn needs_upkeep(txn: &QueueTxn<'_>) -> JobResult<bool> {
         return Ok(false);
     }
     // `key` depends on the status: a due time (?3 to ?5), the end of a lease (?6), or a place in the queue (?7).
-    let sql = concat!("SELECT 1", from_expiring!(), " AND ", expires_at!(), " <= ?2
+    let sql = concat!(
+        "SELECT 1",
+        from_expiring!(),
+        " AND ",
+        expires_at!(),
+        " <= ?2
           UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?3 AND key <= ?2
           UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?4 AND key <= ?2
           UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?5 AND key <= ?2
           UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?6 AND key <= ?2
-          UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?7 AND key BETWEEN ?8 AND ?9 AND flags & ?10 <> 0");
+          UNION ALL SELECT 1 FROM tasks
+          WHERE queue = ?1 AND status = ?7 AND key BETWEEN ?8 AND ?9 AND flags & ?10 <> 0"
+    );
     let params = [
         txn.queue.id,                  // ?1
         txn.now.as_millis(),           // ?2

@@ -65,7 +65,8 @@ fn restart_schedules(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     txn.conn.execute(sql, params![txn.queue.id, txn.now.as_millis(), millis(DECLARATION_TTL)])?;
 
     // A suspended schedule gets its next run when a worker declares it again.
-    let sql = "UPDATE schedules SET next_at = NULL, since = ?2 WHERE queue = ?1 AND undeclared_at IS NOT NULL AND next_at > ?2";
+    let sql = "UPDATE schedules SET next_at = NULL, since = ?2
+               WHERE queue = ?1 AND undeclared_at IS NOT NULL AND next_at > ?2";
     txn.conn.execute(sql, [txn.queue.id, txn.now.as_millis()])?;
     txn.update_next_check()
 }

@@ -97,7 +97,8 @@ fn apply(
             declared_rate: new.rate.map(Rate::write),
             groups: new.groups.map(GroupLimits::write),
             batch_size: new.batch_size,
-        }, "ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared, declared_rate = excluded.declared_rate,
+        }, "ON CONFLICT (queue, name)
+            DO UPDATE SET declared = excluded.declared, declared_rate = excluded.declared_rate,
                 groups = excluded.groups, batch_size = excluded.batch_size")?;
         if new.groups.unwrap_or_default().rate != old.groups.unwrap_or_default().rate {
             txn.begin_rescoring()?;

@@ -95,7 +95,8 @@ fn try_declare(txn: &Txn<'_>, values: &[(String, String)], stamp: Option<Timesta
 
     let sql = "INSERT INTO declarations (subject, value, stamp, declared_at) VALUES (?1, ?2, coalesce(?3, ?4), ?4)
                ON CONFLICT (subject) DO UPDATE
-               SET value = excluded.value, stamp = max(declarations.stamp, excluded.stamp), declared_at = excluded.declared_at";
+               SET value = excluded.value, stamp = max(declarations.stamp, excluded.stamp),
+                   declared_at = excluded.declared_at";
     for (subject, value) in selected(values, &applies) {
         txn.conn.execute(sql, params![subject, value, stamp, txn.now.as_millis()])?;
     }

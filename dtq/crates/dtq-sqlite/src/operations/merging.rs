@@ -299,7 +299,8 @@ impl QueueTxn<'_> {
 
     fn adopt_options(&self, head: &mut Head, call: &NewTask) -> JobResult<()> {
         self.extend_ttl(head, call.policy.ttl.map(|ttl| (ttl, self.now.minus(call.age()))))?;
-        let sql = "UPDATE tasks SET retention_ms = max(retention_ms, ?2), timeout_ms = ?3, max_crashes = ?4, dead_letter = ?5,
+        let sql = "UPDATE tasks SET retention_ms = max(retention_ms, ?2), timeout_ms = ?3, max_crashes = ?4,
+                       dead_letter = ?5,
                        on_failure = ?6, flags = flags & ~?7 | ?8 WHERE seq = ?1";
         self.conn.execute(
             sql,

@@ -52,7 +52,8 @@ impl QueueTxn<'_> {
     /// Adds a new task to the end of its group.
     pub(super) fn join_order(&mut self, seq: i64, task: &NewTask) -> JobResult<()> {
         let position = self.queue.next_sequence();
-        let sql = "INSERT INTO group_order (task, name, grp, queue, position) VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
+        let sql = "INSERT INTO group_order (task, name, grp, queue, position) VALUES (?1, ?2, ?3, ?4, ?5)
+                   ON CONFLICT DO NOTHING";
         let OrderedGroup { name, group } = OrderedGroup::of(task);
         self.conn.execute(sql, params![seq, name, group, self.queue.id, position])
     }
@@ -131,7 +132,8 @@ impl QueueTxn<'_> {
 
     pub(super) fn is_first(&self, seq: i64) -> JobResult<bool> {
         let sql = format!(
-            "SELECT 1 FROM group_order own WHERE task = ?1 AND EXISTS (SELECT 1 FROM {SAME_GROUP} AND position < own.position)"
+            "SELECT 1 FROM group_order own
+             WHERE task = ?1 AND EXISTS (SELECT 1 FROM {SAME_GROUP} AND position < own.position)"
         );
         Ok(!self.conn.exists(&sql, [seq])?)
     }
@@ -220,7 +222,8 @@ pub(super) fn blocker(conn: &Connection, head: &Head) -> JobResult<Option<LocalI
     }
     let sql = format!(
         "SELECT seq, priority, enqueued_at FROM tasks WHERE seq <> ?1
-         AND seq = (SELECT (SELECT task FROM {SAME_GROUP} ORDER BY position LIMIT 1) FROM group_order own WHERE task = ?1)"
+         AND seq = (SELECT (SELECT task FROM {SAME_GROUP} ORDER BY position LIMIT 1)
+                    FROM group_order own WHERE task = ?1)"
     );
     conn.query_optional(&sql, [head.seq], |row| LocalId::read(row, 0))
 }

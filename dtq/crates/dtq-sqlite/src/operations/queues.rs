@@ -159,7 +159,8 @@ fn queued_groups(view: &View<'_>, queue: &Queue, name: &str) -> JobResult<(u64, 
     // A group has up to ten rows, one for each priority.
     let sql = "SELECT DISTINCT grp,
             (SELECT sum(parked) FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp = largest.grp) AS total,
-            coalesce((SELECT cooldown_until FROM group_cooldowns WHERE queue = ?1 AND scope = ?4 AND grp = largest.grp), 0)
+            coalesce((SELECT cooldown_until FROM group_cooldowns
+                      WHERE queue = ?1 AND scope = ?4 AND grp = largest.grp), 0)
         FROM (SELECT grp FROM round_robin WHERE queue = ?1 AND name = ?2
               ORDER BY parked DESC, grp DESC LIMIT 10 * ?3) AS largest
         ORDER BY total DESC, grp DESC LIMIT ?3";

@@ -46,8 +46,10 @@ fn select<T>(
     // retention.
     let sql = format!(
         "SELECT {columns} FROM tasks
-         WHERE {} AND +queue = (SELECT id FROM queues WHERE name = ?1) AND (?2 IS NULL OR name = ?2) AND (?3 IS NULL OR grp = ?3)
-           AND (+status IN (SELECT value FROM json_each(?5)) OR +status IN (SELECT value FROM json_each(?6)) AND key > ?7)
+         WHERE {} AND +queue = (SELECT id FROM queues WHERE name = ?1) AND (?2 IS NULL OR name = ?2)
+           AND (?3 IS NULL OR grp = ?3)
+           AND (+status IN (SELECT value FROM json_each(?5))
+                OR +status IN (SELECT value FROM json_each(?6)) AND key > ?7)
            AND seq {comparison} ?8 ORDER BY seq {direction} LIMIT ?9",
         index_condition(search)
     );

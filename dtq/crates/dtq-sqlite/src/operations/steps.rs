@@ -417,7 +417,8 @@ impl QueueTxn<'_> {
     /// Stores that a step has created a task.
     fn own(&self, step: &WorkflowStep, task: i64) -> JobResult<()> {
         let insert = "INSERT INTO parents (task, queue, workflow, number) VALUES (?1, ?2, ?3, ?4)
-                      ON CONFLICT (task) DO UPDATE SET workflow = excluded.workflow, number = excluded.number, check_at = NULL";
+                      ON CONFLICT (task)
+                      DO UPDATE SET workflow = excluded.workflow, number = excluded.number, check_at = NULL";
         self.conn.execute(insert, params![task, self.queue.id, step.workflow.to_string(), step.number])?;
         self.link(&Link::new(step), task, TaskFlags::of_step(step))
     }

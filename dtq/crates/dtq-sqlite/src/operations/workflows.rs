@@ -158,8 +158,11 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<
 /// Returns unfinished workflows that have unreadable signals.
 pub(super) fn with_unreadable_signals(view: &View<'_>, queue: &QueueName, limit: usize) -> JobResult<Vec<TaskId>> {
     let unfinished = Status::UNFINISHED.map(|status| status_code(status).to_string()).join(", ");
-    let sql = format!("SELECT seq, priority, enqueued_at FROM workflows JOIN tasks ON seq = task
-         WHERE workflows.queue = (SELECT id FROM queues WHERE name = ?1) AND unreadable = 1 AND status IN ({unfinished}) LIMIT ?2");
+    let sql = format!(
+        "SELECT seq, priority, enqueued_at FROM workflows JOIN tasks ON seq = task
+         WHERE workflows.queue = (SELECT id FROM queues WHERE name = ?1) AND unreadable = 1 AND status IN ({unfinished})
+         LIMIT ?2"
+    );
     let read = |row: &Row<'_>| Ok(LocalId::read(row, 0)?.in_queue(queue));
     view.conn.query_all(&sql, params![queue.as_str(), sql_int(limit)], read)
 }

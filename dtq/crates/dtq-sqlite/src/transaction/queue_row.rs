@@ -51,7 +51,8 @@ macro_rules! queue_columns {
     () => {
         "sequence, last_dead, events, resuming, by_name, groups_first, schedules_at, retained, prune_from, written_at,
          tat, rate_used_at, rate_interval,
-         delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired, retries, dead_letters,
+         delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired,
+         retries, dead_letters,
          suspects_from, restart_after, id, paused_at IS NOT NULL AS paused, max_depth, concurrency, rate, group_limits"
     };
 }

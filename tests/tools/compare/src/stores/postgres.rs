@@ -65,8 +65,9 @@ impl Postgres {
     pub(super) fn start_pooler(&mut self, folder: &Path) -> Result<u16> {
         let port = free_port()?;
         let config = format!(
-            "[databases]\npostgres = host=127.0.0.1 port={} user=app\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
-             unix_socket_dir =\nauth_type = any\npool_mode = transaction\nmax_client_conn = 1000\n",
+            "[databases]\npostgres = host=127.0.0.1 port={} user=app\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+             listen_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n\
+             max_client_conn = 1000\n",
             self.port
         );
         fs::write(folder.join("pgbouncer.ini"), config)?;

@@ -87,7 +87,8 @@ pub struct Statements {
 // types, or is qualified.
 const POSTGRES: Statements = Statements {
     insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
-        SELECT r->>0, r->>1, r->>2, r->>3 FROM json_array_elements($1::text::json) WITH ORDINALITY AS a (r, n) ORDER BY n",
+        SELECT r->>0, r->>1, r->>2, r->>3 FROM json_array_elements($1::text::json) WITH ORDINALITY AS a (r, n)
+        ORDER BY n",
     // `due` selects the candidates, and `sized` marks those within `row_size`. The running total `bytes_before` then
     // ends the batch. An oversized row adds nothing to that total (`size * fits`), because its content is not returned.
     //
@@ -101,20 +102,25 @@ const POSTGRES: Statements = Statements {
     read_due: "WITH due AS (
             SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age,
                 octet_length(task)::bigint + octet_length(payload) + octet_length(options) AS size
-            FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'queues'), left(queue, 100))
+            FROM dtq_outbox
+            WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'queues'), left(queue, 100))
                 AND (SELECT pg_catalog.set_config('synchronous_commit', 'off', true)) IS NOT NULL
             ORDER BY due_at, seq LIMIT 128 FOR SHARE SKIP LOCKED
         ), sized AS (
             SELECT *, size::numeric <= (SELECT ($1::text::jsonb ->> text 'row_size')::numeric) AS fits FROM due
         )
         SELECT encode(pg_catalog.convert_to(
-            CASE WHEN fits THEN pg_catalog.json_build_array(token, seq, age, left(error, 10000), left(queue, 100), task, payload, options)
+            CASE WHEN fits
+                THEN pg_catalog.json_build_array(token, seq, age, left(error, 10000), left(queue, 100),
+                                                 task, payload, options)
                 ELSE pg_catalog.json_build_array(token, seq, age, left(error, 10000), left(queue, 100)) END::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
-        FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - (size * fits::int)::numeric AS bytes_before FROM sized) AS batch
+        FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - (size * fits::int)::numeric AS bytes_before
+            FROM sized) AS batch
         WHERE bytes_before < (SELECT ($1::text::jsonb ->> text 'batch_size')::numeric)
         ORDER BY due_at, seq",
-    read_owner: "SELECT pg_catalog.json_build_array(store, location)::text FROM dtq_outbox_owner WHERE $1::text IS NOT NULL",
+    read_owner: "SELECT pg_catalog.json_build_array(store, location)::text FROM dtq_outbox_owner
+                 WHERE $1::text IS NOT NULL",
     insert_owner: "INSERT INTO dtq_outbox_owner VALUES (1, $1::text::json ->> 0, $1::text::json ->> 1)
         ON CONFLICT DO NOTHING RETURNING store",
     postpone: "UPDATE dtq_outbox
@@ -128,8 +134,10 @@ const POSTGRES: Statements = Statements {
             WHERE token = ANY (ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)::uuid)) FOR UPDATE SKIP LOCKED))
         RETURNING token::text",
     count: "SELECT encode(pg_catalog.convert_to(
-            pg_catalog.json_build_array(pending, least(greatest(extract(epoch FROM now()) - extract(epoch FROM oldest), 0), 1e10),
-                failing, CASE WHEN failing > 0 THEN (SELECT left(error, 10000) FROM dtq_outbox WHERE seq = newest LIMIT 1) END)::text,
+            pg_catalog.json_build_array(pending,
+                least(greatest(extract(epoch FROM now()) - extract(epoch FROM oldest), 0), 1e10), failing,
+                CASE WHEN failing > 0 THEN (SELECT left(error, 10000) FROM dtq_outbox WHERE seq = newest LIMIT 1) END
+            )::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT count(*) FILTER (WHERE due_at = '-infinity') AS pending,
                 min(created_at) FILTER (WHERE due_at = '-infinity') AS oldest,
@@ -140,7 +148,8 @@ const POSTGRES: Statements = Statements {
         WHERE NOT granted AND relation IN (to_regclass('dtq_outbox')::oid, to_regclass('dtq_inbox')::oid) LIMIT 1",
     find_row_security: "SELECT $1::text WHERE row_security_active('dtq_outbox')",
     insert_key: "INSERT INTO dtq_inbox (key, expires_at)
-        SELECT json_array_elements_text($1::text::json -> 0), now() + ($1::text::json ->> 1)::float8 * interval '1 second'
+        SELECT json_array_elements_text($1::text::json -> 0),
+            now() + ($1::text::json ->> 1)::float8 * interval '1 second'
         ON CONFLICT DO NOTHING RETURNING key",
     delete_expired_keys: "DELETE FROM dtq_inbox
         WHERE key = ANY (ARRAY(SELECT key FROM dtq_inbox WHERE expires_at <= now()

@@ -59,7 +59,9 @@ fn write_member(member: &Member, ttl: Duration) -> Value {
         Member::Relay(relay) => (relay.id.as_str(), codec::json(relay), "", &[][..]),
     };
     let is_worker = matches!(member, Member::Worker(_));
-    json!({ "id": id, "is_worker": is_worker, "report": report, "version": version, "queues": queues, "ttl_ms": millis(ttl) })
+    json!({
+        "id": id, "is_worker": is_worker, "report": report, "version": version, "queues": queues, "ttl_ms": millis(ttl),
+    })
 }
 
 fn read_fleet(reply: Fields<'_>) -> Option<Fleet> {

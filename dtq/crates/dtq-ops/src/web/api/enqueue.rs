@@ -103,7 +103,10 @@ enum BatchItem {
     responses(
         (status = 200, body = EnqueuedView, description = "The task already exists."),
         (status = 202, body = EnqueuedView, description = "The task was stored."),
-        (status = 403, description = "The API key is restricted to other task names or groups, or may not set an option."),
+        (
+            status = 403,
+            description = "The API key is restricted to other task names or groups, or may not set an option."
+        ),
         (status = 409, description = "Another task owns the idempotency key or unique key. The `id` field \
                                       identifies it."),
         (status = 413, description = "The payload or the body is too large."),
@@ -309,8 +312,8 @@ fn submission(
     // There is a signature only if this program defines or declares the task.
     let can_build_group = definition.signature.is_some();
     if access.is_restricted_to_groups() && !can_build_group {
-        let detail = "this API key is restricted to certain groups, but this server cannot build the group from the arguments: \
-                      send the request to a program that defines the task";
+        let detail = "this API key is restricted to certain groups, but this server cannot build the group from the \
+                      arguments: send the request to a program that defines the task";
         return Err(HttpError::forbidden(detail).at("group"));
     }
     // A submitter could otherwise use up the limits of another tenant.

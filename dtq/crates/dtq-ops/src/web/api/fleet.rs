@@ -30,7 +30,12 @@ pub(super) async fn status(State(site): SiteState) -> HandlerResult {
 }
 
 /// Lists the errors of retries and dead letters, the most urgent first.
-#[utoipa::path(get, path = "/failures", operation_id = "listFailures", responses((status = 200, body = Page<CommonErrorView>)))]
+#[utoipa::path(
+    get,
+    path = "/failures",
+    operation_id = "listFailures",
+    responses((status = 200, body = Page<CommonErrorView>))
+)]
 pub(super) async fn failures(State(site): SiteState) -> HandlerResult {
     let overview = site.overview().await?;
     let failures = site.failures(&overview).await?;

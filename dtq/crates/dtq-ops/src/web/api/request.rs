@@ -16,7 +16,9 @@ macro_rules! request_body {
         }
 
         impl $crate::web::api::fields::FromFields for $name {
-            fn from_fields(fields: &mut $crate::web::api::fields::Fields) -> Result<Self, $crate::web::errors::HttpError> {
+            fn from_fields(
+                fields: &mut $crate::web::api::fields::Fields,
+            ) -> Result<Self, $crate::web::errors::HttpError> {
                 Ok(Self { $($group: <$type as $crate::web::api::fields::FromFields>::from_fields(fields)?),+ })
             }
         }

@@ -38,7 +38,12 @@ struct CancelRequest {
     request_body = Option<CancelRequest>,
     responses(
         (status = 200, body = CancellationView, description = "The task is finished."),
-        (status = 202, body = CancellationView, description = "The cancellation was requested. A running task ends with its attempt, and a workflow once its steps have ended."),
+        (
+            status = 202,
+            body = CancellationView,
+            description = "The cancellation was requested. A running task ends with its attempt, and a workflow once \
+                           its steps have ended."
+        ),
         (status = 409, body = CancellationView, description = "Only a forced cancellation stops the task."),
     )
 )]
@@ -94,7 +99,10 @@ struct RequeueRequest {
     operation_id = "requeueTask",
     params(TaskPath),
     request_body = Option<RequeueRequest>,
-    responses((status = 200, body = ActionView), (status = 409, description = "The task cannot be requeued now, or only with force."))
+    responses(
+        (status = 200, body = ActionView),
+        (status = 409, description = "The task cannot be requeued now, or only with force.")
+    )
 )]
 pub(super) async fn requeue(
     State(site): SiteState,

@@ -142,7 +142,9 @@ impl Progress {
         let buttons = html! {
             @if !self.risks.is_empty() {
                 form method="post" action=(path) {
-                    @for (name, value) in request(visit).chain([("force", "true")]) { input type="hidden" name=(name) value=(value); }
+                    @for (name, value) in request(visit).chain([("force", "true")]) {
+                        input type="hidden" name=(name) value=(value);
+                    }
                     button { "Force requeue" }
                 }
             }
@@ -165,7 +167,9 @@ impl Progress {
         let state = state.chain(self.refusal.clone().map(|text| ("refusal", text)));
         let buttons = html! {
             form #next-part method="post" action="bulk" {
-                @for (name, value) in request(visit).chain([("after", cursor)]) { input type="hidden" name=(name) value=(value); }
+                @for (name, value) in request(visit).chain([("after", cursor)]) {
+                    input type="hidden" name=(name) value=(value);
+                }
                 @for (name, value) in state { input type="hidden" name=(name) value=(value); }
                 button.primary { "Continue" }
             }

@@ -37,7 +37,9 @@ pub(super) fn severity(finding: &Finding) -> Severity {
 /// Returns the first problem of a page.
 pub(super) fn headline(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup {
     let facts = html! {
-        @if let Some(cause) = &finding.cause { (fact("Cause", html! { code { (cause.error) } " " span { "in " (cause.tasks) } })) }
+        @if let Some(cause) = &finding.cause {
+            (fact("Cause", html! { code { (cause.error) } " " span { "in " (cause.tasks) } }))
+        }
         @if let Some(error) = &finding.error { (origin(visit, error)) }
         // The buttons of these kinds are their remedy.
         @if !matches!(finding.kind, Kind::Paused | Kind::PausedGroup | Kind::Failed | Kind::AwaitingRetry) {
@@ -215,6 +217,8 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
         _ => ("retrying", "needs attention"),
     };
     html! {
-        span.status.(shape) { (label) @if let Some(since) = since { span.wide { " since " (minute(since, visit.now())) } } }
+        span.status.(shape) {
+            (label) @if let Some(since) = since { span.wide { " since " (minute(since, visit.now())) } }
+        }
     }
 }

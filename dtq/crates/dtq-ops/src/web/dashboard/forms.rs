@@ -134,7 +134,11 @@ pub(super) fn error_buttons(visit: &Visit, error: &CommonError) -> Markup {
         @if error.is_undone() {
             @let (form, letters) = form_for(visit, error, &error.dead_letters, queue.stats.dead_letters);
             @let discard = format!("Discard {letters}");
-            (form.ask(&discard, &format!("These sagas were undone, and owe nothing.{}", excess(&error.dead_letters)), &[("discard", &discard)]))
+            (form.ask(
+                &discard,
+                &format!("These sagas were undone, and owe nothing.{}", excess(&error.dead_letters)),
+                &[("discard", &discard)],
+            ))
         }
     }
 }

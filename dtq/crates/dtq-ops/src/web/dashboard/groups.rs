@@ -48,7 +48,11 @@ pub(super) async fn overrides(visit: &Visit, queue: &QueueState) -> Result<Marku
     let (page, next) = groups::page(&visit.client().queue(&queue.name), after, ROWS).await?;
     Ok(html! {
         table.overrides {
-            thead { tr { th { (count(total, "overridden group")) } th colspan="2" { "Override" } (heads(&["Queued"])) th {} } }
+            thead {
+                tr {
+                    th { (count(total, "overridden group")) } th colspan="2" { "Override" } (heads(&["Queued"])) th {}
+                }
+            }
             tbody { @for own in &page { (override_row(visit, queue, own)) } }
         }
         p.more {

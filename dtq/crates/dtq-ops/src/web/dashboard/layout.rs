@@ -97,7 +97,9 @@ impl Page {
                         @if let Some((snapshot, role)) = state {
                             (about_store(&snapshot.overview, role))
                             span { "dtq " (env!("CARGO_PKG_VERSION")) }
-                            @if site.authenticator.has_keys() { form method="post" action="logout" { button.plain { "Log out" } } }
+                            @if site.authenticator.has_keys() {
+                                form method="post" action="logout" { button.plain { "Log out" } }
+                            }
                         }
                     }
                     (shortcuts())
@@ -111,7 +113,9 @@ impl Page {
 fn missing_queues(overview: &Overview) -> Markup {
     let names: Vec<_> = overview.missing().map(|(name, _)| name).collect();
     html! {
-        @if !names.is_empty() { p { b { "Some queues cannot be read and are missing from this page: " } (names.join(", ")) } }
+        @if !names.is_empty() {
+            p { b { "Some queues cannot be read and are missing from this page: " } (names.join(", ")) }
+        }
     }
 }
 
@@ -124,16 +128,20 @@ fn header(label: &str, current: &str, snapshot: Option<&Snapshot>) -> Markup {
             nav {
                 @for name in SECTIONS {
                     // On phones, the name at the left is the link to the overview.
-                    a.wide[name == "Overview"] href=(name.to_lowercase()) aria-current=[(name == current).then_some("page")] {
+                    a.wide[name == "Overview"] href=(name.to_lowercase())
+                        aria-current=[(name == current).then_some("page")] {
                         (name)
                         @if name == "Failures" && failures > 0 { " " b { (number(failures)) } }
                     }
                 }
             }
             form action="search" {
-                input name="q" type="search" placeholder="Search  /" aria-label="Search by task id, key, queue or task name";
+                input name="q" type="search" placeholder="Search  /"
+                    aria-label="Search by task id, key, queue or task name";
             }
-            @if let Some(overview) = overview { time datetime=(overview.now()) { (time_of_day(overview.now())) " UTC" } }
+            @if let Some(overview) = overview {
+                time datetime=(overview.now()) { (time_of_day(overview.now())) " UTC" }
+            }
         }
     }
 }

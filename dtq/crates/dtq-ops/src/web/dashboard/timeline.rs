@@ -54,7 +54,8 @@ impl Timeline {
             span.choice {
                 @for &other in SeriesSpan::ALL {
                     @let (number, unit) = other.as_str().split_at(1);
-                    a href=(visit.link_with(&[("span", other.as_str())])) aria-current=[(other == span).then_some("true")] {
+                    a href=(visit.link_with(&[("span", other.as_str())]))
+                        aria-current=[(other == span).then_some("true")] {
                         (number) " " (unit)
                     }
                     " "

@@ -128,7 +128,8 @@ const POLICY: &str = "max_attempts max_crashes timeout_ms retention_ms ttl_ms de
 const DEFINITION: Visible = Fields(
     &[
         POLICY,
-        "name aliases queue priority concurrency has_limits backoff idempotency_key unique group ordered blocking batch",
+        "name aliases queue priority concurrency has_limits backoff idempotency_key unique group ordered blocking \
+         batch",
         "idempotency_keep_ms arguments argument_aliases secret_arguments schedule file line",
     ],
     &[

@@ -10,19 +10,20 @@
 --              queue_overridden          the set of those that an operator has overridden
 --              declared_concurrency,     by task name: the limits in the code of workers
 --              declared_rate
---              concurrency_override,     by task name: an operator's limits. They take precedence, and -1 means no limit.
---              rate_override
---              groups                    by task name, the limits of each of its groups: `[concurrency, starts, seconds,
---                                        burst]`, with 0 for no limit
+--              concurrency_override,     by task name: an operator's limits. They take precedence, and -1 means
+--              rate_override             no limit.
+--              groups                    by task name, the limits of each of its groups:
+--                                        `[concurrency, starts, seconds, burst]`, with 0 for no limit
 --              batch_size                by task name, see `DeclaredLimits`
---              priorities                by task name: a digit for each priority at which it may have groups with parked tasks
+--              priorities                by task name: a digit for each priority at which it may have groups with
+--                                        parked tasks
 --              has_overrides             see overrides.lua
 --              rescoring                 see round_robin.lua
 --              cooldown_until            see cooldowns.lua
 --              backfill, backfill_blocks see permits.lua
 --              rebuilding                see ../consumer_groups.lua
---              has_parked                tasks may be parked although their name has no limit: it had one or will get one, or
---                                        a worker did not know them
+--              has_parked                tasks may be parked although their name has no limit: it had one or will get
+--                                        one, or a worker did not know them
 --              manifests                 see ../declared_limits.lua
 --
 -- State of a call: `q.config`, the decoded JSON, and `q.rules`, the effective limits by task name.
@@ -31,7 +32,8 @@ local config = {}
 
 -- The fields that make claims check a task name.
 config.BY_NAME = {
-  'declared_concurrency', 'concurrency_override', 'declared_rate', 'rate_override', 'cooldown_until', 'groups', 'priorities',
+  'declared_concurrency', 'concurrency_override', 'declared_rate', 'rate_override',
+  'cooldown_until', 'groups', 'priorities',
 }
 
 -- Decodes the value of `limits`, for a call that has read it together with other keys. Returns the configuration.
@@ -137,7 +139,8 @@ function config.rules(q, name)
   if rules.scope ~= name then rules.group_concurrency, rules.group_rate = all.group_concurrency, all.group_rate end
   for i = 1, #rules.priorities do rules.rotations[i] = name .. ' ' .. string.sub(rules.priorities, i, i) end
   -- Whether a start is counted: towards these limits, or towards the concurrency limit of the queue.
-  rules.counts_starts = rules.concurrency or rules.rate or rules.group_concurrency or rules.group_rate or all.concurrency
+  rules.counts_starts = rules.concurrency or rules.rate or rules.group_concurrency or rules.group_rate
+    or all.concurrency
   q.rules = q.rules or {}
   q.rules[name] = rules
   return rules

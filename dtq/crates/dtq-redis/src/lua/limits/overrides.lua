@@ -1,7 +1,7 @@
 -- limits/overrides.lua: what operators have set for single groups.
 --
---   overrides       hash, by group: JSON with `paused` (as in config.lua), `concurrency` and `rate`. The last two have limits by
---                   task name. The empty name stands for every task, and -1 for no limit.
+--   overrides       hash, by group: JSON with `paused` (as in config.lua), `concurrency` and `rate`. The last two have
+--                   limits by task name. The empty name stands for every task, and -1 for no limit.
 --   overridden      sorted set: the same groups, by name
 --   paused_groups   sorted set: those that are paused, by the time of the pause
 --

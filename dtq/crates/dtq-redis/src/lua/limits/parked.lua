@@ -1,9 +1,9 @@
 -- limits/parked.lua: the parked tasks of each lane. They wait for a limit, for their group to be served, or for a
 -- worker that knows them. Their status is `queued`.
 --
---   parked:<lane>    sorted set: a member for each parked task. All scores are 0, and the members sort in the order in which
---                    the tasks start. Their entries stay in the stream, but are not in its pending list. A group has
---                    one set for each priority, so its lane is `<name> <priority> <group>` here.
+--   parked:<lane>    sorted set: a member for each parked task. All scores are 0, and the members sort in the order in
+--                    which the tasks start. Their entries stay in the stream, but are not in its pending list. A group
+--                    has one set for each priority, so its lane is `<name> <priority> <group>` here.
 --
 -- State of a call: `q.parked`, the additions that are not written yet, both as a list and by lane. Each has the `name`,
 -- the `rotation` and the `group` of its lane, and the arguments of a ZADD.

@@ -1,6 +1,7 @@
 -- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in
 -- workflows.rs.
--- Request  lease, writes, handled_signals, has_unreadable_signals, unless_cancelled, closes_after, milestone, entry (attached)
+-- Request  lease, writes, handled_signals, has_unreadable_signals, unless_cancelled, closes_after, milestone, entry
+--          (attached)
 --          cursor        `{ position, fingerprint }`
 --          steps         a list of `{ queue, task }`
 --          replacement   instead of steps: `{ payload (attached), payload_hash, kept }`
@@ -22,12 +23,14 @@ local function enqueue(q, queue_name, task, payload)
   local options = tasks.decode(task.options)
   local step, link, entry
   if tasks.decode(task.how).transfer then
-    local transfer = transfers.add(q, queue_name, { 'enqueue', task.priority, task.name, task.options, task.how }, payload)
+    local transfer =
+      transfers.add(q, queue_name, { 'enqueue', task.priority, task.name, task.options, task.how }, payload)
     step = options.step
     link = { queue = queue_name, transfer = transfer }
   else
     step, link, entry = steps.enqueue(q, queue_name, {
-      priority = task.priority, name = task.name, payload = payload, options = options, text = task.options, how = task.how,
+      priority = task.priority, name = task.name, payload = payload, options = options,
+      text = task.options, how = task.how,
     })
   end
 

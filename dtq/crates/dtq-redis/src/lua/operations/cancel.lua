@@ -1,6 +1,6 @@
 -- cancel.lua: cancels tasks, see ../cancellation.lua.
--- Request  see ../actions.lua; reason, statuses, force (workflows end without compensation). With the name `purge_backlog`, the
---          tasks that end at once are deleted.
+-- Request  see ../actions.lua; reason, statuses, force (workflows end without compensation). With the name
+--          `purge_backlog`, the tasks that end at once are deleted.
 -- Reply    the outcomes `done`, `requested`, `requested_before`, `too_late` and `protected`
 
 local actions = require('actions')

@@ -1,6 +1,7 @@
 -- change.lua: gives tasks in the backlog new options. `TaskAction::Change` states the rules.
 -- Request  see ../actions.lua; any of priority, max_attempts, and either delay_ms or due_at_ms
--- Reply    the outcomes `done`, `damaged`, `expired` if the time to live has ended, and `unchangeable` with a `ChangeRefusal`
+-- Reply    the outcomes `done`, `damaged`, `expired` if the time to live has ended, and `unchangeable` with a
+--          `ChangeRefusal`
 
 local actions = require('actions')
 local backlog = require('backlog')

@@ -27,10 +27,10 @@
 --
 -- A worker with free slots claims again if more tasks are ready. Otherwise it waits for a notification.
 --
---   backlog   exists if the last claim left ready tasks, or if no worker has taken the notification of an enqueue. While it
---             exists, enqueue.lua sends no notification.
---   others    a notification like `wake` (see ../queue.lua), sent if a claim leaves only tasks that its worker does not know.
---             That worker ignores it for a while, so that another one takes it. See wait.rs.
+--   backlog   exists if the last claim left ready tasks, or if no worker has taken the notification of an enqueue.
+--             While it exists, enqueue.lua sends no notification.
+--   others    a notification like `wake` (see ../queue.lua), sent if a claim leaves only tasks that its worker does not
+--             know. That worker ignores it for a while, so that another one takes it. See wait.rs.
 --   watch     the next due time, and the idle worker that claims again then. The others claim WATCH_GRACE later, so
 --             that a due time does not wake all of them. Expires when the worker is late.
 
@@ -104,7 +104,8 @@ end
 
 local function reply(q, claim)
   return {
-    q.now, claim.status or '', claim.next_due or -1, claim.next_expiry or -1, claim.schedules or false, claim.lost or false,
+    q.now, claim.status or '', claim.next_due or -1, claim.next_expiry or -1,
+    claim.schedules or false, claim.lost or false,
     claim.has_suspects or false, claim.over_quota or false, unpack(claim.deliveries),
   }
 end
@@ -126,7 +127,8 @@ local function read_state(q, claim)
   claim.streams = priorities or ''
   claim.ungrouped_turns = turn or ''
   return {
-    has_config = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
+    has_config = config_text and true, next_due = next_due and tonumber(next_due),
+    priorities = (ready.split(claim.streams)),
     sweep = tonumber(sweep or 0), has_backlog = has_backlog, cleanup = cleanup, large = large, watch = watch,
     restarting = restarting, expiry = expiry and tonumber(expiry),
   }

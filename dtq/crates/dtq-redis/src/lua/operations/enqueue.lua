@@ -16,8 +16,8 @@
 --          transfer      for a step: its queue may be on another node (see transfers.lua)
 --        The word `limited` and a space come first if a worker will declare a limit for their name.
 -- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or
---          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has
---                                       other arguments
+--          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task
+--                                       has other arguments
 --          in_progress <id>             refused: this task has its key, and is unfinished; or `in_progress_other`
 --          full <depth> <limit>         refused for the depth limit of the queue
 --

@@ -1,7 +1,7 @@
 -- exchange.lua: applies the transfers of a peer, and returns those for it. See ../transfers.lua.
 -- Request  peer, and the batch in the peer's reply to this operation, if there is one
--- Reply    errors (of transfers that failed), and a batch for the peer. There is no batch if the peer's transfers are not the
---          next ones: another process was faster, or there was a failover.
+-- Reply    errors (of transfers that failed), and a batch for the peer. There is no batch if the peer's transfers are
+--          not the next ones: another process was faster, or there was a failover.
 --
 -- A batch has:
 --   transfers    a list of `{ id, text (attached) }`

@@ -1,7 +1,7 @@
 -- get.lua: returns everything about a task.
 -- Request  id
--- Reply    exists; blocked_by; progress and log (see ../reports.lua); attached: description (see ../tasks.lua), payload,
---          result, checkpoint. There is no description if the task has finished with an unknown status.
+-- Reply    exists; blocked_by; progress and log (see ../reports.lua); attached: description (see ../tasks.lua),
+--          payload, result, checkpoint. There is no description if the task has finished with an unknown status.
 
 local leases = require('leases')
 local order = require('order')

@@ -1,6 +1,7 @@
 -- heartbeat.lua: sends a heartbeat to the registry, or to a queue of a cluster.
 -- Request  manifest (a hash); for the registry: member (see ../registry.lua)
--- Reply    now, needs_manifest; for a queue: the peers with which this worker exchanges transfers now (see ../transfers.lua)
+-- Reply    now, needs_manifest; for a queue: the peers with which this worker exchanges transfers now (see
+--          ../transfers.lua)
 --
 --   exchanged   exists for a second after a worker got the peers, so that not every worker exchanges
 

@@ -27,7 +27,8 @@ end
 
 return protocol.operation(function(q, request)
   local counters, history = workflows.keys(q, queue.local_id(request.workflow))
-  local writes, wakes, signals, generation = unpack(redis.call('HMGET', counters, 'writes', 'wakes', 'signals', 'generation'))
+  local writes, wakes, signals, generation =
+    unpack(redis.call('HMGET', counters, 'writes', 'wakes', 'signals', 'generation'))
   local position = request.after.position
   local last = position > 0 and redis.call('LINDEX', history, position - 1)
   -- If the history was replaced or has lost entries since the cursor was made, it is read from the beginning.
@@ -40,7 +41,9 @@ return protocol.operation(function(q, request)
   for i = 1, #entries do protocol.attach(q, entries[i]) end
   return {
     now = q.now, writes = tonumber(writes or 0), wakes = tonumber(wakes or 0), signals = tonumber(signals or 0),
-    ['end'] = { position = position + #entries, fingerprint = workflows.fingerprint(generation, entries[#entries] or last) },
+    ['end'] = {
+      position = position + #entries, fingerprint = workflows.fingerprint(generation, entries[#entries] or last),
+    },
     has_more = has_more,
   }
 end)

@@ -20,7 +20,9 @@ local function largest_groups(q, name)
   for group in pairs(round_robin.largest(q, name, LISTED)) do
     local queued = round_robin.size(q, name, group)
     local cooldown_until = cooldowns.group_until(q, name, group)
-    list[#list + 1] = { group = group, queued = queued, rate_limited_until = cooldown_until > q.now and cooldown_until or nil }
+    list[#list + 1] = {
+      group = group, queued = queued, rate_limited_until = cooldown_until > q.now and cooldown_until or nil,
+    }
   end
   return list
 end
@@ -40,8 +42,10 @@ local function of_task(q, name)
   local function own(field) return (config.read(q)[field] or {})[name] end
   return {
     task = name, declared_concurrency = own('declared_concurrency'), concurrency_override = own('concurrency_override'),
-    declared_rate = own('declared_rate'), rate_override = own('rate_override'), rate_limited_until = own('cooldown_until'),
-    groups = own('groups') or (own('priorities') and { 0, 0, 0, 0 }), -- Zeros: the task has groups, but no limits for them.
+    declared_rate = own('declared_rate'), rate_override = own('rate_override'),
+    rate_limited_until = own('cooldown_until'),
+    -- Zeros: the task has groups, but no limits for them.
+    groups = own('groups') or (own('priorities') and { 0, 0, 0, 0 }),
     running = permits.count(q, name), throttled = eligible.throttled(q, name),
     queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name),
   }
@@ -50,7 +54,9 @@ end
 return protocol.operation(function(q)
   cooldowns.drop_ended(q)
   local all = config.read(q)
-  local reply = { paused = all.paused, max_depth = all.max_depth, concurrency = all.concurrency, rate = all.rate, tasks = {} }
+  local reply = {
+    paused = all.paused, max_depth = all.max_depth, concurrency = all.concurrency, rate = all.rate, tasks = {},
+  }
   reply.declared = all.queue_declared
   -- Unlike the field of that name, the key `priorities` lists the priorities that have a stream.
   reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')

@@ -1,6 +1,7 @@
 -- list.lua: lists the tasks with a status.
 -- Request  status, after (a position in the last reply), count (of tasks to examine), newest_first
--- Reply    now, next (the position to continue from), tasks: each with its id, position and summary (attached, see ../tasks.lua)
+-- Reply    now, next (the position to continue from), tasks: each with its id, position and summary (attached, see
+--          ../tasks.lua)
 --
 -- A call returns early if it has read many bytes, because a stream is read with its payloads.
 --
@@ -80,7 +81,9 @@ local function read_stream(q, listing, priority, from)
   local is_complete = each(q.root .. 'p' .. priority, low, high, listing.is_newest, function(id, fields)
     if #entries > listing.budget then return nil end
     local time, number = string.match(id, '^(%d+)%-(%d+)$')
-    entries[#entries + 1] = { name = priority .. '-' .. id, fields = fields, time = tonumber(time), number = tonumber(number) }
+    entries[#entries + 1] = {
+      name = priority .. '-' .. id, fields = fields, time = tonumber(time), number = tonumber(number),
+    }
     return fields and #fields[2] or 0
   end)
   return { entries = entries, at = 1, is_complete = is_complete }
@@ -144,7 +147,9 @@ local function list_streams(q, listing, cursor)
     direction = 1
   end
   local existing = redis.call('GET', q.root .. 'priorities')
-  local function exists(name) return not existing or string.find(' ' .. existing .. ' ', ' ' .. name .. ' ', 1, true) end
+  local function exists(name)
+    return not existing or string.find(' ' .. existing .. ' ', ' ' .. name .. ' ', 1, true)
+  end
   for priority = math.min(ready.UNPARKED[stream] or stream or first, ready.CANCELLED), last, direction do
     if not list_priority(q, listing, queue.integer(priority), from, exists) then return false end
     from = nil
@@ -280,7 +285,9 @@ local BY_STATUS = {
 
 return protocol.operation(function(q, request)
   local found = {}
-  local listing = { status = request.status, budget = request.count, is_newest = request.newest_first, reached = request.after }
+  local listing = {
+    status = request.status, budget = request.count, is_newest = request.newest_first, reached = request.after,
+  }
   function listing.add(id, summary)
     found[#found + 1] = { id = id, position = listing.reached, summary = protocol.attach(q, summary) }
   end

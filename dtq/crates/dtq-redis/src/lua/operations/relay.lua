@@ -1,12 +1,13 @@
 -- relay.lua: applies the rows of an outbox that have no receipt.
 -- `OutboxStore::relay` states the rules.
 -- Request  retention      of a receipt
---          rows           a list of `{ token, task }`, see ../protocol.lua. A row without a task only asks for its receipt.
+--          rows           a list of `{ token, task }`, see ../protocol.lua. A row without a task only asks for its
+--                         receipt.
 -- Reply    is_new_queue
 --          rows           for each row `{ receipt_age }`, `{ task }` with its outcome, or `{}` if it has neither
 --
---   receipts          sorted set: the tokens of rows, by the time at which they were applied. It has no time to live, because a
---                     server with a `volatile-*` policy would evict it.
+--   receipts          sorted set: the tokens of rows, by the time at which they were applied. It has no time to live,
+--                     because a server with a `volatile-*` policy would evict it.
 --   released:<token>  string: the same time, after the receipt was released
 --   relayed           string: the time of the latest call
 
@@ -17,7 +18,8 @@ local tasks = require('tasks')
 
 -- Returns the age of a receipt in ms, or nil if there is none.
 local function receipt_age(call, token, retention)
-  local applied_at = redis.call('ZSCORE', call.root .. 'receipts', token) or redis.call('GET', call.root .. 'released:' .. token)
+  local applied_at = redis.call('ZSCORE', call.root .. 'receipts', token)
+    or redis.call('GET', call.root .. 'released:' .. token)
   local age = applied_at and call.now - applied_at
   if not age or age >= retention then return nil end
   if age >= 0 then return age end
@@ -34,7 +36,8 @@ local function relay(call, row, attachments)
   -- nothing, so it is never closed.
   local q = queue.open(call.root, call.max_events)
   local line, is_new, due_time =
-    create.enqueue(q, task.priority, task.name, attachments[task.payload], tasks.decode(task.options), task.options, task.how)
+    create.enqueue(q, task.priority, task.name, attachments[task.payload], tasks.decode(task.options), task.options,
+      task.how)
   if is_new and not due_time then queue.notify(q) end
   queue.close(q)
   redis.call('ZADD', call.root .. 'receipts', call.now_text, row.token)

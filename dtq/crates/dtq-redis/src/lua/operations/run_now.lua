@@ -23,7 +23,8 @@ return protocol.operation(function(q, request)
 
   function action.apply(task)
     -- A workflow that was resumed is no longer suspended, but is waiting until the next claim.
-    if task.status == 'waiting' and (task.record.suspended or task.record.due and workflows.has_unreadable_signals(q, task)) then
+    if task.status == 'waiting'
+        and (task.record.suspended or task.record.due and workflows.has_unreadable_signals(q, task)) then
       workflows.resume(q, task)
       return 'done'
     end

@@ -1,7 +1,8 @@
 -- run_schedules.lua: enqueues the tasks of due runs, and stores the times of the next ones. See `ScheduleRun`.
 -- Request  runs, each with name, revision, from, next, latest, missed, count (of tasks), task, payload (attached),
 --          and audit (if a person asked for the run)
--- Reply    outcomes: for each run `applied` with the ids of its tasks, `skipped` (the last task is unfinished), or `stale`
+-- Reply    outcomes: for each run `applied` with the ids of its tasks, `skipped` (the last task is unfinished), or
+--          `stale`
 
 local attempt = require('attempt')
 local backlog = require('backlog')
@@ -36,7 +37,8 @@ local function enqueue(q, schedule, task, payload, count, retrying)
   if retrying then ids[1] = replace(q, retrying, task, payload) end
   local text = task.options ~= '' and task.options or nil
   for i = #ids + 1, count do
-    ids[i] = ready.first_id(backlog.add_entry(q, tostring(task.priority), task.name, payload, tasks.decode(task.options), text))
+    ids[i] = ready.first_id(
+      backlog.add_entry(q, tostring(task.priority), task.name, payload, tasks.decode(task.options), text))
     queue.event(q, 'queued', ids[i], 1)
   end
   schedule.last_task = ids[count]

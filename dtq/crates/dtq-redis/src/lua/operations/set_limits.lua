@@ -9,7 +9,9 @@ local queue = require('queue')
 return protocol.operation(function(q, request)
   local changes = {}
   for i, change in ipairs(request.changes) do
-    changes[i] = { field = change.task and change.field .. '_override' or change.field, task = change.task, limit = change.value }
+    changes[i] = {
+      field = change.task and change.field .. '_override' or change.field, task = change.task, limit = change.value,
+    }
   end
   local has_changed
   if request.group then

@@ -4,7 +4,8 @@
 --        2 number of attempts for the general path
 --        then for each of these attempts, in the order of their entries:
 --          entry, task id, attempt number, start time, worker
---          outcome, delay, kind, text   see `attempt.close`. The kind of a success is `result` if the text is its result.
+--          outcome, delay, kind, text   see `attempt.close`. The kind of a success is `result` if the text is its
+--                                       result.
 --          `workflow` or empty          see `Settlement::is_workflow_failure`
 --        then for each run of successes (see successes.lua):
 --          worker, stream, attempt number (empty for first entries), retention, `keys` or empty, number of tasks
@@ -72,7 +73,8 @@ local function close(q, settlement, fields, record)
   local may_differ = (task.record.cancel or task.defect or may_be_superseded) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
   if may_differ then return status end
-  if status == 'dead_lettered' and task.options.dead_letter == false then return status end -- The worker expects `failed`.
+  -- The worker expects `failed`.
+  if status == 'dead_lettered' and task.options.dead_letter == false then return status end
   return nil
 end
 
@@ -126,11 +128,14 @@ local function read_settlements(ARGV)
   local settlements = {}
   local at = 3
   for position = 1, tonumber(ARGV[2]) do
-    local entry, id, number, started, worker, outcome, delay, kind, text, workflow = unpack(ARGV, at, at + ARGS_PER_ATTEMPT - 1)
+    local entry, id, number, started, worker, outcome, delay, kind, text, workflow =
+      unpack(ARGV, at, at + ARGS_PER_ATTEMPT - 1)
     if outcome == 'succeeded' and kind ~= 'result' then text = nil end
     settlements[position] = {
-      position = position, entry = entry, id = id, number = tonumber(number), started = tonumber(started), worker = worker,
-      outcome = outcome, delay = tonumber(delay), kind = kind, text = text, is_workflow = workflow ~= '', is_owned = false,
+      position = position, entry = entry, id = id, number = tonumber(number),
+      started = tonumber(started), worker = worker,
+      outcome = outcome, delay = tonumber(delay), kind = kind, text = text,
+      is_workflow = workflow ~= '', is_owned = false,
     }
     at = at + ARGS_PER_ATTEMPT
   end
@@ -145,7 +150,8 @@ local function read_run(ARGV, at)
   local run = {
     worker = worker, priority = priority, attempt = tonumber(number) or 1, has_first_entries = number == '',
     retention = tonumber(retention), has_keys = has_keys == 'keys',
-    stream_ids = { unpack(ARGV, at, at + count - 1) }, records = { unpack(ARGV, at + count, at + 2 * count - 1) }, ids = false,
+    stream_ids = { unpack(ARGV, at, at + count - 1) },
+    records = { unpack(ARGV, at + count, at + 2 * count - 1) }, ids = false,
   }
   at = at + 2 * count
   if not run.has_first_entries then
@@ -167,7 +173,8 @@ return function(KEYS, ARGV)
   local preceding = #settlements
   local function fall_back(position, entry, task)
     settlements[#settlements + 1] = {
-      position = preceding + position, entry = entry, id = task.id, number = task.attempt, started = task.record.started,
+      position = preceding + position, entry = entry, id = task.id, number = task.attempt,
+      started = task.record.started,
       worker = task.record.worker, outcome = 'succeeded', text = task.result,
     }
   end

@@ -182,7 +182,8 @@ impl Executor {
             Some(Ok(replies)) => replies,
             Some(Err(error)) => {
                 // The tasks start anyway. If they were released, they would be claimed and fail this check without end.
-                tracing::error!(%error, tasks = deliveries.len(), "tasks could not be checked before starting; starting them anyway");
+                tracing::error!(%error, tasks = deliveries.len(),
+                    "tasks could not be checked before starting; starting them anyway");
                 vec![true; deliveries.len()]
             }
             None => vec![false; deliveries.len()],
@@ -345,7 +346,15 @@ impl Executor {
                 token.cancel();
                 None
             }
-            ended = run_handler(worker, identity, &token, delivery.policy.attempt_timeout(), grace, may_be_dropped, handler) => ended,
+            ended = run_handler(
+                worker,
+                identity,
+                &token,
+                delivery.policy.attempt_timeout(),
+                grace,
+                may_be_dropped,
+                handler
+            ) => ended,
         };
         if let Some(result) = ctx.completion().and_then(Completion::latest_result) {
             ended = boxed(self.outcome_after_completion(lease, result, ended)).await;
@@ -412,7 +421,8 @@ impl Executor {
         let message = match has_completed {
             Ok(Some(true)) => {
                 if let Some(failure) = ended.as_ref().and_then(AttemptOutcome::failure) {
-                    tracing::warn!(id = %lease.task_id, error = ?failure.message, "error after a committed completion; the task has succeeded");
+                    tracing::warn!(id = %lease.task_id, error = ?failure.message,
+                        "error after a committed completion; the task has succeeded");
                 }
                 return Some(AttemptOutcome::Succeeded(result));
             }

@@ -75,7 +75,8 @@ async fn send_batch(store: &dyn Store, leases: &OwnedLeases, batch: Vec<Arc<Repo
     for (report, sent) in reports.iter().zip(&sent) {
         let alone = send(store, leases, std::slice::from_ref(report), std::slice::from_ref(sent), outage).await;
         if let Err(error) = alone {
-            tracing::warn!(id = %report.lease.task_id, %error, meta = sent.reports.metadata.log_field(), "report rejected by the store");
+            tracing::warn!(id = %report.lease.task_id, %error, meta = sent.reports.metadata.log_field(),
+                "report rejected by the store");
             sent.answer(SendResult::Refused(error.to_string()));
         }
     }

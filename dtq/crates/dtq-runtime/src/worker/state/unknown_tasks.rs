@@ -91,7 +91,8 @@ impl UnknownTasks {
         if names.len() >= MAX_NAMES {
             return false;
         }
-        tracing::warn!(task = %delivery.task, queue = %delivery.lease.task_id.queue(), meta = delivery.metadata.log_field(),
+        tracing::warn!(task = %delivery.task, queue = %delivery.lease.task_id.queue(),
+            meta = delivery.metadata.log_field(),
             "unknown task returned to its queue");
         names.insert(delivery.task.clone(), Seen { first: now, last: now });
         true

@@ -175,7 +175,8 @@ impl Subscription {
                 Disposition::Later { delay, .. } => Some(format_millis(*delay).to_string()),
                 _ => None,
             };
-            tracing::warn!(subscriber = self.def().name, source = message.source(), id = message.id(), attempt = message.attempt(),
+            tracing::warn!(subscriber = self.def().name, source = message.source(), id = message.id(),
+                attempt = message.attempt(),
                 error = ?failure.message, kind = failure.kind.as_str(), retry_in, "attempt failed");
         }
         disposition

@@ -93,7 +93,8 @@ impl Execution {
         }
         if self.mailbox.awaited().next().is_none() {
             return Err(Stop::Blocked(
-                "it awaits something that `flow` did not return: move this work into a task, and call it with `flow.run(..)`"
+                "it awaits something that `flow` did not return: move this work into a task, and call it with \
+                 `flow.run(..)`"
                     .to_owned(),
             ));
         }

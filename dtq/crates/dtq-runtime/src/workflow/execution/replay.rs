@@ -17,9 +17,9 @@ use crate::workflow::errors::Stop;
 use crate::workflow::futures::{Issued, Phase};
 use crate::workflow::journal::{Activation, Recorded};
 
-const PATCH_REMEDY: &str = "deploy the previous version, or guard the change with `flow.patched(..)`; if the code has not changed, \
-                            it is not deterministic, for example because a helper function uses `tokio::select!` \
-                            instead of `dtq::select!`";
+const PATCH_REMEDY: &str = "deploy the previous version, or guard the change with `flow.patched(..)`; if the code has \
+                            not changed, it is not deterministic, for example because a helper function uses \
+                            `tokio::select!` instead of `dtq::select!`";
 
 /// The differences between a recorded activation and its replay.
 #[derive(Default)]

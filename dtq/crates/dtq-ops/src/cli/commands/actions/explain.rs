@@ -36,8 +36,8 @@ pub(super) async fn workflow_hint(session: &Session, id: &TaskId, outcome: &Acti
         && let Ok(Some(task)) = session.client.get(id).await
         && task.policy.workflow
     {
-        "; a worker will cancel the workflow's steps and end it (without `--force`, it compensates first, or continues if a \
-         running pivot succeeds)"
+        "; a worker will cancel the workflow's steps and end it (without `--force`, it compensates first, or continues \
+         if a running pivot succeeds)"
     } else {
         ""
     }

@@ -95,8 +95,8 @@ impl Requeue {
         }
         let Some(ids) = selection.ids(session).await? else {
             return Err(CliError::usage(
-                "--restart, --cancel, --skip-failed, --arguments and --include-succeeded only apply to individual tasks: \
-                 select them by id or with --key",
+                "--restart, --cancel, --skip-failed, --arguments and --include-succeeded only apply to individual \
+                 tasks: select them by id or with --key",
             ));
         };
 

@@ -81,8 +81,8 @@ impl Prune {
             String::new()
         };
         self.confirmation.ask(&format!(
-            "This deletes the records and results of finished tasks in {names}{kept}. Dead letters stay, and tasks with a \
-             key lose only their arguments."
+            "This deletes the records and results of finished tasks in {names}{kept}. Dead letters stay, and tasks \
+             with a key lose only their arguments."
         ))
     }
 }

@@ -56,11 +56,17 @@ fn section(visit: &Visit, error: &CommonError) -> Markup {
         section.ongoing {
             dl {
                 dt { span.status.(shape) { (error.state.as_str()) } }
-                dd { a href=(task_link(&error.example)) title="Open the latest failure" { code { (error.describe_error()) } } }
+                dd {
+                    a href=(task_link(&error.example)) title="Open the latest failure" {
+                        code { (error.describe_error()) }
+                    }
+                }
                 (fact("Tasks", html! {
                     a href=(tasks_link(&error.filter().to_string())) { (error.describe_tasks()) }
                     " in " a href=(queue_link(&error.queue)) { (error.queue) }
-                    @if let Some(at) = error.last_failure_at { " " span { "last failure " (duration(visit.now().since(at))) " ago" } }
+                    @if let Some(at) = error.last_failure_at {
+                        " " span { "last failure " (duration(visit.now().since(at))) " ago" }
+                    }
                     @if let Some(at) = error.last_due_at { " " span { "retries due by " (minute(at, visit.now())) } }
                 }))
                 // The pattern would cut off the cause, which comes last in such an error.

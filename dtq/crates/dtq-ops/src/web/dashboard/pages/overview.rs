@@ -41,10 +41,16 @@ fn problems(visit: &Visit) -> Markup {
     html! {
         @for (index, finding) in all[..shown].iter().enumerate() {
             @let buttons = html! { (findings::buttons(visit, finding)) (findings::queue_button(visit, finding)) };
-            @if index == 0 { (findings::headline(visit, finding, buttons)) } @else { (findings::line(visit, finding, buttons)) }
+            @if index == 0 {
+                (findings::headline(visit, finding, buttons))
+            } @else {
+                (findings::line(visit, finding, buttons))
+            }
         }
         @if shown < all.len() {
-            p.more { a href=(visit.link_with(&[("problems", "all")])) { (count((all.len() - shown) as u64, "more problem")) } }
+            p.more {
+                a href=(visit.link_with(&[("problems", "all")])) { (count((all.len() - shown) as u64, "more problem")) }
+            }
         }
     }
 }
@@ -57,7 +63,9 @@ fn no_problems(visit: &Visit) -> Markup {
     let detail = format!("{workers}, {queues}, {} succeeded in the last hour.", count(tasks, "task"));
     let retries: u64 = overview.queues.iter().map(|queue| queue.stats.retrying).sum();
     let facts = html! {
-        @if retries > 0 { (fact("Retries", html! { a href="failures" { (count_are(retries, "task")) " waiting for a retry" } })) }
+        @if retries > 0 {
+            (fact("Retries", html! { a href="failures" { (count_are(retries, "task")) " waiting for a retry" } }))
+        }
     };
     sentence(Severity::Plain, "No problems.", &detail, facts)
 }
@@ -122,7 +130,11 @@ async fn queues(visit: &Visit, span: SeriesSpan) -> Result<Markup, StoreError> {
         @for (queue, points) in queues.iter().zip(&series) { (queue_row(visit, &timeline, queue, points, busiest)) }
     };
     Ok(html! {
-        (timeline.table("Queue", heads(&["Attempts per min", "Queued", "Oldest", "Running", "Retrying", "Dead letters"]), rows))
+        (timeline.table(
+            "Queue",
+            heads(&["Attempts per min", "Queued", "Oldest", "Running", "Retrying", "Dead letters"]),
+            rows,
+        ))
         @if hidden > 0 {
             p.more { a href=(visit.link_with(&[("queues", "all")])) { (count(hidden as u64, "more queue")) } }
         }
@@ -180,7 +192,12 @@ fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[S
     let dead_letters = Cell::number(stats.dead_letters).red_if(has_dead_letters);
     let cells = html! {
         (Cell::number(queue.last_minute().attempts()))
-        (Cell::number(stats.queued).amber_if(has(&[Kind::Full, Kind::Paused, Kind::Stopped, Kind::NoWorker])).on_phones("queued"))
+        (Cell::number(stats.queued).amber_if(has(&[
+            Kind::Full,
+            Kind::Paused,
+            Kind::Stopped,
+            Kind::NoWorker,
+        ])).on_phones("queued"))
         (Cell::text(queue.oldest.map_or("0".into(), duration)).amber_if(has(&[Kind::Behind])))
         @match limits.concurrency {
             Some(limit) => (Cell::text(format!("{} of {}", number(stats.running), number(limit.into())))),

@@ -149,7 +149,8 @@ impl<'a> Chart<'a> {
             " " span.unit { (self.unit) }
         };
         let cells = html! {
-            td.n.key { (self.now) } (Cell::text(self.highest)) (Cell::optional(self.limit)) td.note colspan="3" { (self.note) }
+            td.n.key { (self.now) } (Cell::text(self.highest)) (Cell::optional(self.limit))
+            td.note colspan="3" { (self.note) }
         };
         row(self.kind, name, timeline.bars(self.kind, self.bars), cells)
     }
@@ -170,7 +171,9 @@ fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesP
     let failed_attempts = points.iter().map(|point| point.counts.failures()).sum();
     let attempts = Chart {
         unit: &per_interval,
-        now: html! { (number(last.attempts())) @if last.failures() > 0 { small { (number(last.failures())) " failed" } } },
+        now: html! {
+            (number(last.attempts())) @if last.failures() > 0 { small { (number(last.failures())) " failed" } }
+        },
         highest: number(points.iter().map(|point| point.counts.attempts()).max().unwrap_or(0)),
         limit: limits.rate.map(|rate| rate.to_string()),
         note: format!("{} in this chart", count(failed_attempts, "failed attempt")),
@@ -236,7 +239,8 @@ async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> 
         @if !tasks.is_empty() {
             table {
                 thead { tr {
-                    th { "Task, last " (duration(time)) } (heads(&["Attempts per min", "Failed attempts", "Mean", "p95", "Time share", "Limit"]))
+                    th { "Task, last " (duration(time)) }
+                    (heads(&["Attempts per min", "Failed attempts", "Mean", "p95", "Time share", "Limit"]))
                 } }
                 tbody { @for (name, counts) in &tasks { tr {
                     th { a href=(tasks_link(&format!("queue:{} task:{name}", queue.name))) { (name) } }

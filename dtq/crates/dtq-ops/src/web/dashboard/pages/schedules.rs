@@ -36,7 +36,9 @@ pub(in crate::web::dashboard) async fn show_all(visit: Visit) -> Result<Page, Ht
     let main = html! {
         (head(&visit))
         @if !schedules.is_empty() { (table) }
-        @if let Some(next) = next { p.more { a href=(visit.link_with(&[("after", &next.to_string())])) { "Next page" } } }
+        @if let Some(next) = next {
+            p.more { a href=(visit.link_with(&[("after", &next.to_string())])) { "Next page" } }
+        }
     };
     Ok(Page::new("Schedules", "Schedules", main))
 }
@@ -87,7 +89,9 @@ pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Ht
     let facts = html! {
         (fact("Task", html! { (schedule.spec.task) " in " a href=(queue_link(id.queue())) { (id.queue()) } }))
         (fact("So far", format!("{}, {} skipped", count(schedule.enqueued, "run"), number(schedule.skipped))))
-        @if schedule.origin == ScheduleOrigin::Code { (fact("Declared", "in the task's code; change the timing there")) }
+        @if schedule.origin == ScheduleOrigin::Code {
+            (fact("Declared", "in the task's code; change the timing there"))
+        }
         (next(buttons(&visit, schedule)))
     };
     Ok(Page::new("Schedules", name, html! { (sentence(severity, &headline, &detail, facts)) (table) }))
@@ -110,7 +114,11 @@ fn buttons(visit: &Visit, schedule: &Schedule) -> Markup {
         }
         @if schedule.origin == ScheduleOrigin::Client {
             @let form = form().input("When", "when", &when).input("Time zone", "zone", zone);
-            (form.ask("Change", "Enter a cron expression, or an interval such as 15m.", &[("change-schedule", "Change")]))
+            (form.ask(
+                "Change",
+                "Enter a cron expression, or an interval such as 15m.",
+                &[("change-schedule", "Change")],
+            ))
         }
     }
 }
@@ -119,7 +127,9 @@ async fn table(visit: &Visit, schedules: &[&ScheduleInfo]) -> Markup {
     let results = read_each(schedules, |info| last_result(visit, &info.schedule)).await;
     let timeline = Timeline::starting(visit.now().minus(DAY / 2), DAY, visit.now());
     let rows = html! {
-        @for (info, result) in schedules.iter().zip(results) { (schedule_row(visit, &timeline, info, result.ok().flatten())) }
+        @for (info, result) in schedules.iter().zip(results) {
+            (schedule_row(visit, &timeline, info, result.ok().flatten()))
+        }
     };
     let columns = html! {
         th.note colspan="2" { "When" } (heads(&["Next run", "Last run"])) th.note { "Result" } (heads(&["Late"]))

@@ -112,7 +112,11 @@ fn buttons(visit: &Visit, filter: &TaskFilter) -> Markup {
     html! {
         div.actions {
             @for action in on_all { (bulk_button(visit, filter, action)) }
-            (Form::new(visit).id("selected").ask("Act on selected", "Applies to the tasks selected in the list.", &on_selected))
+            (Form::new(visit).id("selected").ask(
+                "Act on selected",
+                "Applies to the tasks selected in the list.",
+                &on_selected,
+            ))
         }
     }
 }
@@ -205,7 +209,9 @@ fn task_row(visit: &Visit, task: &TaskSummary, has_groups: bool) -> Markup {
     html! {
         tr {
             th {
-                @if visit.is_operator() { input type="checkbox" form="selected" name="id" value=(task.id) aria-label="Select"; }
+                @if visit.is_operator() {
+                    input type="checkbox" form="selected" name="id" value=(task.id) aria-label="Select";
+                }
                 a href=(task_link(&task.id)) { (task.task) }
             }
             td.key { (status(task.status)) }

@@ -75,7 +75,8 @@ fn worker_row(visit: &Visit, timeline: &Timeline, worker: &WorkerInfo) -> Markup
         td.note { (slots(worker)) }
         (Cell::text(format!("{} of {}", worker.running, worker.concurrency)).on_phones(""))
         @if let Some(task) = longest {
-            td.note.key { a href=(task_link(&task.id)) title=(task.task) { (task.task) } } (Cell::age(task.since, now).on_phones(""))
+            td.note.key { a href=(task_link(&task.id)) title=(task.task) { (task.task) } }
+            (Cell::age(task.since, now).on_phones(""))
         } @else {
             td {} (Cell::text(NONE))
         }

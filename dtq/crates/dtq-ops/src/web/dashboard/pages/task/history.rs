@@ -183,8 +183,16 @@ impl Waterfall<'_> {
             matches!(event.state, HistoryEventState::Pending | HistoryEventState::Unread | HistoryEventState::Skipped);
         let has_duration = takes_time && !is_unstarted;
         let cells = html! {
-            @if event.state == HistoryEventState::Pending { (Cell::text(NONE)) } @else { (self.started(event.started_at)) }
-            @if has_duration { (Cell::text(duration(end.since(event.started_at))).on_phones("")) } @else { (Cell::text(NONE)) }
+            @if event.state == HistoryEventState::Pending {
+                (Cell::text(NONE))
+            } @else {
+                (self.started(event.started_at))
+            }
+            @if has_duration {
+                (Cell::text(duration(end.since(event.started_at))).on_phones(""))
+            } @else {
+                (Cell::text(NONE))
+            }
             td.note.outcome colspan="4" { (self.outcome(event)) }
         };
         row(Row::PLAIN, head, self.timeline.lines(Row::PLAIN, self.bars(event, end)), cells)
@@ -208,7 +216,11 @@ impl Waterfall<'_> {
             }
             @if event.task_ids.len() > page.end {
                 @let position = position.to_string();
-                a href=(self.visit.link_with(&[("from", &position), ("to", &position), ("skip", &page.end.to_string())])) {
+                a href=(self.visit.link_with(&[
+                    ("from", &position),
+                    ("to", &position),
+                    ("skip", &page.end.to_string()),
+                ])) {
                     (count((event.task_ids.len() - page.end) as u64, "more task"))
                 }
             }
@@ -281,7 +293,9 @@ impl Waterfall<'_> {
                 " "
             }
             @if let Some(error) = error {
-                code.bad[event.state != HistoryEventState::Cancelled] title=(excerpt(&error.message)) { (excerpt(&error.message)) }
+                code.bad[event.state != HistoryEventState::Cancelled] title=(excerpt(&error.message)) {
+                    (excerpt(&error.message))
+                }
             } @else if let Some(value) = value {
                 code title=(excerpt(value)) { (excerpt(value)) }
             } @else if event.kind == HistoryEventKind::Cancellation {

@@ -114,7 +114,9 @@ fn head(
         }
         @if !task.status.is_terminal() { (undoing(history)) }
         @if let Some(crashes) = describe_crashes(task) { (fact("Crashes", crashes)) }
-        @if let Some(progress) = &task.progress { (fact("Progress", html! { span #progress { (progress.done) " " (progress.message) } })) }
+        @if let Some(progress) = &task.progress {
+            (fact("Progress", html! { span #progress { (progress.done) " " (progress.message) } }))
+        }
         @if let Some(first) = task.blocked_by.as_ref().and_then(|id| related.get(id)) {
             (fact("Blocked by", html! { a href=(task_link(&first.id)) { (first.id) } " " (describe_attempts(first)) }))
         }
@@ -126,7 +128,13 @@ fn head(
             }))
         }
         @if history.round > 0 {
-            (fact("History", format!("It has continued as new {}. Only the current round is kept.", count(history.round.into(), "time"))))
+            (fact(
+                "History",
+                format!(
+                    "It has continued as new {}. Only the current round is kept.",
+                    count(history.round.into(), "time"),
+                ),
+            ))
         }
         (fact("Queue", html! {
             a href=(queue_link(queue)) { (queue) }
@@ -246,12 +254,15 @@ fn buttons_for_unfinished(visit: &Visit, task: &Record, history: &WorkflowHistor
         }
         @if is_workflow {
             @if !history.has_compensated { (signal_form(form(), task, history)) }
-            @if history.events.iter().any(|event| event.kind == HistoryEventKind::Signal && event.state == HistoryEventState::Skipped) {
+            @if history.events.iter().any(
+                |event| event.kind == HistoryEventKind::Signal && event.state == HistoryEventState::Skipped
+            ) {
                 @let effect = "No later version of the workflow will receive the signals that it could not read.";
                 (form().ask("Drop unreadable signals", effect, &[("drop-signals", "Drop signals")]))
             }
             @if history.has_passed_pivot {
-                @let effect = "It has passed its pivot, so only force stops it. Nothing is undone, and no final step runs.";
+                @let effect =
+                    "It has passed its pivot, so only force stops it. Nothing is undone, and no final step runs.";
                 (form().ask("Cancel", effect, &[("force-cancel", "Force cancellation")]))
             } @else {
                 @let effect = "Its steps are cancelled, and its compensations run. \
@@ -259,7 +270,11 @@ fn buttons_for_unfinished(visit: &Visit, task: &Record, history: &WorkflowHistor
                 (form().ask("Cancel", effect, &[("cancel", "Cancel workflow"), ("force-cancel", "Force cancellation")]))
             }
         } @else {
-            (form().ask("Cancel", "The task will not start again. If it is running, its cancellation is requested.", &[("cancel", "Cancel task")]))
+            (form().ask(
+                "Cancel",
+                "The task will not start again. If it is running, its cancellation is requested.",
+                &[("cancel", "Cancel task")],
+            ))
         }
     }
 }
@@ -283,23 +298,29 @@ fn buttons_for_unsuccessful(visit: &Visit, task: &Record, history: &WorkflowHist
     html! {
         @if has_work_to_resume { (form().button("requeue", if has_cleanup_error { "Continue" } else { "Requeue" })) }
         @if has_cleanup_error {
-            @let effect = "Do this only if its failed compensations and final steps are no longer needed, and its steps in doubt \
-                           have left no effect. The remaining compensations then run.";
+            @let effect = "Do this only if its failed compensations and final steps are no longer needed, and its \
+                           steps in doubt have left no effect. The remaining compensations then run.";
             (form().ask("I have done it by hand", effect, &[("skip-failed", "Skip failed steps")]))
         }
         @if task.payload.len() <= SHOWN_BYTES && !has_cleanup_error {
-            @let payload = html! { label { "Payload" textarea name="payload" rows="8" { (json::indent(&redact(&task.payload))) } } };
+            @let payload = html! {
+                label { "Payload" textarea name="payload" rows="8" { (json::indent(&redact(&task.payload))) } }
+            };
             @let effect = "The task runs again from the beginning, with these arguments.";
             (form().with(payload).ask("Edit and requeue", effect, &[("requeue-changed", "Requeue with this payload")]))
         }
         @if is_workflow && !is_stopped_by_step_in_doubt {
-            @let effect = "The workflow discards its history and runs from the beginning. Steps that have succeeded run again, \
-                           unless they still own a key.";
+            @let effect = "The workflow discards its history and runs from the beginning. Steps that have succeeded \
+                           run again, unless they still own a key.";
             (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
             @if is_dead_letter {
                 @let effect = "The workflow runs its pending compensations, and ends as cancelled.";
-                @if !history.has_passed_pivot { (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")])) }
-                @if !task.last_failure().is_some_and(|failure| failure.kind.ends_saga()) { (signal_form(form(), task, history)) }
+                @if !history.has_passed_pivot {
+                    (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")]))
+                }
+                @if !task.last_failure().is_some_and(|failure| failure.kind.ends_saga()) {
+                    (signal_form(form(), task, history))
+                }
             }
         }
         @if is_dead_letter && task.group.is_some() {
@@ -324,7 +345,9 @@ fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Mark
     // With a default among several, a hasty visitor could approve what they meant to reject.
     let only = if awaited.len() == 1 { awaited.first() } else { None };
     let inputs = html! {
-        label { "Signal" input name="signal" value=[only] list="signals" required autocomplete="off" autocapitalize="off"; }
+        label {
+            "Signal" input name="signal" value=[only] list="signals" required autocomplete="off" autocapitalize="off";
+        }
         datalist #signals { @for name in &awaited { option value=(name) {} } }
         label { "Value as JSON" textarea name="value" rows="3" placeholder="null" autocapitalize="off" {} }
     };
@@ -345,7 +368,11 @@ async fn manual_actions(visit: &Visit, task: &Record) -> Result<Markup, StoreErr
         @if !entries.is_empty() {
             section.section {
                 h2 { "Recent manual actions" }
-                div { @for entry in &entries { p { (minute(entry.at, visit.now())) " " (entry.actor.name) " " (describe(entry)) } } }
+                div {
+                    @for entry in &entries {
+                        p { (minute(entry.at, visit.now())) " " (entry.actor.name) " " (describe(entry)) }
+                    }
+                }
             }
         }
     })
@@ -369,7 +396,8 @@ fn data(visit: &Visit, task: &Record) -> Markup {
             }
         }
         // A record has only the latest lines. The script replaces them with the whole log, and follows it.
-        section #log .section hidden[task.log.is_empty()] data-watch=(link("watch", [("id", task.id.to_string().as_str())])) {
+        section #log .section hidden[task.log.is_empty()]
+            data-watch=(link("watch", [("id", task.id.to_string().as_str())])) {
             h2 { "Log" }
             pre { @for line in &task.log { (time_of_day(line.at)) " " (line.text) "\n" } }
         }
@@ -414,7 +442,9 @@ fn options(task: &Record) -> Markup {
             @for (name, value) in options { @if let Some(value) = value { (fact(name, value)) } }
             @if let Some(group) = &task.group { (fact("Group", same_group_link(task, group))) }
             @if !task.metadata.is_empty() {
-                (fact("Metadata", html! { @for (key, value) in task.metadata.iter() { (same_pair_link(key, value)) " " } }))
+                (fact("Metadata", html! {
+                    @for (key, value) in task.metadata.iter() { (same_pair_link(key, value)) " " }
+                }))
             }
         }
     }
