@@ -2,7 +2,7 @@
 //!
 //!     cargo run --release -p dtq-tools --bin compile-times -- --tasks 500
 //!
-//! Results: `docs/reference/compile-times.md`.
+//! Results: `docs/reference/cargo-features.md`.
 #![allow(clippy::print_stdout, reason = "it prints a report")]
 
 mod crates;
