@@ -7,9 +7,8 @@ use dtq_tests::{RedisServer, ServerConfig};
 
 use super::real_time::{Connection, PATIENCE, Server};
 
-/// The keys that describe a queue, its workers and its schedules, and its logs. See docs/internals/redis-keys.md. The
-/// index of finished tasks is emptied by the search for lost tasks, for which each run would have to wait several
-/// seconds.
+/// The keys that describe a queue, its workers and its schedules, and its logs. The index of finished tasks is emptied
+/// by the search for lost tasks, for which each run would have to wait several seconds.
 const LASTING_KEYS: &str = "turn alerted audit backlog cleanup clock counted counters declarations events expiry \
                             finished keyed large limits declared_limits overrides overridden paused_groups next others \
                             priorities prunable relayed resume schedules series sweep wake watch";

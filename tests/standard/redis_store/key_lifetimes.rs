@@ -8,8 +8,7 @@ use dtq::types::event::EventKind;
 use dtq::types::{Delivery, Status};
 use dtq_tests::{LEASE, RETENTION, RedisServer, World, claim_request, task, worker};
 
-/// Keys that remain when a queue is empty: see docs/internals/redis-keys.md. Those of producers and workers expire, or
-/// are removed by the next claim.
+/// Keys that remain when a queue is empty. Those of producers and workers expire, or are removed by the next claim.
 const FIXED: [&str; 10] =
     ["events", "counters", "priorities", "wake", "resume", "dead", "audit", "sweep", "cleanup", "clock"];
 

@@ -1,5 +1,4 @@
-//! The names of keys that Rust uses. Each Lua file describes the keys that it writes; `docs/internals/redis-keys.md`
-//! lists all of them.
+//! The names of keys that Rust uses. Each Lua file describes the keys that it writes.
 //!
 //! The queue's name is the hash tag, so that all keys of a queue are in one slot. Keys that belong to no queue use `@`,
 //! which a queue name cannot contain.

@@ -28,7 +28,7 @@
 //! | `/livez`, `/readyz` | liveness and readiness probes | public |
 //!
 //! Requests time out after 60 s, and cross-site requests that would change anything are rejected. Use [`Site`] for more
-//! options. The "HTTP API" chapter of the dtq book describes each route.
+//! options. The OpenAPI document at `/api/v1/openapi.json` describes each route.
 
 pub(crate) mod access;
 mod api;
