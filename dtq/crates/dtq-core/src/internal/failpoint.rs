@@ -21,7 +21,7 @@
 //! - `enqueue.applied`, `claim.applied`, `settle.applied`: after the store applied the operation, before the caller
 //!   receives the reply (`=lose` only on Redis).
 //!
-//! Points like those in the last two rows exist for every other store operation, such as `renew` and `cancel`.
+//! Points like those in the last two items exist for every other store operation, such as `renew` and `cancel`.
 
 use std::io::Write;
 use std::sync::LazyLock;

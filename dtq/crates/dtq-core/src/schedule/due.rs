@@ -22,9 +22,11 @@ const MAX_COUNT: usize = 10_000;
 /// A cron schedule repeats no run if the clock is set back by at most this much.
 const SMALL_SETBACK: Duration = Duration::from_secs(5 * 60);
 
-/// Returns the first run after `after`. `last` is the latest run that enqueued a task. It is later than `after` if the
-/// clock was set back. The schedule then continues after `last` if that costs only one run, or if it is a cron schedule
-/// and the setback was small. Otherwise it follows the clock, so that it is not idle until the clock has caught up.
+/// Returns the first run after `after`. `last` is the latest run that enqueued a task.
+///
+/// If the clock was set back, `last` is later than `after`. To avoid repeating runs, the schedule then continues after
+/// `last`, provided that this skips only one run, or that it is a cron schedule and the clock moved only a little.
+/// Otherwise it follows the clock, so that it is not idle until the clock has caught up.
 pub fn first_run(recurrence: &Recurrence, after: Timestamp, last: Option<Timestamp>) -> Option<Timestamp> {
     let first = recurrence.next_after(after)?;
     let Some(last) = last else { return Some(first) };

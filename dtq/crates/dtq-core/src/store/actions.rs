@@ -85,7 +85,7 @@ pub enum TaskAction {
         from: RequeueFrom,
         /// A payload that replaces the stored one. The task then loses its checkpoint.
         payload: Option<Bytes>,
-        /// Where the tasks continue.
+        /// Whether the tasks resume, restart or are cancelled.
         mode: RequeueMode,
         /// True if the client sends the request despite [`ActionOutcome::NeedsForce`]. The store ignores it.
         force: bool,
@@ -94,12 +94,13 @@ pub enum TaskAction {
     /// does not apply to a task whose time to live has ended. It also resumes a waiting workflow that has unreadable
     /// signals.
     RunNow,
-    /// Gives tasks in the backlog new options: all of them, or none if there is a [`ChangeRefusal`].
+    /// Changes the options of tasks in the backlog. A task gets either all the new options or a [`ChangeRefusal`].
     ///
-    /// With a due time in the future, a retrying task keeps its status, and any other is `delayed`. If that is a new
-    /// status, the event is `RetryScheduled`. With a time that has passed, a delayed or retrying task is promoted as by
-    /// [`TaskAction::RunNow`]. A task that stays queued moves to the end of its priority if an option differs, and
-    /// keeps the time since which it is ready.
+    /// - If the new due time is in the future, the task becomes `delayed`, unless it is retrying. If that changes its
+    ///   status, the event is `RetryScheduled`.
+    /// - If the new due time has passed, a delayed or retrying task is promoted, as by [`TaskAction::RunNow`].
+    /// - A task that stays queued moves to the end of its priority if any option has changed. Its waiting time is not
+    ///   reset.
     Change(CheckedChanges),
     /// Requests that unfinished workflows drop their unreadable signals, and resumes them.
     DropSignals,
@@ -162,18 +163,18 @@ impl TaskAction {
     }
 }
 
-/// Where a requeued task continues.
+/// What a task does after a requeue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RequeueMode {
-    /// At its checkpoint, or at the last failure of a workflow.
+    /// A task resumes from its checkpoint, and a workflow from its last failure.
     Continue,
-    /// At the beginning: a task discards its checkpoint, and a workflow its history. One that had succeeded always
-    /// does.
+    /// A task discards its checkpoint, and a workflow its history. A task that had succeeded always restarts.
     Restart,
-    /// It is cancelled in the same transition. A workflow then compensates instead of repeating its failed steps.
+    /// The task is cancelled in the same transition. A workflow then compensates instead of repeating its failed steps.
     Cancel,
-    /// A workflow continues its cleanups without those that have failed, or else without its steps in doubt.
+    /// A workflow skips its failed compensations and final steps, and runs the remaining ones. If none has failed, it
+    /// assumes that the steps with an unknown outcome have had no effect.
     SkipFailed,
 }
 
@@ -215,8 +216,7 @@ pub enum ActionOutcome {
     Done,
     /// The task is running, or is a workflow that has started. Its cancellation was requested.
     Requested,
-    /// The workflow was not cancelled: its pivot has succeeded, or its function has returned its result. It only goes
-    /// forward.
+    /// The workflow was not cancelled, because its pivot has succeeded or its function has already returned a result.
     TooLate,
     /// The step was not cancelled: it is a compensation, a final step, or a pivot that has started. Only force stops
     /// it.

@@ -50,17 +50,18 @@ pub trait AdminStore: Send + Sync {
     /// Deletes records of finished tasks while they use more than [`PruneRequest::keep`] bytes, starting with those
     /// that expire soonest. One call deletes about a thousand at most. No event.
     ///
-    /// Duplicate calls need the record of a task with an idempotency key or a unique key. So such a record stays, and
-    /// only a payload above [`SMALL_PAYLOAD`] counts. Pruning replaces that payload with the JSON string
-    /// `"pruned:<hash>"`. Dead letters are not pruned. Neither are tasks that were requeued, nor child workflows that
-    /// did not succeed, because a workflow may need them.
+    /// The record of a task with a key stays, because duplicate calls need it. Only its payload is pruned, if that is
+    /// larger than [`SMALL_PAYLOAD`], and is replaced with the JSON string `"pruned:<hash>"`.
+    ///
+    /// Dead letters are not pruned. Neither are requeued tasks or unsuccessful child workflows, because a workflow may
+    /// still need them.
     async fn prune(&self, request: PruneRequest) -> Result<PruneReply>;
 
     /// Returns the approximate size of the records that [`prune`](Self::prune) could delete. It only reads.
     async fn prunable_bytes(&self, queue: &QueueName) -> Result<u64>;
 }
 
-/// The tasks with a key, by the task names under which they have it.
+/// The tasks that have a key, by task name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyMatches {
     /// The task with this idempotency key, finished or not, unless the retention of the key is over.
@@ -70,7 +71,7 @@ pub struct KeyMatches {
 }
 
 impl KeyMatches {
-    /// Returns the tasks of each name. An idempotency key hides an equal unique key.
+    /// Returns the tasks by name. If both kinds of key match for a name, the idempotency key wins.
     pub fn by_name(self) -> BTreeMap<String, Vec<TaskId>> {
         let mut all = self.unique;
         all.extend(self.idempotent.into_iter().map(|(name, id)| (name, vec![id])));
@@ -165,8 +166,8 @@ pub struct PruneReply {
 }
 
 impl PruneRequest {
-    /// Repeats the request until it frees nothing more, or has freed the excess that it found at first. A busy queue
-    /// therefore cannot keep it running.
+    /// Repeats the request until there is nothing left to prune. It also stops once it has freed the excess that the
+    /// first call found, so that a busy queue cannot keep it running forever.
     pub async fn complete(self, store: &dyn AdminStore) -> Result<PruneReply> {
         let PruneReply { report: mut part, keep } = store.prune(self.clone()).await?;
         let mut total = part;

@@ -15,30 +15,30 @@ pub const ONCE_IN_PROGRESS_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The operations between the claim of a task and its settlement.
 #[async_trait]
 pub trait AttemptStore: Send + Sync {
-    /// Returns for each claimed task whether its function may still start. A worker asks if the task had to wait after
-    /// its claim, such as for its batch. Changes nothing: the worker releases the tasks that may not start.
+    /// Checks whether claimed tasks may still start. A worker calls this for tasks that had to wait after their claim,
+    /// for example for a batch to fill. It only reads: the worker releases the tasks that may not start.
     ///
     /// A task may not start if its lease is not current, its cancellation was requested, or its time to live has ended.
     /// The same applies if its queue or group is paused, its name or group is in a cooldown, or any of them has a
-    /// concurrency limit of zero. Other limits and rates counted the task at its claim.
+    /// concurrency limit of zero. Other limits are not checked again, because the claim has already counted the task.
     async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>>;
 
     /// Stores the progress, log lines and checkpoints of running attempts. Returns true for each report whose lease is
     /// current, and discards the others. The data is deleted with the task's record. No event.
     ///
-    /// A chunk of the log is deleted once [`KEPT_BYTES`](crate::types::LogLine::KEPT_BYTES) have followed it.
+    /// The lines of a report are deleted once the log has grown by another
+    /// [`KEPT_BYTES`](crate::types::LogLine::KEPT_BYTES).
     async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>>;
 
-    /// Answers queries about tasks of a queue, in their order. It stops early once the reply is large, but always
-    /// answers the first. It only reads.
+    /// Returns the progress and logs of tasks, in the order of the queries. It stops early once the reply is large, but
+    /// always answers the first query. It only reads.
     async fn read_reports(&self, queue: &QueueName, queries: Vec<ReportQuery>) -> Result<Vec<Reported>>;
 
     /// Begins the work of `Context::once`. It is not repeated once its result is stored, but a crash before that can
     /// repeat it.
     ///
-    /// The attempt may do the work if there is no record of it. It may
-    /// also do it if the recorded attempt is no longer current, or is the same attempt: this run then replaces the
-    /// recorded one. The record of work in progress expires after [`ONCE_IN_PROGRESS_TTL`].
+    /// The attempt may do the work if nobody has begun it. It also takes over unfinished work that it began itself, or
+    /// whose attempt has lost its lease. The record of unfinished work expires after [`ONCE_IN_PROGRESS_TTL`].
     async fn begin_once(&self, request: BeginOnceRequest) -> Result<OnceState>;
 
     /// Ends the work of `Context::once`: stores its result, or deletes the record if the work failed. Returns true
@@ -46,8 +46,8 @@ pub trait AttemptStore: Send + Sync {
     /// nothing changes.
     async fn end_once(&self, end: EndOnceRequest) -> Result<bool>;
 
-    /// Returns a page of the stored results of such work. `after` is [`OncePage::next`] of the previous page. It only
-    /// reads.
+    /// Returns a page of the stored results of `Context::once`. `after` is [`OncePage::next`] of the previous page. It
+    /// only reads.
     async fn once_results(&self, queue: &QueueName, after: Option<String>) -> Result<OncePage>;
 }
 
@@ -58,8 +58,8 @@ pub struct BeginOnceRequest {
     pub lease: Lease,
     /// The key of the work.
     pub key: String,
-    /// The number of this run of the work. Each run has its own number, so an attempt that abandoned a run and began
-    /// again can only end the second one.
+    /// Distinguishes the calls of one attempt. If an attempt abandons the work and begins it again, only the second
+    /// call can end it.
     pub run: u64,
 }
 
@@ -83,7 +83,7 @@ pub struct EndOnceRequest {
     pub lease: Lease,
     /// The key of the work.
     pub key: String,
-    /// The run that ends.
+    /// The [`BeginOnceRequest::run`] that began the work.
     pub run: u64,
     /// The result and its retention; `None` if the work failed and may begin again.
     pub done: Option<(Bytes, Duration)>,

@@ -11,7 +11,7 @@ pub struct CheckedChanges {
     pub priority: Option<Priority>,
     /// The new due time. With [`Delay::None`], the task keeps its own.
     pub due: Delay,
-    /// The new limit of attempts, which may be [`UNLIMITED_ATTEMPTS`](crate::types::UNLIMITED_ATTEMPTS).
+    /// The new attempt limit, which may be [`UNLIMITED_ATTEMPTS`](crate::types::UNLIMITED_ATTEMPTS).
     pub max_attempts: Option<u32>,
 }
 
@@ -66,7 +66,7 @@ pub enum ChangeRefusal {
     StartedWorkflow,
     /// It has lost its worker, and is about to run again.
     Reclaimed,
-    /// It is a workflow, which has no limit of attempts.
+    /// It is a workflow, which has no attempt limit.
     WorkflowAttempts,
     /// The new limit would leave it no attempt.
     NoAttemptLeft,

@@ -30,8 +30,8 @@ pub struct TaskQuery {
     pub limit: usize,
     /// The maximum number of tasks to examine, at least one. [`MAX_SCAN`] by default.
     pub max_scan: usize,
-    /// True if the listing must wait until the store has applied all [requests](super::TransactionStore) of a very
-    /// large commit.
+    /// True to wait until the store has applied all committed [requests](super::TransactionStore), which can take a
+    /// while after a very large transaction.
     pub is_exhaustive: bool,
 }
 

@@ -22,7 +22,7 @@ pub struct Declaration {
     pub manifest: String,
     /// The part.
     pub part: ManifestPart,
-    /// [`DeclareReply::stamp`] of this worker's first declaration of the part; `None` in the first one.
+    /// When this worker first declared the part, from [`DeclareReply::stamp`]. `None` the first time.
     pub stamp: Option<Timestamp>,
 }
 
@@ -73,7 +73,7 @@ pub struct DeclaredLimits {
     pub rate: Option<Rate>,
     /// The limits of each group; `None` if the task has no groups.
     pub groups: Option<GroupLimits>,
-    /// How many tasks of a group a worker gets in one turn, if more than one.
+    /// How many tasks a group may start before the round-robin moves on, if more than one.
     pub batch_size: Option<u32>,
 }
 
@@ -144,8 +144,8 @@ impl Strictest for DeclaredLimits {
 /// The reply to a [`Declaration`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeclareReply {
-    /// When the worker first declared this part. If workers disagree about a definition or a schedule, the latest stamp
-    /// wins.
+    /// When the worker first declared this part. If workers disagree about a definition or a schedule, the one with the
+    /// later time wins.
     pub stamp: Timestamp,
     /// The result for each schedule, in the order given.
     pub outcomes: Vec<DeclareOutcome>,

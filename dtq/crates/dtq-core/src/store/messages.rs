@@ -95,7 +95,7 @@ pub trait Consumer: Send + Sync + 'static {
     /// When the server fails. Other consumers then remove this one after a while.
     async fn deregister(&self) -> Result<()>;
 
-    /// Returns the same messages over connections that run on the calling runtime.
+    /// Returns a consumer of the same messages whose connections run on the calling runtime.
     fn dedicated(&self) -> Arc<dyn Consumer>;
 }
 

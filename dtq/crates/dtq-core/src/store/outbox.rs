@@ -19,9 +19,9 @@ pub const RELEASED_RECEIPT_RETENTION: Duration = Duration::from_secs(600);
 pub trait OutboxStore: Send + Sync {
     /// Applies up to [`BATCH`](super::BATCH) rows of one queue in order. Replies are in the order of `rows`.
     ///
-    /// If a row's token has a *receipt*, nothing changes. Otherwise its task is stored as by
-    /// [`enqueue`](super::TaskStore::enqueue), but without the depth limit. The same transition writes the receipt,
-    /// whatever the outcome.
+    /// The store writes a receipt for each row that it applies, in the same transition and whatever the outcome. A row
+    /// that already has a receipt is skipped. Otherwise its task is stored as by
+    /// [`enqueue`](super::TaskStore::enqueue), but without the depth limit.
     ///
     /// After an error, the first rows may have been applied.
     async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>>;
@@ -37,7 +37,7 @@ pub trait OutboxStore: Send + Sync {
 /// A row of an outbox.
 #[derive(Debug, Clone)]
 pub struct OutboxRow {
-    /// A random text that identifies the row and its receipt.
+    /// The row's random id, which is also the key of its receipt.
     pub token: String,
     /// Its task, or `None` if the row is invalid. Another relay may have applied such a row, so the store still looks
     /// for its receipt.

@@ -1,7 +1,7 @@
 //! The progress and the log of a task, as stores keep them.
 //!
-//! A log is append-only. Each report with lines adds one *chunk*, whose content the store does not interpret. A
-//! *position* counts the bytes of all lines so far, including those that are no longer kept.
+//! A log is append-only. The lines of each report are stored together as a [`LogChunk`], which the store does not
+//! parse. Positions are byte offsets from the start of the log, and do not change when old lines are deleted.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -32,8 +32,8 @@ impl Report {
         if self.lines.is_empty() { None } else { Some(serde_json::json!([is_first, self.lines]).to_string()) }
     }
 
-    /// Returns the size of all lines of this lease. The log grows by as much as this exceeds the previous value, so a
-    /// repeated report adds nothing.
+    /// Returns the total size of the lines written under this lease. The store advances the log by the difference from
+    /// the previous report, so sending a report twice adds nothing.
     pub fn written(&self) -> u64 {
         self.offset.saturating_add(self.lines.iter().map(|text| LogLine::size_of(text)).sum())
     }

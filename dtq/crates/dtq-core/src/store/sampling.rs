@@ -1,4 +1,4 @@
-//! Samples the queues for their time series. In each minute, the first process that asks does that for all.
+//! Samples the queues for their time series. Each minute, the first process to ask samples all queues.
 
 use std::time::Duration;
 

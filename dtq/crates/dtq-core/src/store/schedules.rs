@@ -31,12 +31,12 @@ pub trait ScheduleStore: Send + Sync {
     /// So each run applies once, even if several workers compute it. With [`crate::types::OverlapPolicy::Skip`] no task
     /// is enqueued while the previous one is unfinished. The audit log records runs that were requested by hand.
     ///
-    /// The following rules apply if both the previous task and the new one name the schedule, and
-    /// the previous one is neither requeued nor a started workflow:
+    /// A run also affects the schedule's previous task, unless that was requeued or is a started workflow. These rules
+    /// apply only if both tasks have `NewTask::schedule` set:
     ///
-    /// - If the previous task is `retrying`, the run *supersedes* it: it ends as `cancelled`. The new task continues
-    ///   its attempt numbers and its time of failing, and gets at least one attempt.
-    /// - If it is still running and this run is not skipped, it is superseded when it settles with
+    /// - If the previous task is `retrying`, it is cancelled and the new task replaces it. The new task inherits the
+    ///   attempt number and the time of the first failure, and gets at least one attempt.
+    /// - If it is still running and this run is not skipped, it is cancelled instead of retried when it settles with
     ///   [`Transition::Retry`](super::Transition::Retry).
     /// - If it is `queued` behind a limit, a cooldown or a pause, the run is skipped, unless the schedule has changed
     ///   since that task was enqueued.
@@ -54,7 +54,7 @@ pub enum ScheduleQuery {
     Named(String),
     /// Those whose names follow this one, in the order of their bytes. The empty name selects the first page.
     After(String),
-    /// Those that a claim returns first, in that order. This leaves out paused ones.
+    /// Those that are due soonest, in that order, without the paused ones.
     Soonest,
 }
 

@@ -89,7 +89,7 @@ pub struct ImportProgress {
 /// The result of an import.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImportOutcome {
-    /// The store was copied. Each table has got this number of rows.
+    /// The store was copied, with this number of rows for each table.
     Copied(std::collections::BTreeMap<&'static str, u64>),
     /// An earlier call has copied it.
     AlreadyCopied,

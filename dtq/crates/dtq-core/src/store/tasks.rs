@@ -30,26 +30,27 @@ pub trait TaskStore: Send + Sync {
     ///    refused. Afterwards the reply contains its id. A key is free once its task is deleted or its retention is
     ///    over.
     /// 2. If it has a unique key, the [`UniqueMode`] decides:
-    ///    - A *skipping* call returns the task that owns the key, and states whether its payload differs. A key whose
-    ///      task is deleted or finished is free, unless its period has not ended. So is one whose task is being
-    ///      cancelled. But a started workflow may still undo its steps or pass its pivot, so it keeps the key, and the
-    ///      call is refused.
-    ///    - A *merging* call changes and returns the last unfinished task with the key, unless that is running or is a
-    ///      started workflow. If there is no task to change, the call creates a *successor*, which is `waiting` instead
-    ///      of `queued` until the unfinished task has ended.
+    ///    - If the mode skips duplicates, the call returns the task that owns the key, and says whether its payload
+    ///      differs. The key is free once its task is deleted or finished, unless its period is still running. It is
+    ///      also free while the task is being cancelled. But a started workflow may still undo its steps or pass its
+    ///      pivot, so it keeps the key, and the call is refused.
+    ///    - If the mode merges calls, the call updates and returns the newest unfinished task with the key. A running
+    ///      task or a started workflow cannot be updated, so the call creates a *successor*: a second task, which is
+    ///      `waiting` until the first has finished.
     ///
-    ///      A changed task gets the payload, group, metadata, policy and failure handler of the call, but the higher
-    ///      priority, the later expiry and the longer retention. Its limit of attempts rises so that the call gets all
-    ///      of its own. The call's idempotency key refers to the changed task, and the key's retention counts from now.
-    ///      A call for a future instant makes the task `delayed` until then, whatever its status was.
+    ///      The updated task takes the call's payload, group, metadata, policy and `on_failure` task. It keeps
+    ///      whichever priority is higher, expiry later and retention longer. Attempts that it has already used do not
+    ///      count against the call's `max_attempts`. The call's idempotency key points to this task, and its retention
+    ///      starts now. If the call names a time in the future, the task is `delayed` until then, whatever its status
+    ///      was.
     ///
-    ///      Different arguments discard the task's checkpoint. They also cut its backoff to `2^(attempt - 1)` seconds,
-    ///      at most a minute, but not to before the call is due. So do arguments with secrets, which cannot be
-    ///      compared.
+    ///      If the arguments differ, the task loses its checkpoint, and its backoff is shortened to `2^(attempt - 1)`
+    ///      seconds, at most a minute. That never makes it start before the call is due. Secrets cannot be compared, so
+    ///      arguments that contain one always shorten the backoff.
     ///
-    ///      With equal arguments, a task that has a checkpoint *continues*: it keeps the checkpoint and its due time,
-    ///      and the call also creates a successor, even in a full queue. Later calls change both tasks while neither is
-    ///      running.
+    ///      If the arguments are equal and the task has a checkpoint, it keeps the checkpoint and its due time. It will
+    ///      not redo the work before the checkpoint, so the call also creates a successor, even in a full queue. Later
+    ///      calls update both tasks, as long as neither is running.
     /// 3. If the queue has reached its depth limit, the task is refused with [`Refusal::Full`]. The depth counts
     ///    the backlog. The limit does not apply to retries, requeues and tasks of schedules.
     /// 4. Otherwise the task is stored with its keys, as `queued`, or as `delayed` if it is not due. Event: `Queued`.
@@ -65,18 +66,17 @@ pub trait TaskStore: Send + Sync {
 
     /// Claims ready tasks of one queue for a worker: highest priority first, then oldest first.
     ///
-    /// Within a priority, the groups are served round-robin. A turn is one task, or [one
-    /// batch](super::DeclaredLimits::batch_size), which the worker's next claims complete. Together the groups
-    /// alternate with the other tasks of that priority: while both kinds are ready, each gets half of the starts. A
-    /// reclaimed task does not wait for a turn.
+    /// Within a priority, groups are served round-robin, one task or [one batch](super::DeclaredLimits::batch_size) at
+    /// a time. A batch may take several claims to fill. If tasks with and without a group are ready, each kind gets
+    /// half of the starts. Reclaimed tasks bypass the round-robin.
     ///
     /// In a paused queue only phase 2 applies, and [`ClaimReply::paused`] is true. Delayed tasks, schedules and lost
     /// tasks are processed after the queue is resumed.
     ///
     /// One transition performs these phases in order:
     /// 1. Promotes due `delayed`, `retrying` and `waiting` tasks to `queued` (at most [`BATCH`] of each). A promoted
-    ///    retry's attempt increases by one. Event: `Retried` for a retry, `Queued` for a delayed task. If more may be
-    ///    due, it begins with a further batch of *urgent* tasks: the delayed and retrying ones above the default
+    ///    retry's attempt increases by one. Event: `Retried` for a retry, `Queued` for a delayed task. If there may be
+    ///    more due tasks than that, it first promotes an extra batch of delayed and retrying tasks above the default
     ///    priority.
     /// 2. If `Claim::owned_leases` is set, redelivers tasks of this queue that the worker owns but does not list there.
     ///    They keep their attempt and get a new lease (at most [`BATCH`]). No event, because no attempt began.
@@ -84,8 +84,9 @@ pub trait TaskStore: Send + Sync {
     ///    The attempt increases by one, the lost attempt is recorded as `WorkerLost`, and the caller
     ///    gets the task with a new lease. Events: `Reclaimed`, then `Started`.
     ///
-    ///    A task without attempts or crashes left fails, as with [`Transition::Failed`] and `WorkerLost`. A task with a
-    ///    requested cancellation is cancelled. The phase applies only until [`Claim::reclaim_until`].
+    ///    A task that has reached `max_attempts` or `max_crashes` fails, as with [`Transition::Failed`] and
+    ///    `WorkerLost`. A task with a requested cancellation is cancelled. The phase applies only until
+    ///    [`Claim::reclaim_until`].
     ///
     ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one and
     ///    the limits permit its start. It stays a suspect if it is released.
@@ -101,9 +102,9 @@ pub trait TaskStore: Send + Sync {
     ///
     ///    A task counts towards the limits from its claim to the end of its attempt. A reclaimed task counts once.
     ///
-    ///    A group's permits, rate and cooldown have a *scope*: the whole queue if that has
-    ///    [group limits](crate::types::DeclaredQueueLimits::groups), and otherwise one task name. The names in a scope
-    ///    are served round-robin, so that none of them starves.
+    ///    If the queue has [group limits](crate::types::DeclaredQueueLimits::groups), all tasks of a group share its
+    ///    concurrency limit, rate limit and cooldown, and their task names are served round-robin so that none starves.
+    ///    Otherwise each task name is counted separately.
     ///
     ///    For each priority, a claim skips or ends at most [`BATCH`] tasks with a group, and as many without. A task
     ///    that had a group, a limit or a cooldown when it became ready is already set aside, so passing over it does
@@ -125,29 +126,29 @@ pub trait TaskStore: Send + Sync {
     /// lease is stale, nothing changes and the reply is [`SettleOutcome::Stale`]. The store then writes a
     /// `DuplicateAbsorbed` event, unless the same settlement was applied before.
     ///
-    /// If a task with a successor would fail or run again, here or after a reclaim, it is *superseded*: it ends as
-    /// `cancelled`, and the successor gets the higher priority, the earlier due time and the later expiry. The
-    /// successor also gets the count of crashes, and becomes a suspect from the second crash on. But a successor that
-    /// waits for an instant keeps that and its expiry.
+    /// If a task has a successor and would fail or run again, here or after a reclaim, the successor replaces it. The
+    /// task is cancelled with the error kind `superseded`. The successor gets the higher priority, the earlier due time
+    /// and the later expiry of the two. It also inherits the crash count, and becomes a suspect from the second crash
+    /// on. A successor that was enqueued for a specific time keeps that time and its own expiry.
     ///
-    /// After [`Transition::Retry`], the successor becomes `retrying` with the superseded task's attempt, failure and
+    /// After [`Transition::Retry`], the successor becomes `retrying` with the replaced task's attempt, failure and
     /// delay. Different arguments may cut the delay, as in [`enqueue`](Self::enqueue).
     ///
-    /// These tasks are not superseded:
-    /// - A task without crashes left.
+    /// These tasks are not replaced:
+    /// - A task that has reached `max_crashes`.
     /// - A workflow with a history.
     /// - A task that would run again, has a checkpoint, and has the same arguments as its successor. It continues with
     ///   the successor's payload, whose secrets may be newer.
     ///
-    /// The caller of a declared task does not know whether it is a workflow. The worker does, so after a [workflow's
-    /// failure](Settlement::is_workflow_failure) the store gives the task the policy of a workflow.
+    /// A producer that only has a task's declaration does not know whether it is a workflow, but the worker does. So
+    /// when a [workflow fails](Settlement::is_workflow_failure), the store corrects its policy.
     async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>>;
 
     /// Renews leases for a full lease time from now. Replies are in the order of the leases.
     async fn renew(&self, renewal: Renewal) -> Result<Vec<RenewOutcome>>;
 
-    /// Returns for each queue the time until a claim has work: a task may start, something is due, or running tasks
-    /// must be checked. `None` means that nothing is planned. Changes nothing.
+    /// Returns how long it will be until each queue needs a claim: because a task may start, something is due, or
+    /// leases must be checked. `None` means that nothing is pending. It only reads.
     ///
     /// This costs much less than a claim for each queue. The times may be too early.
     async fn next_work(&self, query: WorkQuery) -> Result<Vec<Option<Duration>>>;
@@ -215,7 +216,7 @@ pub struct QueueFull {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClaimKind {
-    /// All tasks except resumptions.
+    /// All tasks except those of [`Self::Resumptions`].
     #[default]
     Tasks,
     /// Workflows that have [started](super::WorkflowStore) and are ready again: first those whose cancellation was
@@ -224,8 +225,8 @@ pub enum ClaimKind {
     ///
     /// The claim promotes and redelivers only such workflows. It reclaims nothing and ignores schedules. In a paused
     /// queue it delivers only workflows whose cancellation was requested, and none of their timers fires. A workflow
-    /// whose name is in [`Claim::unknown`] moves to the end of its priority level, where claims of the other kind find
-    /// it. They also deliver workflows that are suspects.
+    /// whose name is in [`Claim::unknown`] moves to the end of its priority level, where ordinary claims find it. Those
+    /// also deliver workflows that are suspects.
     Resumptions,
 }
 
@@ -398,9 +399,9 @@ pub enum Transition {
         failure: Failure,
     },
     /// `running` to `queued`, with the same attempt number. The record keeps the failure. Until `delay` has passed, no
-    /// task of the same group starts, or no task with this name if the task has no group. If a cooldown has already
-    /// begun, the later end counts. Then the task is the first of its group and priority, or the first of all if it has
-    /// no group. Event: `Released`.
+    /// task of the same group starts, or no task with this name if the task has no group. A cooldown that is already
+    /// running is never shortened. Afterwards, this task starts before the others of its group and priority, or before
+    /// all others if it has no group. Event: `Released`.
     RateLimited {
         /// The length of the cooldown.
         delay: Duration,
@@ -410,15 +411,18 @@ pub enum Transition {
     /// `running` to `waiting`: a workflow waits. It is due at the given time, or when an entry of its history resumes
     /// it. Its attempts count from 1 again. Event: `Suspended`.
     Suspend(Suspension),
-    /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters. A step that is a workflow, and
-    /// whose cancellation was requested, always becomes a dead letter. So does a started workflow that is unknown, has
-    /// committed or has a failed cleanup. The same transition enqueues its [`NewTask::on_failure`] task, whatever the
-    /// depth limit is.
+    /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters. The same transition enqueues
+    /// the [`NewTask::on_failure`] task, even in a full queue.
+    ///
+    /// A workflow that may need an operator becomes a dead letter regardless of its policy:
+    /// - A child workflow whose cancellation was requested.
+    /// - A started workflow that the worker does not know, that is past its
+    ///   [point of no return](super::Milestone::Committed), or that could not finish its compensations or final steps.
     Failed {
         /// Why the attempt failed.
         failure: Failure,
     },
-    /// `running` to `cancelled`: the task function dropped the task, or a cancellation was requested.
+    /// `running` to `cancelled`: the task cancelled itself, or a cancellation was requested.
     Cancelled {
         /// Why the task was cancelled.
         reason: String,

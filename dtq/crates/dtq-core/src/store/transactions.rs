@@ -12,18 +12,19 @@ use crate::types::{Actor, Lease, NewTask, QueueName, TaskId};
 /// - The requests of a transaction take effect at its commit, in their order. Every later call of the store sees their
 ///   effects. Delays and times to live count from the request.
 /// - Until its commit, a transaction holds no lock that a call of the store or another request needs.
-/// - If a key of a new task is taken, its id leads to the task that owns the key, for as long as that has a record.
+/// - If a new task turns out to be a duplicate, its id resolves to the task that owns the key, for as long as that task
+///   has a record.
 #[async_trait]
 pub trait TransactionStore: Send + Sync {
-    /// Returns a query and its parameter until the store knows that its tables exist. The caller runs it before each
-    /// request, and calls [`Self::create_tables`] if it yields no row.
+    /// Returns a query that checks whether the tables exist, with its parameter, or `None` once the store knows that
+    /// they do. The caller runs it before each request, and calls [`Self::create_tables`] if it returns no row.
     fn table_check(&self) -> Option<(&'static str, String)>;
 
     /// Creates or upgrades the tables on the store's own connection. Only the first call waits. It needs no runtime.
     async fn create_tables(&self);
 
-    /// Returns the statement for a request, and its only parameter. Once the store has reached its own database, the
-    /// statement fails in that of another store.
+    /// Returns the statement for a request, and its only parameter. Once the store has connected, the statement also
+    /// checks that it runs in this store's database.
     fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String);
 
     /// Reads the only value that this statement returns.

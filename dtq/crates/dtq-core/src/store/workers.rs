@@ -1,7 +1,7 @@
 //! What workers and relays store about themselves.
 //!
 //! - A heartbeat keeps its sender in the [`Fleet`], the list of live workers and relays.
-//! - A worker *declares* its manifest: it stores the definitions, limits and schedules in its code. See `manifest.rs`.
+//! - A worker also stores its manifest: the definitions, limits and schedules in its code. See `manifest.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,13 +30,14 @@ pub trait WorkerStore: Send + Sync {
     /// If workers disagree about a definition or a schedule, the one that started last wins. An older one takes over
     /// when the stored value has not been declared for [`DECLARATION_TTL`](super::DECLARATION_TTL).
     ///
-    /// If they disagree about a limit, the [strictest](super::Strictest) applies. If one gives the queue group limits,
-    /// the group limits that the others give to its tasks count as the queue's. Strays do not contribute.
+    /// If they disagree about a limit, the [strictest](super::Strictest) applies. If one worker sets group limits on
+    /// the queue and another sets them on its tasks, the strictest of these apply to the whole queue. That comparison
+    /// ignores manifests without `queue_limits`, which only cover tasks that belong in another queue.
     ///
-    /// A call also removes the limits of expired manifests. It judges expiry as of the *previous* time that its own
-    /// manifest was declared, if there is one. So the first worker to return from an outage keeps the limits of the
-    /// others. Suppose A and B are declared at 0:00, and the store is then down until 5:00. A's call at 5:00 keeps B,
-    /// which was valid at 0:00. A's next call, at 5:10, removes B unless B has returned by then.
+    /// A call also removes the limits of expired manifests. The first worker to return from an outage must not remove
+    /// those of all the others, so a manifest is removed only if it had already expired at the caller's previous
+    /// declaration, if there was one. Suppose A and B are declared at 0:00, and the store is then down until 5:00. A's
+    /// call at 5:00 keeps B, which was valid at 0:00. A's next call, at 5:10, removes B unless B has returned by then.
     async fn declare(&self, declaration: Declaration) -> Result<DeclareReply>;
 
     /// Ends a declaration early. The limits of the remaining manifests apply at once, and their definitions and
@@ -66,7 +67,7 @@ impl Heartbeat {
 /// A part of the store that has one clock and fails as a whole.
 #[derive(Debug, Clone)]
 pub enum HeartbeatScope {
-    /// The [`Fleet`], which lists this member for this long. Except on a cluster, the scope includes all queues.
+    /// Lists this member in the [`Fleet`] for this long. Except on a cluster, this heartbeat also covers all queues.
     Registry(Box<Member>, Duration),
     /// A queue of a cluster. The heartbeat also delivers pending messages between this queue and others, such as a
     /// step's result for its workflow. Otherwise a crash or a failover could leave them undelivered.
@@ -85,9 +86,9 @@ pub enum Member {
 /// The reply to a [`Heartbeat`].
 #[derive(Debug, Clone, Copy)]
 pub struct HeartbeatReply {
-    /// The time in its scope.
+    /// The time of the server that received the heartbeat.
     pub now: Timestamp,
-    /// True if the worker must declare the parts of its manifest that belong to the scope.
+    /// True if the worker must declare the parts of its manifest that belong to this [`HeartbeatScope`].
     pub needs_manifest: bool,
 }
 

@@ -18,9 +18,10 @@ pub const MAX_STEPS_PER_TASK: u64 = 1000;
 
 /// The operations that a workflow needs in addition to those of a task.
 ///
-/// A workflow has *started* with its first [`advance`](StepStore::advance). From then on it has no time to live and no
-/// limit of attempts, and it is claimed as a [resumption](super::ClaimKind::Resumptions). Only a worker ends it, unless
-/// its cancellation is forced while it is not running and has no unfinished steps.
+/// A workflow counts as started after its first [`advance`](StepStore::advance). From then on, it has no time to live
+/// and no attempt limit, and workers claim it with [`ClaimKind::Resumptions`](super::ClaimKind::Resumptions). Normally
+/// only a worker can end it. The exception is a forced cancellation while it is not running and has no unfinished
+/// steps.
 #[async_trait]
 pub trait WorkflowStore: Send + Sync {
     /// Returns the entries of a workflow's history that follow a cursor. Returns all entries if the history no longer
@@ -33,8 +34,8 @@ pub trait WorkflowStore: Send + Sync {
     /// Returns up to `limit` unfinished workflows whose latest write had [`AdvanceRequest::has_unreadable_signals`].
     async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>>;
 
-    /// Returns up to [`BATCH`](super::BATCH) [kept steps](KeptStep) of a queue whose check is due, and schedules their
-    /// next check.
+    /// Returns up to [`BATCH`](super::BATCH) [finished steps](KeptStep) whose records may no longer be needed, and
+    /// schedules the next check of each.
     async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>>;
 
     /// Deletes the records of steps that [`due_kept_steps`](Self::due_kept_steps) has returned, unless they have been
@@ -52,10 +53,11 @@ pub trait StepStore: Send + Sync {
     /// knows, if the workflow was cancelled before it started, or because of [`AdvanceRequest::unless_cancelled`] or
     /// [`AdvanceRequest::closes_after`].
     ///
-    /// The end of a step, whatever the cause, adds a [`HistoryEntry::Step`]. It resumes the workflow unless another
-    /// task with the same number is unfinished. If another task owns a key of the step, the step waits for that task
-    /// and ends as it does. The step fails instead if that task has other arguments, or if either of the two is
-    /// [undoable](crate::types::StepKind::Undoable).
+    /// When a step's task ends for any reason, the store appends a [`HistoryEntry::Step`]. It resumes the workflow once
+    /// all tasks of that step have ended.
+    ///
+    /// If an existing task owns the step's key, the step waits for that task and gets its outcome. The step fails
+    /// instead if the arguments differ, or if either of them [has a compensation](crate::types::StepKind::Undoable).
     async fn advance(&self, advance: AdvanceRequest) -> Result<bool>;
 
     /// Returns the unfinished steps of a workflow: the number of the step, and its task. On a cluster, a step is left
@@ -64,15 +66,16 @@ pub trait StepStore: Send + Sync {
 
     /// Cancels unfinished steps, in one transition for each [`BATCH`](super::BATCH). The audit log gets no entry.
     ///
-    /// A task lives while anyone needs it. If another step waits for it, or a caller outside of a step has enqueued or
-    /// requeued it, the step ends as cancelled and the task continues. Otherwise the step *drops* the task, which is
-    /// then cancelled. When a dropped task ends as cancelled, it releases its idempotency key. If a new call has joined
-    /// it meanwhile, it runs again instead. Neither applies once an operator has cancelled it too, or if it is a
-    /// workflow that has compensated: a second run would skip its steps with keys, although they were undone.
+    /// Cancelling a step cancels its task only if nobody else needs it. If another step waits for the task, or a client
+    /// has also enqueued or requeued it, the step ends as cancelled and the task continues.
     ///
-    /// Unless this is forced, a pivot and an undoable step keep waiting for a task that someone else needs, because
-    /// their workflow must learn its outcome. An enqueue does not protect the task of an undoable step, which its
-    /// workflow may undo.
+    /// A task that is cancelled this way releases its idempotency key. If a new call with its key arrives before it has
+    /// stopped, it runs again instead. Neither happens if an operator has cancelled it too, or if it is a workflow that
+    /// has begun to compensate: a second run would skip its steps with keys, although they were undone.
+    ///
+    /// A workflow must learn the outcome of a pivot or of a step with a compensation. So if someone else needs the
+    /// task, such a step keeps waiting for it, unless the cancellation is forced. A client's duplicate enqueue does not
+    /// keep a step with a compensation from being cancelled, because the workflow may undo it anyway.
     ///
     /// Changes nothing if the lease is not current, because the steps may then belong to a later attempt.
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()>;
@@ -81,9 +84,8 @@ pub trait StepStore: Send + Sync {
 /// A finished step whose record is kept for as long as a dead letter, because a requeue of its workflow may need it: a
 /// child workflow that did not succeed, or a step that succeeded after a requeue.
 ///
-/// A periodic *check* finds out whether the record can be deleted early.
-/// The first check is due when its own retention ends. The time until the next one is the age of the record, within
-/// [`MIN_PAUSE`](Self::MIN_PAUSE) and [`MAX_PAUSE`](Self::MAX_PAUSE).
+/// Workers periodically check whether the record can be deleted early, starting when its normal retention ends. The
+/// interval grows with the age of the record, from [`MIN_PAUSE`](Self::MIN_PAUSE) to [`MAX_PAUSE`](Self::MAX_PAUSE).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptStep {
     /// The task of the step.
@@ -178,8 +180,8 @@ pub enum HistoryEntry {
 }
 
 impl HistoryEntry {
-    /// Parses a stored entry. A damaged one is returned as an entry of a worker that no worker can read. It then blocks
-    /// its workflow, whose forced cancellation is still found.
+    /// Parses a stored entry. A damaged one becomes an unreadable [`Self::Worker`] entry, which blocks the workflow.
+    /// The other entries stay readable, so an operator can still cancel the workflow by force.
     pub fn read(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_else(|_| Self::Worker(RawValue::NULL.to_owned()))
     }
@@ -206,7 +208,7 @@ pub struct StepEnd {
 }
 
 impl StepEnd {
-    /// Returns true if this end of a pivot commits its workflow.
+    /// Returns true if a pivot that ends this way takes its workflow past the point of no return.
     pub fn commits(&self) -> bool {
         self.status == Status::Succeeded || self.stage == Some(FailureStage::Committed)
     }
@@ -218,10 +220,11 @@ impl StepEnd {
 pub enum FailureStage {
     /// The step got no task, or no worker has claimed it.
     NeverStarted,
-    /// It may have had its effect: it has started, and has neither returned a permanent error nor cancelled itself. A
-    /// workflow is in doubt if it has not finished its cleanups, or was cancelled by force.
+    /// Nobody knows whether the task has had its effect: it started, and neither returned a permanent error nor
+    /// cancelled itself. For a child workflow, this means that it was cancelled by force, or did not finish its
+    /// compensations and final steps.
     InDoubt,
-    /// It is a workflow that had [committed](Milestone::Committed).
+    /// It is a workflow that had passed its [point of no return](Milestone::Committed).
     Committed,
 }
 
@@ -229,10 +232,11 @@ pub enum FailureStage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Milestone {
-    /// It undoes nothing any more, so a cancellation is [too late](super::ActionOutcome::TooLate). This lasts until it
-    /// is restarted or continues as new.
+    /// The point of no return: the workflow will not be undone, so a cancellation is
+    /// [too late](super::ActionOutcome::TooLate). This lasts until it is restarted or continues as new.
     Committed,
-    /// It has begun to undo its steps, and no longer counts as [dropped](StepStore::cancel_steps).
+    /// The workflow has begun to undo its steps. If [its parent has cancelled it](StepStore::cancel_steps), it now
+    /// keeps its idempotency key, and a new call no longer restarts it.
     Compensating,
 }
 
@@ -252,9 +256,11 @@ pub struct AdvanceRequest {
     /// True to refuse the request if the workflow's cancellation was requested. A worker sets it while it knows of no
     /// cancellation.
     pub unless_cancelled: bool,
-    /// Set once the function can receive no further signal, to the [`History::signals`] that the worker has read. The
-    /// request is refused if there are more. Otherwise the workflow is *closed*: it refuses signals until a requeue or
-    /// a request without this field, except as a dead letter.
+    /// Set when the function can receive no more signals, to the number of [`History::signals`] that the worker has
+    /// read. If another signal has arrived since, the request is refused, so that the worker does not miss it.
+    ///
+    /// Otherwise the store refuses further signals, until a requeue or a request without this field. See
+    /// [`SignalOutcome::Finished`] for dead letters.
     pub closes_after: Option<u64>,
     /// What the workflow reaches with this entry.
     pub milestone: Option<Milestone>,
@@ -307,7 +313,7 @@ pub struct CancelStepsRequest {
 pub enum CancelMode {
     /// Only those that no worker has ever claimed.
     UnlessStarted,
-    /// All but the cleanups, and the pivots that have started.
+    /// All except compensations, final steps, and pivots that have started.
     Normal,
     /// All. Workflows end without compensation.
     Force,
@@ -332,8 +338,8 @@ pub struct SignalRequest {
 pub enum SignalOutcome {
     /// The signal is stored.
     Stored,
-    /// The workflow has this status. It has ended or is [closed](AdvanceRequest::closes_after), and is not in the list
-    /// of dead letters. A dead letter refuses signals too if it has an error of the kind `cleanup` or `undone`.
+    /// The workflow has ended or is [about to end](AdvanceRequest::closes_after), and has this status. A dead letter
+    /// still accepts signals, unless it was discarded or its error kind is `cleanup` or `undone`.
     Finished(Status),
     /// The workflow has [`MAX_UNREAD_SIGNALS`] unread signals.
     TooMany,

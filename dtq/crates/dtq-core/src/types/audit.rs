@@ -23,7 +23,7 @@ impl Actor {
     /// The maximum length of a reason in bytes.
     pub const MAX_REASON: usize = super::record::Failure::MAX_MESSAGE;
 
-    /// Creates the value. Texts that are too long are truncated and marked.
+    /// Creates an actor. A name or a reason that is too long is truncated.
     pub fn new(name: impl Into<String>, reason: impl Into<String>) -> Self {
         Self { name: cut(name.into(), Self::MAX_NAME), reason: cut(reason.into(), Self::MAX_REASON) }
     }
@@ -39,7 +39,7 @@ pub enum AuditAction {
     Requeue,
     /// Delayed or retrying tasks were queued before they were due.
     RunNow,
-    /// Tasks got another priority, due time or limit of attempts.
+    /// Tasks got another priority, due time or attempt limit.
     Change,
     /// Dead letters were discarded.
     Discard,

@@ -176,8 +176,8 @@ impl EventCursor {
         &self.0
     }
 
-    /// Returns the same position, from which a queue that is added to the query is read from its start. On Redis, the
-    /// cursors that follow [`EventCursor::end`] would read it from its end.
+    /// Returns the same position, but a queue that is later added to the query is read from its start. On Redis, a
+    /// cursor derived from [`EventCursor::end`] would otherwise skip that queue's earlier events.
     #[doc(hidden)]
     pub fn with_new_queues(&self) -> Self {
         // A Redis cursor looks like `$;default=1796025140123-4`. The `$` makes queues without a position start at their

@@ -69,17 +69,17 @@ impl Unique {
 
 /// How calls with the same unique key are combined.
 ///
-/// The first two modes *merge* a call into the task that waits, and the last two *skip* it. A call in a merging mode
-/// ignores the tasks in a skipping mode, and the other way round.
+/// The first two modes merge a call into the pending task, and the last two skip the call. The two kinds are
+/// independent: a call is never combined with a task that was enqueued with the other kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum UniqueMode {
     /// At most one task runs and at most one waits, and the latest call always runs last.
     ///
-    /// The pending task gets the arguments of each call, the higher priority, the earlier due time and the later
-    /// expiry. If an attempt does not succeed while another task waits, that task supersedes it. A task with a
-    /// checkpoint continues instead if the arguments are equal.
+    /// The pending task takes the arguments of each new call, and keeps the higher priority, the earlier due time and
+    /// the later expiry. If an attempt does not succeed while another task is pending, that task runs instead of a
+    /// retry. The exception is a task with a checkpoint and the same arguments, which resumes.
     #[default]
     Latest,
     /// Like [`Latest`](Self::Latest), but each call postpones the pending task.

@@ -21,7 +21,7 @@ pub struct Lease {
     /// Data-Intensive Applications*, 1st edition, chapter 8. Unlike the tokens there, these are not ordered.
     pub token: String,
     /// Identifies what was claimed. A Redis failover can lose a claim and deliver the same entry again. The worker then
-    /// owns two leases with one grant, and must drop the older one.
+    /// owns two leases with the same value here, and must drop the older one.
     pub grant: u64,
 }
 
@@ -72,8 +72,8 @@ pub struct Delivery {
     pub crashes: u32,
     /// True when the task's record has a checkpoint.
     pub resumes: bool,
-    /// True for a cleanup, a pivot, and a task that [inherits their
-    /// protection](super::WorkflowStep::inherits_protection).
+    /// True for a compensation, a final step, a pivot, and a task that
+    /// [inherits their protection](super::WorkflowStep::inherits_protection).
     pub protects_steps: bool,
     /// The metadata.
     pub metadata: Metadata,

@@ -348,8 +348,8 @@ buildable!(
         pub group: String,
         /// The number of ready tasks in the group that have not started.
         pub queued: u64,
-        /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has
-        /// imposed on this group.
+        /// The end of the cooldown that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited)
+        /// has imposed on this group.
         pub rate_limited_until: Option<Timestamp>,
     }
 );
@@ -400,8 +400,8 @@ buildable!(
         pub queued_groups: u64,
         /// The groups with the most queued tasks, 20 at most.
         pub busiest_groups: Vec<QueuedGroup>,
-        /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has
-        /// imposed on tasks with this name.
+        /// The end of the cooldown that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited)
+        /// has imposed on tasks with this name.
         pub rate_limited_until: Option<Timestamp>,
         /// The number of running tasks.
         pub running: u64,

@@ -109,7 +109,7 @@ buildable!(
         /// The step of a workflow that the task performs.
         #[doc(hidden)]
         pub step: Option<WorkflowStep>,
-        /// The name of the schedule whose later runs supersede this task's retries.
+        /// The schedule that enqueued this task, if its next run should replace the task's retries.
         #[doc(hidden)]
         pub schedule: Option<String>,
         /// How long the call has waited in an outbox. That counts towards its time to live, but not after a requeue.
@@ -163,7 +163,7 @@ impl NewTask {
         self.age = age;
     }
 
-    /// Returns its step, unless the task is detached.
+    /// Returns the task's step, if the workflow waits for its result.
     #[doc(hidden)]
     pub fn awaited_step(&self) -> Option<&WorkflowStep> {
         self.step.as_ref().filter(|step| step.kind != super::StepKind::Detached)

@@ -77,7 +77,7 @@ impl Policy {
         self.max_attempts.is_some_and(|limit| attempt >= limit)
     }
 
-    /// Returns this policy for a workflow. Only its function ends a workflow, so it has no limit of attempts.
+    /// Returns this policy for a workflow. Only its function ends a workflow, so it has no attempt limit.
     #[must_use]
     #[doc(hidden)]
     pub fn for_workflow(self) -> Self {

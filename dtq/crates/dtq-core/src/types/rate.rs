@@ -1,8 +1,8 @@
 //! Rate limits, with the generic cell rate algorithm (GCRA).
 //!
-//! A store keeps a [`RateUsage`] for each limit, with the theoretical arrival time (TAT) of GCRA. Each start moves the
-//! TAT one *interval* (the period divided by its starts) further into the future. A task may start while the TAT is at
-//! most the *burst tolerance* ahead of the clock, which is `burst - 1` intervals.
+//! A store keeps a [`RateUsage`] for each limit, with GCRA's theoretical arrival time (TAT). Each start advances the
+//! TAT by the interval between two starts, such as 10 ms for `100/s`. A task may start while the TAT is at most
+//! `burst - 1` intervals ahead of the clock.
 //!
 //! When a rate changes, the burst refills at the faster of the two rates between the last start and the next one. A
 //! raised rate therefore applies at once, and a store may still delete a usage when its TAT has passed.

@@ -54,10 +54,11 @@ pub enum ErrorKind {
     ///
     /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
     Blocked,
-    /// A workflow could not finish its compensations or final steps, or has a step whose effect is in doubt. It is a
-    /// dead letter whatever its policy says.
+    /// A workflow could not finish its compensations or final steps, or cannot tell whether a failed step has had its
+    /// effect. It is a dead letter whatever its policy says.
     Cleanup,
-    /// A workflow has failed, and its compensations have undone it. It owes nothing, and only a restart runs it again.
+    /// A workflow has failed, and its compensations have undone it. Nothing is left to clean up, and only a restart
+    /// runs it again.
     Undone,
     /// The task has a [secret] whose encryption key the worker lacks. It waits, and uses no attempt.
     ///
@@ -189,7 +190,7 @@ impl fmt::Debug for Failure {
 }
 
 impl Failure {
-    /// The maximum length of a message in bytes. A truncated message ends with a mark.
+    /// The maximum length of a message in bytes. A longer one is truncated.
     pub const MAX_MESSAGE: usize = 4096;
 
     /// Creates a failure; a message that is too long is truncated.
@@ -212,7 +213,7 @@ impl Failure {
     }
 }
 
-/// Truncates a text to `limit` bytes at a character boundary, and marks it.
+/// Truncates a text to `limit` bytes at a character boundary, with a suffix that shows this.
 pub fn cut(mut text: String, limit: usize) -> String {
     const MARK: &str = " [cut]";
     if text.len() > limit {

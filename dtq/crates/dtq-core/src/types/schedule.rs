@@ -132,7 +132,7 @@ impl MissedRunPolicy {
 
 /// What happens when a run is due and the previous task of the schedule is not finished.
 ///
-/// A task that is waiting for a retry does not count. The due run supersedes it, except with [`MissedRunPolicy::All`].
+/// A task that is waiting for a retry does not count. The due run replaces it, except with [`MissedRunPolicy::All`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum OverlapPolicy {
@@ -226,8 +226,8 @@ impl ScheduleSpec {
         }
     }
 
-    /// Returns the task of a run, if the next run follows after this time. With the default retention, the task is kept
-    /// until then, at most 7 days, so that the last run has a result.
+    /// Returns the task for a run, given the time until the next one. The default retention is extended to that time,
+    /// up to 7 days, so that the result of the latest run stays available.
     #[doc(hidden)]
     pub fn task_before(&self, next_run: Duration) -> NewTask {
         const MAX_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);

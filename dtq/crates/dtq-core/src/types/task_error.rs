@@ -297,7 +297,7 @@ impl fmt::Debug for ClassifiedError {
 
 impl StdError for ClassifiedError {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        // The default needs no mark.
+        // Retrying is the default, so nothing needs to find it in the chain.
         if self.0.directive == Directive::Retry { self.0.source() } else { Some(&*self.0) }
     }
 }

@@ -66,7 +66,7 @@ buildable!(
         pub running: u32,
         /// The maximum number of plain functions that it runs at once.
         pub threads: u32,
-        /// The number of plain functions that it is running, excluding those that hang.
+        /// The number of plain functions that it is running, excluding those in [`Self::hanging`].
         pub busy_threads: u32,
         /// The number of used slots whose plain function still runs although its attempt has ended, by a timeout or a
         /// cancellation. Such a function keeps its slot until it returns.
@@ -158,7 +158,7 @@ impl RunningTask {
 }
 
 buildable!(
-    /// The start of a version of a program: see [`Client::versions`].
+    /// A deployment of a program's version: see [`Client::versions`].
     ///
     /// [`Client::versions`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.versions
     #[derive(Debug, Clone, PartialEq, Eq)]
@@ -172,6 +172,6 @@ buildable!(
 );
 
 impl ProgramVersion {
-    /// How many starts of versions a store keeps.
+    /// How many deployments a store keeps.
     pub const MAX_KEPT: usize = 100;
 }

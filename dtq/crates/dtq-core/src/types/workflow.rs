@@ -10,24 +10,26 @@ use super::timestamp::Timestamp;
 pub struct WorkflowStep {
     /// The workflow.
     pub workflow: TaskId,
-    /// The number of the step. A workflow never uses a number twice, so a reopened step has a new one.
+    /// The number of the step. A workflow never uses a number twice, so a step that runs again after a requeue gets a
+    /// new one.
     pub number: u32,
     /// The position of the task, from 0, if the step has many tasks.
     pub part: Option<u32>,
-    /// The task that performed the step before a requeue reopened it. If that task has been requeued by hand, the step
-    /// waits for it. If it is a failed workflow, it is requeued with its own arguments. Otherwise the step gets a new
-    /// task.
+    /// The task that performed the step before the workflow was requeued. If that task has been requeued by hand, the
+    /// step waits for it. If it is a failed workflow, it is requeued with its own arguments. Otherwise the step gets a
+    /// new task.
     pub previous: Option<TaskId>,
-    /// The first number that the workflow used after its latest requeue. Its failed tasks with a lower number give up
-    /// their keys to this one. For an undoable step and a cleanup, so do those that have succeeded.
+    /// The first step number since the workflow's latest requeue. If an unsuccessful step from before the requeue still
+    /// owns the idempotency key, it releases the key, so that the work runs again. For [`StepKind::Undoable`] and
+    /// [`StepKind::Cleanup`], a successful one does too.
     pub first_after_requeue: u32,
-    /// For a cleanup: when it was declared. A task that had ended before then gives up its idempotency key, because it
-    /// cannot have undone anything that happened later.
+    /// When the workflow declared this compensation or final step. If a task that finished earlier owns the idempotency
+    /// key, it releases the key, because it cannot have undone anything that happened later.
     pub declared_at: Option<Timestamp>,
     /// What the workflow wants from the task.
     pub kind: StepKind,
-    /// True if the workflow is a cleanup or a pivot, or part of one. An operator then needs force to cancel this task,
-    /// too.
+    /// True if the workflow is itself a compensation, a final step or a pivot, or part of one. An operator then needs
+    /// force to cancel this task, too.
     pub inherits_protection: bool,
 }
 
@@ -38,17 +40,16 @@ pub struct WorkflowStep {
 pub enum StepKind {
     /// The workflow waits for the result.
     Run,
-    /// The workflow waits for the result, and may undo the step.
-    /// Such a step neither shares the owner of its key nor is shared, because its
-    /// compensation would undo the work of another caller.
+    /// The workflow waits for the result, and may undo the step. Such a step never shares a task with another step that
+    /// has the same key, because its compensation would undo the work of another caller.
     Undoable,
     /// The success of the task is the point of no return. Once the task has started, only force
     /// cancels it.
     Pivot,
     /// A compensation or a final step. Only force cancels it.
     Cleanup,
-    /// The workflow does not wait for the task.
-    /// The history gets the end of this step only if another task has its idempotency key and other arguments.
+    /// The workflow does not wait for the task. It is notified only if the enqueue fails, because a task with different
+    /// arguments has the idempotency key.
     Detached,
 }
 

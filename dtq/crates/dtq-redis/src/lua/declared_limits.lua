@@ -65,7 +65,8 @@ local function changes_for(declarations)
     for name, own in pairs(declared.tasks) do of_tasks[name] = merge(OF_TASK, of_tasks[name], own) end
   end
   if of_queue and (of_queue.group_concurrency or of_queue.group_rate) then
-    -- Another version may give the queue's tasks group limits of their own. A manifest without `queue` has only strays.
+    -- Another version may give the queue's tasks group limits of their own.
+    -- A manifest without `queue` only covers tasks that belong in another queue.
     for _, declared in pairs(declarations) do
       for _, own in pairs(declared.queue and declared.tasks or {}) do merge(OF_GROUPS, of_queue, own) end
     end

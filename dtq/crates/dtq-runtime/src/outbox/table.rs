@@ -1,9 +1,9 @@
 //! Runs a relay's statements on the outbox. [`Statements`] has their SQL, and defines their parameters and results.
 //!
-//! A row is *new* until a relay has sent it. It is then *accepted* if the store has applied it, and *failing*
-//! otherwise. Both are sent again when they are due, as `relay.rs` explains.
+//! A row stays in the table after a relay has sent it, whether the store has accepted it or not. It is sent again when
+//! it is due, as `relay.rs` explains.
 //!
-//! A row's *token* is its random primary key, which also names its receipt in the store.
+//! The `token` column is the row's random id, which is also the key of its receipt in the store.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;

@@ -1,5 +1,5 @@
-//! Deletes the [kept steps](KeptStep) that no workflow needs any more. These are finished steps whose records outlive
-//! their retention, because a requeue of their workflow may need them.
+//! Deletes the records of [finished steps](KeptStep) that were kept beyond their retention in case their workflow is
+//! requeued, once it no longer needs them.
 //!
 //! A step and its workflow can be on different nodes of a cluster, so a worker compares them instead of the store. That
 //! needs no transaction: once a workflow has succeeded, has started over or is gone, it never needs its earlier steps
@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// With more queues than this, each is checked less often, so that an idle worker makes no more calls.
 const QUEUES_PER_INTERVAL: usize = 4;
 
-/// Checks the kept steps of some queues at intervals. The outage of one queue does not delay the others. Never returns.
+/// Checks these records in some queues at intervals. The outage of one queue does not delay the others. Never returns.
 pub(super) async fn keep_checking(store: &dyn Store, queues: &[QueueName]) {
     let pause = INTERVAL.mul_f64(queues.len().div_ceil(QUEUES_PER_INTERVAL) as f64);
     join_boxed(queues.iter().map(|queue| keep_checking_queue(store, queue, pause))).await;

@@ -1,7 +1,7 @@
 //! The futures of a [`Flow`], and the state that they share with the execution.
 //!
-//! A future never completes by itself. The execution *offers* a value to one future, wakes it, and polls the function.
-//! So the function receives results one at a time, in an order that can be recorded, whatever combinators it uses.
+//! A future never completes by itself. The execution passes a value to one future, wakes it, and polls the function. So
+//! the function receives results one at a time, in an order that can be recorded, whatever combinators it uses.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;

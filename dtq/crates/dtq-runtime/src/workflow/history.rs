@@ -257,7 +257,7 @@ impl HistoryEvent {
     }
 }
 
-/// Builds the events from a whole journal.
+/// Builds the events from a journal that has not been replayed.
 struct Events<'a> {
     journal: &'a Journal,
     /// The result that the function has received for each command, with its time.

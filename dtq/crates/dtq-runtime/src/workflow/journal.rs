@@ -1,11 +1,12 @@
 //! What workers write to a history, and the state that the entries of a history add up to.
 //!
-//! A history is a log with two kinds of entries. The store appends *messages*, such as the ends of steps, signals and
-//! cancellations. Workers append an [`Entry`], which is JSON that the store does not interpret. A [`Journal`] applies
-//! both in order. It is *whole* until an execution begins to consume its activations and results.
+//! A history is a log with two kinds of entries. The store appends step results, signals and cancellations. Workers
+//! append an [`Entry`], which is JSON that the store does not interpret. A [`Journal`] applies both in order. A replay
+//! consumes the journal's activations and results, so code that needs all of them must run first.
 //!
-//! A step has two numbers. Its *command's number* never changes. The *store's number* is the same at first, but a
-//! requeue *reopens* the step under a new one, so that the end of an old task is not mistaken for that of a new one.
+//! A step is identified by the number of its command, which never changes. The store knows it by `store_number`, which
+//! is the same at first. When a requeue runs the step again, it gets a new `store_number`, so that the old task's
+//! outcome is not mistaken for the new one's.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::mem::take;
@@ -157,7 +158,7 @@ pub(super) struct Recorded {
     /// The file and the line.
     pub(super) source: String,
     /// Zero for an original command of its activation. For one that a newer version has added, the number of the first
-    /// command in that extension. See `execution/replay.rs`.
+    /// command that was added with it. See `execution/replay.rs`.
     #[serde(skip)]
     pub(super) extension: Number,
     /// The fingerprints of the arguments that have secrets, as a stored secret.
@@ -250,11 +251,10 @@ pub(super) struct Reopening {
     pub(super) timers: BTreeSet<Number>,
 }
 
-/// What is stored about the tasks of a step or of a detached call. Each task is identified by its *part*, an index
-/// below `count`.
+/// What is stored about the tasks of a step or of a detached call. `part` is a task's index, below `count`.
 #[derive(Debug, Clone)]
 pub(super) struct CommandTasks {
-    /// Equal to the command's number until the step is reopened.
+    /// Equal to the command's number until a requeue runs the step again.
     pub(super) store_number: Number,
     /// True for a step that the function awaits, as opposed to a detached call or a cleanup.
     pub(super) is_forward_step: bool,
@@ -348,7 +348,7 @@ impl CommandTasks {
         self.ends.values().map(move |end| result_of(task, end))
     }
 
-    /// Lets all tasks of a reopened step run again, because their work was undone.
+    /// Lets all tasks of a step run again after a requeue, because their work was undone.
     fn forget_effects(&mut self) {
         self.ends.clear();
         self.previous.clear();
@@ -456,7 +456,7 @@ pub(super) struct Journal {
     pub(super) first_after_requeue: Number,
     /// How often the workflow has continued as new.
     pub(super) round: u32,
-    /// The commands of reopened steps, by the numbers that the store knows.
+    /// The commands of the steps that a requeue has run again, by the numbers that the store knows.
     reopened: HashMap<Number, Number>,
     /// The entries that this journal has written, and not read back yet.
     unconfirmed: VecDeque<Box<RawValue>>,
@@ -565,7 +565,7 @@ impl Journal {
         let command = self.reopened.get(&end.number).copied().unwrap_or(end.number);
         let Some(tasks) = self.tasks.get_mut(&command) else { return };
         if tasks.store_number != end.number {
-            // The task is from before the step was reopened.
+            // The task is from before the requeue.
             return;
         }
         if self.saga.pivots.contains_key(&command) && end.commits() {
@@ -646,7 +646,7 @@ impl Journal {
         }
     }
 
-    /// Appends an activation, or merges an extension into the last one. See [`Activation::received`].
+    /// Appends an activation, or adds its commands to the last one. See [`Activation::received`].
     fn add_activation(&mut self, mut activation: Activation) {
         self.saga.note_result(activation.received, self.next_number);
         for recorded in &activation.commands {
@@ -702,7 +702,7 @@ impl Journal {
         self.tasks.insert(number, tasks);
     }
 
-    /// Applies the changes of a requeue. The journal must be whole.
+    /// Applies the changes of a requeue. The journal must not have been replayed.
     fn reopen(&mut self, at: Timestamp, Reopening { activations, commands, steps, timers }: Reopening) {
         self.requeue = None;
         self.has_concluded = false;
@@ -733,7 +733,7 @@ impl Journal {
         self.reopen_cleanups();
     }
 
-    /// Rebuilds the saga from the activations that a requeue has left. A workflow is reopened only if it has not
+    /// Rebuilds the saga from the activations that a requeue has left. A workflow resumes only if it has not
     /// compensated. Its final steps run again at the next end. A loser stays undone, unless it is among the `reopened`
     /// steps.
     fn rebuild_saga(&mut self, reopened: &BTreeSet<Number>) {

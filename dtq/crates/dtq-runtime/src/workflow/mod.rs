@@ -6,7 +6,7 @@
 //! Restate.
 //!
 //! An *execution* is one call of the function. A worker caches it, so it can span many attempts. A *round* lasts until
-//! the workflow continues as new. A *part* is one task of a step, identified by its index.
+//! the workflow continues as new. `part` is a task's index within its step.
 //!
 //! | file | contains |
 //! |---|---|

@@ -1,8 +1,8 @@
 //! What a requeue takes back.
 //!
 //! The rule: **a requeue takes back the workflow's last failure, together with the unhandled failures of steps that ran
-//! in parallel with it.** A *failure* is the error of a step, or a deadline that has passed. It is *unhandled* if the
-//! function issued no command in response, apart from patch markers.
+//! in parallel with it.** This covers both step errors and missed deadlines. The function has handled a failure if it
+//! issued any command in response, other than a patch marker.
 //!
 //! The rule needs only the history, so any client can check it (`requeue_check.rs`). The worker then removes the
 //! activations that received these failures, and everything that the function no longer reproduces without them. The
@@ -20,7 +20,7 @@ use super::function::Program;
 use super::journal::{Activation, CommandTasks, Entry, Journal, Number, Recorded, Reopening, Requeue};
 use super::saga::Ending;
 
-/// The failures that a requeue takes back in a whole journal.
+/// The failures that a requeue takes back in a journal that has not been replayed.
 pub(super) struct Rewind<'a> {
     journal: &'a Journal,
     /// The positions of the activations that received them.
@@ -149,8 +149,9 @@ fn taken_back(journal: &Journal) -> BTreeSet<usize> {
     activations
 }
 
-/// Returns the entry that carries out a requeue in a whole journal. Blocks the workflow if the function does not
-/// reproduce the history. An aborted workflow whose next call is invalid fails again, with the error of that call.
+/// Returns the entry that carries out a requeue. The journal must not have been replayed. Blocks the workflow if the
+/// function does not reproduce the history. An aborted workflow whose next call is invalid fails again, with the error
+/// of that call.
 pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Stop> {
     if journal.requeue == Some(Requeue::SkipFailed) {
         return Ok(Entry::SkipFailed);

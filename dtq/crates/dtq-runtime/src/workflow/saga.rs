@@ -4,16 +4,15 @@
 //! returned, or was cancelled and its steps have ended, the history records an [`Ending`]. This file derives the state
 //! of the cleanups from the history alone, so any client can show it.
 //!
-//! A command *depends on* a step if the function issued it after receiving the step's result. A compensation waits for
-//! its own step, for the steps that depend on it, and for their cleanups. A cleanup without a step waits for all steps
-//! and all later cleanups.
+//! A compensation waits for its own step, for the steps that the function started after receiving that step's result,
+//! and for their cleanups. A cleanup without a step waits for all steps and all later cleanups.
 //!
 //! A *loser* is a step with a compensation that the function has gone on without. It is undone at once, however the
 //! workflow ends. The function cannot repeat any of its calls, because the compensation could then undo both.
 //!
-//! A pivot, and a step whose compensation needs its result, can end without an answer. Such a step is *in doubt*, like
-//! a transaction that has lost its coordinator. The workflow does not guess: it becomes a dead letter, and after such a
-//! pivot it undoes nothing.
+//! A pivot, or a step whose compensation needs its result, can fail in a way that leaves its effect unknown, such as by
+//! timing out. The workflow does not guess what became of a step that is in doubt like this: it becomes a dead letter,
+//! and if the step is a pivot, it undoes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +63,8 @@ pub(super) struct Cleanup {
     /// The step that it undoes, or its own command.
     pub(super) declared_by: Recorded,
     pub(super) declared_at: Timestamp,
-    /// The commands from this number on depend on its step. `None` until the function has received the step's result.
+    /// The commands from this number on were issued after the function had received the step's result. `None` until
+    /// then.
     pub(super) first_dependant: Option<Number>,
     /// Set once it has begun.
     pub(super) run: Option<CleanupRun>,
@@ -452,8 +452,8 @@ impl Journal {
 
 /// Finds out what each cleanup waits for. It visits the latest first, because a cleanup waits only for later ones.
 ///
-/// A compensation is *stuck* if it has failed, or waits for a stuck one or for a pivot in doubt. Final steps do not
-/// wait for those.
+/// Final steps do not wait for a compensation that cannot finish: one that has failed, or that is stuck behind a failed
+/// one or behind a pivot with an unknown outcome.
 struct Planner<'a> {
     journal: &'a Journal,
     running_steps: BTreeSet<Number>,

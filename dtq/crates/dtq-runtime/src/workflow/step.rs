@@ -63,10 +63,10 @@ use crate::task::definition::{StepTask, TaskDef};
 /// step that finds it by that key. When it is cancelled, its running attempt may finish, up to its timeout.
 ///
 /// # Steps in doubt
-/// A [pivot](Self::pivot) and a step with [`compensate_with`](Self::compensate_with) must give an *answer*: a result, a
-/// [permanent error](crate::TaskError::permanent) or [`TaskError::cancel`](crate::TaskError::cancel). The last two mean
-/// that it has had no effect. If it starts and then runs out of attempts, expires or is cancelled, it is *in doubt*: it
-/// may have succeeded, and only lost its reply. Give such a task enough attempts to outlast an outage.
+/// A [pivot](Self::pivot) and a step with [`compensate_with`](Self::compensate_with) must end with a definite answer: a
+/// result, a [permanent error](crate::TaskError::permanent) or [`TaskError::cancel`](crate::TaskError::cancel). The
+/// last two mean that it has had no effect. If it starts and then runs out of attempts, expires or is cancelled, it is
+/// *in doubt*: it may have succeeded, and only lost its reply. Give such a task enough attempts to outlast an outage.
 ///
 /// The function receives its error as usual. If the workflow then fails or is cancelled, it becomes a dead letter that
 /// names the step. After a pivot in doubt it undoes nothing, and its requeue runs the pivot again. See also

@@ -53,7 +53,7 @@ fn apply_strictest(txn: &mut Txn<'_>, queue: &QueueName) -> JobResult<()> {
     for manifest in current.into_iter().flatten() {
         of_queue = of_queue.strictest(manifest.queue_limits);
         for (name, limits) in manifest.limits {
-            // A manifest without limits of the queue has only strays.
+            // A manifest without queue limits only covers tasks that belong in another queue.
             if manifest.queue_limits.is_some() {
                 of_own_groups = of_own_groups.strictest(limits.groups.unwrap_or_default());
             }

@@ -8,7 +8,7 @@
 //! | accepted by the store | when a relay sends it again | null |
 //! | failing | its next retry | the reason |
 //!
-//! A row's *token* is its random id.
+//! The `token` column is the row's random id.
 //!
 //! `postgres.sql` and `sqlite.sql` define the tables. `outbox/table.rs` in `dtq-runtime` runs the statements.
 
@@ -61,9 +61,9 @@ pub struct Statements {
     /// Takes `[store, location]`, and makes that store the owner unless there is one.
     pub insert_owner: &'static str,
     /// Takes `{token: [delay, error]}`. Sets the error of these rows, makes them due after the delay, and returns their
-    /// tokens.
+    /// ids.
     pub postpone: &'static str,
-    /// Takes a list of tokens. Deletes these rows, and returns their tokens.
+    /// Takes a list of row ids. Deletes these rows, and returns their ids.
     pub delete: &'static str,
     /// Takes any value. Returns `[new rows, age of the oldest one, failing rows, error of the newest failing row]`, in
     /// hexadecimal like [`Statements::read_due`].

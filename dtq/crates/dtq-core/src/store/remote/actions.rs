@@ -89,7 +89,7 @@ fn on_dead_letters(name: &str) -> Value {
     json!({ "name": name, "statuses": [Status::DeadLettered], "includes_discarded": false })
 }
 
-/// Cuts the reason of a cancellation to the length of a failure's message, as which it is stored.
+/// Truncates the reason for a cancellation, which is stored as an error message and has the same limit.
 pub fn cancel_reason(reason: &str) -> String {
     Failure::new(ErrorKind::Cancelled, reason).message
 }

@@ -1,9 +1,8 @@
 //! The client of the stores that run in a server: Postgres and Redis.
 //!
-//! Both receive a [`Request`], which has the name of an operation, a JSON object and binary *attachments*. They reply
-//! with a JSON value and attachments. A store that implements [`Transport`] gets the operations in this folder, and
-//! implements only the rest of the contract itself: the calls that run for every task, and those that depend on how it
-//! stores tasks and events.
+//! Both receive a [`Request`] with an operation name, a JSON object and binary attachments, and reply with a JSON value
+//! and attachments. A store that implements [`Transport`] gets the operations in this folder. It implements the rest of
+//! the contract itself: the calls that run for every task, and those that depend on how it stores tasks and events.
 //!
 //! - A request has no `null`. In a reply, `null`, `false` and a missing field mean the same, as do `[]` and `{}`.
 //! - A field that refers to an attachment has its position, counted from 1.

@@ -1,4 +1,4 @@
-//! The histories and signals of workflows, and their kept steps.
+//! The histories and signals of workflows, and the records of their finished steps.
 
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -4,10 +4,10 @@
 //! passes a transition to the settler. Otherwise the worker would renew the lease forever. A single task gets there
 //! through `launch`, `attempt`, `run` and `decide`. A batch uses `join_batch` and `run_batch` in place of `attempt`.
 //!
-//! A plain function cannot be stopped, so it may *hang*: it still runs after its attempt has ended. Its settlement is
-//! then delayed if that could start work that must not overlap with the function. This applies to a step that its
-//! workflow may compensate, and to an *exclusive* task: one that must run alone, for example because it has a unique
-//! key or a concurrency limit of 1.
+//! A plain function cannot be stopped, so it may still be running after its attempt has ended. The worker then delays
+//! the settlement if that could start work that must not overlap with the function. This applies to a step that its
+//! workflow may compensate, and to a task that must run alone, for example because it has a unique key or a concurrency
+//! limit of 1.
 //!
 //! Rare paths are awaited through `boxed`, to keep the future of an ordinary attempt small.
 

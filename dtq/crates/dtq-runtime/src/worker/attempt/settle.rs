@@ -161,8 +161,8 @@ async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Out
     let call = || async {
         let _pending = worker.liveness.call("settle tasks");
         let call_store = |current| worker.store().settle(current);
-        // A lease is *superseded* if the store cannot tell it from a later one. Its settlement is not sent, and is
-        // stale.
+        // If a failover has delivered the task again, the store cannot tell the two leases apart. So the older one is
+        // treated as stale, and its settlement is not sent.
         worker.leases.unless_superseded(settlements, |one| &one.delivery.lease, SettleOutcome::Stale, call_store).await
     };
     let replies = outage.until_answered(call).await.inspect_err(|error| {

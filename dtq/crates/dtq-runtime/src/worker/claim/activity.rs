@@ -1,8 +1,8 @@
 //! Tracks which queues of a claim loop may have work, so that idle queues cost no claims.
 //!
-//! The loop learns of work from the reply to a claim, from a notification while it waits, and from a *lookup*
-//! ([`TaskStore::next_work`](dtq_core::store::TaskStore::next_work)), which examines many queues in one call. A busy
-//! loop receives no notifications, so each of its rounds looks up some idle queues. A *poll* examines all of them,
+//! The loop learns of work from the reply to a claim, from a notification while it waits, and from
+//! [`TaskStore::next_work`](dtq_core::store::TaskStore::next_work), which looks up many queues in one call. A busy loop
+//! receives no notifications, so it looks up some idle queues in each iteration. It also polls all queues regularly,
 //! because no notification announces the tasks of a dead worker.
 //!
 //! Queues are identified by their position in the loop's list.
@@ -12,7 +12,7 @@ use std::time::Duration;
 use dtq_core::store::ClaimReply;
 use tokio::time::Instant;
 
-/// The maximum number of idle queues that one round looks up. If there are more, later rounds continue with the rest.
+/// The maximum number of idle queues that one iteration looks up. If there are more, later ones continue with the rest.
 /// [`WorkerConfig::queues`](crate::WorkerConfig::queues) documents this number.
 const MAX_IDLE_QUEUES: usize = 32;
 

@@ -1,5 +1,5 @@
-//! Claims of zero tasks, for a worker without capacity. Such a *check* promotes due tasks, starts the runs of due
-//! schedules, and notifies another worker if tasks are ready.
+//! A worker without free slots still checks its queues, by claiming zero tasks. That promotes due tasks, starts the
+//! runs of due schedules, and notifies another worker if tasks are ready.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,8 +20,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 const PROMOTION_PAUSE: Duration = Duration::from_millis(1);
 
 impl ClaimLoop {
-    /// Checks the schedules of the queues that no round has reached lately, for example because there is no capacity,
-    /// and promotes the due tasks that a claim has left.
+    /// Checks the schedules of the queues that the claim loop has not reached lately, for example because there is no
+    /// capacity, and promotes the due tasks that a claim has left.
     pub(super) async fn watch_due_work(&self) {
         loop {
             let positions = 0..self.queues.len();

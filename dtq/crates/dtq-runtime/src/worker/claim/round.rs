@@ -192,8 +192,8 @@ impl ClaimLoop {
             manifest: part.and_then(Part::hash_if_limited),
             ..Claim::new(queue.name.clone(), worker.id.clone(), max, worker.config.lease)
         };
-        // `state/manifest.rs` explains strays. This is read before the claim, because a declaration that completes
-        // meanwhile may not have applied to it.
+        // The queue may contain tasks that belong in another one, see `state/manifest.rs`. This is read before the
+        // claim, because a declaration that completes meanwhile may not have applied to it.
         let strays = worker.manifest.strays.get(&queue.name);
         let undeclared_strays = strays.filter(|part| !part.is_declared());
         let claimed = worker

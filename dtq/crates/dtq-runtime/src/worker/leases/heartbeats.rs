@@ -1,6 +1,5 @@
-//! Sends heartbeats. They keep the worker in the *registry*, which here is the store's list of live workers. They also
-//! measure the worker's contact with the store (`health/contact.rs`), and tell it when to declare its manifest
-//! (`state/manifest.rs`).
+//! Sends heartbeats. They keep the worker in the store's list of live workers. They also measure the worker's contact
+//! with the store (`health/contact.rs`), and tell it when to declare its manifest (`state/manifest.rs`).
 
 use std::slice;
 
@@ -41,7 +40,7 @@ enum Scope<'a> {
     Store(&'a [QueueName]),
     /// One queue of a cluster.
     Queue(&'a QueueName),
-    /// The node of a cluster that has the registry and the definitions.
+    /// The node of a cluster that has the list of workers and the definitions.
     Registry,
 }
 

@@ -3,8 +3,8 @@
 //! A cancellation also takes effect through a renewal: when the worker learns of a request, it renews that lease at
 //! once, and the store's reply says whether to cancel the handler.
 //!
-//! A Redis failover can lose a claim and deliver the same entry again. Both leases then have the same
-//! [grant](Lease::grant), and the later one *supersedes* the earlier one.
+//! A Redis failover can lose a claim and deliver the same entry again. Both leases then have the same [`Lease::grant`],
+//! and the later one replaces the earlier one.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, HashSet};
@@ -52,8 +52,8 @@ type FixedHasher = BuildHasherDefault<DefaultHasher>;
 
 #[derive(Debug, Default)]
 struct State {
-    /// The latest lease of each grant. A task can have two grants here: after a snooze, it may be claimed again before
-    /// this worker has removed the first lease.
+    /// The latest lease for each [`Lease::grant`]. A task can have two entries: after a snooze, it may be claimed again
+    /// before this worker has removed the first lease.
     leases: HashMap<u64, OwnedLease, FixedHasher>,
     /// Tasks whose cancellation was requested, and when. The reply of the claim that delivers one may still be pending.
     cancelled: HashMap<TaskId, Instant>,
@@ -80,7 +80,7 @@ const MAX_CLAIM_TIME: Duration = Duration::from_secs(30);
 impl OwnedLeases {
     /// Adds a lease, and returns the cancellation token for its handler.
     ///
-    /// An earlier lease with the same [grant](Lease::grant) is superseded, and its handler is cancelled.
+    /// An earlier lease with the same [`Lease::grant`] is replaced, and its handler is cancelled.
     pub(crate) fn add(
         &self,
         lease: Lease,

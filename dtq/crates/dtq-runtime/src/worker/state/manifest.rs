@@ -4,9 +4,9 @@
 //! Together they are the worker's *manifest*. It is declared in [`Part`]s: one with the definitions, and one for each
 //! queue.
 //!
-//! A *stray* is a task with limits that is in a different queue than this code gives it, because another version
-//! enqueued it. Limits are declared for each queue, so the claim that delivers the first stray has not applied them.
-//! The worker then declares them in that queue too, and releases the task to be claimed again.
+//! Another version of the program may have put a task in a different queue than this version would. Limits are declared
+//! per queue, so the first claim that delivers such a task has ignored its limits. The worker then declares them in
+//! that queue too, and releases the task to be claimed again.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::Hasher;
@@ -32,8 +32,8 @@ pub(crate) struct Manifest {
     pub(crate) definitions: Part,
     /// The queues that the worker claims from.
     pub(crate) queues: BTreeMap<QueueName, Part>,
-    /// For each of these queues, the limits of possible strays. They are declared only once the queue has delivered
-    /// one.
+    /// For each of these queues, the limits of the tasks that belong in other queues. They are declared only once the
+    /// queue has delivered such a task.
     pub(crate) strays: BTreeMap<QueueName, Part>,
 }
 
@@ -53,8 +53,8 @@ impl Manifest {
         hasher.write(format!("{definitions:?} {queues:?}").as_bytes());
         let hash = format!("{:016x}", hasher.finish());
         let strays = names.iter().map(|queue| strays_in(registry, queue)).filter(QueueManifest::has_limits);
-        // The store keeps one declaration for each queue and hash. With the same hash, the limits of strays would
-        // replace those of the queue's own tasks.
+        // The store keeps one declaration for each queue and hash. With the same hash, these limits would replace those
+        // of the queue's own tasks.
         let strays_hash = format!("{hash} strays");
         Self {
             strays: strays.map(|own| (own.queue.clone(), Part::new(&strays_hash, ManifestPart::Queue(own)))).collect(),
@@ -159,7 +159,7 @@ impl Part {
         Ok(())
     }
 
-    /// Removes the strays from a claim that ran without the limits in this part. If there are any, declares the part
+    /// Removes the tasks that this part limits from a claim that ran without it. If there are any, declares the part
     /// and then releases them, so that their next claim applies the limits.
     pub(crate) async fn release_unlimited(&self, store: &dyn Store, claimed: &mut ClaimReply) -> Result<()> {
         let ManifestPart::Queue(queue) = &self.content else { return Ok(()) };

@@ -1,5 +1,5 @@
-//! Tasks whose arguments this worker cannot decode or decrypt. Another worker may be able to, so they are *offered*
-//! again: they become ready after a delay, without using an attempt.
+//! Tasks whose arguments this worker cannot decode or decrypt. Another worker may be able to, so this one offers them
+//! to the others after a delay, without using an attempt.
 
 use std::collections::HashMap;
 use std::sync::Mutex;

@@ -1,7 +1,7 @@
 //! The slots of a worker. Each slot runs the handler of one task or message at a time. A plain function also needs a
 //! permit: by default, there are as many as the machine has cores.
 //!
-//! A plain function *hangs* if it still runs after its attempt has ended. Its thread cannot be stopped, so it
+//! A plain function may hang, and still be running after its attempt has ended. Its thread cannot be stopped, so it
 //! keeps its slot until it returns, but another function may start in its place. A worker claims nothing while hanging
 //! functions use all slots.
 

@@ -1,5 +1,5 @@
-//! Settles messages. A delayed retry sends a *copy* of the message to its source. Unless the server keeps that copy
-//! until it is due, it waits in this process. A retry is *counted* if it uses an attempt.
+//! Settles messages. A delayed retry sends a copy of the message to its source. The copy waits in this process, unless
+//! the server can keep it until it is due. `counted` says whether a retry uses an attempt.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

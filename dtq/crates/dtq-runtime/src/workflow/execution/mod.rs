@@ -43,7 +43,8 @@ const MAX_CHECKED_ACTIVATIONS: usize = 128;
 
 /// What the workflow does after its new activations.
 pub(super) enum Next {
-    /// It is suspended until a message arrives, or at most `until` its first timer. `waits_for` is shown to operators.
+    /// It is suspended until a result, a signal or a cancellation arrives, or at most `until` its first timer.
+    /// `waits_for` is shown to operators.
     Wait {
         until: Option<Timestamp>,
         waits_for: String,

@@ -1,9 +1,8 @@
 //! Replays recorded activations, and explains how a function differs from them.
 //!
-//! For each activation, the function gets the recorded result, and its commands are matched with the recorded ones. A
-//! *missing* command was recorded but not issued, and an *extra* one was issued but not recorded. Both block the
-//! workflow, with one exception: a new version may add commands to the last activation, because no later result can
-//! contradict them. They are recorded as an *extension* of that activation.
+//! For each activation, the function gets the recorded result, and its commands are matched with the recorded ones. Any
+//! missing or extra command blocks the workflow, with one exception: a new version may extend the last activation with
+//! more commands, because no later result can contradict them.
 //!
 //! A patch marker is missing if the function has not reached its patch. That blocks the version before the patch even
 //! if its commands happen to match, because it would continue in the old branch, which the new version could not
@@ -134,7 +133,7 @@ impl Execution {
         let mut differences = Differences::default();
         let mut matching = Matching::new(issued.iter().map(|issued| &issued.command));
         // For each recorded command, the index of the issued one that reproduces it. The original commands of the
-        // activation are matched first, and then those of each extension.
+        // activation are matched first, and then those that each later version has added.
         let mut found: Vec<Option<usize>> = Vec::new();
         for chunk in recorded.chunk_by(|one, other| one.extension == other.extension) {
             let start = found.len();
