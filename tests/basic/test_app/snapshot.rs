@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::num::NonZeroU8;
 
 use dtq::prelude::*;
-use dtq::testing::assert_snapshot_of;
+use dtq::testing::Snapshot;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -29,7 +29,7 @@ impl TryFrom<String> for Iban {
 struct Account {
     last_host: IpAddr,
     #[serde(default, alias = "cap")]
-    limit: u128,
+    limit: u64,
     #[serde(alias = "account")]
     iban: Iban,
     owner: String,
@@ -57,7 +57,40 @@ enum Untagged {
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "type", content = "data")]
 enum Adjacent {
+    Nothing,
     Number(u8),
+    Pair(u8, Tree<bool>),
+    Named { limit: Option<u8> },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "type", deny_unknown_fields)]
+enum Tagged {
+    Nothing,
+    Account(Account),
+    Both { left: Box<Tagged>, others: Vec<Tagged> },
+    Collections { by_name: HashMap<String, [i8; 2]>, small: Page<u8>, large: Page<usize> },
+    Enums { adjacent: Adjacent, tree: Tree<char>, untagged: Option<Untagged> },
+    Others { after: std::time::Duration, json: serde_json::Value, envelope: Envelope },
+}
+
+#[derive(Serialize, Deserialize)]
+struct Page<T> {
+    items: Vec<T>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Envelope {
+    token: Secret<String>,
+    #[serde(flatten)]
+    event: Event,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "event")]
+enum Event {
+    Opened,
+    Paid { cents: Option<u64> },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -73,6 +106,7 @@ struct WriteOnly;
 async fn shapes_traced(
     host: IpAddr,
     id: TaskId,
+    large: u128,
     trees: (Tree<u8>, Tree<char>),
     by_id: HashMap<u8, [i8; 2]>,
 ) -> std::time::Duration;
@@ -81,28 +115,86 @@ async fn shapes_traced(
 async fn shapes_failed(failed: FailedTask<shapes_traced>);
 
 #[dtq::task]
-async fn shapes_unchecked(
+async fn shapes_with_examples(
     account: Account,
     adjacent: Adjacent,
     flattened: Flattened,
     json: serde_json::Value,
     nested: Nested,
+    tagged: Tagged,
     untagged: Untagged,
 ) -> Result<WriteOnly, TaskError>;
 
 const FILE: &str = "basic/test_app/snapshot.json";
 
+fn envelope(event: Event) -> Envelope {
+    Envelope { token: Secret::new("a".into()), event }
+}
+
+fn with_examples() -> Snapshot {
+    Snapshot::new()
+        .examples("Iban", ["DE02"])
+        .examples("Envelope", [Event::Opened, Event::Paid { cents: Some(1) }].map(envelope))
+        .examples("Flattened", [Flattened { rest: [("a".into(), 1)].into() }])
+        .examples("Nested", [Nested(Vec::new())])
+        .examples("Untagged", [Untagged::Number(1)])
+}
+
 #[test]
-fn types_are_traced_or_marked_as_unchecked() {
-    assert_snapshot_of(FILE, |task| task.name.starts_with("shapes_"));
+fn types_are_traced() {
+    with_examples().only(|task| task.name.starts_with("shapes_")).assert(FILE);
+}
+
+#[test]
+fn a_type_that_cannot_be_traced_needs_examples() {
+    let snapshot = || Snapshot::new().only(|task| task.name.starts_with("shapes_"));
+    let message = said(|| snapshot().examples("Envelope", [envelope(Event::Opened)]).assert(FILE));
+    for gap in ["`Iban` rejects", "`Flattened` does not", "`Untagged` does not", r#"`Envelope` with {"event":"Paid"}"#]
+    {
+        assert!(message.contains("cannot judge") && message.contains(gap), "no {gap} in {message}");
+    }
+}
+
+#[test]
+fn a_change_that_only_examples_show_is_not_judged() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Untagged {
+        Number(i8),
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(try_from = "String")]
+    struct Iban(String);
+    impl TryFrom<String> for Iban {
+        type Error = String;
+
+        fn try_from(text: String) -> Result<Self, String> {
+            if text.starts_with("DE0") { Ok(Self(text)) } else { Err(text) }
+        }
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Account {
+        iban: Iban,
+    }
+    #[dtq::task]
+    async fn stricter_shapes(account: Account, untagged: Untagged);
+
+    let copy = tempfile::NamedTempFile::new().unwrap();
+    let recorded = std::fs::read_to_string(FILE).unwrap();
+    std::fs::write(&copy, recorded.replace("shapes_with_examples", "stricter_shapes")).unwrap();
+    let message = said(|| with_examples().only(|task| task.name == "stricter_shapes").assert(&copy));
+    for path in ["account.iban", "untagged"] {
+        assert!(message.contains(&format!("cannot be judged: stricter_shapes: `{path}`")), "{message}");
+    }
 }
 
 #[test]
 fn a_compatible_change_asks_for_an_update() {
     let copy = tempfile::NamedTempFile::new().unwrap();
     std::fs::copy(FILE, &copy).unwrap();
-    let message =
-        said(|| assert_snapshot_of(&copy, |task| task.name.starts_with("shapes_") || task.name == "testing_shout"));
+    let message = said(|| {
+        with_examples().only(|task| task.name.starts_with("shapes_") || task.name == "testing_shout").assert(&copy)
+    });
     assert!(
         message.contains("out of date\n  prevents a rollback: testing_shout") && message.contains("=update"),
         "{message}"
@@ -111,7 +203,7 @@ fn a_compatible_change_asks_for_an_update() {
 
 #[test]
 fn a_snapshot_needs_tasks() {
-    assert!(said(|| assert_snapshot_of(FILE, |_| false)).contains("no tasks are registered"));
+    assert!(said(|| Snapshot::new().only(|_| false).assert(FILE)).contains("no tasks are registered"));
 }
 
 #[test]
@@ -128,7 +220,7 @@ fn what_earlier_versions_may_have_stored_must_be_accepted_by_name() {
         task[field] = value;
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, json!({"tasks": {"testing_shout": task}}).to_string()).unwrap();
-        let message = said(|| assert_snapshot_of(&file, |task| task.name == "testing_shout"));
+        let message = said(|| Snapshot::new().only(|task| task.name == "testing_shout").assert(&file));
         assert!(message.contains(remedy) && message.contains("=accept:testing_shout"), "{message}");
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtq::prelude::*;
+use dtq::testing::Snapshot;
 use dtq::types::ErrorKind;
 use dtq::{Worker, WorkerConfig};
 use futures_util::future::LocalBoxFuture;
@@ -16,11 +17,24 @@ pub(crate) struct Change {
     pub(crate) verdict: &'static str,
     pub(crate) enqueue: fn() -> LocalBoxFuture<'static, Result<TaskId, EnqueueError>>,
     pub(crate) can_read_result: fn(TaskId) -> LocalBoxFuture<'static, bool>,
+    pub(crate) add_example: fn(Snapshot) -> Snapshot,
+}
+
+macro_rules! add_example {
+    ($type:ident; $value:expr) => {
+        |snapshot| snapshot.examples(stringify!($type), [$value])
+    };
+    (; $($argument:expr),*) => {
+        |snapshot| snapshot
+    };
 }
 
 macro_rules! define_task {
-    ($name:ident { [$($option:tt)*] $parameters:tt $(-> $result:ty)? { $($body:tt)* } call $arguments:tt $($type:item)? }) => {
-        $(#[derive(serde::Serialize, serde::Deserialize)] $type)?
+    ($name:ident {
+        [$($option:tt)*] $parameters:tt $(-> $result:ty)? { $($body:tt)* }
+        $([example of $example:ident])? call($($argument:expr),*) $($type:item)*
+    }) => {
+        $(#[derive(serde::Serialize, serde::Deserialize)] $type)*
 
         #[dtq::task($($option)*)]
         async fn $name $parameters $(-> $result)? { $($body)* }
@@ -29,8 +43,9 @@ macro_rules! define_task {
             Change {
                 name: stringify!($name),
                 verdict,
-                enqueue: || Box::pin(async { Ok($name::enqueue $arguments.await?.id().clone()) }),
+                enqueue: || Box::pin(async { Ok($name::enqueue($($argument),*).await?.id().clone()) }),
                 can_read_result: can_read_result::<<$name as dtq::Task>::Output>,
+                add_example: add_example!($($example)?; $($argument),*),
             }
         }
     };
@@ -59,7 +74,10 @@ pub(crate) fn can_read_result<T: DeserializeOwned + 'static>(id: TaskId) -> Loca
 pub(crate) async fn main() {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     match &*arguments[0] {
-        "snapshot" => dtq::testing::assert_snapshot(&arguments[1]),
+        "snapshot" => {
+            let changes = crate::table::CHANGES.iter();
+            changes.fold(Snapshot::new(), |snapshot, change| (change.add_example)(snapshot)).assert(&arguments[1]);
+        }
         "work" => {
             let config = WorkerConfig::new().unknown_task_timeout(Duration::ZERO);
             let worker = Worker::new(Client::current().unwrap(), App::new(), config).unwrap().start().await.unwrap();

@@ -85,7 +85,8 @@ changes! {
         { [] (_items: Vec<Item>) {} call(vec![Item { id: 1, n: None }]) struct Item { id: u8, n: Option<u8> } }
     rename_all_fields: "breaking"
         { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
-        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) #[serde(rename_all = "UPPERCASE")] struct Item { id: u8 } }
+        { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }])
+            #[serde(rename_all = "UPPERCASE")] struct Item { id: u8 } }
     rename_field_with_alias: "prevents a rollback"
         { [] (_items: Vec<Item>) {} call(vec![Item { id: 1 }]) struct Item { id: u8 } }
         { [] (_items: Vec<Item>) {} call(vec![Item { sku: 1 }]) struct Item { #[serde(alias = "id")] sku: u8 } }
@@ -113,6 +114,55 @@ changes! {
     remove_tagged_variant: "breaking"
         { [] (_pay: Pay) {} call(Pay::Card) #[serde(tag = "type")] enum Pay { Cash, Card } }
         { [] (_pay: Pay) {} call(Pay::Cash) #[serde(tag = "type")] enum Pay { Cash } }
+    add_tagged_field: "breaking"
+        { [] (_pay: Pay) {} call(Pay::Card { id: 1 })
+            #[serde(tag = "type")] enum Pay { Cash, Card { id: u8 } } }
+        { [] (_pay: Pay) {} call(Pay::Card { id: 1, n: 2 })
+            #[serde(tag = "type")] enum Pay { Cash, Card { id: u8, n: u8 } } }
+    add_tagged_option: "compatible"
+        { [] (_pay: Pay) {} call(Pay::Card { id: 1 })
+            #[serde(tag = "type")] enum Pay { Cash, Card { id: u8 } } }
+        { [] (_pay: Pay) {} call(Pay::Card { n: Some(2), id: 1 })
+            #[serde(tag = "type")] enum Pay { Cash, Card { n: Option<u8>, id: u8 } } }
+    narrow_tagged_option: "breaking"
+        { [] (_pay: Pay) {} call(Pay::Card { ids: Some(vec![300]) })
+            #[serde(tag = "type")] enum Pay { Cash, Card { ids: Option<Vec<u32>> } } }
+        { [] (_pay: Pay) {} call(Pay::Card { ids: None })
+            #[serde(tag = "type")] enum Pay { Cash, Card { ids: Option<Vec<u8>> } } }
+    rename_tagged_field_with_alias: "prevents a rollback"
+        { [] (_pay: Pay) {} call(Pay::Card { id: 1 })
+            #[serde(tag = "type")] enum Pay { Cash, Card { id: u8 } } }
+        { [] (_pay: Pay) {} call(Pay::Card { n: 1 })
+            #[serde(tag = "type")] enum Pay { Cash, Card { #[serde(alias = "id")] n: u8 } } }
+    remove_variant_in_tagged_field: "breaking"
+        { [] (_pay: Pay) {} call(Pay::Card { brand: Brand::B })
+            #[serde(tag = "type")] enum Pay { Cash, Card { brand: Brand } } enum Brand { A, B } }
+        { [] (_pay: Pay) {} call(Pay::Card { brand: Brand::A })
+            #[serde(tag = "type")] enum Pay { Cash, Card { brand: Brand } } enum Brand { A } }
+    move_tagged_fields_to_struct: "compatible"
+        { [] (_pay: Pay) {} call(Pay::Card { id: 1 })
+            #[serde(tag = "type")] enum Pay { Cash, Card { id: u8 } } }
+        { [] (_pay: Pay) {} call(Pay::Card(Card { id: 1 }))
+            #[serde(tag = "type")] enum Pay { Cash, Card(Card) } struct Card { id: u8 } }
+    add_adjacent_field: "breaking"
+        { [] (_pay: Pay) {} call(Pay::Card { id: 1 })
+            #[serde(tag = "type", content = "data")] enum Pay { Cash, Card { id: u8 } } }
+        { [] (_pay: Pay) {} call(Pay::Card { id: 1, n: 2 })
+            #[serde(tag = "type", content = "data")] enum Pay { Cash, Card { id: u8, n: u8 } } }
+    add_flattened_field: "breaking"
+        { [] (_item: Bill) {} [example of Bill] call(Bill { id: 1, rest: Rest { a: 1 } })
+            struct Bill { id: u8, #[serde(flatten)] rest: Rest } struct Rest { a: u8 } }
+        { [] (_item: Bill) {} [example of Bill] call(Bill { id: 1, rest: Rest { a: 1, b: 2 } })
+            struct Bill { id: u8, #[serde(flatten)] rest: Rest } struct Rest { a: u8, b: u8 } }
+    widen_field_beside_flattened: "prevents a rollback"
+        { [] (_item: Cart) {} [example of Cart] call(Cart { id: 1, rest: Rest { a: 1 } })
+            struct Cart { id: u8, #[serde(flatten)] rest: Rest } struct Rest { a: u8 } }
+        { [] (_item: Cart) {} [example of Cart] call(Cart { id: 300, rest: Rest { a: 1 } })
+            struct Cart { id: u32, #[serde(flatten)] rest: Rest } struct Rest { a: u8 } }
+    flatten_fields: "compatible"
+        { [] (_item: Line) {} call(Line { id: 1, a: 1 }) struct Line { id: u8, a: u8 } }
+        { [] (_item: Line) {} [example of Line] call(Line { id: 1, rest: Rest { a: 1 } })
+            struct Line { id: u8, #[serde(flatten)] rest: Rest } struct Rest { a: u8 } }
     change_recursive_type: "breaking"
         { [] (_pay: Pay) {} call(Pay::Split(Pay::Cash.into(), 1)) enum Pay { Split(Box<Pay>, u8), Cash } }
         { [] (_pay: Pay) {} call(Pay::Cash) enum Pay { Split(Box<Pay>, bool), Cash } }
@@ -166,7 +216,8 @@ changes! {
         { [idempotency_key = "b-{id}"] (_id: u32) {} call(1) }
     change_display: "breaking"
         { [unique = "a-{id}"] (_id: u32) {} call(1) }
-        { [unique = "a-{id}"] (_id: Id) {} call(Id(1)) #[derive(Debug, thiserror::Error)] #[error("#{0}")] struct Id(u32); }
+        { [unique = "a-{id}"] (_id: Id) {} call(Id(1))
+            #[derive(Debug, thiserror::Error)] #[error("#{0}")] struct Id(u32); }
     rename_option_with_alias: "breaking"
         { [] (id: Option<u32>) { assert!(id.is_some()); } call(Some(1)) }
         { [] (#[arg(alias = "id")] _order: Option<u64>) {} call(Some(1)) }
@@ -174,20 +225,25 @@ changes! {
         { [] (_a: u8, _b: u8) {} call(1, 2) }
         { [] (#[arg(alias = "b")] _a: u8) {} call(1) }
     remove_field_default: "breaking"
-        { [] (_item: Item) {} call(Item { n: None }) struct Item { #[serde(skip_serializing_if = "Option::is_none")] n: Option<u8> } }
+        { [] (_item: Item) {} call(Item { n: None })
+            struct Item { #[serde(skip_serializing_if = "Option::is_none")] n: Option<u8> } }
         { [] (_item: Item) {} call(Item { n: None }) struct Item { #[serde(with = "Option")] n: Option<u8> } }
     add_skipped_field_to_key: "compatible"
         { [unique] (_item: Item) {} call(Item {}) struct Item {} }
-        { [unique] (_item: Item) {} call(Item { n: None }) struct Item { #[serde(skip_serializing_if = "Option::is_none")] n: Option<u8> } }
+        { [unique] (_item: Item) {} call(Item { n: None })
+            struct Item { #[serde(skip_serializing_if = "Option::is_none")] n: Option<u8> } }
     skip_field_of_key: "breaking"
         { [unique] (_item: Item) {} call(Item { n: None }) struct Item { n: Option<u8> } }
-        { [unique] (_item: Item) {} call(Item { n: None }) struct Item { #[serde(skip_serializing_if = "Option::is_none")] n: Option<u8> } }
+        { [unique] (_item: Item) {} call(Item { n: None })
+            struct Item { #[serde(skip_serializing_if = "Option::is_none")] n: Option<u8> } }
     list_to_set_in_key: "breaking"
         { [unique] (_ids: Vec<u8>) {} call([2, 1].into()) }
         { [unique] (_ids: std::collections::BTreeSet<u8>) {} call([2, 1].into()) }
     change_display_of_variant: "breaking"
-        { [unique = "{pay}"] (_pay: Pay) {} call(Pay::B) #[derive(Debug, thiserror::Error)] enum Pay { #[error("a")] A, #[error("b")] B } }
-        { [unique = "{pay}"] (_pay: Pay) {} call(Pay::B) #[derive(Debug, thiserror::Error)] enum Pay { #[error("a")] A, #[error("c")] B } }
+        { [unique = "{pay}"] (_pay: Pay) {} call(Pay::B)
+            #[derive(Debug, thiserror::Error)] enum Pay { #[error("a")] A, #[error("b")] B } }
+        { [unique = "{pay}"] (_pay: Pay) {} call(Pay::B)
+            #[derive(Debug, thiserror::Error)] enum Pay { #[error("a")] A, #[error("c")] B } }
     change_unique_mode: "breaking"
         { [unique] (_id: u32) {} call(1) }
         { [unique(until = "finished")] (_id: u32) {} call(1) }

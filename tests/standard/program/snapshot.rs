@@ -65,7 +65,10 @@ fn each_verdict_agrees_with_two_real_versions() {
         };
         let is_reported =
             |verdict: &&str| ["", "_2"].iter().any(|suffix| report.contains(&format!("{verdict}: {name}{suffix}:")));
-        let reported = ["breaking", "prevents a rollback"].into_iter().find(is_reported).unwrap_or("compatible");
+        let reported = ["breaking", "cannot be judged", "prevents a rollback"]
+            .into_iter()
+            .find(is_reported)
+            .unwrap_or("compatible");
         assert_eq!([observed, reported], [expected; 2], "{name} in {report}");
     }
     for remedy in
@@ -83,8 +86,7 @@ fn a_breaking_change_is_written_only_if_its_task_is_named() {
     for setting in ["update", "accept:narrow", "yes"] {
         assert_eq!(site.snapshot(AFTER, setting).code, Some(101));
     }
-    let unchanged = site.snapshot(BEFORE, "");
-    assert!(unchanged.code == Some(0) && unchanged.err.contains("not checked: the fields of `Pay`"), "{unchanged:?}");
+    assert_eq!(site.snapshot(BEFORE, "").code, Some(0));
 
     let report = site.snapshot(AFTER, "").err;
     let setting = report.split(['=', ' ']).find(|word| word.starts_with("accept:")).unwrap();

@@ -2,5 +2,6 @@
 //! of those checks, the hooks do nothing.
 
 pub(crate) mod awaits;
+pub(crate) mod input;
 pub(crate) mod log;
 pub(crate) mod probe;

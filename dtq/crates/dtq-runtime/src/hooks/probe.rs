@@ -18,6 +18,8 @@ use serde::de::{
 };
 use serde_json::{Error, Result};
 
+use super::input::Input;
+
 /// The type of an argument or a result.
 #[derive(Debug, Clone, Copy)]
 pub struct StoredType(fn(Probe<'_>));
@@ -38,7 +40,10 @@ pub trait Opaque {
 }
 
 impl<T: ?Sized> Opaque for TypeOf<T> {
-    const STORED: StoredType = StoredType(|probe| probe.arrive(type_name::<T>()));
+    const STORED: StoredType = StoredType(|probe| {
+        probe.arrive(type_name::<T>());
+        report(Kind::WriteOnly, "");
+    });
 }
 
 /// One level of the path into a type. The texts are JSON.
@@ -61,6 +66,7 @@ pub(crate) enum Question<'a> {
     Kind,
     /// Does it accept this JSON? The path must not end with a variant or with the content of an `Option`.
     Accepts(&'a str),
+    AcceptsInput(&'a Input),
 }
 
 /// What a type asks its deserializer for.
@@ -79,6 +85,8 @@ pub(crate) enum Kind {
     UnitVariant,
     Secret(StoredType),
     FailedTask(&'static str),
+    /// It cannot be deserialized.
+    WriteOnly,
     /// It decides by the input.
     Any,
 }
@@ -95,6 +103,8 @@ pub(crate) struct Answer {
     /// Equal for all names of the field or variant at the end of the path, if its `Deserialize` is derived.
     pub(crate) member_id: Option<String>,
     pub(crate) acceptance: Option<Result<()>>,
+    /// The content of the last `Secret` that the decoder has reached.
+    pub(crate) last_secret: Option<StoredType>,
 }
 
 thread_local! {
@@ -112,6 +122,7 @@ impl StoredType {
 /// Tells a probe that it has reached a `Secret<T>`, which would otherwise look like any JSON.
 pub(crate) fn report_secret<T: DeserializeOwned>() {
     report(Kind::Secret(TypeOf::<T>::STORED), "");
+    ANSWER.with_borrow_mut(|answer| answer.last_secret = Some(TypeOf::<T>::STORED));
 }
 
 /// Tells a probe that it has reached the `FailedTask` of this task.
@@ -168,6 +179,7 @@ impl Probe<'_> {
         self.arrive(type_name::<S::Value>());
         match (self.path, self.question) {
             ([], Question::Accepts(json)) => record_acceptance(decode(seed, json).map(drop)),
+            ([], Question::AcceptsInput(input)) => record_acceptance(seed.deserialize(input.clone()).map(drop)),
             _ => drop(seed.deserialize(self)),
         }
         Err(end())
@@ -213,8 +225,9 @@ impl Deserializer<'static> for Probe<'_> {
     type Error = Error;
 
     scalars! {
-        deserialize_u8: "u8", deserialize_u16: "u16", deserialize_u32: "u32", deserialize_u64: "u64", deserialize_u128: "u128",
-        deserialize_i8: "i8", deserialize_i16: "i16", deserialize_i32: "i32", deserialize_i64: "i64", deserialize_i128: "i128",
+        deserialize_u8: "u8", deserialize_u16: "u16", deserialize_u32: "u32", deserialize_u64: "u64",
+        deserialize_i8: "i8", deserialize_i16: "i16", deserialize_i32: "i32", deserialize_i64: "i64",
+        deserialize_u128: "u128", deserialize_i128: "i128",
         deserialize_f32: "f32", deserialize_f64: "f64", deserialize_bool: "bool", deserialize_unit: "()",
         deserialize_char: "char", deserialize_str: "String", deserialize_string: "String",
     }

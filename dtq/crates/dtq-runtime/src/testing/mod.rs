@@ -63,7 +63,7 @@ pub use interruptions::Interruptions;
 pub use report::{AttemptReport, DrainReport};
 use schedules::Schedules;
 #[cfg(feature = "test-util")]
-pub use snapshot::{assert_snapshot, assert_snapshot_of};
+pub use snapshot::{Snapshot, assert_snapshot};
 
 use crate::client::{Client, RuntimeUser};
 use crate::context::Context;
@@ -384,4 +384,11 @@ impl fmt::Debug for TestApp {
 /// Formats a duration as text.
 fn format_duration(duration: Duration) -> String {
     humantime::format_duration(duration).to_string()
+}
+
+/// Writes a line to standard error. Unlike the output of `eprintln!`, it is shown at once, even if the test passes.
+#[cfg(feature = "test-util")]
+fn print(source: impl fmt::Display, text: &str) {
+    use std::io::Write;
+    let _ = writeln!(std::io::stderr(), "{source}: {text}");
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 
-use super::format::{Field, IfMissing, Key, KeyKind, Snapshot, TaskShape, Type, field};
+use super::format::{Field, IfMissing, Key, KeyKind, Shapes, TaskShape, Type, field};
 use super::program::{Program, SampleCall};
 use super::values::{Comparison, Difference};
 use crate::task::keys::{self, ALL_ARGUMENTS};
@@ -14,9 +14,18 @@ use crate::task::keys::{self, ALL_ARGUMENTS};
 pub(super) enum Severity {
     /// The new version cannot read what is stored, or builds other keys.
     Breaking,
+    /// A type has changed whose shape or rules are unknown.
+    Unknown,
     /// The previous version cannot read what the new one stores.
     PreventsRollback,
     Compatible,
+}
+
+impl Severity {
+    /// Returns true if the snapshot is updated only when the task is named.
+    pub(super) fn needs_acceptance(self) -> bool {
+        matches!(self, Self::Breaking | Self::Unknown)
+    }
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +39,7 @@ impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let severity = match self.severity {
             Severity::Breaking => "breaking",
+            Severity::Unknown => "cannot be judged",
             Severity::PreventsRollback => "prevents a rollback",
             Severity::Compatible => "compatible",
         };
@@ -38,7 +48,7 @@ impl fmt::Display for Change {
 }
 
 /// Returns the changes, the most serious first.
-pub(super) fn between(recorded: &Snapshot, program: &Program) -> BTreeSet<Change> {
+pub(super) fn between(recorded: &Shapes, program: &Program) -> BTreeSet<Change> {
     let current = &program.snapshot;
     let mut changes = BTreeSet::new();
     for (old_name, old) in &recorded.tasks {
@@ -60,8 +70,8 @@ pub(super) fn between(recorded: &Snapshot, program: &Program) -> BTreeSet<Change
 }
 
 struct TaskComparison<'a> {
-    recorded: &'a Snapshot,
-    current: &'a Snapshot,
+    recorded: &'a Shapes,
+    current: &'a Shapes,
     name: &'a str,
     old: &'a TaskShape,
     new: &'a TaskShape,
@@ -90,14 +100,14 @@ impl TaskComparison<'_> {
             }
         }
         // A rollback matters only once the change can be deployed.
-        if self.changes.iter().all(|change| change.severity != Severity::Breaking) {
+        if self.changes.iter().all(|change| !change.severity.needs_acceptance()) {
             for (path, difference) in differences((self.current, self.new), (self.recorded, self.old)) {
                 if let Some((severity, text)) = for_rollback(&path, &difference) {
                     self.add(severity, format!("the previous version {text}"));
                 }
             }
         } else {
-            self.changes.retain(|change| change.severity == Severity::Breaking);
+            self.changes.retain(|change| change.severity.needs_acceptance());
         }
         if self.changes.is_empty() && self.old != self.new {
             self.add(Severity::Compatible, "its definition has changed");
@@ -166,8 +176,8 @@ impl TaskComparison<'_> {
         }
 
         let remedy = if has_all_arguments {
-            "it consists of all arguments, so they must be written as before; only a new `Option` keeps it, which inside a struct \
-             also needs `skip_serializing_if`"
+            "it consists of all arguments, so they must be written as before; only a new `Option` keeps it, \
+             which inside a struct also needs `skip_serializing_if`"
         } else {
             "restore the `Display` of its arguments"
         };
@@ -203,7 +213,7 @@ impl TaskComparison<'_> {
     }
 }
 
-type Version<'a> = (&'a Snapshot, &'a TaskShape);
+type Version<'a> = (&'a Shapes, &'a TaskShape);
 
 fn differences<'a>((writer, written): Version<'a>, (reader, read): Version<'a>) -> Vec<(String, Difference<'a>)> {
     let mut comparison = Comparison::new(writer, reader);
@@ -228,26 +238,21 @@ fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Severity, Str
         Difference::ExtraField { is_denied: false } => {
             return Some((Severity::Compatible, format!("`{path}` was removed; its stored values are ignored")));
         }
-
-        Difference::OtherType { written, read } => {
-            format!(
-                "is stored as `{written}`, which the new `{read}` cannot always decode; keep the type, or add a task with a new name"
-            )
-        }
         Difference::Incomparable { written, read } => {
-            format!(
-                "has changed from `{written}` to `{read}`, which cannot be compared; check that it decodes the stored values"
-            )
+            let remedy = "check that each version decodes the values of the other";
+            return Some((Severity::Unknown, format!("`{path}` has changed from `{written}` to `{read}`; {remedy}")));
         }
+
+        Difference::OtherType { written, read } => format!(
+            "is stored as `{written}`, which the new `{read}` cannot always decode; keep the type, or add a task with \
+             a new name"
+        ),
         Difference::UnknownVariant(name) => {
             format!(
                 "may be stored as the variant `{name}`; keep it, or add `#[serde(alias = {name:?})]` if it was renamed"
             )
         }
         Difference::OtherVariantContent => "is stored in another form; add a new variant instead".into(),
-        Difference::MissingField(Field { if_missing: IfMissing::Unchecked, .. }) => {
-            "is missing in stored values; make it an `Option`, or check that it has `#[serde(default)]`".into()
-        }
         Difference::MissingField(_) => {
             format!("is missing in stored values; make it an `Option`, or add `#[{attribute}(default)]`")
         }
@@ -259,8 +264,8 @@ fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Severity, Str
             format!("is stored beside `{read}`, so it cannot be an alias of that; remove the alias")
         }
         Difference::ReplacedField { written, read, is_silent: true } => format!(
-            "would lose its stored values; to rename it, first deploy it with `#[{attribute}(alias = {read:?})]`, and then as `{read}` \
-             with the alias {written:?}"
+            "would lose its stored values; to rename it, first deploy it with `#[{attribute}(alias = {read:?})]`, \
+             and then as `{read}` with the alias {written:?}"
         ),
         Difference::ReplacedField { written, read, .. } => {
             format!(
@@ -296,7 +301,7 @@ fn for_rollback(path: &str, difference: &Difference<'_>) -> Option<(Severity, St
         | Difference::OtherTag
         | Difference::MergedField(_)
         | Difference::ExtraField { is_denied: true } => format!("rejects `{path}`"),
-        Difference::MissingField(Field { if_missing: IfMissing::Error | IfMissing::Unchecked, .. }) => {
+        Difference::MissingField(Field { if_missing: IfMissing::Error, .. }) => {
             format!("needs `{path}`")
         }
         Difference::MissingField(_)

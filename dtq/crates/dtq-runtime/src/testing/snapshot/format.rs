@@ -6,14 +6,14 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Snapshot {
+pub(super) struct Shapes {
     pub(super) tasks: BTreeMap<String, TaskShape>,
     /// The structs and enums that the tasks use. Their names are not stored with a task, so they may change.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) types: BTreeMap<String, Container>,
 }
 
-impl Snapshot {
+impl Shapes {
     /// Finds a task by its name or an alias.
     pub(super) fn task(&self, name: &str) -> Option<(&String, &TaskShape)> {
         self.tasks.iter().find(|(own, task)| *own == name || task.aliases.iter().any(|alias| alias == name))
@@ -82,11 +82,19 @@ pub(super) enum Container {
         deny_unknown_fields: bool,
     },
     Enum {
-        /// The field with the name of the variant, if the enum is internally tagged.
+        /// The field with the name of the variant, if the enum has a `tag`.
         #[serde(default, skip_serializing_if = "is_default")]
         tag: Option<String>,
         variants: Variants,
     },
+}
+
+impl Container {
+    /// Returns the names and aliases of a struct's fields.
+    pub(super) fn field_names(&self) -> Vec<String> {
+        let Self::Struct { fields, .. } = self else { return Vec::new() };
+        fields.iter().flat_map(|(name, field)| field.aliases.iter().chain([name])).cloned().collect()
+    }
 }
 
 /// The content of each variant. `Deserialize` does not tell a name from an alias, so the key has them all, joined by
@@ -116,8 +124,6 @@ pub(super) struct Field {
 pub(super) enum IfMissing {
     Error,
     Default,
-    /// No valid value was found for an earlier field, so the decoder never got to this one.
-    Unchecked,
 }
 
 impl IfMissing {
@@ -166,7 +172,7 @@ impl From<WrittenField> for Field {
 pub(super) enum Type {
     /// See [`is_scalar`].
     Scalar(String),
-    /// A type with this name that accepts only some values of a scalar or a list, such as a UUID.
+    /// A type that accepts only some values of a scalar or a list, such as a UUID. The text is `name@fingerprint`.
     Validated(String, Box<Type>),
     Option(Box<Type>),
     Vec(Box<Type>),
@@ -175,14 +181,17 @@ pub(super) enum Type {
     Secret(Box<Type>),
     /// The failure of the task with this name.
     FailedTask(String),
-    /// A key of [`Snapshot::types`].
+    /// A key of [`Shapes::types`].
     Container(String),
-    /// A type with this name whose shape is unknown.
-    Unchecked(String),
+    /// A type whose shape is unknown, with the same text.
+    Opaque(String),
 }
 
+/// The scalar that stands for `serde_json::Value`.
+pub(super) const JSON: &str = "Json";
+
 pub(super) fn is_scalar(name: &str) -> bool {
-    integer_range(name).is_some() || ["f32", "f64", "bool", "char", "String", "()"].contains(&name)
+    integer_range(name).is_some() || ["f32", "f64", "bool", "char", "String", "()", JSON].contains(&name)
 }
 
 /// Returns the least and the greatest value of an integer type.
@@ -211,7 +220,7 @@ impl fmt::Display for Type {
             Self::Map(key, value) => write!(f, "Map<{key}, {value}>"),
             Self::Secret(content) => write!(f, "Secret<{content}>"),
             Self::FailedTask(task) => write!(f, "FailedTask<{task}>"),
-            Self::Unchecked(name) => write!(f, "Unchecked<{name}>"),
+            Self::Opaque(name) => write!(f, "Opaque<{name}>"),
         }
     }
 }
@@ -254,7 +263,7 @@ fn parse(text: &str) -> Option<Type> {
         ("Map", &[key, value]) => Type::Map(boxed(key)?, boxed(value)?),
         ("Secret", &[content]) => Type::Secret(boxed(content)?),
         ("FailedTask", &[task]) => Type::FailedTask(task.into()),
-        ("Unchecked", &[name]) => Type::Unchecked(name.into()),
+        ("Opaque", &[name]) => Type::Opaque(name.into()),
         _ => return None,
     })
 }

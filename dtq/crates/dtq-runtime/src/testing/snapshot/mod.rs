@@ -3,24 +3,30 @@
 //! `program.rs` takes a snapshot of the program's tasks, for which `trace.rs` finds the shapes of their types.
 //! `changes.rs` compares it with the recorded one, using `values.rs` for the types. `format.rs` defines the file.
 
+mod buffered;
 mod changes;
 mod format;
+mod position;
 mod program;
+mod samples;
 mod trace;
 mod values;
 
-use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Write};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::path::Path;
-use std::{env, fs};
+use std::{env, fmt, fs};
 
-use changes::Severity;
-use format::Snapshot;
+use format::Shapes;
 use program::Program;
+use serde::Serialize;
+use serde_json::Value;
 
+use super::print;
 use crate::handler::panics;
 use crate::registry::signature::Signature;
 use crate::registry::{Registry, RegistryError, linked};
+use crate::secret::{self, KEY_RING, KeyRing};
 use crate::task::definition::TaskDef;
 
 const VARIABLE: &str = "DTQ_SNAPSHOT";
@@ -38,49 +44,115 @@ const VARIABLE: &str = "DTQ_SNAPSHOT";
 /// | `DTQ_SNAPSHOT` | Effect |
 /// |---|---|
 /// | not set | never writes the file |
-/// | `update` | creates or updates the file, unless a change is breaking |
-/// | `accept:NAME,..` | the same, and accepts the breaking changes of these tasks |
+/// | `update` | creates or updates the file, unless a change is breaking or cannot be judged |
+/// | `accept:NAME,..` | the same, and accepts any change of these tasks |
 ///
-/// The shapes come from `Deserialize`. A type that reveals none, such as an untagged enum or a struct with a flattened
-/// field, is marked as `Unchecked` in the file, and each run names it on standard error.
+/// The shapes come from `Deserialize`. If a type reveals none, the test asks for [examples](Snapshot::examples).
 ///
 /// # Panics
 /// Panics if the tasks differ from the file. The message gives the remedy for each change that would strand stored
-/// tasks or change a key, and says which of the others prevent a rollback. Also panics if the file cannot be read or
-/// written, or if there are no tasks.
+/// tasks or change a key, and says which of the others prevent a rollback. Also panics if a type needs examples, if the
+/// file cannot be read or written, or if there are no tasks.
 #[track_caller]
 pub fn assert_snapshot(path: impl AsRef<Path>) {
-    assert_snapshot_of(path, |_| true);
+    Snapshot::new().assert(path);
 }
 
-/// Like [`assert_snapshot`], for the tasks that meet a condition. Use it to leave out tasks that only your tests
-/// define.
+/// [`assert_snapshot`] with options.
 ///
 /// ```no_run
-/// dtq::testing::assert_snapshot_of("tasks.snapshot.json", |task| !task.name.starts_with("test_"));
-/// ```
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// #[serde(untagged)]
+/// enum Recipient {
+///     User(u64),
+///     Address { email: String },
+/// }
 ///
-/// # Panics
-/// See [`assert_snapshot`].
-#[track_caller]
+/// dtq::testing::Snapshot::new()
+///     .only(|task| !task.name.starts_with("test_"))
+///     .examples("Recipient", [Recipient::User(7), Recipient::Address { email: "a@example.org".into() }])
+///     .assert("tasks.snapshot.json");
+/// ```
+#[derive(Default)]
+#[must_use = "call `assert` with the path of the file"]
+pub struct Snapshot {
+    conditions: Vec<Condition>,
+    examples: Vec<(String, Value)>,
+}
+
+type Condition = Box<dyn Fn(&TaskDef) -> bool>;
+
 #[allow(clippy::panic, reason = "a test fails by panicking")]
-pub fn assert_snapshot_of(path: impl AsRef<Path>, is_included: impl Fn(&TaskDef) -> bool) {
-    if let Err(message) = check(path.as_ref(), &is_included) {
-        panic!("{}: {message}", path.as_ref().display());
+impl Snapshot {
+    /// Includes all linked tasks and declarations.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Keeps the tasks that meet a condition. Use it to leave out tasks that only your tests define.
+    pub fn only(mut self, condition: impl Fn(&TaskDef) -> bool + 'static) -> Self {
+        self.conditions.push(Box::new(condition));
+        self
+    }
+
+    /// Gives values of a type that does not reveal its shape, such as an untagged enum or a struct with a flattened
+    /// field. `name` is the one that the failing test asks for.
+    ///
+    /// Give each variant, set every optional field, and leave no list empty. The values must be the same in each run.
+    ///
+    /// # Panics
+    /// Panics if JSON cannot represent a value.
+    #[track_caller]
+    pub fn examples(mut self, name: &str, values: impl IntoIterator<Item = impl Serialize>) -> Self {
+        for value in values {
+            match KEY_RING.sync_scope(KeyRing::empty(), || plain_json(&value)) {
+                Ok(json) => self.examples.push((name.to_owned(), json)),
+                Err(error) => panic!("an example of `{name}` cannot be encoded: {error}"),
+            }
+        }
+        self
+    }
+
+    /// Compares the tasks with a file.
+    ///
+    /// # Panics
+    /// See [`assert_snapshot`].
+    #[track_caller]
+    pub fn assert(self, path: impl AsRef<Path>) {
+        if let Err(message) = check(path.as_ref(), &self) {
+            panic!("{}: {message}", path.as_ref().display());
+        }
     }
 }
 
-fn check(path: &Path, is_included: &dyn Fn(&TaskDef) -> bool) -> Result<(), String> {
+impl fmt::Debug for Snapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Snapshot").finish_non_exhaustive()
+    }
+}
+
+/// Encodes a value with its secrets as plain values.
+fn plain_json(value: &impl Serialize) -> Result<Value, Box<dyn std::error::Error>> {
+    Ok(serde_json::from_slice(&secret::reveal(&serde_json::to_vec(value)?)?)?)
+}
+
+fn check(path: &Path, Snapshot { conditions, examples }: &Snapshot) -> Result<(), String> {
     let accepted = accepted_tasks()?;
-    let signatures = signatures(is_included).map_err(|error| error.to_string())?;
+    let is_included = |task: &TaskDef| conditions.iter().all(|condition| condition(task));
+    let signatures = signatures(&is_included).map_err(|error| error.to_string())?;
+    let recorded = read(path)?;
     // A type may panic on the values that the trace tries.
     panics::install_hook();
-    let program = panics::silently(|| Program::of(&signatures));
-    if !program.unchecked.is_empty() {
-        print(path, &format!("not checked: {}", Vec::from_iter(program.unchecked.clone()).join(", ")));
+    let program = panics::silently(|| Program::of(&signatures, examples, recorded.as_ref()));
+    if !program.gaps.is_empty() {
+        return Err(format!(
+            "the test cannot judge changes to these types:\n  {}\nAdd these calls to `Snapshot::new().assert(path)`. \
+             Give a valid value of each variant, with every optional field set and no empty list.",
+            Vec::from_iter(program.gaps).join("\n  ")
+        ));
     }
 
-    let Some(recorded) = read(path)? else {
+    let Some(recorded) = recorded else {
         return match accepted {
             Some(_) => write(path, &program.snapshot, "created"),
             None => {
@@ -94,23 +166,20 @@ fn check(path: &Path, is_included: &dyn Fn(&TaskDef) -> bool) -> Result<(), Stri
 
     let changes = changes::between(&recorded, &program);
     let list: String = changes.iter().flat_map(|change| ["\n  ".to_owned(), change.to_string()]).collect();
-    let mut broken: Vec<_> = changes
-        .iter()
-        .filter(|change| change.severity == Severity::Breaking)
-        .map(|change| change.task.clone())
-        .collect();
-    broken.dedup();
+    let serious = changes.iter().filter(|change| change.severity.needs_acceptance());
+    let broken: BTreeSet<_> = serious.map(|change| change.task.clone()).collect();
     match accepted {
         Some(accepted) if broken.iter().all(|task| accepted.contains(task)) => {
             write(path, &program.snapshot, &format!("updated{list}"))
         }
         None if broken.is_empty() => Err(format!(
-            "the snapshot is out of date{list}\nThe stored tasks can still run. Run `{VARIABLE}=update cargo test`, and commit the file."
+            "the snapshot is out of date{list}\nThe stored tasks can still run. Run `{VARIABLE}=update cargo \
+             test`, and commit the file."
         )),
         _ => Err(format!(
             "the tasks are not compatible with the snapshot{list}\nIf nothing that is stored is affected, run \
              `{VARIABLE}=accept:{} cargo test`, and `tasks --check` before you deploy.",
-            broken.join(",")
+            Vec::from_iter(broken).join(",")
         )),
     }
 }
@@ -138,7 +207,7 @@ fn signatures(is_included: &dyn Fn(&TaskDef) -> bool) -> Result<Vec<Signature>, 
     Ok(by_name.into_values().collect())
 }
 
-fn read(path: &Path) -> Result<Option<Snapshot>, String> {
+fn read(path: &Path) -> Result<Option<Shapes>, String> {
     match fs::read(path) {
         Ok(json) => serde_json::from_slice(&json)
             .map(Some)
@@ -148,17 +217,12 @@ fn read(path: &Path) -> Result<Option<Snapshot>, String> {
     }
 }
 
-fn write(path: &Path, snapshot: &Snapshot, summary: &str) -> Result<(), String> {
+fn write(path: &Path, snapshot: &Shapes, summary: &str) -> Result<(), String> {
     let write = || {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         fs::write(path, serde_json::to_string_pretty(snapshot)? + "\n")
     };
     write().map_err(|error| format!("the snapshot cannot be written: {error}"))?;
-    print(path, summary);
+    print(path.display(), summary);
     Ok(())
-}
-
-/// Unlike the output of `eprintln!`, this is shown for a test that passes.
-fn print(path: &Path, text: &str) {
-    let _ = writeln!(io::stderr(), "{}: {text}", path.display());
 }

@@ -4,22 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use super::format::{Field, Fields, IfMissing, Key, KeyKind, Snapshot, TaskShape, Type};
-use super::trace::{FieldSamples, Position, Tracer};
+use super::format::{Container, Field, Fields, IfMissing, Key, KeyKind, Shapes, TaskShape, Type};
+use super::position::Position;
+use super::samples::FieldSamples;
+use super::trace::Tracer;
 use crate::registry::definition::to_strings;
 use crate::registry::signature::Signature;
 use crate::task::keys::{ALL_ARGUMENTS, names_in};
 
 pub(super) struct Program {
-    pub(super) snapshot: Snapshot,
-    /// What the snapshot lacks, in words.
-    pub(super) unchecked: BTreeSet<String>,
+    pub(super) snapshot: Shapes,
+    /// What the snapshot lacks, each with its remedy.
+    pub(super) gaps: BTreeSet<String>,
     pub(super) sample_calls: BTreeMap<String, SampleCall>,
 }
 
 impl Program {
-    pub(super) fn of(signatures: &[Signature]) -> Self {
-        let ((tasks, sample_calls), tracer) = Tracer::run(|tracer| {
+    pub(super) fn of(signatures: &[Signature], examples: &[(String, Value)], recorded: Option<&Shapes>) -> Self {
+        let recorded_types = recorded.iter().flat_map(|recorded| recorded.types.values());
+        let field_names = recorded_types.flat_map(Container::field_names).collect();
+        let ((tasks, sample_calls), tracer) = Tracer::run(examples, field_names, |tracer| {
             let mut tasks = BTreeMap::new();
             let mut calls = BTreeMap::new();
             for signature in signatures {
@@ -29,7 +33,7 @@ impl Program {
             }
             (tasks, calls)
         });
-        Self { snapshot: Snapshot { tasks, types: tracer.containers }, unchecked: tracer.unchecked, sample_calls }
+        Self { snapshot: Shapes { tasks, types: tracer.containers }, gaps: tracer.gaps, sample_calls }
     }
 }
 
@@ -55,9 +59,9 @@ impl SampleCall {
     }
 }
 
-fn trace_task(signature: Signature, tracer: &mut Tracer) -> (TaskShape, SampleCall) {
+fn trace_task(signature: Signature, tracer: &mut Tracer<'_>) -> (TaskShape, SampleCall) {
     let def = signature.def;
-    let mut types = def.stored_types.iter().map(|root| tracer.trace(&Position::of(*root)));
+    let mut types = def.stored_types.iter().map(|root| tracer.trace(&Position::of(*root), def.name));
     let mut call = SampleCall { signature, samples: FieldSamples::default() };
     let mut arguments = Fields::new();
     for (&(names, _, has_default), (r#type, samples)) in def.argument_types.iter().zip(&mut types) {
@@ -68,8 +72,8 @@ fn trace_task(signature: Signature, tracer: &mut Tracer) -> (TaskShape, SampleCa
     }
     // The result type follows those of the arguments. Only the macro records these types.
     let result = types.next().map(|(result, _)| result).unwrap_or_else(|| {
-        tracer.unchecked.insert(format!("the types of `{}`, which implements `Task` by hand", def.name));
-        Type::Unchecked("unknown".into())
+        tracer.gaps.insert(format!("`{}` implements `Task` by hand: leave it out with `.only(..)`", def.name));
+        Type::Opaque("unknown".into())
     });
 
     let task = TaskShape {
@@ -77,14 +81,14 @@ fn trace_task(signature: Signature, tracer: &mut Tracer) -> (TaskShape, SampleCa
         queue: def.queue.to_owned(),
         workflow: def.workflow,
         ordered: def.ordered.is_some(),
-        keys: keys_of(&call, &mut tracer.unchecked),
+        keys: keys_of(&call, &mut tracer.gaps),
         arguments,
         result,
     };
     (task, call)
 }
 
-fn keys_of(call: &SampleCall, unchecked: &mut BTreeSet<String>) -> BTreeMap<KeyKind, Key> {
+fn keys_of(call: &SampleCall, gaps: &mut BTreeSet<String>) -> BTreeMap<KeyKind, Key> {
     let def = &call.signature.def;
     let unique = if def.unique_mode.merges_calls() { KeyKind::UniqueMerging } else { KeyKind::UniqueSkipping };
     let mut keys = BTreeMap::new();
@@ -101,8 +105,11 @@ fn keys_of(call: &SampleCall, unchecked: &mut BTreeSet<String>) -> BTreeMap<KeyK
                 examples.insert(text, key);
             }
         }
-        if examples.is_empty() {
-            unchecked.insert(format!("how `{}` formats the values in its {kind}", def.name));
+        if examples.is_empty() && gaps.is_empty() {
+            gaps.insert(format!(
+                "`{}` builds no {kind} from sample arguments: leave it out with `.only(..)`",
+                def.name
+            ));
         }
         keys.insert(kind, Key { template: template.to_owned(), examples });
     }

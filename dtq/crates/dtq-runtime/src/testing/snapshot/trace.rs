@@ -1,251 +1,208 @@
-//! Finds the shape of a type with many [probes](crate::hooks::probe).
-//!
-//! It also builds *samples*, values that the type accepts. A decoder reaches the second item of a tuple only after a
-//! sample of the first, and a field has a default if the samples of the others are enough. Further samples vary one
-//! part at a time, and serve as the examples of keys.
+//! Finds the shape of a type, and [samples](super::samples) of it, with many [probes](crate::hooks::probe).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::format::{Container, Field, Fields, IfMissing, OR, Type, Variants, integer_range, is_scalar};
-use crate::hooks::probe::{Answer, Kind, Question, Segment, StoredType};
-
-/// Texts for types that validate a string.
-const TEXTS: &[&str] = &[
-    " Ab ",
-    "a",
-    "1",
-    "01890a5d-ac96-774b-bcce-b302099a8057",
-    "01ARZ3NDEKTSV4RRFFQ69G5FAV",
-    "2001-02-03T04:05:06Z",
-    "2001-02-03T04:05:06",
-    "2001-02-03",
-    "04:05:06",
-    "a@example.org",
-    "https://example.org/",
-    "192.0.2.1",
-    "192.0.2.1:80",
-    "::1",
-    "1.2.3",
-    "1s",
-    "AAAA",
-    "default:5-1796025140123-7",
-];
-
-const MAX_SAMPLES: usize = 32;
-
-/// Not the name of a field or a variant.
-const UNKNOWN_NAME: &str = "?";
-
-/// The most levels without a struct or an enum. Only a recursive newtype or tuple struct has more.
-const MAX_ANONYMOUS_DEPTH: usize = 8;
-
-/// A position within the type of an argument or a result.
-#[derive(Clone)]
-pub(super) struct Position {
-    root: StoredType,
-    path: Vec<Segment>,
-    anonymous_depth: usize,
-}
-
-impl Position {
-    pub(super) fn of(root: StoredType) -> Self {
-        Self { root, path: Vec::new(), anonymous_depth: 0 }
-    }
-
-    fn inside(&self, segment: Segment) -> Self {
-        let is_named = matches!(segment, Segment::Field(_) | Segment::Variant(_));
-        let anonymous_depth = if is_named { 0 } else { self.anonymous_depth + 1 };
-        Self { root: self.root, path: [&self.path[..], &[segment]].concat(), anonymous_depth }
-    }
-
-    fn examine(&self) -> Answer {
-        self.root.ask(&self.path, Question::Kind)
-    }
-
-    /// Returns why the type at this position rejects some JSON, or `None` if it accepts it.
-    fn error_for(&self, json: impl ToString) -> Option<String> {
-        let mut path = &self.path[..];
-        let mut json = json.to_string();
-        // A variant and an option's content have no decoder of their own, so the enclosing type is asked.
-        while let [outer @ .., last @ (Segment::Content | Segment::Variant(_))] = path {
-            if let Segment::Variant(name) = last {
-                json = format!("{{{}:{json}}}", json!(name));
-            }
-            path = outer;
-        }
-        match self.root.ask(path, Question::Accepts(&json)).acceptance {
-            Some(acceptance) => acceptance.err().map(|error| error.to_string()),
-            // The probe did not reach this position, or the type panicked.
-            None => Some(String::new()),
-        }
-    }
-
-    /// Returns the names in the error for some JSON, if that error begins with `start`. Serde puts them in backticks.
-    fn names_in_error(&self, json: impl ToString, start: &str) -> Vec<String> {
-        let error = self.error_for(json).filter(|error| error.starts_with(start)).unwrap_or_default();
-        error.split('`').skip(1).step_by(2).map(str::to_owned).collect()
-    }
-
-    fn accepted(&self, candidates: impl IntoIterator<Item = Value>) -> Vec<Value> {
-        candidates.into_iter().filter(|candidate| self.error_for(candidate).is_none()).take(MAX_SAMPLES).collect()
-    }
-
-    /// Returns at most one sample, for a type whose parts are unknown.
-    fn guess(&self) -> Vec<Value> {
-        Vec::from_iter(common_values().find(|candidate| self.error_for(candidate).is_none()))
-    }
-
-    /// Groups the names that select the same field or variant.
-    fn members(&self, names: &[&'static str], segment: fn(&'static str) -> Segment) -> Vec<Vec<&'static str>> {
-        let ids: Vec<_> = names.iter().map(|name| (*name, self.inside(segment(name)).examine().member_id)).collect();
-        let groups = ids.chunk_by(|(_, one), (_, other)| one.is_some() && one == other);
-        groups.map(|group| group.iter().map(|(name, _)| *name).collect()).collect()
-    }
-}
+use super::buffered;
+use super::format::{Container, Field, Fields, IfMissing, JSON, OR, Type, Variants, integer_range, is_scalar};
+use super::position::Position;
+use super::samples::{FieldSamples, UNKNOWN_NAME, accepted, accepts_any_json, common_values, fingerprint};
+use crate::hooks::probe::{Answer, Kind, Segment};
 
 /// A shape, and the samples that were found.
 pub(super) type Traced<T> = (T, Vec<Value>);
 
-/// The samples of each field of a struct, or of each argument of a task.
-#[derive(Clone, Default)]
-pub(super) struct FieldSamples(pub(super) BTreeMap<String, Vec<Value>>);
-
-impl FieldSamples {
-    pub(super) fn first(&self) -> Map<String, Value> {
-        self.0.iter().filter_map(|(name, samples)| Some((name.clone(), samples.first()?.clone()))).collect()
-    }
-
-    /// Returns the first samples, and then a copy for each further sample of a field.
-    pub(super) fn variations(&self) -> impl Iterator<Item = Map<String, Value>> {
-        let further = self
-            .0
-            .iter()
-            .flat_map(|(name, samples)| samples.iter().skip(1).map(|sample| (name.clone(), sample.clone())));
-        let copies = further.map(|field| self.first().into_iter().chain([field]).collect());
-        std::iter::once(self.first()).chain(copies).take(MAX_SAMPLES)
-    }
-}
-
 /// Traces the types of a program.
 #[derive(Default)]
-pub(super) struct Tracer {
+pub(super) struct Tracer<'a> {
+    /// The values that the test has given, each with the name of its type.
+    examples: &'a [(String, Value)],
     pub(super) containers: BTreeMap<String, Container>,
-    /// What could not be traced, in words.
-    pub(super) unchecked: BTreeSet<String>,
+    /// What could not be traced, each with its remedy.
+    pub(super) gaps: BTreeSet<String>,
+    /// The names and aliases of all fields, in the recorded snapshot and in earlier passes.
+    pub(super) field_names: BTreeSet<String>,
     /// The name of each container whose trace has begun, by its identity in Rust.
     names: HashMap<String, String>,
     /// The samples of containers, by the same identity.
     samples: HashMap<String, Vec<Value>>,
 }
 
-impl Tracer {
-    /// Calls `trace` until it finds no new sample. A recursive type needs its own sample from an earlier pass.
-    pub(super) fn run<T>(trace: impl Fn(&mut Self) -> T) -> (T, Self) {
+impl<'a> Tracer<'a> {
+    /// Calls `trace` until it finds no new sample or name. A recursive type needs its own sample from an earlier pass.
+    pub(super) fn run<T>(
+        examples: &'a [(String, Value)],
+        mut field_names: BTreeSet<String>,
+        trace: impl Fn(&mut Self) -> T,
+    ) -> (T, Self) {
         let mut samples = HashMap::new();
         loop {
-            let known = samples.len();
-            let mut tracer = Self { samples, ..Self::default() };
+            let mut tracer = Self { examples, field_names, samples, ..Self::default() };
+            let known = tracer.finds();
             let result = trace(&mut tracer);
-            if tracer.samples.len() == known {
+            tracer.field_names.extend(tracer.containers.values().flat_map(Container::field_names));
+            if tracer.finds() == known {
                 return (result, tracer);
             }
-            samples = tracer.samples;
+            Self { samples, field_names, .. } = tracer;
         }
     }
 
-    pub(super) fn trace(&mut self, at: &Position) -> Traced<Type> {
-        let Answer { kind, rust_type, built_type, .. } = at.examine();
-        let rust_type = rust_type.unwrap_or("unknown");
-        if at.anonymous_depth > MAX_ANONYMOUS_DEPTH {
-            return self.give_up(at, rust_type);
-        }
-        let traced = match kind.unwrap_or(Kind::Any) {
-            Kind::Scalar(name) => {
-                // A newtype around a UUID has the rules of the UUID. A conversion from a string has its own.
-                let validator = if is_scalar(&short_name(built_type)) { rust_type } else { built_type };
-                Some(scalar(at, name, validator))
-            }
+    /// Returns the number of samples and names.
+    fn finds(&self) -> usize {
+        self.samples.values().flatten().count() + self.field_names.len()
+    }
+
+    /// Traces a type. `label` says where it is, and serves as its name if it reveals none.
+    pub(super) fn trace(&mut self, at: &Position, label: &str) -> Traced<Type> {
+        let (kind, name, built_type) = if at.is_buffered() {
+            let (kind, name) = buffered::examine(at);
+            (kind, name, "")
+        } else {
+            let Answer { kind, rust_type, built_type, .. } = at.probe();
+            // Serde wraps a field with `deserialize_with` in a private type.
+            (kind.unwrap_or(Kind::Any), rust_type.map(short_name).filter(|name| !name.starts_with("__")), built_type)
+        };
+        let name = name.unwrap_or_else(|| without_syntax(label));
+        let traced = match kind {
+            // These have no samples, and need none.
+            Kind::FailedTask(task) => return (Type::FailedTask(task.into()), Vec::new()),
+            Kind::WriteOnly => return (Type::Opaque(name), Vec::new()),
+
+            _ if at.is_too_deep() => None,
+            Kind::Scalar(scalar) => Some(self.scalar(at, scalar, &name, built_type)),
             Kind::Option => {
-                let (content, samples) = self.trace(&at.inside(Segment::Content));
+                let (content, samples) = self.trace(&at.inside(Segment::Content), label);
                 Some((Type::Option(content.into()), [samples, vec![Value::Null]].concat()))
             }
-            Kind::Sequence => Some(self.sequence(at, rust_type)),
-            Kind::Secret(root) => {
-                let (content, samples) =
-                    self.trace(&Position { root, path: Vec::new(), ..at.inside(Segment::Content) });
+            Kind::Secret(content) => {
+                let (content, samples) = self.trace(&at.inside_secret(content), label);
                 Some((Type::Secret(content.into()), samples))
             }
-            Kind::FailedTask(task) => Some((Type::FailedTask(task.into()), Vec::new())),
-            Kind::Tuple(length) => Some(self.tuple(at, length, rust_type)),
-            Kind::Map => self.map(at),
-            Kind::Struct(name, fields) => {
-                // For a struct variant, `rust_type` is the name of the variant.
-                let name =
-                    if name.is_empty() { format!("{}::{rust_type}", short_name(built_type)) } else { name.into() };
+            Kind::Sequence => Some(self.sequence(at, &name)),
+            Kind::Tuple(length) => Some(self.tuple(at, length, label)),
+            Kind::Map => self.map(at, &name),
+            Kind::Struct(..) if at.is_buffered() => self.buffered_struct(at, &name),
+            Kind::Struct(..) if buffered::is_adjacently_tagged(at) => self.tagged_enum(at, &name),
+            Kind::Struct(own_name, fields) => {
+                // A struct variant has no name of its own.
+                let name = if own_name.is_empty() { label } else { own_name };
                 let identity = format!("{built_type} {name} {fields:?}");
-                Some(self.container(&name, identity, |tracer| tracer.structure(at, &name, fields)))
+                Some(self.container(at, name, identity, |tracer| tracer.structure(at, name, fields)))
             }
-            Kind::Enum(name, variants) => Some(
-                self.container(name, format!("{built_type} {variants:?}"), |tracer| tracer.enumeration(at, variants)),
-            ),
-            Kind::Any | Kind::UnitVariant => self.internally_tagged_enum(at, rust_type),
+            Kind::Enum(name, variants) => {
+                let identity = format!("{built_type} {variants:?}");
+                let trace = |tracer: &mut Self| tracer.enumeration(at, name, variants);
+                Some(if at.is_buffered() {
+                    self.buffered_container(at, name, identity, trace)
+                } else {
+                    self.container(at, name, identity, trace)
+                })
+            }
+            Kind::Any if name.ends_with("Value") && accepts_any_json(at) => {
+                Some((Type::Scalar(JSON.into()), self.guess(at)))
+            }
+            Kind::Any | Kind::UnitVariant => self.tagged_enum(at, &name),
         };
-        traced.unwrap_or_else(|| self.give_up(at, rust_type))
-    }
-
-    fn give_up(&mut self, at: &Position, rust_type: &str) -> Traced<Type> {
-        let name = short_name(rust_type);
-        self.unchecked.insert(match at.path.last() {
-            Some(Segment::Field(field)) => format!("the type `{name}` of the field `{field}`"),
-            _ => format!("the type `{name}`"),
-        });
-        (Type::Unchecked(name), at.guess())
-    }
-
-    fn sequence(&mut self, at: &Position, rust_type: &str) -> Traced<Type> {
-        let (item, items) = self.trace(&at.inside(Segment::ItemAfter(Vec::new())));
-        let mut r#type = Type::Vec(item.into());
-        if at.error_for("[]").is_some() {
-            r#type = Type::Validated(short_name(rust_type), r#type.into());
+        let (r#type, samples) = traced.unwrap_or_else(|| self.opaque(at, &name));
+        let samples = if samples.is_empty() { self.guess(at) } else { samples };
+        // A container usually lacks a sample only because one of its parts does.
+        if samples.is_empty() && (self.gaps.is_empty() || matches!(kind, Kind::Scalar(_))) {
+            self.gaps.insert(format!("`{name}` rejects all values that were tried: add `.examples({name:?}, [..])`"));
         }
-        // A repeated item tells a list from a set.
-        (r#type, at.accepted([json!([])].into_iter().chain(items.iter().map(|item| json!([item, item])))))
+        (r#type, samples)
     }
 
-    fn tuple(&mut self, at: &Position, length: usize, rust_type: &str) -> Traced<Type> {
+    /// Returns at most one sample, for a type whose parts are unknown.
+    fn guess(&self, at: &Position) -> Vec<Value> {
+        let examples = self.examples.iter().flat_map(|(_, example)| parts(example)).cloned();
+        Vec::from_iter(common_values().chain(examples).find(|candidate| at.accepts(candidate)))
+    }
+
+    /// Returns the examples with this name that the type accepts. For a tagged variant, it removes the tag.
+    pub(super) fn examples_of(&self, at: &Position, name: &str) -> Vec<Value> {
+        let without_tag = |mut example: Value| {
+            for (tag, variant) in at.earlier_entries().into_iter().flatten() {
+                if example.as_object_mut()?.remove(tag).is_some_and(|own| own != *variant) {
+                    return None;
+                }
+            }
+            Some(example)
+        };
+        let named = self.examples.iter().filter(|(own, _)| own == name).map(|(_, example)| example.clone());
+        named.filter_map(without_tag).filter(|example| at.accepts(example)).collect()
+    }
+
+    /// Describes a type by its examples alone.
+    pub(super) fn opaque(&mut self, at: &Position, name: &str) -> Traced<Type> {
+        let examples = self.examples_of(at, name);
+        if examples.is_empty() {
+            let variant = at.earlier_entries().map(|tag| format!(" with {}", json!(tag))).unwrap_or_default();
+            self.gaps.insert(format!("`{name}`{variant} does not reveal its shape: add `.examples({name:?}, [..])`"));
+        }
+        (Type::Opaque(format!("{name}@{}", fingerprint(at, &examples))), examples)
+    }
+
+    /// A type counts as validated if it rejects an extreme value of its scalar.
+    fn scalar(&self, at: &Position, scalar: &str, name: &str, built_type: &str) -> Traced<Type> {
+        // Zero reveals the signed `NonZero` types. The long text reveals limits on the length and on the characters.
+        let extremes = match (integer_range(scalar), scalar) {
+            (Some((least, greatest)), _) => vec![least.to_string(), "0".into(), greatest.to_string()],
+            (_, "f32" | "f64") => vec!["-1e38".into(), "1e38".into()],
+            (_, "String") => vec![json!("").to_string(), json!(" Any text? é".repeat(200)).to_string()],
+            _ => Vec::new(),
+        };
+        let samples = self.guess(at);
+        let mut r#type = Type::Scalar(scalar.into());
+        if !extremes.iter().all(|json| at.accepts(json)) {
+            // A newtype around a UUID has the rules of the UUID. A conversion from a string has its own.
+            let built_type = short_name(built_type);
+            r#type = validated(at, if is_scalar(&built_type) { name } else { &built_type }, r#type, &samples);
+        }
+        (r#type, samples)
+    }
+
+    fn sequence(&mut self, at: &Position, name: &str) -> Traced<Type> {
+        let (item, items) = self.trace(&at.inside(Segment::ItemAfter(Vec::new())), name);
+        // A repeated item tells a list from a set.
+        let samples = accepted(at, [json!([])].into_iter().chain(items.iter().map(|item| json!([item, item]))));
+        let r#type = Type::Vec(item.into());
+        (if at.accepts("[]") { r#type } else { validated(at, name, r#type, &[]) }, samples)
+    }
+
+    fn tuple(&mut self, at: &Position, length: usize, label: &str) -> Traced<Type> {
         let mut items = Vec::new();
         let mut samples = Vec::new();
-        for index in 0..length {
-            // The decoder cannot get past an earlier item for which no sample was found.
-            if samples.len() < index {
-                self.unchecked.insert(format!("the later items of `{}`", short_name(rust_type)));
-                items.push(Type::Unchecked("item".into()));
-                continue;
-            }
-            let (item, sample) =
-                self.trace(&at.inside(Segment::ItemAfter(samples.iter().map(Value::to_string).collect())));
+        // The decoder cannot get past an item for which no sample was found.
+        while items.len() < length && samples.len() == items.len() {
+            let earlier = samples.iter().map(Value::to_string).collect();
+            let (item, own_samples) = self.trace(&at.inside(Segment::ItemAfter(earlier)), label);
             items.push(item);
-            samples.extend(sample.into_iter().next());
+            samples.extend(own_samples.into_iter().next());
         }
-        (Type::Tuple(items), at.accepted([samples.into()]))
+        let is_complete = samples.len() == length;
+        (Type::Tuple(items), accepted(at, is_complete.then(|| samples.into())))
     }
 
-    /// Returns `None` for a struct with a flattened field, which also asks for a map.
-    fn map(&mut self, at: &Position) -> Option<Traced<Type>> {
+    fn map(&mut self, at: &Position, name: &str) -> Option<Traced<Type>> {
         let key_position = at.inside(Segment::Key);
-        if let Kind::Any = key_position.examine().kind? {
-            return None;
+        match kind_of(&key_position) {
+            // Such a struct also asks for a map.
+            Kind::Any => return Some(self.flattened_struct(at, name)),
+            // In a buffer, the error of a value can hide that its key was accepted.
+            Kind::Scalar(_) if at.is_buffered() && self.guess(&key_position).is_empty() => return None,
+            _ => {}
         }
-        let (key, samples) = self.trace(&key_position);
-        let (value, _) = self.trace(&at.inside(Segment::ValueOf(samples.first()?.to_string())));
-        Some((Type::Map(key.into(), value.into()), at.accepted([json!({})])))
+        let (key, samples) = self.trace(&key_position, name);
+        let (value, _) = self.trace(&at.inside(Segment::ValueOf(samples.first()?.to_string())), name);
+        Some((Type::Map(key.into(), value.into()), accepted(at, [json!({})])))
     }
 
     /// Traces a struct or an enum when it first occurs. Types with the same name are numbered.
     fn container(
         &mut self,
+        at: &Position,
         name: &str,
         identity: String,
         trace: impl FnOnce(&mut Self) -> Traced<Container>,
@@ -256,117 +213,149 @@ impl Tracer {
 
             let (container, samples) = trace(self);
             self.containers.insert(name, container);
-            if !samples.is_empty() {
-                self.samples.entry(identity.clone()).or_insert(samples);
+            if self.samples_for(at, &identity).is_empty() {
+                self.samples.entry(identity.clone()).or_default().extend(samples);
             }
         }
-        (Type::Container(self.names[&identity].clone()), self.samples.get(&identity).cloned().unwrap_or_default())
+        (Type::Container(self.names[&identity].clone()), self.samples_for(at, &identity))
+    }
+
+    fn samples_for(&self, at: &Position, identity: &str) -> Vec<Value> {
+        accepted(at, self.samples.get(identity).into_iter().flatten().cloned())
+    }
+
+    /// Errors do not tell `Page<A>` from `Page<B>`, so this identity only ends a recursion. The container is traced
+    /// wherever it occurs, and equal results share a name.
+    pub(super) fn buffered_container(
+        &mut self,
+        at: &Position,
+        name: &str,
+        identity: String,
+        trace: impl FnOnce(&mut Self) -> Traced<Container>,
+    ) -> Traced<Type> {
+        let is_recursion = self.names.contains_key(&identity);
+        let (r#type, samples) = self.container(at, name, identity.clone(), trace);
+        if !is_recursion
+            && let Some(own) = self.names.remove(&identity)
+            && let Some(twin) = self.twin_of(&own)
+        {
+            self.containers.remove(&own);
+            return (Type::Container(twin), samples);
+        }
+        (r#type, samples)
+    }
+
+    /// Returns an equal container whose name differs only in its number.
+    fn twin_of(&self, name: &str) -> Option<String> {
+        let is_twin = |other: &&String| {
+            other.split('#').next() == name.split('#').next() && self.containers[*other] == self.containers[name]
+        };
+        self.containers.keys().filter(|other| *other != name).find(is_twin).cloned()
     }
 
     /// Returns the first of `Name`, `Name#2`, `Name#3` and so on that no other type has.
     fn unused_name(&self, name: &str) -> String {
         let mut candidate = name.to_owned();
         let mut number = 1;
-        while is_scalar(&candidate) || self.names.values().any(|other| *other == candidate) {
+        while is_scalar(&candidate)
+            || self.names.values().chain(self.containers.keys()).any(|other| *other == candidate)
+        {
             number += 1;
             candidate = format!("{name}#{number}");
         }
         candidate
     }
 
-    /// Traces the fields of a struct. Then leaves out one field at a time, to find out which of them have defaults.
     fn structure(&mut self, at: &Position, type_name: &str, names: &[&'static str]) -> Traced<Container> {
         let mut members = Vec::new();
-        let mut samples = FieldSamples::default();
-        for names in at.members(names, Segment::Field) {
-            let (r#type, own_samples) = self.trace(&at.inside(Segment::Field(names[0])));
-            let name = written_name(at, &names, own_samples.first(), &samples.first());
+        for names in synonyms(at, names, Segment::Field) {
+            let (r#type, samples) = self.trace(&at.field(names[0]), &format!("{type_name}.{}", names[0]));
+            let name = written_name(at, names[0], &samples);
             let aliases = names.iter().filter(|alias| **alias != name).map(ToString::to_string).collect();
-            samples.0.insert(name.clone(), own_samples);
-            members.push((name, r#type, aliases));
+            members.push(Member { name, aliases, r#type, samples });
         }
-
-        let mut fields = Fields::new();
-        for (name, r#type, aliases) in members {
-            let mut others = samples.first();
-            others.remove(&name);
-            // The decoder reports the first missing field in the order of their declaration.
-            let if_missing = match at.names_in_error(Value::from(others), "missing field").pop() {
-                Some(missing) if missing == name => IfMissing::Error,
-                Some(earlier) if fields.contains_key(&earlier) && !matches!(r#type, Type::Option(_)) => {
-                    self.unchecked.insert(format!("the defaults in `{type_name}`"));
-                    IfMissing::Unchecked
-                }
-                _ => IfMissing::Default,
-            };
-            fields.insert(name, Field { r#type, aliases, if_missing });
-        }
-
-        let deny_unknown_fields = !at.names_in_error(json!({ UNKNOWN_NAME: null }), "unknown field").is_empty();
-        (Container::Struct { fields, deny_unknown_fields }, at.accepted(samples.variations().map(Value::from)))
+        Member::into_struct(members, at)
     }
 
-    fn enumeration(&mut self, at: &Position, names: &[&'static str]) -> Traced<Container> {
+    fn enumeration(&mut self, at: &Position, type_name: &str, names: &[&'static str]) -> Traced<Container> {
         let mut variants = Variants::new();
         let mut samples = Vec::new();
-        for names in at.members(names, Segment::Variant) {
+        for names in synonyms(at, names, Segment::Variant) {
             let variant = at.inside(Segment::Variant(names[0]));
-            if let Some(Kind::UnitVariant) = variant.examine().kind {
+            if let Kind::UnitVariant = kind_of(&variant) {
                 variants.insert(names.join(OR), None);
                 samples.push(json!(names[0]));
             } else {
-                let (content, contents) = self.trace(&variant);
+                let (content, contents) = self.trace(&variant, &format!("{type_name}::{}", names[0]));
                 variants.insert(names.join(OR), Some(content));
                 samples.extend(contents.iter().map(|content| json!({ names[0]: content })));
             }
         }
-        (Container::Enum { tag: None, variants }, at.accepted(samples))
-    }
-
-    /// Such an enum buffers its input, so only its errors reveal the tag and the variants. Their fields stay hidden.
-    fn internally_tagged_enum(&mut self, at: &Position, rust_type: &str) -> Option<Traced<Type>> {
-        let tag = at.names_in_error("{}", "missing field").pop()?;
-        let quoted = at.names_in_error(json!({ &tag: UNKNOWN_NAME }), "unknown variant");
-        let (_unknown, names) = quoted.split_first()?;
-        let name = short_name(rust_type);
-        self.unchecked.insert(format!("the fields of `{name}`"));
-
-        let variants = names.iter().map(|name| (name.clone(), Some(Type::Unchecked("fields".into())))).collect();
-        let sample = at.accepted(names.iter().map(|name| json!({ &tag: name })));
-        Some(self.container(&name, format!("{name} {tag} {names:?}"), |_| {
-            (Container::Enum { tag: Some(tag), variants }, sample)
-        }))
+        (Container::Enum { tag: None, variants }, accepted(at, samples))
     }
 }
 
-/// Tells the name of a field from its aliases. The decoder uses that name when the field is repeated or missing.
-fn written_name(at: &Position, names: &[&str], sample: Option<&Value>, earlier: &Map<String, Value>) -> String {
-    let reported = match sample {
-        Some(sample) => at.names_in_error(format!("{{{0}:{sample},{0}:{sample}}}", json!(names[0])), "duplicate field"),
-        None => at.names_in_error(json!(earlier), "missing field"),
-    };
-    reported.into_iter().find(|name| names.contains(&name.as_str())).unwrap_or_else(|| names[0].to_owned())
+/// A field whose type has been traced.
+pub(super) struct Member {
+    pub(super) name: String,
+    pub(super) aliases: Vec<String>,
+    pub(super) r#type: Type,
+    pub(super) samples: Vec<Value>,
 }
 
-/// A type counts as validated if it rejects an extreme value of its scalar.
-fn scalar(at: &Position, name: &str, validator: &str) -> Traced<Type> {
-    // Zero reveals the signed `NonZero` types. The long text reveals limits on the length and on the characters.
-    let extremes = match (integer_range(name), name) {
-        (Some((least, greatest)), _) => vec![least.to_string(), "0".into(), greatest.to_string()],
-        (_, "f32" | "f64") => vec!["-1e38".into(), "1e38".into()],
-        (_, "String") => vec![json!("").to_string(), json!(" Any text? é".repeat(200)).to_string()],
-        _ => Vec::new(),
-    };
-    let mut r#type = Type::Scalar(name.into());
-    if extremes.iter().any(|json| at.error_for(json).is_some()) {
-        r#type = Type::Validated(short_name(validator), r#type.into());
+impl Member {
+    pub(super) fn samples(members: &[Self]) -> FieldSamples {
+        FieldSamples(members.iter().map(|member| (member.name.clone(), member.samples.clone())).collect())
     }
-    (r#type, at.guess())
+
+    /// Leaves out one field at a time, to find out which of them have defaults.
+    pub(super) fn into_struct(members: Vec<Self>, at: &Position) -> Traced<Container> {
+        let samples = Self::samples(&members);
+        let mut fields = Fields::new();
+        for Self { name, aliases, r#type, .. } in members {
+            let mut others = samples.first();
+            others.remove(&name);
+            let has_default = at.names_in_error(Value::from(others), "missing field").is_empty();
+            let if_missing = if has_default { IfMissing::Default } else { IfMissing::Error };
+            fields.insert(name, Field { r#type, aliases, if_missing });
+        }
+
+        let mut with_unknown = samples.first();
+        with_unknown.insert(UNKNOWN_NAME.into(), Value::Null);
+        let deny_unknown_fields = !at.names_in_error(Value::from(with_unknown), "unknown field").is_empty();
+        (Container::Struct { fields, deny_unknown_fields }, accepted(at, samples.variations().map(Value::from)))
+    }
 }
 
-fn common_values() -> impl Iterator<Item = Value> {
-    let texts = TEXTS.iter().map(|text| json!(text));
-    [json!(1), json!(0), json!(2000), json!(true)].into_iter().chain(texts).chain([json!([]), json!({}), Value::Null])
+fn kind_of(at: &Position) -> Kind {
+    if at.is_buffered() { buffered::examine(at).0 } else { at.probe().kind.unwrap_or(Kind::Any) }
+}
+
+/// Groups the names that select the same field or variant. In a buffer, each name stands alone.
+fn synonyms(at: &Position, names: &[&'static str], segment: fn(&'static str) -> Segment) -> Vec<Vec<&'static str>> {
+    let id_of = |name| if at.is_buffered() { None } else { at.inside(segment(name)).probe().member_id };
+    let ids: Vec<_> = names.iter().map(|&name| (name, id_of(name))).collect();
+    let groups = ids.chunk_by(|(_, one), (_, other)| one.is_some() && one == other);
+    groups.map(|group| group.iter().map(|(name, _)| *name).collect()).collect()
+}
+
+/// Tells the name of a field from its aliases. The decoder uses that name when the field is repeated.
+fn written_name(at: &Position, any_name: &str, samples: &[Value]) -> String {
+    let repeated = samples.first().map(|sample| format!("{{{0}:{sample},{0}:{sample}}}", json!(any_name)));
+    repeated.and_then(|json| at.names_in_error(json, "duplicate field").pop()).unwrap_or_else(|| any_name.to_owned())
+}
+
+/// In a buffer, the name is only a label, which would change with the order of the fields.
+fn validated(at: &Position, name: &str, r#type: Type, samples: &[Value]) -> Type {
+    let name = if at.is_buffered() { "" } else { name };
+    Type::Validated(format!("{name}@{}", fingerprint(at, samples)), r#type.into())
+}
+
+/// Returns a value and all values inside it.
+fn parts(value: &Value) -> Vec<&Value> {
+    let items = value.as_array().into_iter().flatten();
+    let entries = value.as_object().into_iter().flat_map(|entries| entries.values());
+    [value].into_iter().chain(items.chain(entries).flat_map(parts)).collect()
 }
 
 /// Returns `Uuid` for `core::option::Option<uuid::Uuid>`. Paths and type parameters differ between versions of a

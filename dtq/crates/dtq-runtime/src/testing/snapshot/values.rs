@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use super::format::{Container, Field, Fields, IfMissing, OR, Snapshot, Type, Variants, field, integer_range};
+use super::format::{Container, Field, Fields, IfMissing, JSON, OR, Shapes, Type, Variants, field, integer_range};
 
 /// How the reader of a value differs from its writer.
 #[derive(Debug)]
@@ -40,8 +40,8 @@ pub(super) enum Difference<'a> {
 }
 
 pub(super) struct Comparison<'a> {
-    writer: &'a Snapshot,
-    reader: &'a Snapshot,
+    writer: &'a Shapes,
+    reader: &'a Shapes,
     /// The pairs of containers that were compared, which ends the recursion.
     visited: HashSet<(&'a str, &'a str)>,
     /// Each difference with its path, such as `order.items[].price`.
@@ -49,7 +49,7 @@ pub(super) struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn new(writer: &'a Snapshot, reader: &'a Snapshot) -> Self {
+    pub(super) fn new(writer: &'a Shapes, reader: &'a Shapes) -> Self {
         Self { writer, reader, visited: HashSet::new(), differences: Vec::new() }
     }
 
@@ -66,11 +66,12 @@ impl<'a> Comparison<'a> {
             (Type::Scalar(name), Type::Option(_)) if name == "()" => {}
             (_, Type::Option(read) | Type::Secret(read)) => self.types(path, written, read),
 
-            (Type::Unchecked(_), _) if written == read => {}
-            (Type::Validated(one, written), Type::Validated(other, read)) if one == other => {
+            (_, Type::Scalar(read)) if read == JSON && !matches!(written, Type::Secret(_)) => {}
+            (Type::Opaque(_), _) if written == read => {}
+            (Type::Validated(one, written), Type::Validated(other, read)) if has_same_rules(one, other) => {
                 self.types(path, written, read);
             }
-            (Type::Unchecked(_), _) | (_, Type::Unchecked(_)) | (Type::Validated(..), Type::Validated(..)) => {
+            (Type::Opaque(_), _) | (_, Type::Opaque(_)) | (Type::Validated(..), Type::Validated(..)) => {
                 self.add(path, Difference::Incomparable { written, read });
             }
             (Type::Validated(_, written), _) => self.types(path, written, read),
@@ -211,15 +212,22 @@ impl<'a> Comparison<'a> {
     }
 
     fn is_same_task(&self, written: &str, read: &str) -> bool {
-        let resolves = |snapshot: &Snapshot, alias, name| snapshot.task(alias).is_some_and(|(own, _)| own == name);
+        let resolves = |snapshot: &Shapes, alias, name| snapshot.task(alias).is_some_and(|(own, _)| own == name);
         written == read || resolves(self.reader, written, read) || resolves(self.writer, read, written)
     }
 
-    /// Returns true for an enum that has only unit variants. An internally tagged enum never matches, because
-    /// `trace.rs` records content for each of its variants.
+    /// Returns true for an enum that has only unit variants. A tagged enum never matches, because
+    /// `buffered.rs` records content for each of its variants.
     fn is_written_as_string(&self, name: &str) -> bool {
-        matches!(self.writer.types.get(name), Some(Container::Enum { variants, .. }) if variants.values().all(Option::is_none))
+        let Some(Container::Enum { variants, .. }) = self.writer.types.get(name) else { return false };
+        variants.values().all(Option::is_none)
     }
+}
+
+/// Compares two texts of the form `name@fingerprint`. A type in a buffer has no name.
+fn has_same_rules(one: &str, other: &str) -> bool {
+    let is_unnamed_copy = |copy: &str, named: &str| copy.starts_with('@') && named.ends_with(copy);
+    one == other || is_unnamed_copy(one, other) || is_unnamed_copy(other, one)
 }
 
 fn is_string(r#type: &Type) -> bool {
