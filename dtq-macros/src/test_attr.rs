@@ -2,8 +2,10 @@
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
+use syn::parse::Parser;
+use syn::punctuated::Punctuated;
 use syn::spanned::Spanned;
-use syn::{FnArg, ReturnType, Signature, Type};
+use syn::{FnArg, Path, ReturnType, Signature, Token, Type};
 
 use crate::entries::{Entry, OptionTable, Value, find};
 use crate::errors::Errors;
@@ -17,8 +19,12 @@ const OPTIONS: &OptionTable = &[
 ];
 
 /// The methods of `Interruptions`.
-const INTERRUPT: &OptionTable =
-    &[("fail_steps fail", "fail_steps"), ("cancel_workflows cancel", "cancel_workflows"), ("trust_once", "trust_once")];
+const INTERRUPT: &OptionTable = &[
+    ("fail_steps fail", "fail_steps"),
+    ("cancel_workflows cancel", "cancel_workflows"),
+    ("trust_once", "trust_once"),
+    ("trust", "trust(my_task)"),
+];
 
 pub(crate) fn test(args: TokenStream, item: TokenStream) -> TokenStream {
     function::expand((args, item), "a test", OPTIONS, |Input { function, settings, private, .. }, mut errors| {
@@ -82,11 +88,28 @@ fn interruptions(entry: &Entry, private: &TokenStream, errors: &mut Errors) -> T
     if !cfg!(feature = "test-util") {
         errors.at(&entry.key, "this option needs dtq's `test-util` feature: enable it in `[dev-dependencies]`");
     }
-    let fields = entry.fields(INTERRUPT, errors);
-    if matches!(entry.value, Value::Set(_)) || fields.iter().any(|field| !matches!(field.value, Value::Flag)) {
+    if matches!(entry.value, Value::Set(_)) {
         errors
             .at(&entry.key, "write `interrupt`, or a list of names such as `interrupt(fail_steps, cancel_workflows)`");
     }
-    let methods = fields.iter().map(|field| &field.key);
-    quote!(#private::Interruptions::new() #(.#methods())*)
+    let mut interruptions = quote!(#private::Interruptions::new());
+    for field in entry.fields(INTERRUPT, errors) {
+        match method_calls(&field) {
+            Some(calls) => interruptions.extend(calls),
+            None => errors.at(&field.key, format!("write this option as `{}`", field.example)),
+        }
+    }
+    interruptions
+}
+
+/// Returns the calls that set one option of `Interruptions`, or `None` if it has the wrong form.
+fn method_calls(Entry { key, value, .. }: &Entry) -> Option<TokenStream> {
+    match value {
+        Value::List(tasks) if key == "trust" => {
+            let tasks = Punctuated::<Path, Token![,]>::parse_terminated.parse2(tasks.clone()).ok()?.into_iter();
+            Some(quote!(#(.#key::<#tasks>())*))
+        }
+        Value::Flag if key != "trust" => Some(quote!(.#key())),
+        _ => None,
+    }
 }

@@ -425,7 +425,8 @@ pub use dtq_macros::main;
 /// - `flavor = ".."`: the runtime; use `"multi_thread"`, which has two threads, for tasks that call `block_in_place`.
 ///   Default: `"current_thread"`.
 /// - `interrupt`: repeats the test for each point at which a task can be interrupted; needs the `test-util` feature;
-///   `interrupt(fail_steps, cancel_workflows, trust_once)` sets the options of `testing::Interruptions`. Default: off.
+///   `interrupt(fail_steps, cancel_workflows, trust(task), trust_once)` sets the options of `testing::Interruptions`.
+///   Default: off.
 /// - `crate = path`: the path of the dtq crate, when it is renamed or re-exported. Default: `::dtq`.
 ///
 /// ```test_harness

@@ -5,21 +5,21 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::testing::Interruptions;
+use dtq::testing::{Fake, Interruptions};
 use dtq::{Call, Task};
 use futures_util::FutureExt;
 
 /// Stands in for all other systems. Like most fakes, it never suspends.
 #[derive(Clone, Default)]
-struct Fake(Arc<Mutex<Vec<String>>>);
+struct Services(Fake<Vec<String>>);
 
-impl Fake {
+impl Services {
     fn write(&self, effect: &str) {
-        self.0.lock().unwrap().push(effect.into());
+        self.0.lock().push(effect.into());
     }
 
     fn count(&self, effect: &str) -> usize {
-        self.0.lock().unwrap().iter().filter(|own| *own == effect).count()
+        self.0.lock().iter().filter(|own| *own == effect).count()
     }
 
     async fn add(&self, effect: &str) {
@@ -33,10 +33,10 @@ impl Fake {
     /// Returns false for a duplicate.
     async fn add_with_key(&self, effect: &str, key: &str) -> bool {
         let key = format!("key {key}");
-        let is_new = self.count(&key) == 0;
+        let mut effects = self.0.lock();
+        let is_new = !effects.contains(&key);
         if is_new {
-            self.write(&key);
-            self.write(effect);
+            effects.extend([key, effect.into()]);
         }
         is_new
     }
@@ -49,7 +49,7 @@ async fn failure_of(test: impl Future<Output = ()>) -> String {
 /// Tests that a call has each of these effects once.
 async fn has_effects<T: Task>(options: Interruptions, call: impl Fn() -> Call<T>, effects: &[&str]) {
     let test = async |t: &TestApp| {
-        let fake = Fake::default();
+        let fake = Services::default();
         t.state(fake.clone());
         call().await.unwrap();
         t.drain().await.assert_all_succeeded();
@@ -71,9 +71,8 @@ async fn is_found<T: Task>(call: fn(bool) -> Call<T>, effects: &[&str], point: &
 
 #[tokio::test]
 async fn a_charge_before_its_record() {
-    const LINE: u32 = line!();
     #[dtq::task]
-    async fn pay(ctx: &Context, #[state] fake: &Fake, is_fixed: bool) {
+    async fn pay(ctx: &Context, #[state] fake: &Services, is_fixed: bool) {
         if !fake.has("record").await {
             ctx.log("not paid yet");
             tracing::info!(cents = 500, "charging");
@@ -87,7 +86,7 @@ async fn a_charge_before_its_record() {
     }
     let message = is_found(pay::enqueue, &["charge", "record"], "pay/after").await;
     for part in [
-        &format!("`pay` is interrupted after the `.await` at {}:{}:", file!(), LINE + 9),
+        &format!("`pay` is interrupted after it uses the `Fake` at {}:", file!()),
         "left: 2",
         "pay, attempt 1: charging cents=500\n  -- the interruption --\n  pay, attempt 2: not paid yet",
     ] {
@@ -98,7 +97,7 @@ async fn a_charge_before_its_record() {
 #[tokio::test]
 async fn a_record_before_its_email() {
     #[dtq::task]
-    async fn remind(#[state] fake: &Fake, is_fixed: bool) {
+    async fn remind(#[state] fake: &Services, is_fixed: bool) {
         if is_fixed {
             fake.add_with_key("email", "reminder").await;
         } else if !fake.has("sent").await {
@@ -112,23 +111,24 @@ async fn a_record_before_its_email() {
 #[tokio::test]
 async fn a_counter_in_a_plain_function_with_one_attempt() {
     #[dtq::task(max_attempts = 1)]
-    fn count(ctx: &Context, #[state] fake: &Fake, is_fixed: bool) {
+    fn count(ctx: &Context, #[state] fake: &Services, is_fixed: bool) {
         tracing::warn!("counting");
         let id = ctx.task_id().to_string();
         if !is_fixed || fake.count(&id) == 0 {
-            fake.0.lock().unwrap().extend([id, "increment".into()]);
+            fake.0.lock().extend([id, "increment".into()]);
         }
     }
-    assert!(is_found(count::enqueue, &["increment"], "count/end/1").await.contains("count, attempt 1: counting"));
+    assert!(is_found(count::enqueue, &["increment"], "count/after").await.contains("count, attempt 1: counting"));
 }
 
 #[dtq::task]
-async fn apply(ctx: &Context, #[state] fake: &Fake, effect: String) {
+async fn apply(ctx: &Context, #[state] fake: &Services, effect: String) {
     fake.add_with_key(&effect, &ctx.task_id().to_string()).await;
 }
 
 #[tokio::test]
 async fn a_child_that_is_enqueued_twice() {
+    const LINE: u32 = line!();
     #[dtq::task]
     async fn fan_out(is_fixed: bool) -> Result<(), TaskError> {
         let child = apply::enqueue("child".into());
@@ -137,13 +137,17 @@ async fn a_child_that_is_enqueued_twice() {
             Err(error) => Err(error.into()),
         }
     }
-    is_found(fan_out::enqueue, &["child"], "fan_out/after").await;
+    let test =
+        |is_fixed| has_effects(Interruptions::new().trust::<fan_out>(), move || fan_out::enqueue(is_fixed), &["child"]);
+    test(true).await;
+    let point = format!("`fan_out` is interrupted after the `.await` at {}:{}:", file!(), LINE + 4);
+    assert!(failure_of(test(false)).await.contains(&point));
 }
 
 #[tokio::test]
 async fn a_key_that_changes_with_the_attempt() {
     #[dtq::task]
-    async fn transfer(ctx: &Context, #[state] fake: &Fake, is_fixed: bool) {
+    async fn transfer(ctx: &Context, #[state] fake: &Services, is_fixed: bool) {
         let suffix = if is_fixed { 0 } else { ctx.attempt() };
         fake.add_with_key("transfer", &format!("{}-{suffix}", ctx.task_id())).await;
     }
@@ -153,7 +157,7 @@ async fn a_key_that_changes_with_the_attempt() {
 #[tokio::test]
 async fn a_duplicate_that_counts_as_an_error() {
     #[dtq::task]
-    async fn create_user(#[state] fake: &Fake, is_fixed: bool) -> Result<(), TaskError> {
+    async fn create_user(#[state] fake: &Services, is_fixed: bool) -> Result<(), TaskError> {
         let is_new = fake.add_with_key("user", "ada").await;
         if is_new || is_fixed { Ok(()) } else { Err(TaskError::permanent("the user exists")) }
     }
@@ -163,7 +167,7 @@ async fn a_duplicate_that_counts_as_an_error() {
 #[tokio::test]
 async fn a_checkpoint_before_its_row() {
     #[dtq::task]
-    async fn import(ctx: &Context, #[state] fake: &Fake, is_fixed: bool) -> Result<(), TaskError> {
+    async fn import(ctx: &Context, #[state] fake: &Services, is_fixed: bool) -> Result<(), TaskError> {
         for row in ctx.last_checkpoint()?.unwrap_or(0_u8)..2 {
             ctx.checkpoint(&if is_fixed { row } else { row + 1 })?;
             fake.add_with_key(&format!("row {row}"), &row.to_string()).await;
@@ -175,25 +179,24 @@ async fn a_checkpoint_before_its_row() {
 
 #[tokio::test]
 async fn a_deletion_before_its_copy_in_a_helper() {
-    async fn move_file(fake: &Fake, steps: [&str; 2]) {
+    async fn move_file(fake: &Services, steps: [&str; 2]) {
         for step in steps {
             fake.add_with_key(step, step).await;
-            tokio::task::yield_now().await;
         }
     }
     #[dtq::task]
-    async fn archive(#[state] fake: &Fake, is_fixed: bool) {
+    async fn archive(#[state] fake: &Services, is_fixed: bool) {
         if !fake.has("delete").await {
             move_file(fake, if is_fixed { ["copy", "delete"] } else { ["delete", "copy"] }).await;
         }
     }
-    is_found(archive::enqueue, &["copy", "delete"], "archive/during").await;
+    is_found(archive::enqueue, &["copy", "delete"], "archive/after").await;
 }
 
 #[tokio::test]
 async fn a_batch_that_appends() {
     #[dtq::task(batch = 10)]
-    async fn append(#[state] fake: &Fake, #[each] rows: Vec<String>, is_fixed: bool) {
+    async fn append(#[state] fake: &Services, #[each] rows: Vec<String>, is_fixed: bool) {
         for row in rows {
             if !is_fixed || !fake.has(&row).await {
                 fake.add(&row).await;
@@ -206,19 +209,19 @@ async fn a_batch_that_appends() {
 #[tokio::test]
 async fn an_effect_that_relies_on_once() {
     #[dtq::task]
-    async fn text(ctx: &Context, #[state] fake: &Fake, is_fixed: bool) -> Result<(), TaskError> {
+    async fn text(ctx: &Context, #[state] fake: &Services, is_fixed: bool) -> Result<(), TaskError> {
         let key = if is_fixed { 0 } else { fastrand::u64(..) }.to_string();
         ctx.once("sms", Duration::from_secs(60), || fake.add_with_key("sms", &key).map(Ok::<_, TaskError>)).await?;
         Ok(())
     }
-    assert!(is_found(text::enqueue, &["sms"], "text/during").await.contains("`trust_once`"));
+    assert!(is_found(text::enqueue, &["sms"], "text/after").await.contains("`trust_once`"));
     has_effects(Interruptions::new().trust_once(), || text::enqueue(false), &["sms"]).await;
 }
 
 #[tokio::test]
 async fn a_step_that_is_assumed_to_run_once() {
     #[dtq::task]
-    async fn reserve(#[state] fake: &Fake, is_fixed: bool) {
+    async fn reserve(#[state] fake: &Services, is_fixed: bool) {
         if !is_fixed || !fake.has("seat").await {
             fake.add("seat").await;
         }
@@ -243,7 +246,7 @@ async fn sell(flow: &Flow, refunds: bool) -> Result<(), TaskError> {
 }
 
 async fn customers_pay_for_what_they_get(t: &TestApp, refunds: bool) {
-    let fake = Fake::default();
+    let fake = Services::default();
     t.state(fake.clone());
     sell::enqueue(refunds).await.unwrap();
     let _ = t.run_to_end().await;
@@ -268,7 +271,7 @@ async fn a_workflow_with_a_compensation(t: &TestApp) {
 
 #[dtq::test(interrupt, flavor = "multi_thread")]
 async fn reports_mocks_and_spawned_calls_are_the_same_in_each_run(t: &TestApp) -> anyhow::Result<()> {
-    let fake = Fake::default();
+    let fake = Services::default();
     let of_mock = fake.clone();
     t.state(fake.clone()).mock::<crate::shout>(move |call| {
         of_mock.write("mock");
@@ -281,15 +284,16 @@ async fn reports_mocks_and_spawned_calls_are_the_same_in_each_run(t: &TestApp) -
     Ok(())
 }
 
-#[dtq::test(interrupt)]
-async fn an_interruption_changes_no_order_rate_or_count_of_attempts(t: &TestApp) -> anyhow::Result<()> {
-    #[dtq::task(rate = "1/m", burst = 2)]
-    async fn limited(n: u32) -> u32 {
-        n
-    }
-    #[dtq::task(batch = 10, max_attempts = 1)]
-    async fn batched(#[each] _rows: Vec<u32>) {}
+#[dtq::task(rate = "1/m", burst = 2)]
+async fn limited(n: u32) -> u32 {
+    n
+}
 
+#[dtq::task(batch = 10, max_attempts = 1)]
+async fn batched(#[each] _rows: Vec<u32>) {}
+
+#[dtq::test(interrupt(trust(limited, batched, crate::charge)))]
+async fn an_interruption_changes_no_order_rate_or_count_of_attempts(t: &TestApp) -> anyhow::Result<()> {
     limited::enqueue_many([1, 2]).await?;
     for n in [1, 2] {
         assert_eq!(t.run_next().await.unwrap().result::<u32>(), n);
@@ -306,18 +310,122 @@ async fn a_test_that_proves_nothing_fails() {
     assert!(failure_of(Interruptions::new().run(async |_| {})).await.contains("nothing to interrupt"));
 
     #[dtq::task]
-    async fn set_up_once(#[state] fake: &Fake) {
+    async fn set_up_once(#[state] fake: &Services) {
         if !fake.has("done").await {
             fake.add("done").await;
         }
     }
-    let shared = Fake::default();
+    let shared = Services::default();
     let test = Interruptions::new().run(async |t| {
         t.state(shared.clone());
         set_up_once::enqueue().await.unwrap();
         t.drain().await.assert_all_succeeded();
     });
     assert!(failure_of(test).await.contains("the test has changed since its first run"));
+}
+
+/// Returns the failure of a test whose task must have charged once, in a fake that is no `Fake`.
+async fn failure_with_a_mutex<T: Task>(call: impl Fn() -> Call<T>) -> String {
+    let test = Interruptions::new().run(async |t| {
+        let effects = PlainMutex::default();
+        t.state(effects.clone()).state(Services::default());
+        call().await.unwrap();
+        t.drain().await.assert_all_succeeded();
+        assert_eq!(effects.lock().unwrap().iter().filter(|effect| **effect == "charge").count(), 1);
+    });
+    failure_of(test).await
+}
+
+type PlainMutex = Arc<Mutex<Vec<&'static str>>>;
+
+async fn charge_and_record(effects: PlainMutex, suspends: bool) {
+    if !effects.lock().unwrap().contains(&"record") {
+        effects.lock().unwrap().push("charge");
+        if suspends {
+            tokio::task::yield_now().await;
+        }
+        effects.lock().unwrap().push("record");
+    }
+}
+
+#[tokio::test]
+async fn a_helper_without_fakes_is_interrupted_where_it_waits_and_otherwise_not_judged() {
+    #[dtq::task]
+    async fn thin(#[state] effects: &PlainMutex, #[state] fake: &Services, suspends: bool) {
+        fake.add("audit").await;
+        charge_and_record(effects.clone(), suspends).await;
+    }
+    assert!(failure_with_a_mutex(|| thin::enqueue(true)).await.contains("DTQ_INTERRUPT=thin/during"));
+    let message = failure_with_a_mutex(|| thin::enqueue(false)).await;
+    assert_eq!(message.matches("`thin` was not interrupted inside the `.await`").count(), 1, "{message}");
+}
+
+#[tokio::test]
+async fn a_plain_function_without_fakes_is_repeated_but_not_judged() {
+    #[dtq::task]
+    fn plain(#[state] effects: &PlainMutex, checks_first: bool) {
+        if !checks_first || effects.lock().unwrap().is_empty() {
+            effects.lock().unwrap().push("charge");
+        }
+    }
+    assert!(failure_with_a_mutex(|| plain::enqueue(false)).await.contains("DTQ_INTERRUPT=plain/end/1"));
+    assert!(failure_with_a_mutex(|| plain::enqueue(true)).await.contains("`plain` has used no `Fake`"));
+}
+
+#[tokio::test]
+async fn spawned_work_and_destructors_are_not_judged() {
+    struct Unlock(Services);
+    impl Drop for Unlock {
+        fn drop(&mut self) {
+            self.0.write("unlock");
+        }
+    }
+    #[dtq::task]
+    async fn guarded(#[state] effects: &PlainMutex, #[state] fake: &Services) {
+        let _unlock = Unlock(fake.clone());
+        fake.add("lock").await;
+        tokio::spawn(charge_and_record(effects.clone(), false)).await.unwrap();
+    }
+    let message = failure_with_a_mutex(guarded::enqueue).await;
+    assert!(message.contains("waits for spawned work") && message.contains("in a destructor"), "{message}");
+}
+
+#[tokio::test]
+async fn nested_locks_are_one_request() {
+    #[dtq::task]
+    async fn in_one_transaction(#[state] fake: &Services, is_fixed: bool) {
+        let database = Fake::new(());
+        let _transaction = is_fixed.then(|| database.lock());
+        if fake.count("record") == 0 {
+            fake.write("credit");
+            fake.write("record");
+        }
+    }
+    is_found(in_one_transaction::enqueue, &["credit"], "in_one_transaction/after").await;
+}
+
+#[tokio::test]
+async fn a_mistake_after_a_long_loop_is_found_in_a_few_runs() {
+    #[dtq::task]
+    async fn long_loop(#[state] fake: &Services) {
+        for _ in 0..500 {
+            fake.has("row").await;
+        }
+        fake.add("summary").await;
+    }
+    let runs = Fake::new(0);
+    let call = || {
+        *runs.lock() += 1;
+        long_loop::enqueue()
+    };
+    assert!(failure_of(has_effects(Interruptions::new(), call, &["summary"])).await.contains("=long_loop/after"));
+    assert!(*runs.lock() < 10);
+}
+
+#[test]
+fn a_test_with_many_points_shows_its_progress() {
+    let output = dtq_tests::run(std::process::Command::new(std::env::current_exe().unwrap()).arg("after_a_long_loop"));
+    assert!(output.err.contains("0 of 2005 interruptions tried"), "{output:?}");
 }
 
 #[test]

@@ -20,7 +20,13 @@ use dtq::prelude::*;
 /// Shared state.
 struct Rates(Vec<u64>);
 
-#[dtq::task(name = "testing_charge", aliases = ["testing_bill"], queue = "testing", max_attempts = 3, backoff = fixed("10s"))]
+#[dtq::task(
+    name = "testing_charge",
+    aliases = ["testing_bill"],
+    queue = "testing",
+    max_attempts = 3,
+    backoff = fixed("10s")
+)]
 async fn charge(ctx: &Context, #[state] rates: &Rates, order: u64, cents: u64) -> Result<u64, TaskError> {
     match cents {
         0 => Err(TaskError::permanent("nothing to charge")),

@@ -55,7 +55,8 @@ async fn a_task_that_did_not_succeed_is_listed_with_its_error_and_next_step(t: &
         "2 of 3 tasks did not succeed:\n  \
          - testing_charge {\"order\":1,\"cents\":13}: retrying after attempt 1 of 3: declined at attempt 1 (next \
          attempt after t.advance(\"10s\"))\n  \
-         - testing_charge {\"order\":2,\"cents\":0}: dead_lettered after attempt 1 of 3: permanent: nothing to charge\n  \
+         - testing_charge {\"order\":2,\"cents\":0}: dead_lettered after attempt 1 of 3: \
+         permanent: nothing to charge\n  \
          - testing_charge {\"order\":3,\"cents\":1}: succeeded"
     );
     t.advance("10s").await;
@@ -83,7 +84,7 @@ async fn a_drain_that_runs_nothing_says_why(t: &TestApp) {
 
 #[dtq::test]
 #[should_panic(
-    expected = "messages.rs:91:7: task `testing_charge` takes #[state] of type test_app::Rates, but the test provides \
+    expected = "messages.rs:92:7: task `testing_charge` takes #[state] of type test_app::Rates, but the test provides \
          none: call t.state(..) first"
 )]
 async fn state_that_is_missing_is_reported_with_task_and_type(t: &TestApp) {

@@ -25,7 +25,12 @@ async fn credits_once(completes: bool) {
         credit::enqueue(completes).await.unwrap();
         t.drain().await.assert_all_succeeded().assert_ran::<credit>(1).assert_ran::<echo>(1);
     };
-    Interruptions::new().postgres(format!("{}&response_timeout=60s", schema.url())).run(test).await;
+    Interruptions::new()
+        .trust::<credit>()
+        .trust::<echo>()
+        .postgres(format!("{}&response_timeout=60s", schema.url()))
+        .run(test)
+        .await;
 }
 
 #[tokio::test]

@@ -88,7 +88,7 @@ impl Thread {
         let span = Span::current();
         let running = self.running;
         #[cfg(feature = "test-util")]
-        let function = crate::hooks::log::propagate(function);
+        let function = crate::hooks::awaits::propagate(crate::hooks::log::propagate(function));
         let function = current::propagate(function);
         let is_silent = panics::is_silent();
         let function = Client::propagate_scope(move || panics::silent_if(is_silent, || panics::catch_sync(function)));

@@ -1,18 +1,21 @@
-//! Drops the future of an attempt at a chosen `.await`.
+//! Stops an attempt at a chosen `.await`, or where it uses a `Fake`.
 //!
 //! The task macro marks each `.await` in the function itself. Those in the functions that it calls show only as
-//! suspensions.
+//! suspensions. At an `.await`, the attempt's future is dropped. A `Fake` is synchronous, so it unwinds the stack.
 
+use std::any::type_name;
 use std::future::poll_fn;
-use std::panic::Location;
+use std::panic::{AssertUnwindSafe, Location, resume_unwind};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
+use std::thread;
 
 use dtq_core::internal::lock;
+use futures_util::FutureExt;
 
-/// When an attempt is dropped, relative to an `.await`.
+/// When an attempt is stopped, relative to a [`Site`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Moment {
     Before,
@@ -22,10 +25,24 @@ pub(crate) enum Moment {
     After,
 }
 
-/// A place at which an attempt can be dropped.
+/// What an attempt does at a place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Site {
+    /// A marked `.await`, with the name of the awaited type.
+    Await {
+        future: &'static str,
+    },
+    Suspension,
+    Fake,
+    /// The attempt has been stopped already, so this place is only reported.
+    FakeInDestructor,
+}
+
+/// A place at which an attempt can be stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Place {
     pub(crate) moment: Moment,
+    pub(crate) site: Site,
     /// `None` for a suspension outside of the marked code, such as in middleware.
     pub(crate) location: Option<&'static Location<'static>>,
     /// True while the work of `Context::once` runs.
@@ -39,6 +56,8 @@ tokio::task_local! {
 struct Attempt {
     is_chosen: Box<dyn Fn(Place) -> bool + Send + Sync>,
     is_stopped: AtomicBool,
+    /// True once its future is no longer polled, and only destructors can run.
+    is_dropped: AtomicBool,
     /// The innermost marked `.await` that was pending in the latest poll.
     suspended_at: Mutex<Option<&'static Location<'static>>>,
     /// Each running work of `Context::once` owns a clone, so the reference count shows whether any is running.
@@ -46,30 +65,52 @@ struct Attempt {
 }
 
 impl Attempt {
-    fn stops_at(&self, moment: Moment, location: Option<&'static Location<'static>>) -> bool {
-        let place = Place { moment, location, is_inside_once: Arc::strong_count(&self.once) > 1 };
+    fn place(&self, moment: Moment, site: Site, location: Option<&'static Location<'static>>) -> Place {
+        Place { moment, site, location, is_inside_once: Arc::strong_count(&self.once) > 1 }
+    }
+
+    fn stops_at(&self, moment: Moment, site: Site, location: Option<&'static Location<'static>>) -> bool {
+        let place = self.place(moment, site, location);
         let stops = self.is_stopped.load(Relaxed) || (self.is_chosen)(place);
         self.is_stopped.store(stops, Relaxed);
         stops
     }
 }
 
-/// Runs a future, and calls `is_chosen` for each place that it reaches. If that returns true, it drops the future and
-/// returns `None`.
+/// Runs the future of an attempt, and calls `is_chosen` for each place that it reaches. If that returns true, it stops
+/// the attempt and returns `None`.
 pub(crate) async fn run_until<F: Future>(
     future: F,
+    is_plain_function: bool,
     is_chosen: impl Fn(Place) -> bool + Send + Sync + 'static,
 ) -> Option<F::Output> {
     let attempt = Arc::new(Attempt {
         is_chosen: Box::new(is_chosen),
         is_stopped: false.into(),
+        is_dropped: false.into(),
         suspended_at: Mutex::default(),
         once: Arc::default(),
     });
-    let mut future = pin!(ATTEMPT.scope(attempt.clone(), future));
+    let future = pin!(ATTEMPT.scope(attempt.clone(), AssertUnwindSafe(future).catch_unwind()));
+    // Declared after the future, so that it is dropped first, even if a timeout drops this function.
+    let _dropping = SetOnDrop(&attempt.is_dropped);
+    // Dropping the future of a plain function would not stop its thread.
+    let ended = if is_plain_function { future.await } else { poll_until_stopped(&attempt, future).await? };
+    if attempt.is_stopped.load(Relaxed) { None } else { Some(ended.unwrap_or_else(|panic| resume_unwind(panic))) }
+}
+
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+async fn poll_until_stopped<F: Future>(attempt: &Attempt, mut future: Pin<&mut F>) -> Option<F::Output> {
     let mut was_suspended = false;
     poll_fn(|cx| {
-        if was_suspended && attempt.stops_at(Moment::During, lock(&attempt.suspended_at).take()) {
+        if was_suspended && attempt.stops_at(Moment::During, Site::Suspension, lock(&attempt.suspended_at).take()) {
             return Poll::Ready(None);
         }
         was_suspended = true;
@@ -77,6 +118,28 @@ pub(crate) async fn run_until<F: Future>(
         if attempt.is_stopped.load(Relaxed) { Poll::Ready(None) } else { polled.map(Some) }
     })
     .await
+}
+
+/// Reports the use of a `Fake`, and unwinds if the attempt stops there.
+pub(crate) fn reach_fake(moment: Moment, location: &'static Location<'static>) {
+    let Ok(attempt) = ATTEMPT.try_get() else { return };
+    let is_in_destructor = thread::panicking() || attempt.is_dropped.load(Relaxed);
+    if !is_in_destructor && attempt.stops_at(moment, Site::Fake, Some(location)) {
+        // Unlike `panic!`, this prints nothing.
+        resume_unwind(Box::new("the test has interrupted this attempt"));
+    }
+    if attempt.is_stopped.load(Relaxed) {
+        (attempt.is_chosen)(attempt.place(moment, Site::FakeInDestructor, Some(location)));
+    }
+}
+
+/// Lets a function stay part of the current attempt on another thread.
+pub(crate) fn propagate<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
+    let attempt = ATTEMPT.try_get();
+    move || match attempt {
+        Ok(attempt) => ATTEMPT.sync_scope(attempt, function),
+        Err(_) => function(),
+    }
 }
 
 /// Runs the work of `Context::once`. A worker can crash before it stores the result, so the attempt is suspended there.
@@ -109,7 +172,8 @@ impl<T: IntoFuture> IntoFuture for Marked<T> {
     type IntoFuture = MarkedFuture<T::IntoFuture>;
 
     fn into_future(self) -> Self::IntoFuture {
-        MarkedFuture { future: self.0.into_future(), location: self.1, has_started: false }
+        let site = Site::Await { future: type_name::<T>() };
+        MarkedFuture { future: self.0.into_future(), site, location: self.1, has_started: false }
     }
 }
 
@@ -118,6 +182,7 @@ pin_project_lite::pin_project! {
     pub struct MarkedFuture<F> {
         #[pin]
         future: F,
+        site: Site,
         location: &'static Location<'static>,
         has_started: bool,
     }
@@ -128,23 +193,23 @@ impl<F: Future> Future for MarkedFuture<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.project();
-        if stops_before_poll(this.location, std::mem::replace(this.has_started, true)) {
+        if stops_before_poll(*this.site, this.location, std::mem::replace(this.has_started, true)) {
             return Poll::Pending;
         }
         let polled = this.future.poll(cx);
-        if stops_after_poll(this.location, polled.is_ready()) { Poll::Pending } else { polled }
+        if stops_after_poll(*this.site, this.location, polled.is_ready()) { Poll::Pending } else { polled }
     }
 }
 
-fn stops_before_poll(location: &'static Location<'static>, has_started: bool) -> bool {
+fn stops_before_poll(site: Site, location: &'static Location<'static>, has_started: bool) -> bool {
     let Ok(attempt) = ATTEMPT.try_get() else { return false };
-    if has_started { attempt.is_stopped.load(Relaxed) } else { attempt.stops_at(Moment::Before, Some(location)) }
+    if has_started { attempt.is_stopped.load(Relaxed) } else { attempt.stops_at(Moment::Before, site, Some(location)) }
 }
 
-fn stops_after_poll(location: &'static Location<'static>, is_ready: bool) -> bool {
+fn stops_after_poll(site: Site, location: &'static Location<'static>, is_ready: bool) -> bool {
     let Ok(attempt) = ATTEMPT.try_get() else { return false };
     if is_ready {
-        return attempt.stops_at(Moment::After, Some(location));
+        return attempt.stops_at(Moment::After, site, Some(location));
     }
     lock(&attempt.suspended_at).get_or_insert(location);
     false

@@ -59,7 +59,7 @@ pub use duration::IntoDuration;
 use enqueued::CallLog;
 pub use enqueued::EnqueuedCall;
 #[cfg(feature = "test-util")]
-pub use interruptions::Interruptions;
+pub use interruptions::{Fake, Interruptions};
 pub use report::{AttemptReport, DrainReport};
 use schedules::Schedules;
 #[cfg(feature = "test-util")]

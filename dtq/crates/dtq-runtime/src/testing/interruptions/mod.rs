@@ -1,5 +1,7 @@
 //! Tests that tasks are safe to repeat.
 
+mod coverage;
+mod fake;
 mod point;
 mod run;
 
@@ -7,42 +9,43 @@ use std::panic::{AssertUnwindSafe, Location, resume_unwind};
 use std::sync::Arc;
 use std::thread;
 
+pub use fake::Fake;
 use futures_util::FutureExt;
 use point::Point;
 pub(super) use run::Run;
 
-use super::TestApp;
 use super::drain::Caller;
 use super::harness::TestReturn;
+use super::{TestApp, print};
+use crate::Task;
 use crate::client::RuntimeUser;
 use crate::handler::panics;
 
 /// Selects one point by its name.
 const VARIABLE: &str = "DTQ_INTERRUPT";
 
-/// Each point costs a whole run, so the time grows with the square of their number.
-const MAX_POINTS: usize = 2000;
+/// A test reports its progress after this many runs.
+const PROGRESS_INTERVAL: usize = 100;
 
 /// Repeats a test once for each point at which its tasks can be interrupted. Needs the `test-util` feature.
 ///
 /// The first run is undisturbed, and finds the points. Each further run gets a new [`TestApp`], and interrupts one
-/// attempt: before, during or after an `.await`, or between the end of the function and its acknowledgement. The task
-/// then runs again at once, even with `max_attempts = 1`, and the report shows only that second call. This applies to
-/// every task that the test runs, including the steps of workflows, but not to [mocks](TestApp::mock).
+/// attempt: around a lock of a [`Fake`], around or during an `.await`, or between the end of the function and its
+/// acknowledgement. The task then runs again at once, even with `max_attempts = 1`, and the report shows only that
+/// second call. This applies to every task that the test runs, including the steps of workflows, but not to
+/// [mocks](TestApp::mock).
 ///
 /// `#[dtq::test(interrupt)]` is the short form. Use this type if the runs share something, such as a database.
 ///
 /// ```standalone_crate
-/// use dtq::testing::Interruptions;
+/// use dtq::testing::{Fake, Interruptions};
 /// use std::collections::BTreeSet;
-/// use std::sync::Arc;
-/// use tokio::sync::Mutex;
 ///
-/// type Members = Arc<Mutex<BTreeSet<u64>>>;
+/// type Members = Fake<BTreeSet<u64>>;
 ///
 /// #[dtq::task]
 /// async fn join(#[state] members: &Members, user: u64) {
-///     members.lock().await.insert(user);
+///     members.lock().insert(user);
 /// }
 ///
 /// # #[tokio::main] async fn main() {
@@ -52,23 +55,23 @@ const MAX_POINTS: usize = 2000;
 ///         t.state(members.clone());
 ///         join::enqueue(7).await.unwrap();
 ///         t.drain().await.assert_all_succeeded();
-///         assert_eq!(members.lock().await.len(), 1);
+///         assert_eq!(members.lock().len(), 1);
 ///     })
 ///     .await;
 /// # }
 /// ```
 ///
 /// # What it cannot see
-/// It cannot interrupt synchronous code, such as the middle of a plain function, or a future that the task has spawned.
-/// In a function that the task calls, it sees only an `.await` that really suspends, so let the methods of a fake call
-/// `tokio::task::yield_now`. It tries one interruption at a time, and never runs two attempts of a task at once. Unlike
-/// in a crash, destructors run and the latest checkpoint is kept.
+/// It sees an effect only if that uses a [`Fake`] or waits for real I/O, and cannot interrupt what the task has
+/// spawned. It tries one interruption at a time, and never runs two attempts of a task at once. Unlike in a crash,
+/// destructors run and the latest checkpoint is kept.
 #[derive(Debug, Clone, Default)]
 #[must_use = "call `run` with the test"]
 pub struct Interruptions {
     fails_steps: bool,
     cancels_workflows: bool,
     trusts_once: bool,
+    trusted_tasks: Vec<&'static str>,
     #[cfg(feature = "postgres")]
     postgres_url: Option<crate::secret::Secret<String>>,
 }
@@ -97,6 +100,13 @@ impl Interruptions {
         Self { trusts_once: true, ..self }
     }
 
+    /// Lets the test pass although it cannot look into every part of this task, as when the task has only real I/O and
+    /// no [`Fake`]. The task is still interrupted at all its points.
+    pub fn trust<T: Task>(mut self) -> Self {
+        self.trusted_tasks.push(T::DEF.name);
+        self
+    }
+
     /// Gives each run a [`TestApp::postgres`], and empties dtq's tables in that database after each. The test must
     /// reset its own tables.
     #[cfg(feature = "postgres")]
@@ -109,18 +119,24 @@ impl Interruptions {
     ///
     /// # Panics
     /// Panics at the first run that fails. The message names the point, and shows the last log lines. Also panics if
-    /// the test runs no task, has more than 2,000 points, or takes another path when it is repeated.
+    /// the test runs no task, takes another path when it is repeated, or cannot judge a task that it does not
+    /// [`trust`](Self::trust).
     #[track_caller]
     pub fn run<R: TestReturn>(self, mut test: impl AsyncFnMut(&TestApp) -> R) -> impl Future<Output = ()> {
         let caller = Location::caller();
         async move {
             let first = Run::first(self.clone());
             self.run_once(&first, &mut test).await.unwrap_or_else(|panic| resume_unwind(panic));
-            for point in select(first.reached(), caller) {
+            let points = select(first.reached(), caller);
+            for (done, &point) in points.iter().enumerate() {
+                if points.len() > PROGRESS_INTERVAL && done % PROGRESS_INTERVAL == 0 {
+                    print(caller, &format!("{done} of {} interruptions tried; each repeats the test", points.len()));
+                }
                 let run = first.with_target(point);
                 let outcome = self.run_once(&run, &mut test).await;
                 check(point, &run, outcome, caller);
             }
+            check_coverage(&first.gaps(), caller);
         }
     }
 
@@ -146,18 +162,14 @@ impl Interruptions {
     }
 }
 
-/// Returns the points to try. Those that do not depend on timing come first, so that a failure is easy to repeat.
+/// Returns the points to try. Those that do not depend on timing come first, so that a failure is easy to repeat. The
+/// later rounds of a loop follow the code after it, so that most mistakes are found early.
 fn select(mut points: Vec<Point>, caller: Caller) -> Vec<Point> {
-    let count = points.len();
     assert!(
-        count > 0,
+        !points.is_empty(),
         "{caller}: there is nothing to interrupt: run a task that is not mocked, as with `t.run_to_end()`"
     );
-    assert!(
-        count <= MAX_POINTS,
-        "{caller}: the tasks can be interrupted at {count} points, but the limit is {MAX_POINTS}: use fewer items"
-    );
-    points.sort_by_key(Point::is_suspension);
+    points.sort_by_key(|point| (point.is_suspension(), point.occurrence));
 
     if let Ok(wanted) = std::env::var(VARIABLE) {
         let names: Vec<_> = points.iter().map(Point::name).collect();
@@ -178,8 +190,8 @@ fn check(point: Point, run: &Run, outcome: thread::Result<()>, caller: Caller) {
         let may_vary = point.is_suspension() || point.occurrence > 1;
         assert!(
             may_vary && outcome.is_ok(),
-            "{caller}: the test has changed since its first run, and did not reach the point `{}`; create its fakes and reset its \
-             tables inside the test, and keep its tasks free of randomness",
+            "{caller}: the test has changed since its first run, and did not reach the point `{}`; create its fakes \
+             and reset its tables inside the test, and keep its tasks free of randomness",
             point.name()
         );
     }
@@ -192,5 +204,15 @@ fn check(point: Point, run: &Run, outcome: thread::Result<()>, caller: Caller) {
         point.remedy(),
         point.name(),
         test.unwrap_or_default(),
+    );
+}
+
+fn check_coverage(gaps: &[String], caller: Caller) {
+    assert!(
+        gaps.is_empty(),
+        "{caller}: no interruption has failed, but the test cannot judge these tasks:\n  {}\nKeep the state of every \
+         fake service in a `dtq::testing::Fake`. If no effect is hidden there, as in a task that has only real I/O, \
+         write `interrupt(trust(TASK))`, or call `Interruptions::trust`.",
+        gaps.join("\n  ")
     );
 }

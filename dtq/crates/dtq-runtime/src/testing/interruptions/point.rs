@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::hooks::awaits::{Moment, Place};
+use crate::hooks::awaits::{Moment, Place, Site};
 
 /// What happens to an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -25,7 +25,7 @@ impl Point {
     /// Returns the name that selects this point, such as `charge/after/14:9/1`.
     pub(super) fn name(&self) -> String {
         let fault = match self.fault {
-            Fault::Drop(Place { moment, location, is_inside_once }) => {
+            Fault::Drop(Place { moment, location, is_inside_once, .. }) => {
                 let position = location.map(|at| format!("/{}:{}", at.line(), at.column())).unwrap_or_default();
                 format!("{}{position}{}", word(moment), if is_inside_once { "/once" } else { "" })
             }
@@ -44,17 +44,17 @@ impl Point {
     pub(super) fn remedy(&self) -> &'static str {
         match self.fault {
             Fault::Drop(Place { is_inside_once: true, .. }) => {
-                "`ctx.once` repeats its work if the worker stops before the result is stored. Pass an idempotency key to the \
-                 service, or accept that risk with the `trust_once` option."
+                "`ctx.once` repeats its work if the worker stops before the result is stored. Pass an idempotency key \
+                 to the service, or accept that risk with the `trust_once` option."
             }
             Fault::Drop(_) | Fault::LoseAcknowledgement => {
-                "A worker can stop here, so each effect must be safe to repeat: pass a key that the other system deduplicates, \
-                 or write the effect and its record in one transaction. Enqueue a child with an idempotency key, and \
-                 treat `InProgress` as success."
+                "A worker can stop here, so each effect must be safe to repeat: pass a key that the other system \
+                 deduplicates, or write the effect and its record in one transaction. Enqueue a child with an \
+                 idempotency key, and treat `InProgress` as success."
             }
             Fault::FailStep | Fault::CancelWorkflow => {
-                "The workflow ends early here. Give each step a compensation that also works if there is nothing to undo, and assert \
-                 only what holds for every outcome."
+                "The workflow ends early here. Give each step a compensation that also works if there is nothing to \
+                 undo, and assert only what holds for every outcome."
             }
         }
     }
@@ -64,8 +64,9 @@ impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let task = self.task;
         match self.fault {
-            Fault::Drop(Place { moment, location: Some(location), .. }) => {
-                write!(f, "`{task}` is interrupted {} the `.await` at {location}, and runs again", word(moment))
+            Fault::Drop(Place { moment, site, location: Some(location), .. }) => {
+                let site = if site == Site::Fake { "it uses the `Fake`" } else { "the `.await`" };
+                write!(f, "`{task}` is interrupted {} {site} at {location}, and runs again", word(moment))
             }
             Fault::Drop(_) => write!(f, "`{task}` is interrupted while it waits, and runs again"),
             Fault::LoseAcknowledgement => {

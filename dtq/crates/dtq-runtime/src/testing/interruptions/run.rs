@@ -1,6 +1,6 @@
 //! One run of a test: records the points that its tasks reach, and injects the fault of one of them.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
 use dtq_core::internal::lock;
@@ -10,10 +10,11 @@ use dtq_core::types::{StepKind, TaskId};
 use tracing::instrument::WithSubscriber;
 
 use super::Interruptions;
+use super::coverage::Coverage;
 use super::point::{Fault, Point};
 use crate::client::Client;
 use crate::context::Context;
-use crate::hooks::awaits;
+use crate::hooks::awaits::{self, Place};
 use crate::hooks::log::Collector;
 use crate::registry::Registry;
 use crate::registry::middleware::Next;
@@ -27,6 +28,8 @@ pub(in crate::testing) struct Run {
     /// `None` in the first run, which only finds the points.
     target: Option<Point>,
     state: Mutex<State>,
+    /// By task name. All runs of a test share it.
+    coverage: Arc<Mutex<BTreeMap<&'static str, Coverage>>>,
 }
 
 #[derive(Default)]
@@ -41,7 +44,7 @@ struct State {
 }
 
 /// What runs an attempt.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Function {
     Async,
     Plain,
@@ -51,13 +54,14 @@ enum Function {
 
 impl Run {
     pub(super) fn first(options: Interruptions) -> Arc<Self> {
-        Arc::new(Self { options, target: None, state: Mutex::default() })
+        Arc::new(Self { options, target: None, state: Mutex::default(), coverage: Arc::default() })
     }
 
     /// Returns a further run for a point of this first one.
     pub(super) fn with_target(&self, point: Point) -> Arc<Self> {
         let state = State { failing_tasks: lock(&self.state).failing_tasks.clone(), ..State::default() };
-        Arc::new(Self { options: self.options.clone(), target: Some(point), state: state.into() })
+        let coverage = self.coverage.clone();
+        Arc::new(Self { options: self.options.clone(), target: Some(point), state: state.into(), coverage })
     }
 
     /// Returns the registry with this run as its outermost middleware.
@@ -105,20 +109,24 @@ impl Run {
 
     /// Returns `None` if the attempt was interrupted.
     async fn call(self: &Arc<Self>, ctx: &Context, next: Next, function: Function) -> Option<AttemptOutcome> {
-        let outcome = match function {
-            Function::NotRepeated => return Some(next.run().await),
-            Function::Plain => next.run().await,
-            Function::Async => {
-                let run = self.clone();
-                let ctx = ctx.clone();
-                awaits::run_until(next.run(), move |place| {
-                    let is_trusted = place.is_inside_once && run.options.trusts_once;
-                    !is_trusted && run.reach(&ctx, Fault::Drop(place))
-                })
-                .await?
-            }
-        };
+        if function == Function::NotRepeated {
+            return Some(next.run().await);
+        }
+        let is_chosen = self.clone().observe(ctx.clone());
+        let outcome = awaits::run_until(next.run(), function == Function::Plain, is_chosen).await?;
         if self.reach(ctx, Fault::LoseAcknowledgement) { None } else { Some(outcome) }
+    }
+
+    /// Returns a function that records each place of an attempt, and returns true at the target.
+    fn observe(self: Arc<Self>, ctx: Context) -> impl Fn(Place) -> bool {
+        // A task that reaches no place at all has a gap too.
+        lock(&self.coverage).entry(ctx.task()).or_default();
+        let previous = Mutex::new(None);
+        move |place| {
+            lock(&self.coverage).entry(ctx.task()).or_default().record(lock(&previous).replace(place), place);
+            let is_trusted = place.is_inside_once && self.options.trusts_once;
+            !is_trusted && self.reach(&ctx, Fault::Drop(place))
+        }
     }
 
     /// Runs an interrupted task again. It keeps its lease, so that the test sees the same order, rates and reports in
@@ -161,6 +169,13 @@ impl Run {
 
     pub(super) fn reached(&self) -> Vec<Point> {
         lock(&self.state).reached.clone()
+    }
+
+    /// Returns a line for each part of an untrusted task that no run has checked.
+    pub(super) fn gaps(&self) -> Vec<String> {
+        let coverage = lock(&self.coverage);
+        let untrusted = coverage.iter().filter(|(task, _)| !self.options.trusted_tasks.contains(task));
+        untrusted.flat_map(|(task, own)| own.gaps().into_iter().map(move |gap| format!("`{task}` {gap}"))).collect()
     }
 
     pub(super) fn has_reached_target(&self) -> bool {

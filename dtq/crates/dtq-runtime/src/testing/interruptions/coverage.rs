@@ -1,0 +1,66 @@
+//! Finds the parts of a task in which the test could have missed an effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::Location;
+
+use crate::hooks::awaits::{Moment, Place, Site};
+
+/// What all runs of a test have seen of one task.
+#[derive(Default)]
+pub(super) struct Coverage {
+    has_used_fake: bool,
+    /// For each `.await`, whether the task ever reached another place inside it.
+    awaits: BTreeMap<&'static Location<'static>, bool>,
+    spawned: BTreeSet<&'static Location<'static>>,
+    destructors: BTreeSet<&'static Location<'static>>,
+}
+
+impl Coverage {
+    /// Records a place that an attempt has reached after `previous`.
+    pub(super) fn record(&mut self, previous: Option<Place>, place: Place) {
+        let Some(location) = place.location else { return };
+        match (place.site, place.moment) {
+            (Site::Fake, _) => self.has_used_fake = true,
+            (Site::FakeInDestructor, _) => {
+                self.destructors.insert(location);
+            }
+            (Site::Await { future }, Moment::After) if waits_for_spawned_work(future) => {
+                self.spawned.insert(location);
+            }
+            (Site::Await { future }, Moment::After) if !is_one_operation(future) => {
+                let has_place_inside = previous != Some(Place { moment: Moment::Before, ..place });
+                *self.awaits.entry(location).or_default() |= has_place_inside;
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns a sentence without its subject for each part that was not checked.
+    pub(super) fn gaps(&self) -> Vec<String> {
+        let mut gaps = Vec::new();
+        if !self.has_used_fake {
+            gaps.push("has used no `Fake`, so it was interrupted only where it awaits".to_owned());
+        }
+        for (at, _) in self.awaits.iter().filter(|(_, has_place_inside)| !**has_place_inside) {
+            gaps.push(format!(
+                "was not interrupted inside the `.await` at {at}, which neither waits nor uses a `Fake`"
+            ));
+        }
+        for at in &self.spawned {
+            gaps.push(format!("waits for spawned work at {at}, which cannot be interrupted"));
+        }
+        for at in &self.destructors {
+            gaps.push(format!("uses the `Fake` at {at} in a destructor, which does not run in a crash"));
+        }
+        gaps
+    }
+}
+
+fn waits_for_spawned_work(future: &str) -> bool {
+    future.contains("::JoinHandle<") || future.contains("::JoinSet<")
+}
+
+/// Returns true for the futures that are often ready at once, and run none of the application's code.
+fn is_one_operation(future: &str) -> bool {
+    ["tokio::sync::", "tokio::time::sleep::", "dtq_runtime::"].iter().any(|path| future.starts_with(path))
+}
