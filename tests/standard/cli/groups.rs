@@ -1,6 +1,8 @@
 //! `queue pause`, `resume` and `limits` for one group, and `queue overrides`.
 
-use dtq_tests::task;
+use dtq::store::{Declaration, ManifestPart, QueueManifest};
+use dtq::types::limits::{DeclaredQueueLimits, GroupLimits};
+use dtq_tests::{queue, task, with};
 use serde_json::json;
 
 use super::*;
@@ -111,11 +113,53 @@ async fn a_group_is_shown_with_everything_that_limits_it(w: &World) {
     }
     assert!(!shown.contains("lower rate limit"), "{shown}");
     assert!(fixture.stdout(&["status"]).contains("default: 1 group is overridden"));
+    let json = fixture.json(&["queue", "limits", "default", "--group", "7"]);
+    assert_eq!(json[0]["effective"], json!([{ "task": "a", "concurrency": 5, "rate": "1/s" }]));
+
+    assert!(fixture.stdout(&["get", &id.to_string()]).contains("queued, its queue is paused"));
+    fixture.dtq(&["queue", "resume", "default"]);
     let shown = fixture.stdout(&["get", &id.to_string()]);
     assert!(shown.contains("queued, its group is limited to concurrency 5 and rate 1/s"), "{shown}");
 }
 
+async fn a_queued_task_names_its_cooldown(w: &World) {
+    for (new, subject) in [(task("a").group("7"), "its group"), (task("charge"), "charge")] {
+        let delivery = w.running(new).await;
+        w.rate_limit(&delivery, std::time::Duration::from_secs(3600)).await;
+        let id = delivery.lease.task_id.to_string();
+        let expected = format!("{subject} is in a cooldown until");
+        let shown = ProgramFixture::new(w).stdout(&["get", &id]);
+        assert!(shown.contains(&expected), "{shown}");
+        crate::dashboard::open(w, &format!("/task?id={id}")).await.shows(&expected);
+    }
+}
+
+async fn an_earlier_override_for_one_task_does_not_count_once_the_queue_has_group_limits(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.enqueue(task("quick").group("7")).await;
+    let command = ["queue", "limits", "default", "--group", "7"];
+    fixture.dtq(&[&command[..], &["--concurrency", "0", "--task-concurrency", "quick=5"]].concat());
+    let limits = with!(DeclaredQueueLimits::default(), groups = GroupLimits::new(None, "9/s".parse().ok()));
+    let part =
+        ManifestPart::Queue(QueueManifest { queue_limits: Some(limits), ..QueueManifest::new(queue("default")) });
+    w.store().declare(Declaration { manifest: "shared".into(), part, stamp: None }).await.unwrap();
+
+    assert_eq!(fixture.json(&command)[0]["effective"], json!([{ "task": null, "concurrency": 0, "rate": "9/s" }]));
+    let doctor = fixture.dtq(&["doctor", "--quiet"]).out;
+    assert!(doctor.contains("--group 7 --concurrency declared"), "{doctor}");
+
+    let folder = dtq_tests::temp_dir();
+    let config = folder.path().join("dtq.toml");
+    std::fs::write(&config, "[queue-limits.default]\ngroup_rate = \"9/s\"").unwrap();
+    let mut command = Program::command(&["--until-idle", "--queues", "default"]);
+    let worker = Program::start(command.env("DTQ_URL", &fixture.url).env("DTQ_CONFIG", config));
+    assert_eq!(worker.exits().await.0, Some(0), "{}", worker.log());
+    assert_eq!(w.stats().await.queued, 1);
+}
+
 on_all_stores! {
+    a_queued_task_names_its_cooldown,
+    an_earlier_override_for_one_task_does_not_count_once_the_queue_has_group_limits,
     one_group_is_paused_reported_and_resumed,
     a_group_without_tasks_gets_a_warning_and_an_empty_name_is_refused,
     the_limits_of_a_group_are_set_shown_and_reset,

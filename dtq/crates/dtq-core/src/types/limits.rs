@@ -310,14 +310,14 @@ buildable!(
 );
 
 impl GroupOverride {
-    /// Returns the limits that apply to a task in this group, given its declared ones. A pause is a concurrency limit
-    /// of zero.
-    pub fn limits_of(&self, task: &str, declared: GroupLimits) -> GroupLimits {
+    /// Applies the override to the declared limits of a [scope](QueueLimits::group_scope).
+    #[doc(hidden)]
+    pub fn limits_of(&self, scope: &str, declared: GroupLimits) -> GroupLimits {
         let concurrency = match self.paused {
             Some(_) => Some(Limit::AtMost(0)),
-            None => self.task_concurrency.get(task).copied().or(self.concurrency),
+            None => self.task_concurrency.get(scope).copied().or(self.concurrency),
         };
-        let rate = self.task_rates.get(task).copied().or(self.rate);
+        let rate = self.task_rates.get(scope).copied().or(self.rate);
         GroupLimits::new(
             concurrency.map_or(declared.concurrency, Limit::bound),
             rate.map_or(declared.rate, Limit::bound),
@@ -468,6 +468,11 @@ impl QueueLimits {
             return self.declared.groups;
         }
         self.tasks.iter().find(|own| own.task == task).and_then(|own| own.groups).unwrap_or_default()
+    }
+
+    /// Returns the effective limits of a task in one group. A pause is a concurrency limit of zero.
+    pub fn in_group(&self, task: &str, group: &GroupOverride) -> GroupLimits {
+        group.limits_of(self.group_scope(task), self.of_groups(task))
     }
 
     /// Returns the name under which a task's groups are counted and overridden. It is empty if the queue has group

@@ -47,7 +47,7 @@ fn for_ready_tasks(ready: u64, limits: &QueueLimits, groups: &GroupBacklogs, min
 
 /// Returns how many tasks of a group its limits keep from starting within the target time.
 fn over_limit(group: &LimitedGroup, task_seconds: f64) -> u64 {
-    let limits = group.limits();
+    let limits = group.effective;
     let by_concurrency = limits.concurrency.map_or(f64::INFINITY, |max| f64::from(max) / task_seconds);
     let permitted = by_concurrency.min(starts_per_second(limits.rate)) * TARGET_SECONDS;
     group.queued.saturating_sub(permitted as u64)

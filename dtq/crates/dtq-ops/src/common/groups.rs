@@ -6,6 +6,7 @@ use dtq_core::build;
 use dtq_core::store::StoreError;
 use dtq_core::types::{
     GroupLimits, GroupOverride, LimitChanges, PausedGroup, QueueLimits, QueuedGroup, Rate, Record, Status, TaskLimit,
+    Timestamp,
 };
 use dtq_runtime::{Client, Group, Queue};
 
@@ -33,11 +34,28 @@ pub(crate) async fn override_of(queue: &Queue, group: &str) -> Result<GroupOverr
     Ok(own.unwrap_or_else(|| build!(GroupOverride { group: group.to_owned(), ..GroupOverride::default() })))
 }
 
-/// Returns what in its group can keep a queued task from starting, such as `its group is paused`.
-pub(crate) async fn describe_wait(client: &Client, task: &Record) -> Result<Option<String>, StoreError> {
-    let Some(group) = task.group.as_ref().filter(|_| task.status == Status::Queued) else { return Ok(None) };
-    let queue = client.queue(task.id.queue());
-    let own = match override_of(&queue, group).await {
+/// Returns what can keep a queued task from starting, such as `its group is paused`. `limits` are those of its queue.
+pub(crate) async fn describe_wait(
+    client: &Client,
+    task: &Record,
+    limits: &QueueLimits,
+    now: Timestamp,
+) -> Result<Option<String>, StoreError> {
+    if task.status != Status::Queued {
+        return Ok(None);
+    }
+    if limits.paused.is_some() {
+        return Ok(Some("its queue is paused".to_owned()));
+    }
+    let cooldown = |subject: &str, until: Option<Timestamp>| {
+        let until = until.filter(|until| *until > now)?;
+        Some(format!("{subject} is in a cooldown until {} UTC", time_of_day(until)))
+    };
+    let of_name = limits.tasks.iter().find(|own| own.task == task.task);
+    let name_cooldown = of_name.and_then(|own| cooldown(&task.task, own.rate_limited_until));
+    let Some(group) = &task.group else { return Ok(name_cooldown) };
+
+    let own = match override_of(&client.queue(task.id.queue()), group).await {
         // A group with such a name can have no override.
         Err(StoreError::InvalidGroup { .. }) => GroupOverride::default(),
         own => own?,
@@ -45,13 +63,10 @@ pub(crate) async fn describe_wait(client: &Client, task: &Record) -> Result<Opti
     if own.paused.is_some() {
         return Ok(Some("its group is paused".to_owned()));
     }
-    let limits = queue.limits().await?;
-    let mut listed = limits.tasks.iter().filter(|own| own.task == task.task).flat_map(|own| &own.busiest_groups);
-    if let Some(until) = listed.find(|listed| listed.group == *group).and_then(|listed| listed.rate_limited_until) {
-        return Ok(Some(format!("its group is in a cooldown until {} UTC", time_of_day(until))));
-    }
-    let effective = own.limits_of(limits.group_scope(&task.task), limits.of_groups(&task.task));
-    Ok(group_limits(effective).map(|limits| format!("its group is limited to {limits}")))
+    let listed = of_name.and_then(|own| own.busiest_groups.iter().find(|listed| listed.group == *group));
+    let group_cooldown = listed.and_then(|listed| cooldown("its group", listed.rate_limited_until));
+    let limit = group_limits(limits.in_group(&task.task, &own)).map(|text| format!("its group is limited to {text}"));
+    Ok(group_cooldown.or(name_cooldown).or(limit))
 }
 
 /// Changes the limits of a group. `reset`: also removes those that `changes` does not mention.
@@ -121,7 +136,7 @@ pub(crate) struct LimitedGroup {
     pub(crate) task: String,
     pub(crate) queued: u64,
     declared: GroupLimits,
-    effective: GroupLimits,
+    pub(crate) effective: GroupLimits,
 }
 
 impl GroupBacklogs {
@@ -150,7 +165,7 @@ impl GroupBacklogs {
             self.paused.push(build!(PausedGroup { group: own.group, pause, queued }));
         } else {
             let declared = limits.of_groups(&task.task);
-            let effective = own.limits_of(limits.group_scope(&task.task), declared);
+            let effective = limits.in_group(&task.task, &own);
             self.limited.push(LimitedGroup { own, task: task.task.clone(), queued, declared, effective });
         }
     }
@@ -176,18 +191,13 @@ impl GroupBacklogs {
 }
 
 impl LimitedGroup {
-    /// Returns the effective limits.
-    pub(crate) fn limits(&self) -> GroupLimits {
-        self.effective
-    }
-
     pub(crate) fn is_stopped(&self) -> bool {
-        self.limits().concurrency == Some(0)
+        self.effective.concurrency == Some(0)
     }
 
     /// Returns true if a limit is stricter than the declared one.
     fn is_slowed(&self) -> bool {
-        let limits = self.limits();
+        let limits = self.effective;
         limits.concurrency.unwrap_or(u32::MAX) < self.declared.concurrency.unwrap_or(u32::MAX)
             || starts_per_second(limits.rate) < starts_per_second(self.declared.rate)
     }

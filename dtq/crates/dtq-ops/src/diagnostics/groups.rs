@@ -51,7 +51,7 @@ fn paused(queue: &QueueState, PausedGroup { group, pause, queued, .. }: &PausedG
 
 fn stopped(queue: &QueueState, LimitedGroup { own, task, queued, .. }: &LimitedGroup) -> Finding {
     let headline = format!("The concurrency limit of the group {:?} is 0 for {task} in {}.", own.group, queue.name);
-    let has_task_limit = own.task_concurrency.contains_key(task);
+    let has_task_limit = own.task_concurrency.contains_key(queue.limits.group_scope(task));
     Finding {
         group: Some(own.group.clone()),
         // The remedy must lift the limit that is 0: the one for this task name if it is set, otherwise that of the

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtq_core::store::{BATCH, Result};
-use dtq_core::types::{DatabaseProblem, GroupLimits, QueueLimits, QueueName, QueueStats, Status, TaskSummary};
+use dtq_core::types::{DatabaseProblem, QueueLimits, QueueName, QueueStats, Status, TaskSummary};
 use tokio::time::Instant;
 
 use super::state::WorkerState;
@@ -127,5 +127,5 @@ async fn is_stopped(queue: &Queue, task: &TaskSummary, limits: &QueueLimits) -> 
     }
     let Some(group) = &task.group else { return Ok(false) };
     let Some(overrides) = queue.group(group).overrides().await? else { return Ok(false) };
-    Ok(overrides.limits_of(&task.task, GroupLimits::default()).concurrency == Some(0))
+    Ok(limits.in_group(&task.task, &overrides).concurrency == Some(0))
 }

@@ -102,7 +102,12 @@ impl Get {
                 if index > 0 {
                     session.out.write("\n")?;
                 }
-                let wait = describe_wait(&session.client, &record).await?;
+                let wait = if record.status == Status::Queued {
+                    let limits = session.client.queue(record.id.queue()).limits().await?;
+                    describe_wait(&session.client, &record, &limits, now).await?
+                } else {
+                    None
+                };
                 let limit = self.events.unwrap_or(SHOWN_EVENTS);
                 let steps =
                     history.events.iter().rev().take(limit).flat_map(|event| event.task_ids.iter().take(SHOWN_TASKS));
@@ -118,6 +123,7 @@ impl Get {
     /// Returns the record of a task. With `--wait` or `--follow`, continues with the successor of a superseded task.
     async fn record(&self, session: &mut Session, mut id: TaskId) -> CliResult<Option<Record>> {
         let began = Instant::now();
+        // This read reports an unreachable store, for which a watcher would wait in silence.
         while let Some(earlier) = session.client.get(&id).await? {
             let record = match self.wait {
                 Some(wait) => session.client.get_after(earlier, wait.saturating_sub(began.elapsed())).await?,

@@ -529,8 +529,7 @@ impl Executor {
             let mut own = self.worker.client.queue(id.queue()).group(group).overrides().await?.unwrap_or_default();
             // A pause would hide the limit, and may end while the function still runs.
             own.paused = None;
-            let limits = &by_queue[id.queue()];
-            if own.limits_of(limits.group_scope(&record.task), limits.of_groups(&record.task)).concurrency == Some(1) {
+            if by_queue[id.queue()].in_group(&record.task, &own).concurrency == Some(1) {
                 return Ok(true);
             }
         }

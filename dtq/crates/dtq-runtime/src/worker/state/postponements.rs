@@ -108,7 +108,7 @@ impl WorkerState {
         if let Some(group) = &task.group
             && let Some(overrides) = self.client.queue(queue).group(group).overrides().await?
         {
-            of_group = overrides.limits_of(limits.group_scope(&task.task), of_group);
+            of_group = limits.in_group(&task.task, &overrides);
         }
 
         let name = Some(task.task.clone());

@@ -8,6 +8,7 @@ use dtq_core::types::{
     QueuedGroup, Rate, TaskLimit, Timestamp,
 };
 use dtq_runtime::registry::definition::Definition;
+use serde::Serialize;
 
 use super::overrides;
 use crate::cli::error::CliResult;
@@ -128,7 +129,7 @@ impl Limits {
             overrides::warn_about_group(&self.queue, group, queued);
         }
         if self.json {
-            return session.out.json(&views::GroupOverrideView::new(&self.queue, &own, &limits));
+            return session.out.json(&GroupView::new(&self.queue, &own, &limits));
         }
         let now = session.now().await?;
         let mut rows = vec![
@@ -161,6 +162,42 @@ impl Limits {
             rates,
         })
     }
+}
+
+/// The output of `--group` with `--json`.
+#[derive(Serialize)]
+struct GroupView {
+    #[serde(flatten)]
+    overrides: views::GroupOverrideView,
+    effective: Vec<EffectiveView>,
+}
+
+/// Limits that apply to a group, whether they are declared or overridden.
+#[derive(Serialize)]
+struct EffectiveView {
+    /// `None` if all tasks of the queue share them.
+    task: Option<String>,
+    concurrency: Option<u32>,
+    rate: Option<String>,
+}
+
+impl GroupView {
+    fn new(queue: &QueueName, own: &GroupOverride, limits: &QueueLimits) -> Self {
+        let of = |task: Option<&str>| {
+            let GroupLimits { concurrency, rate, .. } = limits.in_group(task.unwrap_or_default(), own);
+            EffectiveView { task: task.map(str::to_owned), concurrency, rate: rate.map(|rate| rate.to_string()) }
+        };
+        let effective = if limits.declared.groups.has_any() {
+            vec![of(None)]
+        } else {
+            tasks_with_groups(limits).map(|task| of(Some(&task.task))).collect()
+        };
+        Self { overrides: views::GroupOverrideView::new(queue, own, limits), effective }
+    }
+}
+
+fn tasks_with_groups(limits: &QueueLimits) -> impl Iterator<Item = &TaskLimit> {
+    limits.tasks.iter().filter(|task| task.groups.is_some() || task.queued_groups > 0)
 }
 
 /// Prints the other stored names of a renamed task, to which a limit for this name does not apply.
@@ -218,9 +255,9 @@ fn show_tasks_of_group(session: &mut Session, own: &GroupOverride, limits: &Queu
         name_column("cooldown"),
     ]);
     let mut notes = Vec::new();
-    for task in limits.tasks.iter().filter(|task| task.groups.is_some() || task.queued_groups > 0) {
+    for task in tasks_with_groups(limits) {
         let declared = limits.of_groups(&task.task);
-        let effective = own.limits_of(limits.group_scope(&task.task), declared);
+        let effective = limits.in_group(&task.task, own);
         let listed = task.busiest_groups.iter().find(|listed| listed.group == own.group);
         let cooldown_until = listed.and_then(|listed| listed.rate_limited_until).max(task.rate_limited_until);
         table.row([

@@ -58,7 +58,10 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     let related = read_related(&visit.client(), ids).await.into_iter();
     let related: RelatedTasks = related.map(|(id, task)| (id, values::record(task, visit.access.role()))).collect();
     let actions = manual_actions(&visit, &task).await;
-    let wait = describe_wait(&visit.client(), &task).await?;
+    let wait = match visit.queue(task.id.queue()) {
+        Some(queue) => describe_wait(&visit.client(), &task, &queue.limits, visit.now()).await?,
+        None => None,
+    };
     let main = html! {
         (head(&visit, &task, &related, &history, wait))
         (unreadable)
