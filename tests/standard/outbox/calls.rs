@@ -1,6 +1,5 @@
 //! Calls from Rust.
 
-use std::error::Error;
 use std::time::Duration;
 
 use dtq::outbox::Relay;
@@ -229,10 +228,9 @@ async fn a_missing_table_is_an_error_with_a_remedy_and_the_error_of_the_driver(w
     let f = Fixture::new(w).await;
     f.db.execute("DROP TABLE dtq_outbox").await;
     let error = hello().via_outbox(&mut f.db.begin().await).await.unwrap_err();
-    assert!(matches!(error, EnqueueError::Database(_)), "{error:?}");
+    assert!(matches!(&error, EnqueueError::Database(error) if error.driver_error().is::<sqlx::Error>()), "{error:?}");
     assert!(error.to_string().contains("create the tables that the `store outbox-schema` command prints"), "{error}");
-    assert!(error.source().unwrap().is::<sqlx::Error>());
-    let message = TaskError::from(error).to_string();
+    let message = format!("{:#}", anyhow::Error::from(error));
     assert_eq!(message.matches("dtq_outbox").count(), 1, "{message}");
 }
 

@@ -112,8 +112,7 @@ fn store_remedy(message: &str) -> Option<&'static str> {
 
 /// A call in the application's database has failed.
 ///
-/// Its [`source`](Error::source) is the error of the driver. Downcast that to recognize a serialization failure, for
-/// example. On Postgres, a statement that fails aborts its transaction.
+/// On Postgres, a statement that fails aborts its transaction.
 #[derive(Debug, Clone)]
 pub struct DatabaseError {
     source: Arc<dyn Error + Send + Sync>,
@@ -121,6 +120,11 @@ pub struct DatabaseError {
 }
 
 impl DatabaseError {
+    /// Returns the error of the driver. Downcast it to recognize a serialization failure, for example.
+    pub fn driver_error(&self) -> &(dyn Error + Send + Sync + 'static) {
+        &*self.source
+    }
+
     /// Wraps an error of the application's database.
     #[doc(hidden)]
     pub fn new(source: BoxError) -> Self {
@@ -148,8 +152,5 @@ impl fmt::Display for DatabaseError {
     }
 }
 
-impl Error for DatabaseError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(&*self.source)
-    }
-}
+// The message includes the driver's, so a report such as anyhow's would print a `source` twice.
+impl Error for DatabaseError {}

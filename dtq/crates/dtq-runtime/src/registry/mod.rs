@@ -110,31 +110,31 @@ pub enum RegistryError {
         state: &'static str,
     },
     /// A name is invalid.
-    #[error("the task at {location}: {source}")]
+    #[error("the task at {location}: {error}")]
     #[non_exhaustive]
     Name {
         /// The location of the task.
         location: &'static Location<'static>,
         /// The error of the name.
-        source: NameError,
+        error: NameError,
     },
     /// The schedule is invalid, or it would never run.
-    #[error("the task at {location}: {source}")]
+    #[error("the task at {location}: {error}")]
     #[non_exhaustive]
     Schedule {
         /// The location of the task.
         location: &'static Location<'static>,
         /// The error of the schedule.
-        source: RecurrenceError,
+        error: RecurrenceError,
     },
     /// The priority is invalid.
-    #[error("the task at {location}: {source}")]
+    #[error("the task at {location}: {error}")]
     #[non_exhaustive]
     Priority {
         /// The location of the task.
         location: &'static Location<'static>,
         /// The error of the priority.
-        source: PriorityError,
+        error: PriorityError,
     },
 }
 
@@ -357,7 +357,7 @@ fn aliases(
 
 fn check(def: &TaskDef) -> Result<(), RegistryError> {
     let location = def.location;
-    let name = |source| RegistryError::Name { location, source };
+    let name = |error| RegistryError::Name { location, error };
     def.names().try_for_each(check_task_name).map_err(name)?;
     for &alias in def.aliases {
         if def.names().filter(|other| *other == alias).count() > 1 {
@@ -365,8 +365,8 @@ fn check(def: &TaskDef) -> Result<(), RegistryError> {
         }
     }
     QueueName::new(def.queue).map_err(name)?;
-    Priority::new(def.priority).map_err(|source| RegistryError::Priority { location, source })?;
-    def.recurrence().map_err(|source| RegistryError::Schedule { location, source })?;
+    Priority::new(def.priority).map_err(|error| RegistryError::Priority { location, error })?;
+    def.recurrence().map_err(|error| RegistryError::Schedule { location, error })?;
     Ok(())
 }
 

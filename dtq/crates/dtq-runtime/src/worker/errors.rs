@@ -29,5 +29,5 @@ pub enum WorkerError {
     Config(String),
     /// The operating system could not start a thread.
     #[error("the worker's threads could not be started: {0}")]
-    Thread(#[from] std::io::Error),
+    Thread(std::io::Error),
 }

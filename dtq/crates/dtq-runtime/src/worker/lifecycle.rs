@@ -135,13 +135,14 @@ impl Worker {
         panics::install_hook();
         // Futures that a handler spawns leave its scope, and must not use another store.
         self.client.use_on_runtime(RuntimeUser::Worker);
-        let worker = WorkerState::new(self.client, self.registry, self.states, self.config, Host::Worker)?;
+        let worker = WorkerState::new(self.client, self.registry, self.states, self.config, Host::Worker)
+            .map_err(WorkerError::Thread)?;
         tracing::info!(worker = %worker.id, store = worker.store().location().address.as_str(),
             tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
             threads = worker.config.threads, lease = %humantime::format_duration(worker.config.lease),
             "worker started");
-        Ok(RunningWorker::launch(worker, &self.subscriptions, self.outboxes, self.services)?)
+        RunningWorker::launch(worker, &self.subscriptions, self.outboxes, self.services).map_err(WorkerError::Thread)
     }
 
     async fn probe(&self) -> Result<(), StoreError> {
