@@ -114,10 +114,14 @@ fn a_store_that_is_not_there_is_not_made_by_looking() {
 
 #[test]
 fn a_misspelt_verb_finds_the_right_one() {
-    for mut command in [dtq_command(&["stauts"]), Program::command(&["stauts"])] {
-        let ended = run(&mut command);
-        assert_eq!(ended.code, Some(2));
-        assert!(ended.err.contains("'status'"), "{ended:?}");
+    for (verb, hint) in
+        [("stauts", "'status'"), ("migrate", "'store migrate'"), ("pause", "'queue pause', 'schedule pause'")]
+    {
+        for mut command in [dtq_command(&[verb]), Program::command(&[verb])] {
+            let ended = run(&mut command);
+            assert_eq!(ended.code, Some(2));
+            assert!(ended.err.contains(hint), "{ended:?}");
+        }
     }
 }
 

@@ -39,6 +39,8 @@ async fn a_signal_finds_its_workflow_by_key(w: &World) {
     let id = w.enqueue(task("approval").key("order-17")).await;
     let sent = fixture.stdout(&["signal", "send", "--key", "order-17", "amount", "5"]);
     assert!(sent.starts_with(&format!("{id}: sent the signal \"amount\"")), "{sent}");
+    let unquoted = fixture.dtq(&["signal", "send", "--key", "order-17", "answer", "yes"]);
+    assert!(unquoted.err.contains(r#"as in '"yes"'"#), "{unquoted:?}");
     assert_eq!(fixture.dtq(&["signal", "send", "--key", "order-18", "amount"]).code, Some(1));
     assert_eq!(fixture.dtq(&["signal", "send", "--key", "order-17", &id.to_string(), "amount"]).code, Some(2));
 }

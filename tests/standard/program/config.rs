@@ -109,6 +109,8 @@ fn an_unknown_name_or_a_bad_value_stops_the_start() {
             assert!(ended.err.contains("dtq.toml:2: ") && ended.err.contains(words), "{line}: {}", ended.err);
         }
     }
+    let listening = refused("[tasks.keyd]\npriority = 1", &[], &["--listen", "127.0.0.1:0"]);
+    assert!(!format!("{listening:?}").contains("http://"), "{listening:?}");
     let limited_twice = "[queue-limits.default]\ngroup_rate = \"1/s\"\n[tasks.for_shop]\ngroup_concurrency = 2";
     assert!(refused(limited_twice, &[], &[]).err.contains("cannot have its own limits"));
     assert!(refused("[queues.default]\nconcurrency = 1", &[], &[]).err.contains("`[queue-limits.NAME]`"));

@@ -120,6 +120,21 @@ async fn a_redis_that_dies_during_the_shutdown_does_not_hold_the_exit() {
     assert!(after < Duration::from_secs(6), "{after:?} of {:?}", began.elapsed());
 }
 
+#[tokio::test]
+async fn a_task_that_ends_but_cannot_be_settled_is_not_logged_as_drained() {
+    let mut server = RedisServer::start();
+    let fixture = ProgramFixture::at(server.url());
+    fixture.enqueue::<u32>("slow").await;
+    let program = fixture.worker(&ENDLESS_DRAIN).await;
+    fixture.reported("started 1").await;
+    program.signal("TERM");
+    program.logs("worker stopping", 1).await;
+    server.kill().unwrap();
+    fixture.release();
+    assert_eq!(program.exits().await.0, Some(4), "{}", program.log());
+    assert_eq!(program.lines("drained=false").len(), 1, "{}", program.log());
+}
+
 on_all_stores! {
     sigterm_lets_the_running_task_end_and_fetches_nothing_new,
     what_does_not_end_within_the_drain_timeout_is_released,

@@ -29,7 +29,7 @@ Exit codes:
   1    the store or a service failed
   2    an option, a setting or a task is invalid
   3    set-up failed
-  4    the worker stopped and released unfinished tasks, or a signal
+  4    the worker stopped with unfinished or unsettled tasks, or a signal
        stopped it before the end of --until-idle
   130  a second signal ended the shutdown early";
 

@@ -11,7 +11,7 @@ pub(super) mod exit {
     pub(in crate::cli) const USAGE: u8 = 2;
     /// The set-up function failed.
     pub(in crate::cli) const SET_UP: u8 = 3;
-    /// Some tasks did not finish within the drain timeout and were released, or a signal ended `--until-idle` early.
+    /// Some tasks were released unfinished or could not be settled, or a signal ended `--until-idle` early.
     pub(in crate::cli) const NOT_DRAINED: u8 = 4;
     /// A second signal ended the shutdown early.
     pub(in crate::cli) const INTERRUPTED: u8 = 130;

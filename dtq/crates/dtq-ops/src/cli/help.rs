@@ -1,8 +1,9 @@
-//! The top-level `--help`, which fits on one screen.
+//! The top-level `--help`, which fits on one screen, and the hint for an unknown command.
 //!
 //! clap cannot list subcommands under headings, so this module writes them into a help template.
 
 use clap::Command;
+use clap::error::{ContextKind, ContextValue};
 
 /// The headings, each with the names of its commands.
 const SECTIONS: &[(&str, &[&str])] = &[
@@ -33,6 +34,20 @@ pub(super) fn with_sections(program: Command) -> Command {
     }
     template += &format!("{header}Options:{header:#}\n{{options}}");
     program.help_template(template)
+}
+
+/// Makes the error for an unknown command such as `migrate` suggest `store migrate`.
+pub(super) fn suggest_nested(program: &Command, mut error: clap::Error) -> clap::Error {
+    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return error };
+    let nested: Vec<_> = program
+        .get_subcommands()
+        .filter(|parent| parent.get_name() != "help" && parent.find_subcommand(word).is_some())
+        .map(|parent| format!("{} {word}", parent.get_name()))
+        .collect();
+    if !nested.is_empty() {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(nested));
+    }
+    error
 }
 
 #[cfg(test)]

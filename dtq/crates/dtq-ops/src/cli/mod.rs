@@ -86,10 +86,15 @@ struct Parsed {
 /// Parses the arguments of the process. Prints the help or an error and exits, where necessary.
 fn parse_with(name: &'static str, flags: OwnFlags) -> CliResult<Parsed> {
     let mut command_line = flags.add_to(command_line::<ProgramArgs>(name))?;
-    let matches = command_line.get_matches_mut();
+    let matches = matches_or_exit(&mut command_line);
     let args = ProgramArgs::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let own_flags = flags.find(&matches).unwrap_or_else(|error| error.exit()).clone();
     Ok(Parsed { command_line, args, own_flags })
+}
+
+fn matches_or_exit(command_line: &mut clap::Command) -> ArgMatches {
+    let matches = command_line.try_get_matches_from_mut(std::env::args_os());
+    matches.unwrap_or_else(|error| help::suggest_nested(command_line, error).exit())
 }
 
 /// A program with tasks.
@@ -104,7 +109,7 @@ struct Program<'a> {
 /// Runs the command `dtq`.
 pub fn tool() -> ExitCode {
     const NAME: &str = "dtq";
-    let matches = command_line::<ToolArgs>(NAME).get_matches();
+    let matches = matches_or_exit(&mut command_line::<ToolArgs>(NAME));
     let args = ToolArgs::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     finish(NAME, run_tool(NAME, args))
 }

@@ -111,7 +111,8 @@ impl Cli {
             command = command.mut_arg("url", |url| url.help(help));
         }
         let args = match command
-            .try_get_matches_from(self.words)
+            .try_get_matches_from_mut(self.words)
+            .map_err(|error| help::suggest_nested(&command, error))
             .and_then(|matches| ProgramArgs::from_arg_matches(&matches))
         {
             Ok(args) => args,

@@ -45,8 +45,8 @@ fn work(
 ) -> CliResult<ExitCode> {
     // This comes first: a file that a crashed worker left behind must not report this worker as ready during set-up.
     let ready_file = settings.ready_file.as_ref().map(ReadyFile::claim).transpose()?;
-    let web = settings.web.as_ref().map(|web| Web::listen(program, web)).transpose()?;
     let client = client()?;
+    let web = settings.web.as_ref().map(|web| Web::listen(program, web)).transpose()?;
     client.set_for_process();
     let observed = Arc::new(OnceLock::new());
     let address = web.as_ref().map(Web::address);
@@ -58,14 +58,14 @@ fn work(
     let _set_up_value =
         handlers.block_on(set_up::run(set_up(&mut app), settings.logging())).map_err(CliError::set_up)?;
     settings.warn_if_task_log_is_missing();
-    if let Some(address) = address {
-        tracing::info!("dashboard and HTTP API on http://{address}/");
-    }
     // Signals and the time limits of the shutdown are handled on this thread. Handlers that block every thread of their
     // runtime therefore cannot delay the exit.
     let control = Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
     let mut signals = control.block_on(async { Signals::listen() }).map_err(CliError::failure)?;
     let worker = Worker::new(client, app, settings.worker).map_err(CliError::usage)?;
+    if let Some(address) = address {
+        tracing::info!("dashboard and HTTP API on http://{address}/");
+    }
     let starting = handlers.spawn(boxed(worker.start()));
     let started = control.block_on(async {
         tokio::select! {

@@ -16,10 +16,10 @@ pub(crate) enum SendError {
     NotSent(#[from] SignalError),
 }
 
-/// Parses the value of a signal that a person has typed.
-pub(crate) fn parse_value(text: &str) -> Result<Box<RawValue>, String> {
+/// Parses the value of a signal that a person has typed. `example` is how they must type a string.
+pub(crate) fn parse_value(text: &str, example: &str) -> Result<Box<RawValue>, String> {
     serde_json::from_str(text)
-        .map_err(|error| format!("not valid JSON: {error}; put text in double quotes, as in \"yes\""))
+        .map_err(|error| format!("not valid JSON: {error}; put text in double quotes, as in {example}"))
 }
 
 /// Sends a signal, unless the task is known not to be a workflow. `registry` has the tasks of this program.

@@ -158,8 +158,7 @@ impl Site {
     /// `access` is called for each request, and returns what the visitor may do. If it returns `None`, the response is
     /// 401 Unauthorized.
     pub fn new(client: Client, access: impl Fn(&Parts) -> Option<Access> + Send + Sync + 'static) -> Self {
-        let site = Self::with(client, Authenticator::Application(Box::new(access)), ReadinessSource::Store);
-        Self { watch_permits: Permits::for_watches(1024), ..site }
+        Self::with(client, Authenticator::Application(Box::new(access)), ReadinessSource::Store)
     }
 
     pub(crate) fn with(client: Client, authenticator: Authenticator, ready: ReadinessSource) -> Self {
@@ -167,14 +166,15 @@ impl Site {
         for task in linked.iter().flat_map(Registry::iter) {
             enqueue_counts::reserve(task.def.queue, task.def.name);
         }
+        // The built-in server has few connections, and no caller may take most of them.
+        let watches_per_caller = if matches!(authenticator, Authenticator::Application(_)) { 1024 } else { 32 };
         Self {
             client,
             authenticator,
             ready,
             labels: Default::default(),
             wait_permits: Permits::for_waits(),
-            // The built-in server has few connections, and no caller may take most of them.
-            watch_permits: Permits::for_watches(32),
+            watch_permits: Permits::for_watches(watches_per_caller),
             search_permits: Permits::for_searches(),
             shutdown: std::future::pending().boxed().shared(),
             linked,

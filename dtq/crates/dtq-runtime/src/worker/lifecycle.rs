@@ -360,7 +360,7 @@ impl RunningWorker {
             worker.tracker.close();
             worker.tracker.wait().await;
         };
-        let drained = tokio::time::timeout(worker.config.drain_timeout, drain).await.is_ok();
+        let finished = tokio::time::timeout(worker.config.drain_timeout, drain).await.is_ok();
 
         // Phase 2, `abort`: unfinished attempts are released. The drain may have timed out before it closed the
         // tracker.
@@ -389,11 +389,9 @@ impl RunningWorker {
         };
         let _ = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, deregistered).await;
 
+        let drained = finished && settled && !worker.settlement_failed.load(Ordering::Acquire);
         tracing::info!(worker = %worker.id, drained, "worker stopped");
-        ShutdownReport {
-            drained: drained && settled && !worker.settlement_failed.load(Ordering::Acquire),
-            service_failed: self.service_failed.is_cancelled(),
-        }
+        ShutdownReport { drained, service_failed: self.service_failed.is_cancelled() }
     }
 
     /// Returns what the HTTP API shows of the worker.

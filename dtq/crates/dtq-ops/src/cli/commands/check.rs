@@ -10,7 +10,7 @@ use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::workflow::runtime::{Host, Runtime};
 
 use crate::cli::error::{CliError, CliResult, exit};
-use crate::cli::output::{Table, name_column, note, number_column, text_column};
+use crate::cli::output::note;
 use crate::cli::session::Session;
 use crate::diagnostics::incompatible_tasks::{Checker, IncompatibleTasksView, Report};
 use crate::text::phrases::count;
@@ -80,24 +80,19 @@ fn print(session: &mut Session, found: &[IncompatibleTasksView], json: bool) -> 
     if json {
         return found.iter().try_for_each(|tasks| session.out.json(tasks));
     }
-    let mut table = Table::new(&[
-        name_column("queue"),
-        name_column("task"),
-        number_column("count"),
-        name_column("example"),
-        text_column("reason"),
-    ]);
-    for IncompatibleTasksView { queue, task, count, reason, example, .. } in found {
-        table.row([queue.into(), task.into(), count.into(), example.into(), reason.into()]);
+    if found.is_empty() {
+        note("this program can run every task in the checked queues");
     }
-    session.out.table(&table, "this program can run every task in the checked queues")?;
-    found.iter().filter(|tasks| !tasks.workflows.is_empty()).try_for_each(|tasks| name_workflows(session, tasks))
+    found.iter().try_for_each(|tasks| print_reason(session, tasks))
 }
 
-/// Prints the ids of workflows with the whole reason, which a table truncates before its remedy.
-fn name_workflows(session: &mut Session, tasks: &IncompatibleTasksView) -> CliResult {
-    session.out.write("\n")?;
-    session.out.line(&format!("{}: {}", tasks.task, tasks.reason))?;
+/// Prints a reason with what it applies to. A table would truncate it before its remedy.
+fn print_reason(session: &mut Session, tasks: &IncompatibleTasksView) -> CliResult {
+    let IncompatibleTasksView { queue, task, count, reason, example, .. } = tasks;
+    session.out.line(&format!("{task} in {queue} ({count} affected): {reason}"))?;
+    if tasks.workflows.is_empty() {
+        return session.out.line(&format!("  for example {example}"));
+    }
     for id in tasks.workflows.iter().take(NAMED_WORKFLOWS) {
         session.out.line(&format!("  {id}"))?;
     }

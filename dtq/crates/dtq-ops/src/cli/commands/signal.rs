@@ -70,7 +70,8 @@ impl SendSignal {
             [name, json] => (name, json.as_str()),
             _ => return Err(usage()),
         };
-        let value = signals::parse_value(json).map_err(|error| CliError::usage(format!("signal {name:?}: {error}")))?;
+        let value = signals::parse_value(json, r#"'"yes"'"#)
+            .map_err(|error| CliError::usage(format!("signal {name:?}: {error}")))?;
         send(session, &id, name, &value).await
     }
 }

@@ -136,7 +136,7 @@ async fn requeue_changed(visit: &Visit) -> Result<Response, HttpError> {
 async fn send_signal(visit: &Visit) -> Result<(), HttpError> {
     let task = super::pages::task::requested(visit).await?;
     let text = Some(visit.fields.text("value")).filter(|text| !text.is_empty());
-    let value = text.map(signals::parse_value).transpose();
+    let value = text.map(|text| signals::parse_value(text, r#""yes""#)).transpose();
     let value = value.map_err(|error| HttpError::invalid(format!("the value is {error}")))?;
     let name = visit.fields.text("signal");
     Ok(signals::send(&visit.client(), visit.site.registry(), &task, name, value.as_deref()).await?)
