@@ -26,6 +26,11 @@ async fn dashboard_renew(flow: &Flow, order: u32) -> Result<String, TaskError> {
     flow.run(dashboard_bill::enqueue(order)).await.map_err(|_| "not renewed".into())
 }
 
+#[dtq::task]
+async fn dashboard_charge_or_invoice(flow: &Flow, order: u32) -> String {
+    flow.run(sample_charge::enqueue(order)).await.unwrap_or_else(|_| "invoice".into())
+}
+
 pub(super) fn path(id: &TaskId) -> String {
     format!("/task?id={id}")
 }
@@ -172,7 +177,7 @@ async fn failed_steps_show_their_error_and_lead_to_their_workflows(w: &World) {
     fail_renewals(w).await;
     let page = open(w, "/queue?name=billing").await;
     page.shows("card # was declined in 6 sample_charge tasks").shows("Time share");
-    page.shows("see the Failures page for the workflows that have failed as a result");
+    page.shows("see the Failures page for any workflows that have failed as a result");
     let doctor = open(w, "/api/v1/doctor").await.html;
     assert!(doctor.contains("card # was declined") && !doctor.contains("roll "), "{doctor}");
 
@@ -193,7 +198,36 @@ async fn a_failing_step_is_explained_in_a_busy_queue(w: &World) {
     assert_eq!(open(w, "/failures").await.press("Requeue 6", &[]).await.headline(), "6 requeued.");
 }
 
+async fn failed_steps_that_their_workflows_handle_need_no_attention(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    for order in 100..106 {
+        let payment = dashboard_charge_or_invoice::enqueue(order).on(&fixture.client).await.unwrap();
+        fixture.reaches(&payment, Status::Succeeded).await;
+    }
+    worker.stop().await;
+    assert_eq!(problems(w).await, [""; 0]);
+    open(w, "/failures").await.shows("6 failed in workflows that handle this error");
+}
+
+async fn the_version_that_only_ended_a_workflow_is_not_named_for_its_failed_step(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let start = |name, version| fixture.worker_with(WorkerFixture::config().queues([queue(name)]).version(version));
+    let broken = start("billing", "broken").await;
+    let healthy = start("default", "healthy").await;
+    for order in 100..106 {
+        let bill = dashboard_bill::enqueue(order).on(&fixture.client).await.unwrap();
+        fixture.reaches(&bill, Status::DeadLettered).await;
+    }
+    tokio::join!(broken.stop(), healthy.stop());
+    let page = open(w, "/failures").await;
+    page.shows("6 dashboard_bill tasks").shows("version broken");
+    assert!(!page.html.contains("healthy"), "{}", text(&page.html));
+}
+
 on_all_stores! {
+    failed_steps_that_their_workflows_handle_need_no_attention,
+    the_version_that_only_ended_a_workflow_is_not_named_for_its_failed_step,
     the_page_shows_steps_timers_and_signals,
     readers_see_no_result_no_signal_value_and_no_key,
     a_long_history_is_folded_around_its_failure,

@@ -276,7 +276,7 @@ fn remedy_for_error(error: &CommonError, program: &str) -> String {
              for)"
         ));
     } else if error.failed_steps > 0 {
-        actions.push(format!("see `{program} failures` for the workflows that have failed as a result"));
+        actions.push(format!("see `{program} failures` for any workflows that have failed as a result"));
     }
     if error.state == ErrorState::Recovering {
         return list(&actions);

@@ -50,7 +50,8 @@ fn strip_uuid(text: &str) -> Option<&str> {
     if start.bytes().zip(SHAPE.bytes()).all(fits) { Some(after) } else { None }
 }
 
-/// Returns true for a number from 100 to 599 that follows a word such as `status`, or precedes its reason phrase.
+/// Returns true for a number from 100 to 599 that stands alone, follows a word such as `status`, or precedes its reason
+/// phrase.
 fn is_http_status(before: &str, word: &str, after: &str) -> bool {
     let Some(status) = http::StatusCode::from_bytes(word.as_bytes()).ok().filter(|status| status.as_u16() < 600) else {
         return false;
@@ -70,6 +71,7 @@ fn is_http_status(before: &str, word: &str, after: &str) -> bool {
     let is_announced = ["http", "status", "statuscode", "code", "returned", "responded"].contains(&&*previous)
         && !before.ends_with('/');
     is_announced
+        || (before.is_empty() && after.is_empty())
         || status.canonical_reason().is_some_and(|reason| after.trim_start_matches([' ', ':', '(']).starts_with(reason))
 }
 
@@ -99,7 +101,7 @@ mod tests {
 
     #[test]
     fn http_status_codes_stay() {
-        for kept in ["HTTP 503", "server error (502 Bad Gateway)", "status_code=429", "upstream returned 500"] {
+        for kept in ["429", "HTTP 503", "server error (502 Bad Gateway)", "status_code=429", "upstream returned 500"] {
             assert_eq!(pattern_of(kept), kept);
         }
         assert_eq!(pattern_of("HTTP/1.1 401 for order 404"), "HTTP/#.# 401 for order #");

@@ -61,6 +61,8 @@ pub(crate) struct CommonError {
     pub(super) suspect: Option<Suspect>,
     /// True if the error belongs to a time in which a large share of the task's attempts failed.
     pub(super) is_outage: bool,
+    /// True if all of the tasks are failed steps, and the workflows of some examples have succeeded all the same.
+    pub(super) is_handled: bool,
     /// True if an operator has set a concurrency limit for the name of the example.
     pub(super) has_limit_override: bool,
     pub(super) has_workflows: bool,
@@ -92,7 +94,8 @@ pub(crate) enum ErrorState {
     Recovering,
     /// An operator has paused the queue, the group or the task.
     Paused,
-    /// Few tasks are affected, or they have failed once and are retried soon, or they have just met a rate limit.
+    /// Few tasks are affected, or they have failed once and are retried soon, or they have just met a rate limit, or
+    /// their workflows handle the error.
     Minor,
     /// The tasks have been dead letters for more than eight hours.
     Old,
@@ -220,10 +223,11 @@ impl CommonError {
     /// Formats what has become of the tasks, such as `12 will be retried and 3 are dead letters`.
     pub(crate) fn describe_outcomes(&self) -> String {
         let dead_letters = self.dead_letters.count;
+        let failed = if self.is_handled { "failed in workflows that handle this error" } else { "failed permanently" };
         let outcomes = [
             (self.unfinished, "will be retried"),
             (dead_letters, if dead_letters == 1 { "is a dead letter" } else { "are dead letters" }),
-            (self.count - self.unfinished - dead_letters, "failed permanently"),
+            (self.count - self.unfinished - dead_letters, failed),
         ];
         let outcomes = outcomes.into_iter().filter(|(tasks, _)| *tasks > 0);
         list(&Vec::from_iter(outcomes.map(|(tasks, outcome)| format!("{} {outcome}", number(tasks)))))

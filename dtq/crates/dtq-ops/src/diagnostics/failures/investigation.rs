@@ -139,6 +139,7 @@ impl Investigation<'_> {
             versions: Vec::new(),
             suspect: None,
             is_outage: false,
+            is_handled: false,
             has_limit_override: limit.is_some_and(|limit| limit.concurrency_override.is_some()),
             state: if is_old { ErrorState::Old } else { ErrorState::Minor },
         })
@@ -177,6 +178,7 @@ impl Investigation<'_> {
         }
         error.first_failure_at = error.first_failure_at.into_iter().chain(evidence.first_at).min();
         error.last_failure_at = error.last_failure_at.max(evidence.last_at);
+        error.is_handled = error.failed_steps == error.count && evidence.is_handled(client).await?;
         error.versions = Vec::from_iter(evidence.versions);
         Ok(())
     }
@@ -278,6 +280,8 @@ fn is_significant(error: &CommonError, tasks: &[&TaskSummary]) -> bool {
     match error.kind {
         ErrorKind::RateLimited => false,
         ErrorKind::Blocked => error.stuck > 0,
+        // A workflow may expect an error, such as a declined card, but not one that a deployment has introduced.
+        _ if error.is_handled => error.suspect.is_some(),
         ErrorKind::WorkerLost if tasks.iter().any(|task| task.attempt >= CRASH_LOOP_ATTEMPT) => true,
         _ if error.is_outage || error.suspect.is_some() || tasks.iter().any(is_stuck_workflow) => true,
         // Postponements do not count as attempts.

@@ -9,6 +9,7 @@ use dtq_core::store::StoreError;
 use dtq_core::types::{ProgramVersion, QueueName, Record, Status, TaskId, TaskSummary, Timestamp, WorkerId};
 use dtq_runtime::admin::error_pattern::pattern_of;
 use dtq_runtime::client::Client;
+use dtq_runtime::workflow::HistoryEventState;
 
 use super::sample::{MAX_SCAN, failed_at};
 use super::series::TaskSeries;
@@ -27,6 +28,8 @@ const MIN_SUCCESSES: usize = 10;
 pub(super) struct Evidence {
     /// The versions of the workers that had the error, as far as they are known.
     pub(super) versions: BTreeSet<String>,
+    /// The workflows of the examples that are steps.
+    workflows: Vec<TaskId>,
     pub(super) first_at: Option<Timestamp>,
     pub(super) last_at: Option<Timestamp>,
 }
@@ -52,12 +55,22 @@ impl Evidence {
         if let Some(pattern) = pattern {
             attempts.retain(|attempt| pattern == pattern_of(&attempt.failure.message));
         }
+        // Any version may end a workflow whose step has failed. The error of that step names the right one.
+        let is_passed_on = is_caused_by_step(client, &records).await;
         let versions = attempts.iter().filter_map(|attempt| version_of(overview, attempt.worker.as_ref()));
         Ok(Self {
-            versions: versions.map(str::to_owned).collect(),
+            versions: if is_passed_on { BTreeSet::new() } else { versions.map(str::to_owned).collect() },
+            workflows: records.iter().filter_map(|task| task.parent.clone()).collect(),
             first_at: attempts.iter().map(|attempt| attempt.ended_at).min(),
             last_at: attempts.iter().map(|attempt| attempt.ended_at).max(),
         })
+    }
+
+    /// Returns true if workflows have succeeded in spite of these steps, and none has ended otherwise.
+    pub(super) async fn is_handled(&self, client: &Client) -> Result<bool, StoreError> {
+        let mut ended = records(client, &self.workflows).await?;
+        ended.retain(|workflow| workflow.status.is_terminal());
+        Ok(!ended.is_empty() && ended.iter().all(|workflow| workflow.status == Status::Succeeded))
     }
 
     /// Returns the version that probably introduced the error: the error has occurred on no other version, it began
@@ -97,6 +110,15 @@ impl Evidence {
         let last_good = older.iter().rfind(|old| has_worked_on(&old.name)).map(|old| old.name.clone());
         Ok(Some(Suspect { version: version.clone(), last_good }))
     }
+}
+
+/// Returns true if the examples are workflows that have failed after one of their steps did. It reads one history.
+async fn is_caused_by_step(client: &Client, examples: &[Record]) -> bool {
+    let is_failed_workflow =
+        |task: &Record| task.policy.workflow && matches!(task.status, Status::Failed | Status::DeadLettered);
+    let Some(workflow) = examples.first().filter(|_| examples.iter().all(is_failed_workflow)) else { return false };
+    let history = client.history(&workflow.id).await.unwrap_or_default();
+    history.steps().any(|step| step.state == HistoryEventState::Failed)
 }
 
 /// Returns some tasks that are spread over the incident. They include the one that has failed most often, and the

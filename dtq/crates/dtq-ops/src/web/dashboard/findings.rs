@@ -61,7 +61,7 @@ fn remedy(visit: &Visit, finding: &Finding) -> String {
             format!("{}, then continue each saga on its page once its other steps have ended", error.repair())
         }
         Some(error) if error.failed_steps > 0 => {
-            format!("{}, then see the Failures page for the workflows that have failed as a result", error.repair())
+            format!("{}, then see the Failures page for any workflows that have failed as a result", error.repair())
         }
         Some(error) if error.retries.count == 0 && !error.can_requeue => error.repair(),
         Some(error) => format!("{}, then run the tasks again; a pause saves their attempts until then", error.repair()),
