@@ -266,6 +266,8 @@ async fn a_queue_whose_node_is_down_is_named_and_hides_no_other() {
         ("/overview", format!("{lost} cannot be read.").as_str()),
         ("/overview", "No worker is serving default."),
         ("/failures", &format!("cannot be read and are missing from this page: {lost}")),
+        ("/schedules", &format!("cannot be read and are missing from this page: {lost}")),
+        ("/activity", &format!("cannot be read and are missing from this page: {lost}")),
         ("/metrics/fleet", "dtq_queues_unreadable 1"),
     ] {
         let text = http::without_tags(&http::get(&address, path, &[]).await.text);

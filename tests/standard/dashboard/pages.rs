@@ -150,7 +150,25 @@ async fn a_task_that_was_cancelled_before_its_start_shows_no_attempt(w: &World) 
     assert!(shown.contains("While waiting") && !shown.contains("Attempt 1"), "{shown}");
 }
 
+async fn attempts_with_the_same_error_share_a_row(w: &World) {
+    let id = w.enqueue(task("a")).await;
+    for error in ["refused", "refused", "refused", "timed out", "refused"] {
+        let transition = Transition::Retry { delay: MINUTE, failure: failure(error) };
+        w.store().settle(vec![Settlement { delivery: w.claim_one().await, transition }]).await.unwrap();
+        w.advance(2 * MINUTE);
+    }
+    let page = open(w, &format!("/task?id={id}")).await;
+    assert_eq!(Vec::from_iter(between(&page.html, "<th>Attempt", "<")), ["s 1–3", " 4", " 5", " 6"]);
+}
+
+async fn a_task_that_expired_before_its_start_shows_no_attempt(w: &World) {
+    let id = w.create_as(Status::Expired, task("a")).await.id;
+    assert!(!open(w, &format!("/task?id={id}")).await.shows("a expired at").html.contains("Attempt 1"));
+}
+
 on_all_stores!(
+    attempts_with_the_same_error_share_a_row,
+    a_task_that_expired_before_its_start_shows_no_attempt,
     a_task_that_was_cancelled_before_its_start_shows_no_attempt,
     a_bulk_action_gives_each_reason_for_skipping_tasks,
     the_list_shows_the_group_and_the_task_page_counts_crashes,

@@ -8,7 +8,7 @@ use dtq_runtime::registry::definition::Definition;
 use super::failures::{CommonError, ErrorState, Failures, MIN_FAILURES, is_broken};
 use super::finding::{Cause, Finding, Kind};
 use crate::common::overview::{Overview, QueueState};
-use crate::text::phrases::{at_least, count, count_are, duration, list, minute, time_of_day};
+use crate::text::phrases::{ago, at_least, count, count_are, duration, list, minute, time_of_day};
 
 /// How many findings of each kind a queue has at most. The Failures page lists all errors.
 const MAX_REPORTED: usize = 3;
@@ -73,7 +73,7 @@ fn finding_of(error: &CommonError, now: Timestamp) -> Option<Finding> {
         finding.detail += &format!(" This blocks {blocked}.");
     }
     if let Some(at) = error.last_failure_at {
-        finding.detail += &format!(" The last failure was at {}, {} ago.", time_of_day(at), duration(now.since(at)));
+        finding.detail += &format!(" The last failure was at {}, {}.", time_of_day(at), ago(at, now));
     }
     finding.cause = Some(Cause::pattern_of(error));
     finding.group.clone_from(&error.group);

@@ -88,6 +88,14 @@ pub(crate) fn duration(time: Duration) -> String {
     }
 }
 
+/// Formats `12 min ago`, or `just now`. A time may be after `now` if it was read later.
+pub(crate) fn ago(at: Timestamp, now: Timestamp) -> String {
+    match now.since(at).as_secs() {
+        0 => "just now".to_owned(),
+        seconds => format!("{} ago", duration(Duration::from_secs(seconds))),
+    }
+}
+
 /// Formats `02:41:07`.
 pub(crate) fn time_of_day(at: Timestamp) -> String {
     format_utc(at, "%T")
@@ -124,6 +132,13 @@ mod tests {
     fn durations_have_one_unit() {
         let shown = [40, 450, 3_000, 60_400, 779_000, 7_200_000, 260_000_000].map(Duration::from_millis).map(duration);
         assert_eq!(shown, ["40 ms", "0.4 s", "3 s", "60 s", "12 min", "2 h", "3 days"]);
+    }
+
+    #[test]
+    fn an_age_has_no_milliseconds() {
+        let shown =
+            [9_500, 9_000, 8_600, 5_600].map(|at| ago(Timestamp::from_millis(at), Timestamp::from_millis(9_000)));
+        assert_eq!(shown, ["just now", "just now", "just now", "3 s ago"]);
     }
 
     #[test]

@@ -25,9 +25,10 @@ pub(crate) fn relative(at: Timestamp, now: Timestamp) -> String {
     if at > now { format!("in {}", span(at.since(now))) } else { ago(at, now) }
 }
 
-/// Formats a past time such as `3m ago`. A time after `now` gives `0ms ago`.
+/// Formats a past time such as `3m ago`. A time after `now` gives `0s ago`.
 pub(crate) fn ago(at: Timestamp, now: Timestamp) -> String {
-    format!("{} ago", span(now.since(at)))
+    let age = now.since(at);
+    if age.as_secs() == 0 { "0s ago".to_owned() } else { format!("{} ago", span(age)) }
 }
 
 /// Formats a duration in one or two units, rounded down: `850ms`, `42s`, `3m`, `5h 12m`, `3d 4h`.
@@ -56,8 +57,8 @@ mod tests {
         let earlier = Timestamp::from_millis(now.as_millis() - 185_000);
         assert_eq!(instant(earlier, now), "2024-11-30 20:50:15Z (3m 5s ago)");
         assert_eq!(relative(now.plus(Duration::from_secs(7500)), now), "in 2h 5m");
-        assert_eq!(relative(now, now), "0ms ago");
-        assert_eq!(ago(now.plus(Duration::from_millis(109)), now), "0ms ago");
+        assert_eq!(relative(now, now), "0s ago");
+        assert_eq!(ago(now.plus(Duration::from_millis(109)), now), "0s ago");
     }
 
     #[test]

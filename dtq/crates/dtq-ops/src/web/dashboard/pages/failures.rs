@@ -4,7 +4,7 @@ use dtq_core::types::ErrorKind;
 use maud::{Markup, html};
 
 use crate::diagnostics::failures::{CommonError, ErrorState, MAX_SHOWN};
-use crate::text::phrases::{at_least, count, count_are, duration, minute};
+use crate::text::phrases::{ago, at_least, count, count_are, minute};
 use crate::web::dashboard::fields::{queue_link, task_link, tasks_link};
 use crate::web::dashboard::findings::origin;
 use crate::web::dashboard::forms::error_buttons;
@@ -65,7 +65,7 @@ fn section(visit: &Visit, error: &CommonError) -> Markup {
                     a href=(tasks_link(&error.filter().to_string())) { (error.describe_tasks()) }
                     " in " a href=(queue_link(&error.queue)) { (error.queue) }
                     @if let Some(at) = error.last_failure_at {
-                        " " span { "last failure " (duration(visit.now().since(at))) " ago" }
+                        " " span { "last failure " (ago(at, visit.now())) }
                     }
                     @if let Some(at) = error.last_due_at { " " span { "retries due by " (minute(at, visit.now())) } }
                 }))

@@ -31,6 +31,7 @@ const MIN_MARK_DISTANCE: Duration = Duration::from_secs(10 * 60 - 1);
 
 pub(in crate::web::dashboard) async fn show_all(visit: Visit) -> Result<Page, HttpError> {
     let after = visit.fields.optional::<ScheduleId>("after")?;
+    // The layout names the unavailable queues on every page.
     let (schedules, next) = schedule_page(&visit.client(), &[], after.as_ref(), &mut Unavailable::default()).await?;
     let table = table(&visit, &Vec::from_iter(&schedules)).await;
     let main = html! {

@@ -26,10 +26,14 @@ pub(super) fn table(visit: &Visit, task: &Record) -> Markup {
         let requeued = task.requeued.map(|requeued| requeued.at).filter(|at| *at <= start);
         before.map_or(task.enqueued_at, |before| before.ended_at).max(requeued.unwrap_or_default())
     };
+    let waits: Vec<_> = task
+        .attempts
+        .iter()
+        .enumerate()
+        .map(|(index, attempt)| (waits_from(task.attempts[..index].last(), attempt.started_at), attempt))
+        .collect();
     let rows = html! {
-        @for (index, attempt) in task.attempts.iter().enumerate() {
-            (failed(&timeline, attempt, waits_from(task.attempts[..index].last(), attempt.started_at)))
-        }
+        @for equal in waits.chunk_by(|(_, before), (_, after)| repeats(before, after)) { (failed(&timeline, equal)) }
         @if !task.status.is_terminal() || task.status == Status::Succeeded {
             (latest(&timeline, task, waits_from(task.attempts.last(), Timestamp::MAX), end))
         }
@@ -41,22 +45,35 @@ pub(super) fn table(visit: &Visit, task: &Record) -> Markup {
     )
 }
 
-fn failed(timeline: &Timeline, attempt: &Attempt, waits_from: Timestamp) -> Markup {
+/// Returns true if the next attempt had the same error. A requeue starts again at attempt 1.
+fn repeats(before: &Attempt, after: &Attempt) -> bool {
+    after.number > before.number && after.failure == before.failure
+}
+
+/// Returns one row for attempts with the same error, each with the start of its wait. The cells describe the last one.
+fn failed(timeline: &Timeline, attempts: &[(Timestamp, &Attempt)]) -> Markup {
+    let (Some((_, first)), Some(&(waits_from, attempt))) = (attempts.first(), attempts.last()) else { return html! {} };
     let Attempt { number, started_at, ended_at, worker, failure, .. } = attempt;
-    let lines = [
-        ("wait", timeline.line(waits_from, *started_at, WAIT_Y)),
-        ("down", timeline.line(*started_at, *ended_at, FAILURE_Y)),
-    ];
+    let lines = attempts.iter().flat_map(|(waits_from, attempt)| {
+        [
+            ("wait", timeline.line(*waits_from, attempt.started_at, WAIT_Y)),
+            ("down", timeline.line(attempt.started_at, attempt.ended_at, FAILURE_Y)),
+        ]
+    });
     let shape = if failure.kind.is_cancellation() { "cancelled" } else { "failed" };
     let name = html! {
-        @if has_started(attempt) { "Attempt " (number) } @else { "While waiting" }
+        @if attempts.len() > 1 { "Attempts " (first.number) "–" (number) }
+        @else if has_started(attempt) { "Attempt " (number) }
+        @else { "While waiting" }
         small { span.status.(shape) { (failure.kind.as_str().replace('_', " ")) } }
     };
     let cells = html! {
         (times(waits_from, has_started(attempt).then_some(*started_at), *ended_at))
         td.note.attempt colspan="3" title=(failure.message) {
             code { (excerpt(&failure.message)) }
-            @if let Some(worker) = worker { small title=(worker) { (worker.short()) } }
+            @if let Some(worker) = worker {
+                small title=(worker) { @if attempts.len() > 1 { "the last on " } (worker.short()) }
+            }
         }
     };
     row(Row::DEEP, name, timeline.lines(Row::DEEP, lines), cells)
