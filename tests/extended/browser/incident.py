@@ -2,7 +2,7 @@
 import re
 
 from playwright.sync_api import expect
-from shop import running
+from shop import check_layout, running
 
 PAGES = ["overview", "queue?name=gateway", "failures", "tasks", "workers", "schedules", "activity",
          "schedule?id=ledger:close_day"]
@@ -27,16 +27,17 @@ def the_first_screen_has_cause_start_and_next_step(shop):
         expect(page.locator("h1")).to_contain_text(re.compile("charge|refund"))
         expect(page.locator(".timeline td code").first).to_be_visible()
         expect(page.locator("pre").first).to_contain_text('"order"')
+        check_layout(page)
 
 
-def eight_tabs_load_and_nothing_scrolls_sideways(shop):
+def eight_tabs_load_and_fit_each_width(shop):
     context = shop.open().context
     for path in PAGES:
         tab = context.new_page()
         assert tab.goto(path).ok, path
         for width in (1440, 900, 390):
             tab.set_viewport_size({"width": width, "height": 844})
-            assert tab.evaluate("document.documentElement.scrollWidth") <= width, (path, width)
+            check_layout(tab)
 
 
 def text_and_bars_have_enough_contrast(shop):
@@ -143,7 +144,7 @@ def a_page_keeps_its_data_when_the_server_is_gone(shop):
 
 with running() as started:
     for check in [
-            the_first_screen_has_cause_start_and_next_step, eight_tabs_load_and_nothing_scrolls_sideways,
+            the_first_screen_has_cause_start_and_next_step, eight_tabs_load_and_fit_each_width,
             text_and_bars_have_enough_contrast, updates_keep_the_focus_and_ignore_the_clock_of_the_browser,
             updates_leave_nothing_behind, pointer_keys_and_copying_work_over_plain_http,
             the_queue_is_paused_on_a_phone_without_a_script, after_the_rollback_the_dead_letters_are_requeued,

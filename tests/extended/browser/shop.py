@@ -14,6 +14,24 @@ TIMEOUT = 120_000  # ms; the machine may be busy
 expect.set_options(timeout=TIMEOUT)
 
 
+def check_layout(page):
+    """Fails if the page scrolls sideways, if a name, a heading or a number is cut off, or if something is covered."""
+    faults = page.evaluate("""() => {
+        const shown = selector => [...document.querySelectorAll(selector)].filter(it => it.checkVisibility());
+        const box = element => element.getBoundingClientRect();
+        const overlaps = (a, b) => a !== b && a.parentNode === b.parentNode
+            && box(a).left <= box(b).left && box(b).left < box(a).right;
+        const labels = shown(".axis text:not(.event)");
+        return Object.entries({
+            "too wide": shown("html, dt, th:not(.chart), td.n, td.name").filter(it => it.scrollWidth > it.clientWidth),
+            "overlaps": labels.filter(label => labels.some(other => overlaps(label, other))),
+            "covers the page": shown(".actions").filter(it => getComputedStyle(it).position === "fixed"),
+            "not hidden": shown("[hidden]"),
+        }).flatMap(([fault, elements]) => elements.map(it => `${fault}: ${it.textContent.slice(0, 40)}`));
+    }""")
+    assert not faults, (page.url, page.viewport_size, faults)
+
+
 class Dashboard:
     def __init__(self, browser, port):
         self.browser, self.errors = browser, []

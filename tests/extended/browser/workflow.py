@@ -3,7 +3,7 @@ import os
 import sys
 
 from playwright.sync_api import expect
-from shop import Dashboard, chromium
+from shop import Dashboard, check_layout, chromium
 
 PORT, SHORT, LONG, TRIP = sys.argv[1:]
 ROWS = ".history tbody tr:not(.details)"
@@ -12,10 +12,12 @@ ROWS = ".history tbody tr:not(.details)"
 def fits(page, name):
     width = page.viewport_size["width"]
     if folder := os.environ.get("DTQ_TEST_SCREENSHOTS"):
-        page.screenshot(path=f"{folder}/{name}-{width}.png", full_page=True)
-    assert page.evaluate("document.documentElement.scrollWidth") <= width, (name, width)
+        # `workflow-3-1440.png` is the picture in docs/images. The footer has the path of a temporary file.
+        area = {"x": 0, "y": 0, "width": width, "height": page.locator("footer").bounding_box()["y"]}
+        page.screenshot(path=f"{folder}/{name}-{width}.png", clip=area, full_page=True)
+    check_layout(page)
     # A page has at most 50 events, each with a line for its arguments.
-    assert page.evaluate("document.documentElement.scrollHeight") < 4500, (name, width)
+    assert page.evaluate("document.documentElement.scrollHeight") < 3000, (name, width)
     assert len(page.content()) < 60_000, (name, width)
 
 
@@ -70,7 +72,7 @@ def a_signal_is_sent_from_a_phone(dashboard):
 
 with chromium() as browser:
     served = Dashboard(browser, PORT)
-    for pixels in (1440, 390):
+    for pixels in (1440, 900, 390):
         three_steps_show_results_errors_and_waits(served, pixels)
         any_of_10_000_steps_is_two_links_away(served, pixels)
         a_trip_in_an_outage_says_what_it_waits_for(served, pixels)

@@ -77,7 +77,7 @@ pub(super) fn line(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup 
                 b { (finding.headline) } " " (detail(visit, finding))
                 @if let Some(cause) = &finding.cause { " " code { (excerpt(&cause.error)) } }
                 @if let (Kind::FailingVersion | Kind::FailingGroup, Some(error)) = (finding.kind, &finding.error) {
-                    " Remedy: " (error.repair()) "."
+                    br; "Remedy: " (error.repair()) "."
                 }
                 // These have no button that leads to a remedy.
                 @if matches!(finding.kind, Kind::StoreWarning | Kind::Unavailable | Kind::Unreadable | Kind::Memory) {

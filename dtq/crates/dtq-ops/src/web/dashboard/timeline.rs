@@ -143,7 +143,8 @@ impl Timeline {
                 @for (at, label) in self.labels() {
                     @let x = format!("{:.2}%", share(at));
                     line x1=(x) x2=(x) y1="32" y2="36" {}
-                    text.start[share(at) < 3.0].end[share(at) > 97.0] x=(x) y="28" { (label) }
+                    // A label at an end would stick out, or overlap its neighbour if it were moved.
+                    @if (5.0..95.0).contains(&share(at)) { text x=(x) y="28" { (label) } }
                 }
             }
         }

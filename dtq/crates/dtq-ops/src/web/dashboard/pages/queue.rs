@@ -237,7 +237,7 @@ async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> 
     let limit = |name: &str| queue.limits.tasks.iter().find(|limit| limit.task == name)?.concurrency().bound();
     Ok(html! {
         @if !tasks.is_empty() {
-            table {
+            table.by-name {
                 thead { tr {
                     th { "Task, last " (duration(time)) }
                     (heads(&["Attempts per min", "Failed attempts", "Mean", "p95", "Time share", "Limit"]))

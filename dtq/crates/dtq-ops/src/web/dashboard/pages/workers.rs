@@ -7,7 +7,7 @@ use dtq_core::types::{QueueName, WorkerInfo};
 use maud::{Markup, html};
 
 use crate::diagnostics::finding::Kind;
-use crate::text::phrases::{count, count_are};
+use crate::text::phrases::{count, count_are, duration};
 use crate::web::dashboard::charts::Row;
 use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::findings;
@@ -75,10 +75,11 @@ fn worker_row(visit: &Visit, timeline: &Timeline, worker: &WorkerInfo) -> Markup
         td.note { (slots(worker)) }
         (Cell::text(format!("{} of {}", worker.running, worker.concurrency)).on_phones(""))
         @if let Some(task) = longest {
-            td.note.key { a href=(task_link(&task.id)) title=(task.task) { (task.task) } }
-            (Cell::age(task.since, now).on_phones(""))
+            td.note.key.name colspan="2" {
+                a href=(task_link(&task.id)) { (task.task) } " " span.unit { (duration(now.since(task.since))) }
+            }
         } @else {
-            td {} (Cell::text(NONE))
+            td.note.zero colspan="2" { (NONE) }
         }
         (Cell::time(Some(worker.started_at), now))
         (Cell::text(format!("{} s ago", now.since(worker.last_heartbeat_at).as_secs())))

@@ -108,6 +108,8 @@ fn head(
 ) -> Markup {
     let Description { severity, state, detail } = describe_status(task, wait, visit.now());
     let queue = task.id.queue();
+    let mut problems = Vec::from_iter(visit.findings_of(queue));
+    problems.dedup_by_key(|finding| finding.kind);
     let current_failure =
         if matches!(task.status, Status::Succeeded | Status::Waiting) { None } else { task.last_failure() };
     let facts = html! {
@@ -141,7 +143,7 @@ fn head(
         }
         (fact("Queue", html! {
             a href=(queue_link(queue)) { (queue) }
-            @for finding in visit.findings_of(queue).take(2) { " " (findings::hint(visit, finding)) }
+            @for finding in problems.iter().take(2) { " " (findings::hint(visit, finding)) }
         }))
         (next(buttons(visit, task, history)))
     };
