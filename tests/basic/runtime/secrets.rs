@@ -237,7 +237,63 @@ async fn a_requeue_with_the_same_arguments_encrypts_a_plain_secret(w: &World) {
     assert!(!String::from_utf8_lossy(&w.claim_one().await.payload).contains("hunter2"));
 }
 
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(tag = "type")]
+enum Access {
+    Guest,
+    Tagged(Login),
+    Flat {
+        #[serde(flatten)]
+        login: Login,
+    },
+    Sealed {
+        login: Secret<Login>,
+    },
+    Renamed {
+        #[serde(alias = "account")]
+        login: Login,
+        #[serde(default, alias = "extra")]
+        notes: serde_json::Value,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        roles: Vec<String>,
+    },
+}
+
+#[dtq::task]
+async fn grants(_access: Vec<Access>) {}
+
+async fn a_misspelt_field_is_refused_at_any_depth(w: &World) {
+    let client = with_keys(w, "a");
+    let handle = grants::enqueue(Vec::new()).on(&client).await.unwrap();
+    let requeue = async |access: &str| {
+        let arguments = format!(r#"{{"access": [{access}]}}"#);
+        client.requeue([handle.id().clone()]).arguments(arguments).send("edited").await
+    };
+    let tagged = r#"{"type": "Tagged", "user": 1, "password": "hunter2"}"#;
+    for access in [
+        tagged,
+        r#"{"type": "Flat", "user": 1, "password": "hunter2"}"#,
+        r#"{"type": "Sealed", "login": {"user": 1, "password": "hunter2"}}"#,
+        r#"{"type": "Renamed", "account": {"user": 1, "password": "hunter2"}, "extra": {"a": 1}, "roles": []}"#,
+    ] {
+        w.fail(&w.claim_one().await).await;
+        let error = requeue(&access.replace("password", "pasword")).await.unwrap_err().to_string();
+        assert!(error.contains(r#"`access` has an unknown field "pasword""#) && !error.contains("hunter2"), "{error}");
+
+        requeue(access).await.unwrap();
+        let stored = String::from_utf8(w.record(handle.id()).await.payload.to_vec()).unwrap();
+        assert!(stored.contains("$secret") && !stored.contains("hunter2"), "{stored}");
+    }
+
+    w.fail(&w.claim_one().await).await;
+    let of_another_variant = format!(r#"{tagged}, {{"type": "Guest", "password": "hunter2"}}"#);
+    assert!(requeue(&of_another_variant).await.unwrap_err().to_string().contains("unknown field"));
+    // An alias costs one trial, however many items use it.
+    requeue(&vec![r#"{"type": "Renamed", "account": {"user": 1}}"#; 1000].join(",")).await.unwrap();
+}
+
 on_all_stores! {
+    a_misspelt_field_is_refused_at_any_depth,
     a_requeue_with_the_same_arguments_encrypts_a_plain_secret,
     a_requeue_with_the_shown_arguments_encrypts_a_plain_secret_beside_an_encrypted_one,
     a_requeue_refuses_a_first_secret_that_it_cannot_find_by_its_type,

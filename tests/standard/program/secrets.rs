@@ -445,7 +445,26 @@ async fn the_check_finds_results_that_need_a_removed_key(w: &World) {
     assert!(check.code == Some(1) && check.err.contains("warning: charge (1 task"), "{check:?}");
 }
 
+async fn a_secret_under_a_misspelt_field_is_refused(w: &World) {
+    let service = Service::new(w, Some(OLD_KEY));
+    let worker = service.start_worker().await;
+    let payload = json!({ "account": { "name": "ann", "tokens": [], "token": MARKER } });
+    let reply = worker.post("/api/v1/tasks", &json!({ "task": "log_in", "payload": payload })).await;
+    assert_eq!(reply.status, 422, "{reply:?}");
+
+    let payload = payload.to_string();
+    for command in
+        [&["enqueue", "log_in", &payload][..], &["schedule", "add", "daily", "log_in", &payload, "--every", "1d"]]
+    {
+        let output = service.app(command);
+        assert!(output.code != Some(0) && output.err.contains(r#"unknown field "token""#), "{output:?}");
+    }
+    assert_no_leak("the store", &service.dump());
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_secret_under_a_misspelt_field_is_refused,
     the_check_finds_results_that_need_a_removed_key,
     an_encrypted_secret_appears_nowhere,
     the_api_encrypts_the_secrets_of_a_new_task,

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::client::Client;
 use crate::registry::definition::Definition;
-use crate::registry::payload_check;
+use crate::registry::{payload_check, unknown_fields};
 
 type Arguments<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -65,10 +65,14 @@ pub(super) fn merge_secrets(
 
     let payload =
         if restored.is_empty() { edited.clone() } else { encode(&others.into_iter().chain(restored).collect()) };
-    match &definition.signature {
-        Some(signature) if stored_secrets::any(stored) => client.with_secrets(|| signature.reencode(&payload)),
-        Some(signature) => signature.protect_secrets(client, payload),
-        None => definition.reject_plain_secrets(&changed).map(|()| payload),
+    let Some(signature) = &definition.signature else {
+        return definition.reject_plain_secrets(&changed).map(|()| payload);
+    };
+    client.with_secrets(|| unknown_fields::reject(signature, &payload))?;
+    if stored_secrets::any(stored) {
+        client.with_secrets(|| signature.reencode(&payload))
+    } else {
+        signature.protect_secrets(client, payload)
     }
 }
 

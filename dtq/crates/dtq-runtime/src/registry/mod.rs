@@ -7,6 +7,7 @@ pub mod payload_check;
 pub(crate) mod redaction;
 mod registration;
 pub mod signature;
+pub(crate) mod unknown_fields;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::panic::Location;
