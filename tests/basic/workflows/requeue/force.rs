@@ -463,7 +463,42 @@ async fn a_plain_task_needs_no_force_after_its_failure_handler(w: &World) {
     assert_eq!((report.done, report.after_on_failure), (1, 1));
 }
 
+#[dtq::task]
+async fn flow_ship_or_refund(flow: &Flow, ships: bool) -> Result<(), TaskError> {
+    if ships {
+        flow.run(step_gated::enqueue(1)).await?;
+    } else {
+        flow.run(step_refund::enqueue()).await?;
+    }
+    Ok(())
+}
+
+#[dtq::task]
+async fn flow_refunded_by_a_sibling(flow: &Flow, is_detached: bool) -> Result<(), TaskError> {
+    if is_detached {
+        flow.enqueue(flow_ship_or_refund::enqueue(false));
+        flow.run(step_gated::enqueue(1)).await?;
+    } else {
+        for result in flow.run_many(flow_ship_or_refund::enqueue_many([true, false])).await {
+            result?;
+        }
+    }
+    Ok(())
+}
+
+async fn a_detached_workflow_or_another_child_of_the_same_step_needs_force(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    for is_detached in [true, false] {
+        let handle = flow_refunded_by_a_sibling::enqueue(is_detached).on(&fixture.client).await.unwrap();
+        dead_letter(&fixture, &handle).await;
+        assert_eq!(started(requeue_of(&fixture, &handle)).await, ["flow_ship_or_refund"]);
+    }
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_detached_workflow_or_another_child_of_the_same_step_needs_force,
     a_child_or_a_delayed_task_beside_the_failed_step_needs_force,
     giving_up_never_creates_a_new_dead_letter,
     a_step_that_another_workflow_has_shared_needs_force,

@@ -50,8 +50,10 @@ impl<'a> Rewind<'a> {
         let closed: BTreeSet<_> = earlier.clone().flat_map(Activation::closed).collect();
         for other in earlier.flat_map(|activation| &activation.commands) {
             let Some(tasks) = self.journal.tasks.get(&other.number) else { continue };
-            let works_later = other.is_delayed || (other.calls_workflow && other.command.is_step());
-            let is_beside_step = !closed.contains(&other.number) && steps.iter().any(|&step| step != other.number);
+            let works_later = other.is_delayed || other.calls_workflow;
+            // The parts of one `run_many` run beside each other.
+            let has_sibling = tasks.count > 1 || steps.iter().any(|&step| step != other.number);
+            let is_beside_step = !closed.contains(&other.number) && has_sibling;
             if works_later && is_beside_step && (0..tasks.count).any(|part| tasks.may_have_started(part)) {
                 started.push(other);
             }
