@@ -47,7 +47,7 @@ async fn a_task_that_did_not_succeed_is_listed_with_its_error_and_next_step(t: &
     charge::enqueue(1, 13).await.unwrap();
     charge::enqueue(2, 0).await.unwrap();
     charge::enqueue(3, 1).await.unwrap();
-    shout::enqueue("a".into()).ttl(Duration::from_secs(1)).at(t.now().plus(Duration::from_secs(9))).await.unwrap();
+    shout::enqueue("a".into()).ttl(Duration::from_secs(9)).delay(Duration::from_secs(1)).await.unwrap();
     let drained = t.drain().await;
     let said = said(|| drained.assert_all_succeeded().attempts().len());
     assert_eq!(

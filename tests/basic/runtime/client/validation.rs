@@ -131,7 +131,20 @@ async fn a_batch_with_one_bad_call_is_not_sent_at_all(w: &World) {
     assert!(w.store().queues().await.unwrap().is_empty());
 }
 
+async fn the_clock_of_the_store_decides_whether_a_task_would_expire_before_its_time(w: &World) {
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+    let at = w.now().max(std::time::SystemTime::now().into()).plus(2 * DAY);
+    let call = || takes_a_number::enqueue(1).at(at).ttl(DAY).on(&w.client());
+    let error = call().await.unwrap_err().to_string();
+    assert!(error.contains("would expire before it is due"), "{error}");
+    assert_eq!(w.stats().await.unfinished(), 0);
+
+    w.advance(at.since(w.now()) - DAY / 2);
+    call().await.unwrap();
+}
+
 on_all_stores! {
+    the_clock_of_the_store_decides_whether_a_task_would_expire_before_its_time,
     arguments_that_are_nested_too_deeply_are_refused,
     an_invalid_call_of_many_is_named_by_its_index,
     a_call_that_breaks_a_rule_is_not_sent,

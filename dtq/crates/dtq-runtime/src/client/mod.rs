@@ -364,6 +364,7 @@ impl Client {
         mut tasks: Vec<NewTask>,
     ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
         self.encoder.prepare(&mut tasks)?;
+        validation::check_due_times(&**self.store(), &tasks).await?;
         self.enqueue_checked(tasks).await
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq_core::internal::clock::Clock;
 use dtq_core::internal::codec;
-use dtq_core::store::BATCH;
+use dtq_core::store::{BATCH, Store};
 use dtq_core::types::{Delay, MAX_KEY_LEN, NewTask, OnDeadLetter, Policy, Timestamp, UniqueMode, check_task_name};
 
 use super::EnqueueError;
@@ -139,18 +139,31 @@ impl ClientLimits {
     }
 }
 
-/// Rejects a `delay` or `debounce` that is not shorter than the `ttl`. An `at` beyond the
-/// `ttl` only logs a warning, because that comparison uses the client's clock.
+const EXPIRES_FIRST: &str =
+    "the task would expire before it is due: shorten the delay, or raise the `ttl`, which counts from the enqueue";
+
+/// Rejects an `at` beyond the `ttl`. The store's clock decides, but is read only if the client's clock finds one.
+pub(super) async fn check_due_times(store: &dyn Store, tasks: &[NewTask]) -> Result<(), EnqueueError> {
+    let first_expiring = |now| tasks.iter().enumerate().find(|(_, task)| task.expires_before_start(now));
+    if first_expiring(Clock::System.now()).is_none() {
+        return Ok(());
+    }
+    let now = store.now().await.map_err(|cause| EnqueueError::Store { tasks: tasks.len(), cause })?;
+    let Some((index, task)) = first_expiring(now) else { return Ok(()) };
+    let error = EnqueueError::Invalid { task: task.task.clone(), option: "at", rule: EXPIRES_FIRST };
+    Err(error.of_many(index, tasks.len()))
+}
+
+/// Rejects a `delay` or `debounce` that is not shorter than the `ttl`. An `at` beyond the `ttl` only logs a warning
+/// here, because that comparison needs the store: see [`check_due_times`].
 pub(crate) fn check_timing(task: &NewTask) -> Result<(), EnqueueError> {
-    const RULE: &str =
-        "the task would expire before it is due: shorten the delay, or raise the `ttl`, which counts from the enqueue";
     match (task.effective_delay(), task.policy.ttl) {
         (Delay::After(delay), Some(ttl)) if delay >= ttl => {
             let option = if task.delay == Delay::None { "debounce" } else { "delay" };
-            return Err(EnqueueError::Invalid { task: task.task.clone(), option, rule: RULE });
+            return Err(EnqueueError::Invalid { task: task.task.clone(), option, rule: EXPIRES_FIRST });
         }
         (Delay::At(at), Some(ttl)) if task.expires_before_start(Clock::System.now()) => {
-            tracing::warn!(task = task.task, %at, ?ttl, "{RULE}");
+            tracing::warn!(task = task.task, %at, ?ttl, "{EXPIRES_FIRST}");
         }
         _ => {}
     }
