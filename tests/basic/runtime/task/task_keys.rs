@@ -164,7 +164,25 @@ async fn a_key_of_all_arguments_does_not_serialize_them_again(w: &World) {
     assert_eq!(many[1].id(), one.id());
 }
 
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct TaggedPage {
+    tags: std::collections::HashSet<u32>,
+}
+
+#[dtq::task(unique)]
+async fn indexes_tagged_pages(_pages: Vec<TaggedPage>) {}
+
+#[dtq::task(unique = "all")]
+async fn counts_tagged_pages(_pages: Vec<TaggedPage>) {}
+
+async fn a_key_of_all_arguments_refuses_a_nested_hash_set(w: &World) {
+    let error = indexes_tagged_pages::enqueue(vec![TaggedPage::default()]).on(&w.client()).await.unwrap_err();
+    assert!(error.to_string().contains("use a `BTreeSet`"), "{error}");
+    counts_tagged_pages::enqueue(vec![TaggedPage::default()]).on(&w.client()).await.unwrap();
+}
+
 on_all_stores! {
+    a_key_of_all_arguments_refuses_a_nested_hash_set,
     a_key_of_all_arguments_does_not_serialize_them_again,
     a_call_for_a_fixed_time_moves_its_task_in_any_status,
     a_task_that_is_being_cancelled_absorbs_no_call,

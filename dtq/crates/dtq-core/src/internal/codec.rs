@@ -68,7 +68,8 @@ pub(crate) fn to_json<T: Serialize + ?Sized>(value: &T) -> serde_json::Result<Ve
         let message = format!("it is nested more than {MAX_DEPTH} levels deep, and could not be decoded");
         return Err(serde_json::Error::custom(message));
     }
-    lossy_values::check(value, &json)?;
+    let is_key = false;
+    lossy_values::check(value, &json, is_key)?;
     Ok(json)
 }
 

@@ -1,26 +1,30 @@
 //! Detects values that `serde_json` writes as `null` without an error, and that a reader would get back as other
 //! values: NaN, the infinities, and `Some` of a value that is `null` itself, such as `Some(None)`.
+//!
+//! In the arguments that form a key, it also detects a `HashSet`, whose order would make equal calls differ.
 
 use std::fmt::{self, Display};
 
 use serde::ser::{self, Error as _, Serialize};
 
 /// Checks that `value`, which was encoded as `json`, contains no such value. The check is cheap when the JSON contains
-/// no `null`.
+/// no `null`, and in a key no array.
 ///
 /// # Errors
 /// Returns an error when the value contains such a value.
-pub fn check<T: Serialize + ?Sized>(value: &T, json: &[u8]) -> Result<(), serde_json::Error> {
+pub fn check<T: Serialize + ?Sized>(value: &T, json: &[u8], is_key: bool) -> Result<(), serde_json::Error> {
+    let may_have_set = is_key && json.contains(&b'[');
     // Searching a `str` is faster than searching bytes. JSON that is not valid UTF-8 comes from another serializer, so
     // the value is checked.
-    if std::str::from_utf8(json).is_ok_and(|json| !json.contains("null")) {
+    if !may_have_set && std::str::from_utf8(json).is_ok_and(|json| !json.contains("null")) {
         return Ok(());
     }
-    match value.serialize(Walk) {
+    match value.serialize(Walk { is_key }) {
         Err(Stop::NotFinite(number)) => {
             Err(serde_json::Error::custom(format!("{number} cannot be represented in JSON")))
         }
         Err(Stop::SomeNull) => Err(serde_json::Error::custom(SOME_NULL)),
+        Err(Stop::HashSet) => Err(serde_json::Error::custom(HASH_SET)),
         // `serde_json` would have reported any other error before.
         _ => Ok(()),
     }
@@ -29,11 +33,14 @@ pub fn check<T: Serialize + ?Sized>(value: &T, json: &[u8]) -> Result<(), serde_
 const SOME_NULL: &str = "`Some` of a value that is written as `null`, such as `Some(None)` or `Some(())`, would be \
      decoded as `None`: use an enum, or give the field a `serialize_with` function that writes the `null` itself";
 
+const HASH_SET: &str = "equal `HashSet`s have different orders, so their keys would differ: use a `BTreeSet`";
+
 /// Why a check stopped early.
 #[derive(Debug)]
 enum Stop {
     NotFinite(f64),
     SomeNull,
+    HashSet,
     Other,
 }
 
@@ -52,7 +59,10 @@ impl ser::Error for Stop {
 }
 
 /// A serializer that writes nothing and checks every value.
-struct Walk;
+#[derive(Clone, Copy)]
+struct Walk {
+    is_key: bool,
+}
 
 /// How a value is written.
 #[derive(PartialEq, Eq)]
@@ -123,6 +133,17 @@ impl ser::Serializer for Walk {
         serialize_struct_variant(&'static str, u32, &'static str, usize)
     );
 
+    // Serde has no sets, so only the name of the collection's type reveals one.
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Seen {
+        if self.is_key && std::any::type_name::<I>().starts_with("&std::collections::hash::set::HashSet<") {
+            return Err(Stop::HashSet);
+        }
+        for item in items {
+            item.serialize(self)?;
+        }
+        Ok(Written::Other)
+    }
+
     fn serialize_f32(self, number: f32) -> Seen {
         self.serialize_f64(number.into())
     }
@@ -158,7 +179,7 @@ macro_rules! walks {
             type Error = Stop;
 
             fn $method<T: Serialize + ?Sized>(&mut self, $(_: $key,)? value: &T) -> Result<(), Stop> {
-                value.serialize(Walk).map(drop)
+                value.serialize(*self).map(drop)
             }
 
             fn end(self) -> Seen {
@@ -184,7 +205,7 @@ impl ser::SerializeMap for Walk {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
-        value.serialize(Walk).map(drop)
+        value.serialize(*self).map(drop)
     }
 
     fn end(self) -> Seen {
@@ -199,7 +220,7 @@ mod tests {
     use super::*;
 
     fn checked<T: Serialize>(value: T) -> Result<(), String> {
-        check(&value, &serde_json::to_vec(&value).unwrap()).map_err(|error| error.to_string())
+        check(&value, &serde_json::to_vec(&value).unwrap(), false).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -56,7 +56,8 @@ impl<T: Serialize + DeserializeOwned> Argument for T {
         let mut fragile = FragileValues::default();
         self.serialize(&mut Serializer::with_formatter(Bounded { json: &mut to.json, end: to.end }, &mut fragile))?;
         let json = &to.json[begin..];
-        lossy_values::check(self, json).map_err(|error| Error::custom(format!("argument `{name}`: {error}")))?;
+        lossy_values::check(self, json, to.is_key)
+            .map_err(|error| Error::custom(format!("argument `{name}`: {error}")))?;
         if fragile.were_written {
             let _stored = DecodingStored::enter();
             // The error is left out, because it may quote a secret.
@@ -122,6 +123,8 @@ pub struct Fields {
     begin: usize,
     /// The maximum end of the object's values in `json`.
     end: usize,
+    /// True if the object is also the unique key of its task.
+    pub(super) is_key: bool,
 }
 
 impl Fields {
@@ -133,7 +136,7 @@ impl Fields {
     pub(crate) fn append_to(mut json: Vec<u8>, limit: usize) -> Self {
         let begin = json.len();
         json.push(b'{');
-        Self { json, begin, end: begin.saturating_add(limit) }
+        Self { json, begin, end: begin.saturating_add(limit), is_key: false }
     }
 
     /// Writes the name of the next field, with the comma and the colon.
