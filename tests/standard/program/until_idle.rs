@@ -76,6 +76,15 @@ async fn a_signal_during_the_start_is_not_reported_as_success() {
     assert_eq!(worker.exits().await.0, Some(4), "{}", worker.log());
 }
 
+#[tokio::test]
+async fn it_warns_of_a_misspelt_queue() {
+    let w = World::sqlite().await;
+    let fixture = ProgramFixture::new(&w);
+    let worker =
+        Program::start(Program::command(&["--until-idle", "--queues", "defualt"]).env("DTQ_URL", &fixture.url));
+    worker.logs(r#"queue=defualt did_you_mean="default""#, 1).await;
+}
+
 on_all_stores! {
     a_signal_is_not_reported_as_success,
     it_waits_for_steps_and_rates,

@@ -104,6 +104,9 @@ impl ConfigFile {
 
 /// Checks the name and the type of a setting.
 fn as_text(name: &str, value: &Value) -> Result<String, String> {
+    if matches!(name, "queue" | "queues") && value.is_table() {
+        return Err("write the limits of a queue under `[queue-limits.NAME]`".to_owned());
+    }
     let setting = SETTINGS.iter().find(|setting| setting.name == name);
     if setting.is_none() && !OF_PROCESS.contains(&name) {
         let known =
@@ -112,9 +115,7 @@ fn as_text(name: &str, value: &Value) -> Result<String, String> {
     }
 
     let must_be = |expected: &str| format!("`{name}` must be {expected}");
-    if name == "queues" && value.is_table() {
-        Err("`queues` lists the queues to serve: write the limits of a queue under `[queue-limits.NAME]`".to_owned())
-    } else if name == "keys" || setting.is_some_and(WorkerSetting::is_list) {
+    if name == "keys" || setting.is_some_and(WorkerSetting::is_list) {
         join_list(value).ok_or_else(|| must_be("an array of strings without commas"))
     } else if setting.is_some_and(WorkerSetting::is_integer) {
         value.as_integer().map(|number| number.to_string()).ok_or_else(|| must_be("an integer"))

@@ -171,8 +171,8 @@ impl Registry {
         }
     }
 
-    /// Creates a registry of these tasks only, with their configured options. A task that is registered twice is kept
-    /// once.
+    /// Creates a registry of these tasks and all declared queues, with their configured options. A task that is
+    /// registered twice is kept once.
     ///
     /// # Errors
     /// Returns an error when there are no tasks, when two have the same name, or when a name or an option is invalid.

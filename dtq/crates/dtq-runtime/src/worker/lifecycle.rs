@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dtq_core::internal::simulation::in_process;
-use dtq_core::internal::{boxed, join_boxed, lock};
+use dtq_core::internal::{boxed, join_boxed, lock, suggest};
 use dtq_core::store::StoreError;
-use dtq_core::types::{DatabaseProblem, WorkerId};
+use dtq_core::types::{DatabaseProblem, QueueName, WorkerId};
 use futures_util::future::join;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -132,6 +132,7 @@ impl Worker {
                 "built with panic = \"abort\": a panic in one task aborts this process and all its running tasks"
             );
         }
+        self.warn_of_misspelt_queues();
         panics::install_hook();
         // Futures that a handler spawns leave its scope, and must not use another store.
         self.client.use_on_runtime(RuntimeUser::Worker);
@@ -143,6 +144,18 @@ impl Worker {
             threads = worker.config.threads, lease = %humantime::format_duration(worker.config.lease),
             "worker started");
         RunningWorker::launch(worker, &self.subscriptions, self.outboxes, self.services).map_err(WorkerError::Thread)
+    }
+
+    /// This is not an error, because a call can name a queue that the program does not declare.
+    fn warn_of_misspelt_queues(&self) {
+        let declared = self.registry.queues();
+        let served = self.config.queue_names();
+        let unserved = Vec::from_iter(declared.iter().filter(|queue| !served.contains(queue)).map(QueueName::as_str));
+        for queue in served.iter().filter(|queue| !declared.contains(queue)) {
+            if let Some(did_you_mean) = suggest::nearest(queue.as_str(), &unserved) {
+                tracing::warn!(%queue, did_you_mean, "no task of this program names the queue");
+            }
+        }
     }
 
     async fn probe(&self) -> Result<(), StoreError> {
