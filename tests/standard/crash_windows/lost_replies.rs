@@ -1,10 +1,8 @@
 //! The server runs a command, but its reply is lost with the connection. The client lives on.
 
-use std::time::Duration;
-
 use dtq::types::Status;
 use dtq::types::event::EventKind::{Queued, Started, Succeeded};
-use dtq_tests::{Monitor, World, task};
+use dtq_tests::{Monitor, Program, World, task};
 
 use super::scene::{KEY, NOTHING, Scene, reached, view};
 
@@ -37,15 +35,16 @@ pub(super) async fn the_reply_to_an_enqueue_is_lost_and_the_producer_lives_on(w:
 pub(super) async fn the_reply_to_a_claim_is_lost_and_the_worker_lives_on(w: &World) {
     let scene = Scene::on(w);
     let task = scene.enqueue("succeeds").await;
-    let program = scene.worker_with("DTQ_FAIL_POINT", "claim.applied=lose");
+    let program = Program::start(
+        Program::command(&["--lease", "1h"])
+            .env("DTQ_URL", &scene.fixture.url)
+            .env("DTQ_FAIL_POINT", "claim.applied=lose"),
+    );
     reached(&program, "claim.applied").await;
-    // The next claim redelivers the task that the worker does not know of, and no attempt is used.
+    // The next claim redelivers the task that the worker does not know of, before its lease ends. No attempt is used.
     let events = [Queued, Started, Succeeded];
     let end = view(Status::Succeeded, 1, NOTHING, &events, &["started 1", "ended 1"]);
     scene.assert_ends(task.id(), end).await;
-    let events = w.full_events_of(task.id()).await;
-    let lost = events[2].at.since(events[1].at);
-    assert!(lost < Duration::from_millis(1500), "{lost:?}: sooner than its lease ends");
 }
 
 pub(super) async fn the_reply_to_a_settle_is_lost_and_the_worker_lives_on(w: &World) {

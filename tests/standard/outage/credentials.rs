@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use dtq::{Client, Credentials, CredentialsProvider, RedisOptions};
 use dtq_tests::{Program, ProgramFixture, RedisServer, TIMEOUT, eventually, run, task, temp_dir};
 
-use super::{Site, time_of_a_task};
+use super::{Site, assert_works};
 
 /// Replaces the password of the user `w`, and closes its connections.
 fn rotate(server: &RedisServer, password: &str) {
@@ -35,7 +35,7 @@ async fn a_worker_reads_its_password_file_again_for_each_connection() {
     program.logs("password_file", 1).await;
     std::fs::write(&file, "hunter3\n").unwrap();
     site.fixture.release();
-    time_of_a_task(&site.fixture).await;
+    assert_works(&site.fixture, &program).await;
     assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
     assert!(!program.log().contains("hunter"), "{}", program.log());
 }

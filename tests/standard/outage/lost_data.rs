@@ -1,12 +1,12 @@
 //! A server that loses functions, streams, groups or all data while workers wait for tasks. These tests use raw keys.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dtq::ResultError;
 use dtq::types::QueueStats;
-use dtq_tests::{TIMEOUT, eventually, lasting};
+use dtq_tests::{TIMEOUT, WorkerFixture, World, eventually, lasting};
 
-use super::{RETURN, Site, Use, assert_works, troubles};
+use super::{Site, Use, assert_works, troubles};
 
 const STREAM: &str = "dtq:{default}:p5";
 
@@ -17,9 +17,7 @@ async fn forget(command: &[&str], most_lines: usize) -> Site {
     let uses = workers.each_ref().map(Use::of);
     let _: redis::Value = site.server.command(command);
     for (n, handle) in (0..).zip(site.fixture.naps(0, 5, 1).await) {
-        let began = Instant::now();
         assert_eq!(handle.result(TIMEOUT).await.unwrap(), n);
-        assert!(began.elapsed() < RETURN, "{:?}", began.elapsed());
         assert_eq!(site.fixture.count(&format!("ran {n}")), 1);
     }
     assert_works(&site.fixture, &workers[0]).await;
@@ -119,4 +117,32 @@ async fn raw_keys_idle_workers_do_not_spin_when_everything_is_forgotten_again_an
     }
     watch.assert_calm(0);
     assert_works(&site.fixture, &program).await;
+}
+
+#[dtq::task]
+async fn runs_after_a_loss() {}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn raw_keys_a_worker_needs_no_poll_to_continue() {
+    for command in [
+        &["FUNCTION", "FLUSH"][..],
+        &["DEL", STREAM],
+        &["XGROUP", "DESTROY", STREAM, "workers"],
+        &["FLUSHALL"],
+        &["CLIENT", "KILL", "TYPE", "normal"],
+    ] {
+        let w = World::redis().await;
+        let fixture = WorkerFixture::new(&w);
+        let mut config = WorkerFixture::config();
+        (config.poll, config.heartbeat) = (10 * TIMEOUT, 10 * TIMEOUT);
+        let worker = fixture.worker_with(config).await;
+        let run_task = async || {
+            let enqueue = async || runs_after_a_loss::enqueue().on(&fixture.client).await.ok();
+            eventually("a task is accepted", enqueue).await.result(TIMEOUT).await
+        };
+        run_task().await.unwrap();
+        let _: redis::Value = w.server().command(command);
+        assert!(run_task().await.is_ok(), "{command:?}");
+        worker.stop().await;
+    }
 }

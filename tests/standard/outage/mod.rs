@@ -1,5 +1,6 @@
 //! Outages of the store: it is not available, rejects writes, does not reply, or loses data. In every outage, workers
-//! neither exit nor spin, log its start and its end once, and continue within two seconds of the store's return.
+//! neither exit nor spin, log its start and its end once, and continue when the store returns.
+//! `basic/runtime/worker/health/outage.rs` checks on simulated time how soon they do.
 
 mod connection;
 mod credentials;
@@ -21,9 +22,6 @@ mod uncertain_enqueues;
 use std::time::{Duration, Instant};
 
 use dtq_tests::{Program, ProgramFixture, Proxy, RedisServer, TIMEOUT, eventually};
-
-/// Workers continue within this time of a store's return.
-const RETURN: Duration = Duration::from_secs(2);
 
 /// A server that keeps its data when it is killed.
 const LASTING: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
@@ -65,19 +63,12 @@ async fn worker(fixture: &ProgramFixture, arguments: &[&str]) -> Program {
     program
 }
 
-/// The time until a new task has finished.
-async fn time_of_a_task(fixture: &ProgramFixture) -> Duration {
-    let began = Instant::now();
+/// Asserts that tasks run again.
+async fn assert_works(fixture: &ProgramFixture, program: &Program) {
     // The client may have to connect again, too.
     let handle = eventually("a task is accepted", || fixture.try_quick(1)).await;
-    eventually("a result comes", || async { handle.result(TIMEOUT).await.ok() }).await;
-    began.elapsed()
-}
-
-/// Asserts that tasks run again in time.
-async fn assert_works(fixture: &ProgramFixture, program: &Program) {
-    let took = time_of_a_task(fixture).await;
-    assert!(took < RETURN, "{took:?}\n{}", program.log());
+    let result = handle.result(TIMEOUT).await;
+    assert!(result.is_ok(), "{result:?}\n{}", program.log());
 }
 
 /// The log lines about the outage.

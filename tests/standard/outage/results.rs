@@ -1,20 +1,22 @@
 //! Waiting for results, and cancelling, during outages.
 
 use dtq::store::ActionOutcome;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dtq::types::Status;
 use dtq::{Client, Handle, ResultError};
-use dtq_tests::{Fault, ProgramFixture, RedisServer, TIMEOUT, World, eventually, lasting, on_all_stores, task};
+use dtq_tests::{
+    Fault, ProgramFixture, RedisServer, TIMEOUT, World, eventually, lasting, on_all_stores, promptly, task,
+};
 
-use super::{LASTING, RETURN, Site};
+use super::{LASTING, Site};
 
 /// A client behind the proxy that waits for a running task.
-async fn waiter(site: &Site, patience: Duration) -> tokio::task::JoinHandle<(Result<u32, ResultError>, Instant)> {
+async fn waiter(site: &Site, patience: Duration) -> tokio::task::JoinHandle<Result<u32, ResultError>> {
     let slow = site.fixture.enqueue::<u32>("slow").await;
     site.fixture.reported("started 1").await;
     let handle: Handle<u32> = Client::connect(&site.proxy.url()).unwrap().handle(slow.id().clone());
-    let waits = tokio::spawn(async move { (handle.result(patience).await, Instant::now()) });
+    let waits = tokio::spawn(async move { handle.result(patience).await });
     eventually("it waits", || async { (site.proxy.accepted() > 0).then_some(()) }).await;
     waits
 }
@@ -39,11 +41,9 @@ async fn a_waiter_outlives_resets_and_refusals() {
     site.proxy.set(Fault::Refuse);
     site.fixture.release();
     lasting(Duration::from_millis(1500)).await;
-    let back = Instant::now();
     site.proxy.set(Fault::None);
-    let (result, at) = waits.await.unwrap();
+    let result = promptly("the wait", waits).await.unwrap();
     assert_eq!(result.unwrap(), 1);
-    assert!(at - back < RETURN, "{:?}", at - back);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -54,24 +54,20 @@ async fn a_waiter_outlives_a_restart() {
     site.server.kill().unwrap();
     lasting(Duration::from_secs(2)).await;
     site.server.start_again().unwrap();
-    let released = Instant::now();
     site.fixture.release();
-    let (result, at) = waits.await.unwrap();
+    let result = promptly("the wait", waits).await.unwrap();
     assert_eq!(result.unwrap(), 1);
-    assert!(at - released < RETURN, "{:?}", at - released);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_waiter_hangs_no_longer_than_its_time_in_any_outage() {
+async fn a_waiter_gives_up_in_any_outage() {
     for fault in [Fault::BlackHole, Fault::Refuse, Fault::Delay(Duration::from_secs(3))] {
         let site = site(&[]).await;
         let _program = site.worker(&[]).await;
         let waits = waiter(&site, Duration::from_secs(1)).await;
-        let began = Instant::now();
         site.proxy.set(fault);
-        let (result, at) = waits.await.unwrap();
+        let result = promptly("the wait", waits).await.unwrap();
         assert!(result.is_err());
-        assert!(at - began < Duration::from_secs(2), "{fault:?}: {:?}", at - began);
     }
 }
 
@@ -122,17 +118,15 @@ async fn a_cancellation_outlives_a_restart_of_the_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_task_that_was_cancelled_in_an_outage_stops_afterwards() {
     let site = Site::new().await;
-    // The lease is not renewed for ten seconds, so the worker gets the cancellation through its notification.
-    let program = site.worker(&[]).await;
+    // The lease is not renewed during the test, so the worker gets the cancellation through its notification.
+    let program = site.worker(&["--lease", "1h"]).await;
     let slow = site.fixture.enqueue::<u32>("slow").await;
     site.fixture.reported("started 1").await;
     site.proxy.set(Fault::Refuse);
     program.logs("store call failed", 1).await;
     assert_eq!(slow.cancel("not needed").await.unwrap(), ActionOutcome::Requested);
-    let back = Instant::now();
     site.proxy.set(Fault::None);
     site.fixture.reported("cancelled 1").await;
-    assert!(back.elapsed() < RETURN, "{:?}", back.elapsed());
     eventually("it is cancelled", || async { (slow.status().await.unwrap() == Some(Status::Cancelled)).then_some(()) })
         .await;
 }

@@ -1,7 +1,7 @@
 //! What is particular to this store; the shared contract is checked by the conformance suite.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::build;
@@ -131,20 +131,17 @@ async fn another_handle_s_enqueue_wakes_a_waiter() {
         let wait = WaitRequest {
             kind: Default::default(),
             queues: vec![queue()],
-            timeout: Duration::from_secs(10),
+            timeout: Duration::from_secs(3600),
             unknown: Vec::new(),
         };
         let waiter = tokio::spawn({
             let waiting = waiting.clone();
-            async move { waiting.wait(wait).await.map(|_| Instant::now()) }
+            async move { waiting.wait(wait).await }
         });
         tokio::time::sleep(Duration::from_millis(30)).await;
         assert!(!waiter.is_finished());
         other.enqueue(vec![task()]).await.unwrap();
-        let enqueued = Instant::now();
-        let woken = waiter.await.unwrap().unwrap();
-        // About 3 ms as a rule; the bound leaves room for a busy machine.
-        assert!(woken.saturating_duration_since(enqueued) < Duration::from_secs(1));
+        tokio::time::timeout(Duration::from_secs(20), waiter).await.expect("it is woken").unwrap().unwrap();
         let delivery = one(&waiting).await;
         assert!(matches!(
             settle(&waiting, &delivery, Transition::Succeeded { result: None }).await,

@@ -63,28 +63,26 @@ async fn only_requests_of_the_named_queues_are_returned(w: &World) {
     assert_eq!(cancellations, [here, there]);
 }
 
-/// Waits for a request, then cancels through another handle. Returns how long the notification took.
-async fn news(w: &World, canceller: Arc<dyn Store>) -> (Vec<TaskId>, TaskId, Duration) {
+/// Waits for a request, then cancels through another handle. The wait outlasts the test unless it is woken.
+async fn news(w: &World, canceller: Arc<dyn Store>) -> (Vec<TaskId>, TaskId) {
     let id = w.running(task("a")).await.lease.task_id;
     let next = now(w, None).await.next;
     let store = w.store();
     let waits = tokio::spawn(async move { ask(&store, &[DEFAULT, "other"], next, LONG).await.tasks });
-    let began = Instant::now();
     let request = ActionRequest::cancel(&id, false, Actor::new("a test", "x"));
     request.send_one(&*canceller).await.unwrap();
     let cancellations = promptly("the news", waits).await.unwrap();
-    (cancellations, id, began.elapsed())
+    (cancellations, id)
 }
 
 async fn a_cancellation_by_this_handle_wakes_who_waits(w: &World) {
-    let (cancellations, id, _) = news(w, w.store()).await;
+    let (cancellations, id) = news(w, w.store()).await;
     assert_eq!(cancellations, [id]);
 }
 
 async fn a_cancellation_by_another_handle_wakes_who_waits(w: &World) {
-    let (cancellations, id, took) = news(w, w.second_store().await).await;
+    let (cancellations, id) = news(w, w.second_store().await).await;
     assert_eq!(cancellations, [id]);
-    assert!(took < Duration::from_secs(5), "{took:?}");
 }
 
 async fn waiting_for_nothing_ends_at_its_time(w: &World) {

@@ -109,9 +109,15 @@ async fn asks_twice(ctx: &Context, #[state] probe: &Probe) -> Result<(u32, u32, 
         Ok::<u32, TaskError>(7)
     };
     let (a, b) = tokio::join!(ctx.once("both", HOUR, work), ctx.once("both", HOUR, work));
-    let never = || async { std::future::pending::<Result<u32, TaskError>>().await };
-    let dropped = tokio::time::timeout(Duration::from_millis(50), ctx.once("dropped", HOUR, never)).await;
-    assert!(dropped.is_err());
+    let has_begun = tokio::sync::Notify::new();
+    let never = || async {
+        has_begun.notify_one();
+        std::future::pending::<Result<u32, TaskError>>().await
+    };
+    tokio::select! {
+        ended = ctx.once("dropped", HOUR, never) => panic!("{ended:?}"),
+        () = has_begun.notified() => {}
+    }
     Ok((a?, b?, ctx.once("dropped", HOUR, work).await?))
 }
 

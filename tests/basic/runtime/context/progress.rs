@@ -301,9 +301,7 @@ mod redis_only {
         let (b, proxy, worker, handle) = behind_a_proxy(&w, Duration::from_millis(300)).await;
         proxy.set(Fault::Refuse);
         b.probe.open(1);
-        let began = Instant::now();
-        assert!(!worker.stop().await.drained);
-        assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
+        assert!(!dtq_tests::promptly("the shutdown", worker.stop()).await.drained);
         assert_eq!(handle.status().await.unwrap(), Some(Status::Running), "others run it again");
     }
 }

@@ -108,9 +108,7 @@ async fn a_time_limit_applies_to_all(w: &World) {
 async fn a_test_runs_what_is_ready_as_one_batch(t: &TestApp) {
     t.state(Probe::default());
     batch_full::enqueue_many((0..3).map(|n| (7, n.to_string()))).await.unwrap();
-    let began = std::time::Instant::now();
-    t.drain().await.assert_all_succeeded();
-    assert!(began.elapsed() < Duration::from_secs(600), "a test does not wait for a full batch");
+    dtq_tests::promptly("a batch that is not full", t.drain()).await.assert_all_succeeded();
 }
 
 /// Starts only when it is full, or when the worker has too many others.

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::simulation::Fate;
+use dtq::types::Status;
 use dtq::types::event::EventKind::{Queued, Started, Succeeded};
 use dtq_tests::{Probe, SimulatedProcess, TIMEOUT, WorkerFixture, World, lasting, on_simulated_time};
+use futures_util::future::join;
+use tokio::time::{Instant, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -133,7 +136,64 @@ async fn a_worker_claims_nothing_before_it_can_renew_leases(w: &World) {
     assert_eq!(handle.result(OUTAGE).await.unwrap(), 1);
 }
 
+async fn work_continues_within_two_seconds_of_the_end_of_an_outage(w: &World) {
+    for outage in [2 * SECOND, 7 * SECOND, OUTAGE] {
+        let fixture = WorkerFixture::new(w);
+        let worker = fixture.process().await;
+        let running = spans_an_outage::enqueue("running".into(), 3600).on(&fixture.client).await.unwrap();
+        let ending = spans_an_outage::enqueue("ending".into(), 1).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("ending started 1", 1).await;
+
+        worker.refuse_connections();
+        lasting(outage).await;
+        running.cancel("").await.unwrap();
+        spans_an_outage::enqueue("new".into(), 0).on(&fixture.client).await.unwrap();
+        worker.reconnect();
+        lasting(2 * SECOND).await;
+        assert_eq!(["running cancelled", "new ended"].map(|note| fixture.probe.count(note)), [1, 1], "{outage:?}");
+        assert_eq!(w.status(ending.id()).await, Status::Succeeded);
+        worker.kill();
+    }
+}
+
+async fn a_waiter_gets_its_result_within_two_seconds_of_the_end_of_an_outage(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    fixture.process().await;
+    let task = spans_an_outage::enqueue("task".into(), 15).on(&fixture.client).await.unwrap();
+    let waiter = SimulatedProcess::new(w);
+    let handle = waiter.client.handle::<u32>(task.id().clone());
+    let outage = async {
+        lasting(SECOND).await;
+        waiter.refuse_connections();
+        lasting(OUTAGE).await;
+        waiter.reconnect();
+        Instant::now()
+    };
+    let (result, back) = join(waiter.run(async move { handle.result(10 * OUTAGE).await }), outage).await;
+    assert_eq!(result.unwrap(), 1);
+    assert!(back.elapsed() < 2 * SECOND, "{:?}", back.elapsed());
+}
+
+async fn an_outage_prolongs_neither_a_wait_nor_a_shutdown(w: &World) {
+    for begin in [SimulatedProcess::refuse_connections, SimulatedProcess::lose_requests] {
+        let fixture = WorkerFixture::new(w);
+        let process = SimulatedProcess::new(w);
+        let worker = process.worker(fixture.app(), WorkerFixture::defaults().drain_timeout(SECOND / 2)).await;
+        let task = spans_an_outage::enqueue("task".into(), 3600).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("task started 1", 1).await;
+        begin(&process);
+
+        let handle = process.client.handle::<u32>(task.id().clone());
+        let wait = process.run(async move { handle.result(SECOND).await });
+        assert!(timeout(2 * SECOND, wait).await.unwrap().is_err());
+        assert!(!timeout(6 * SECOND, process.run(worker.stop())).await.unwrap().drained);
+    }
+}
+
 on_simulated_time! {
+    work_continues_within_two_seconds_of_the_end_of_an_outage,
+    a_waiter_gets_its_result_within_two_seconds_of_the_end_of_an_outage,
+    an_outage_prolongs_neither_a_wait_nor_a_shutdown,
     a_worker_claims_nothing_before_it_can_renew_leases,
     refused_connections_for_longer_than_leases_end_no_attempt,
     a_partition_for_longer_than_leases_ends_no_attempt,
