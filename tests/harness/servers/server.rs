@@ -224,21 +224,23 @@ impl RedisServer {
 
 /// Commands. Each one uses a new connection.
 impl RedisServer {
-    /// Opens a connection.
+    /// Opens a connection. It has no timeout, because Linux would then fail a read when a signal arrives, such as that
+    /// of another test's child process.
     pub fn connection(&self) -> redis::RedisResult<redis::Connection> {
         // Without `CLIENT SETINFO`, which a `Monitor` would see.
         let info = self
             .url()
             .into_connection_info()?
             .set_redis_settings(RedisConnectionInfo::default().set_skip_set_lib_name());
-        let connection = redis::Client::open(info)?.get_connection()?;
-        connection.set_read_timeout(Some(TIMEOUT))?;
-        Ok(connection)
+        redis::Client::open(info)?.get_connection()
     }
 
     /// Sends a command.
     pub fn try_command<T: redis::FromRedisValue>(&self, words: &[&str]) -> redis::RedisResult<T> {
-        redis::Cmd::new().arg(words).query(&mut self.connection()?)
+        let mut connection = self.connection()?;
+        // The server may be paused.
+        connection.set_read_timeout(Some(TIMEOUT))?;
+        redis::Cmd::new().arg(words).query(&mut connection)
     }
 
     /// Sends a command, and panics if it fails.
