@@ -7,7 +7,7 @@ use dtq::admin::{BulkError, BulkReport, TaskChanges};
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::schedule::{ScheduleId, ScheduleSpec};
 use dtq::types::{Status, TaskId, TaskSummary};
-use dtq::{NewSchedule, Recurrence, ScheduleError};
+use dtq::{NewSchedule, Recurrence, ScheduleError, StoreError};
 
 use super::Driver;
 use crate::ledger::Cancellation;
@@ -30,6 +30,8 @@ struct Answer {
     has_discarded: bool,
     /// Whether a requeue was refused because it needs force.
     needs_force: bool,
+    /// Whether a limit for a task was refused because its queue has group limits.
+    is_limit_refused: bool,
     /// The task that a change by id has been applied to.
     amended: Option<TaskId>,
 }
@@ -109,7 +111,9 @@ impl Driver<'_> {
         let answer = self.answer(operation).await?;
         let has_changed = self.inspect().await? || self.schedule_states().await? != schedules;
 
-        self.record_limits(operation);
+        if !answer.is_limit_refused {
+            self.record_limits(operation);
+        }
         let cancels = matches!(
             operation,
             Operation::One(Verb::Cancel, _)
@@ -209,7 +213,14 @@ impl Driver<'_> {
 
             Operation::PauseQueue(name) => drop(queue(name).pause(REASON).await?),
             Operation::ResumeQueue(name) => drop(queue(name).resume(REASON).await?),
-            Operation::SetLimit(name, limit) => queue(name).set_limits(self.limit_changes(*limit), REASON).await?,
+            Operation::SetLimit(name, limit) => {
+                match queue(name).set_limits(self.limit_changes(*limit), REASON).await {
+                    Err(StoreError::ConflictingLimit(_)) if self.may_have_group_limits(*name) => {
+                        return Ok(Answer { is_limit_refused: true, ..Answer::default() });
+                    }
+                    result => result?,
+                }
+            }
             Operation::PauseGroup(name, group) => drop(queue(name).group(group.to_string()).pause(REASON).await?),
             Operation::ResumeGroup(name, group) => drop(queue(name).group(group.to_string()).resume(REASON).await?),
             Operation::LimitGroup(name, group, concurrency, rate) => {
@@ -391,11 +402,10 @@ impl Driver<'_> {
         let mut tasks = reply["refused"].as_array().into_iter().flatten().chain([&reply]);
         Ok(Answer {
             changed: reply["done"].as_u64().or(Some((reply["outcome"] == "done").into())),
-            announced: None,
-            amended: None,
             has_discarded: reply["discarded"].as_u64() > Some(0)
                 || reply["message"].as_str().is_some_and(|message| message.starts_with("discarded")),
             needs_force: tasks.any(|task| task["outcome"] == "needs_force"),
+            ..Answer::default()
         })
     }
 
@@ -425,6 +435,10 @@ impl Driver<'_> {
         let mut programs =
             [self.version, Version::V1, Version::V2].into_iter().map(|version| self.run.program(version));
         programs.find_map(|program| program.task(id)).map_or("unknown", |task| task.def.name)
+    }
+
+    fn may_have_group_limits(&self, queue: Queue) -> bool {
+        [Version::V1, Version::V2].into_iter().any(|version| self.run.scenario.shared_limits(version, queue).is_some())
     }
 
     /// Tells the monitor which limits an operation has set.
@@ -535,7 +549,7 @@ fn bulk_answer(report: Result<BulkReport, BulkError>, announced: Option<u64>) ->
             ..Answer::default()
         }),
         // The remedy is to wait, and the action is not applied to anything.
-        Err(BulkError::Store(dtq::StoreError::ClockBehind(_))) => Ok(Answer::of(false)),
+        Err(BulkError::Store(StoreError::ClockBehind(_))) => Ok(Answer::of(false)),
         Err(error) => Err(Violation::new(Promise::CommandsWork, error)),
     }
 }

@@ -122,6 +122,7 @@ impl Model {
                 let claims = group.passed_over.entry(name).or_default();
                 *claims += 1;
                 // The name after the one that ended last goes next, so each permit may visit every other name first.
+                // The contract promises no number. This tolerates two such cycles of two permits and two other names.
                 assert!(*claims <= 8, "{name} starves in group {n}");
             }
         }

@@ -189,7 +189,24 @@ async fn a_reclaimed_task_counts_once(w: &World) {
     assert_eq!(w.claim(10).await.len(), 1);
 }
 
+async fn a_name_with_groups_can_be_paused_but_not_limited(w: &World) {
+    declare(w, Some(1), None).await;
+    w.declare_limits("a", DeclaredLimits { groups: Some(GroupLimits::default()), ..DeclaredLimits::default() }).await;
+    enqueue(w, "b", "7", 1).await;
+    let set = async |changes| w.client().queue(DEFAULT).set_limits(changes, "a test").await;
+    let changes = LimitChanges::new;
+    for limit in [changes().task_concurrency("a", 1), changes().task_rate("b", Rate::per_minute(1))] {
+        assert!(matches!(set(limit).await, Err(dtq::StoreError::ConflictingLimit(_))));
+    }
+
+    set(changes().task_concurrency("b", 0).task_concurrency("without_groups", 1)).await.unwrap();
+    assert!(w.claim(10).await.is_empty());
+    set(changes().task_concurrency_as_declared("b").no_task_rate("b")).await.unwrap();
+    assert_eq!(names(&w.claim(10).await), "b");
+}
+
 on_all_stores! {
+    a_name_with_groups_can_be_paused_but_not_limited,
     all_names_share_the_permits_of_a_group,
     names_take_turns_at_a_permit,
     names_take_turns_at_a_rate,

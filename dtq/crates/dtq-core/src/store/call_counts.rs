@@ -57,6 +57,7 @@ fn kind(error: &StoreError) -> &'static str {
         StoreError::Rejected { .. }
         | StoreError::Name(_)
         | StoreError::InvalidGroup { .. }
+        | StoreError::ConflictingLimit(_)
         | StoreError::InvalidCursor(_)
         | StoreError::ClockBehind(_) => "rejected",
         StoreError::Corrupt { .. } => "corrupt",

@@ -26,6 +26,12 @@ pub enum StoreError {
         /// The problem and its solution.
         rule: &'static str,
     },
+    /// A limit cannot be set for the task with this name. Nothing was changed.
+    #[error(
+        "task {0:?} shares the group limits of its queue, and with a limit of its own it might never start: \
+         limit the queue or a group instead, or pause the task with a concurrency limit of 0"
+    )]
+    ConflictingLimit(String),
     /// The cursor did not come from this listing or log.
     #[error("{0:?} is not a valid cursor for this list: pass the cursor that the previous page returned")]
     InvalidCursor(String),
@@ -205,6 +211,7 @@ impl StoreError {
                 self,
                 Self::Name(_)
                     | Self::InvalidGroup { .. }
+                    | Self::ConflictingLimit(_)
                     | Self::InvalidCursor(_)
                     | Self::ClockBehind(_)
                     | Self::Rejected { .. }

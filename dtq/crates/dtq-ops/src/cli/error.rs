@@ -50,7 +50,7 @@ impl CliError {
 impl From<StoreError> for CliError {
     fn from(error: StoreError) -> Self {
         match error {
-            StoreError::InvalidGroup { .. } => Self::usage(error),
+            StoreError::InvalidGroup { .. } | StoreError::ConflictingLimit(_) => Self::usage(error),
             _ => Self::failure(error),
         }
     }

@@ -201,6 +201,7 @@ impl From<StoreError> for HttpError {
             error @ StoreError::InvalidCursor(_) => Self::invalid(format!("after: {error}")).at("after"),
             error @ StoreError::ClockBehind(_) => Self::unavailable(error.to_string()),
             error @ StoreError::InvalidGroup { .. } => Self::invalid(error.to_string()).at("group"),
+            error @ StoreError::ConflictingLimit(_) => Self::invalid(error.to_string()).at("tasks"),
             StoreError::Name(error) => Self::invalid(error.to_string()),
             error @ StoreError::Refused { .. } => {
                 tracing::warn!(error = error.to_string(), "request failed: the store refused it");

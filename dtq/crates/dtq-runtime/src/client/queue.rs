@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use dtq_core::store::{AuditQuery, PruneReport, PruneRequest, QueueChange, QueueRequest, ScheduleQuery, StoreError};
 use dtq_core::types::{
-    AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, check_task_name,
+    AuditEntry, Limit, LimitChanges, LimitOverrides, NameError, QueueLimits, QueueName, QueueStats, TaskId,
+    check_task_name,
 };
 
 use super::{Client, ScheduleInfo, SchedulePage};
@@ -125,9 +126,27 @@ impl Queue {
     ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name or a task name is invalid, or another [`StoreError`] if the store
-    /// fails.
+    /// fails. If the queue has group limits, a task with a group can only be paused: any other limit for it returns
+    /// [`StoreError::ConflictingLimit`].
     pub async fn set_limits(&self, changes: LimitChanges, reason: impl Into<String>) -> Result<(), StoreError> {
+        self.check_task_limits(changes.overrides()).await?;
         self.change(None, QueueChange::Limits(changes), reason.into()).await.map(drop)
+    }
+
+    /// Refuses the limits that `conflict_with_queue` refuses in a task's options.
+    async fn check_task_limits(&self, changes: &LimitOverrides) -> Result<(), StoreError> {
+        let is_limited = |name: &str| {
+            matches!(changes.tasks.get(name), Some(Some(Limit::AtMost(1..))))
+                || matches!(changes.rates.get(name), Some(Some(Limit::AtMost(_))))
+        };
+        if !changes.tasks.keys().chain(changes.rates.keys()).any(|name| is_limited(name)) {
+            return Ok(());
+        }
+        let QueueLimits { declared, tasks, .. } = self.limits().await?;
+        match tasks.into_iter().find(|own| own.groups.is_some() && is_limited(&own.task)) {
+            Some(own) if declared.groups.has_any() => Err(StoreError::ConflictingLimit(own.task)),
+            _ => Ok(()),
+        }
     }
 
     /// Deletes the records of finished tasks, with their payloads and results, until about `keep` bytes of them
