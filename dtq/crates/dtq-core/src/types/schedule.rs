@@ -101,7 +101,8 @@ impl Timing {
 #[non_exhaustive]
 pub enum MissedRunPolicy {
     /// Missed runs are skipped. A run counts as missed when it is overdue by more than
-    /// [`MissedRunPolicy::GRACE_PERIOD`], or when a later one is due.
+    /// [`MissedRunPolicy::GRACE_PERIOD`], or when a later one is due. The time that a worker needs for the runs of
+    /// other schedules does not count.
     Skip,
     /// One task is enqueued for all missed runs.
     #[default]

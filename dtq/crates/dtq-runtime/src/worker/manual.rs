@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::attempt::execute::Executor;
 use super::attempt::settle::Finished;
-use super::claim::schedule_runs::{self, FailedRuns};
+use super::claim::schedule_runs::{self, RunState};
 use super::leases::reports;
 use super::state::WorkerState;
 use super::state::capacity::{Capacity, Permits};
@@ -197,7 +197,7 @@ pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSp
 
     let worker = WorkerId::random();
     let config = WorkerConfig::new();
-    let failed = FailedRuns::default();
+    let state = RunState::default();
     let mut next_due = None;
     for queue in queues {
         for _ in 0..MAX_ROUNDS {
@@ -207,7 +207,7 @@ pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSp
                 next_due = [next_due, claimed.next_due].into_iter().flatten().min();
                 break;
             }
-            schedule_runs::start(store, &claimed.due_schedules, &failed).await;
+            schedule_runs::start(store, &claimed.due_schedules, &state).await;
         }
     }
     Ok(next_due)

@@ -331,7 +331,20 @@ async fn a_due_run_retries_the_steps_of_an_unfinished_workflow(w: &World) {
     worker.stop().await;
 }
 
+async fn all_missed_runs_start_even_if_they_need_several_transitions(w: &World) {
+    let fixture = between_runs(w);
+    let large = "x".repeat(dtq::store::BATCH_BYTES);
+    let id = add_schedule(&fixture, every_ten_minutes(&large).missed(MissedRunPolicy::All)).await;
+    w.advance(MINUTE * 30);
+    let worker = fixture.worker().await;
+    fixture.probe.wait_for(&large, 3).await;
+    worker.stop().await;
+    let schedule = schedule_info(&fixture, &id).await.schedule;
+    assert_eq!((schedule.enqueued, schedule.skipped), (3, 0));
+}
+
 on_all_stores! {
+    all_missed_runs_start_even_if_they_need_several_transitions,
     a_due_run_retries_the_steps_of_an_unfinished_workflow,
     a_schedule_cannot_skip_runs_that_all_count,
     an_interval_continues_after_the_clock_was_ahead,

@@ -67,7 +67,7 @@ impl ClaimLoop {
         let worker = self.worker();
         if !due.is_empty() {
             let _pending = worker.liveness.call("start scheduled runs");
-            schedule_runs::start(worker.store(), due, &self.failed_runs).await;
+            schedule_runs::start(worker.store(), due, &self.run_state).await;
         }
     }
 }

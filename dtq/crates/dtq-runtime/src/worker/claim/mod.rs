@@ -23,7 +23,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use queue::Queue;
 use round::Round;
-use schedule_runs::FailedRuns;
+use schedule_runs::RunState;
 use tokio::time::Instant;
 
 use super::attempt::execute::Executor;
@@ -41,7 +41,7 @@ pub(crate) struct ClaimLoop {
     capacity: Capacity,
     functions: Functions,
     queues: Vec<Queue>,
-    failed_runs: FailedRuns,
+    run_state: RunState,
     /// True while the loop has capacity, but no ready tasks. It then claims by itself when a schedule is due.
     pub(crate) idle: Arc<AtomicBool>,
 }
@@ -75,7 +75,7 @@ impl ClaimLoop {
             capacity,
             functions: Functions::new(kind, registry, executor.worker.slots.functions.clone()),
             queues,
-            failed_runs: FailedRuns::default(),
+            run_state: RunState::default(),
             idle: Arc::default(),
         };
         let mut loops = Vec::new();

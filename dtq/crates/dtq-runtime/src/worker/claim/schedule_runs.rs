@@ -1,40 +1,67 @@
 //! Starts the runs of schedules that are due, and computes the next run.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt::Display;
 use std::sync::Mutex;
 
 use dtq_core::internal::{failpoint, join_boxed, lock};
 use dtq_core::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
-use dtq_core::store::{ActionRequest, BATCH, DueSchedule, RunOutcome, ScheduleRun, Store, StoreError};
+use dtq_core::store::{
+    ActionRequest, BATCH, BATCH_BYTES, DueSchedule, RunOutcome, SCHEDULES_PER_CLAIM, ScheduleRun, Store, StoreError,
+};
 use dtq_core::types::{MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, Status, StepKind, TaskId, Timestamp};
 
 /// How many unfinished steps of the previous run are checked when a run is skipped.
 const MAX_CHECKED_STEPS: usize = 1024;
 
-/// Schedules whose last run failed to start. The failure is logged once.
-pub(crate) type FailedRuns = Mutex<HashSet<ScheduleId>>;
+/// What a worker remembers about schedules between its claims.
+#[derive(Default)]
+pub(crate) struct RunState {
+    /// Schedules whose last run failed to start. The failure is logged once.
+    failed: Mutex<HashSet<ScheduleId>>,
+    /// For each queue, the first and the latest time of a series of claims that were full of due schedules.
+    backlogs: Mutex<HashMap<QueueName, (Timestamp, Timestamp)>>,
+}
+
+impl RunState {
+    /// Records a claim with `count` due schedules, and returns since when the worker has been starting the runs of that
+    /// queue. A run is not missed just because it has waited for those of other schedules.
+    fn busy_since(&self, queue: &QueueName, count: usize, now: Timestamp) -> Timestamp {
+        let mut backlogs = lock(&self.backlogs);
+        let since = match backlogs.get(queue) {
+            Some(&(first, latest)) if now.since(latest) <= MissedRunPolicy::GRACE_PERIOD => first.min(now),
+            _ => now,
+        };
+        if count == SCHEDULES_PER_CLAIM {
+            backlogs.insert(queue.clone(), (since, now));
+        }
+        since
+    }
+}
 
 /// Starts the due runs of the schedules that a claim has returned, and logs failures. A later claim of any worker
 /// returns those schedules again.
-pub(crate) async fn start(store: &dyn Store, all: &[DueSchedule], failed: &FailedRuns) {
+pub(crate) async fn start(store: &dyn Store, all: &[DueSchedule], state: &RunState) {
+    let Some(DueSchedule { schedule, now }) = all.first() else { return };
+    let queue = schedule.spec.id.queue();
+    let busy_since = state.busy_since(queue, all.len(), *now);
     let mut batches: Vec<Vec<(&DueSchedule, ScheduleRun)>> = Vec::new();
     for due in all {
-        match (compute(due), batches.last_mut()) {
-            (Ok(run), Some(batch)) if count_tasks(batch) + run.tasks.len() <= BATCH => batch.push((due, run)),
+        match (compute(due, busy_since), batches.last_mut()) {
+            (Ok(run), Some(batch)) if fits(batch, &run) => batch.push((due, run)),
             (Ok(run), _) => batches.push(vec![(due, run)]),
             // This worker may be older than the worker that declared the schedule, or lack the `time-zones` feature.
-            (Err(error), _) => log_failure(due, &error, failed),
+            (Err(error), _) => log_failure(due, &error, state),
         }
     }
     while let Some(batch) = batches.pop() {
         failpoint::reach("run_schedules", "before");
         let runs = batch.iter().map(|(_, run)| run.clone()).collect();
-        match store.run_schedules(batch[0].1.id.queue(), runs).await {
+        match store.run_schedules(queue, runs).await {
             Ok(outcomes) => {
                 let mut follow_ups = Vec::new();
                 for ((due, run), outcome) in batch.iter().zip(outcomes) {
-                    lock(failed).remove(&run.id);
+                    lock(&state.failed).remove(&run.id);
                     follow_ups.push(follow_up(store, due, run.missed, outcome));
                 }
                 join_boxed(follow_ups).await;
@@ -43,18 +70,19 @@ pub(crate) async fn start(store: &dyn Store, all: &[DueSchedule], failed: &Faile
             Err(error) if batch.len() > 1 && !error.is_transient() => {
                 batches.extend(batch.into_iter().map(|one| vec![one]));
             }
-            Err(error) => batch.iter().for_each(|(due, _)| log_failure(due, &error, failed)),
+            Err(error) => batch.iter().for_each(|(due, _)| log_failure(due, &error, state)),
         }
     }
 }
 
-fn count_tasks(batch: &[(&DueSchedule, ScheduleRun)]) -> usize {
-    batch.iter().map(|(_, run)| run.tasks.len()).sum()
+fn fits(batch: &[(&DueSchedule, ScheduleRun)], run: &ScheduleRun) -> bool {
+    let tasks = batch.iter().flat_map(|(_, other)| &other.tasks).chain(&run.tasks);
+    tasks.clone().count() <= BATCH && tasks.map(|task| task.payload.len()).sum::<usize>() <= BATCH_BYTES
 }
 
-fn log_failure(due: &DueSchedule, error: &dyn Display, failed: &FailedRuns) {
+fn log_failure(due: &DueSchedule, error: &dyn Display, state: &RunState) {
     let id = &due.schedule.spec.id;
-    let is_first_failure = lock(failed).insert(id.clone());
+    let is_first_failure = lock(&state.failed).insert(id.clone());
     if is_first_failure {
         tracing::warn!(schedule = %id, error = error.to_string(), "scheduled run could not be started; retrying");
     }
@@ -116,7 +144,7 @@ async fn retry_steps_now(store: &dyn Store, workflow: TaskId) -> Result<(), Stor
 }
 
 /// Computes which runs of a schedule to start now, and its next run.
-fn compute(due_schedule: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
+fn compute(due_schedule: &DueSchedule, busy_since: Timestamp) -> Result<ScheduleRun, RecurrenceError> {
     let DueSchedule { schedule, now } = due_schedule;
     let recurrence = Recurrence::from_timing(&schedule.spec.timing)?;
     let spec = &schedule.spec;
@@ -132,15 +160,20 @@ fn compute(due_schedule: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
         Some(first) if first <= *now => due(&recurrence, first, *now, max_runs(spec)),
         next => Due { runs: Vec::new(), count: 0, next },
     };
-    let runs: Vec<_> = runs.into_iter().filter(|run| !is_skipped(spec, *run, *now)).collect();
+    let mut runs: Vec<_> = runs.into_iter().filter(|run| !is_skipped(spec, *run, busy_since)).collect();
+    let missed = count.saturating_sub(runs.len()).try_into().unwrap_or(u32::MAX);
+    // The runs that do not fit into one transition stay due.
+    let fitting = (BATCH_BYTES / spec.payload.len().max(1)).max(1);
+    let first_left = runs.get(fitting).copied();
+    runs.truncate(fitting);
 
     Ok(ScheduleRun {
         id: spec.id.clone(),
         revision: schedule.revision,
         from: schedule.next_run_at,
-        next,
+        next: first_left.or(next),
         latest: runs.last().copied(),
-        missed: count.saturating_sub(runs.len()).try_into().unwrap_or(u32::MAX),
+        missed,
         tasks: runs.iter().map(|_| spec.task_before(next.unwrap_or(Timestamp::MAX).since(*now))).collect(),
         requested_by: None,
     })
@@ -151,8 +184,8 @@ fn max_runs(spec: &ScheduleSpec) -> usize {
     if spec.missed == MissedRunPolicy::All { MissedRunPolicy::MAX_RUNS } else { 1 }
 }
 
-fn is_skipped(spec: &ScheduleSpec, run: Timestamp, now: Timestamp) -> bool {
-    spec.missed == MissedRunPolicy::Skip && now.since(run) > MissedRunPolicy::GRACE_PERIOD
+fn is_skipped(spec: &ScheduleSpec, run: Timestamp, busy_since: Timestamp) -> bool {
+    spec.missed == MissedRunPolicy::Skip && busy_since.since(run) > MissedRunPolicy::GRACE_PERIOD
 }
 
 #[cfg(test)]
@@ -200,7 +233,7 @@ mod tests {
     }
 
     fn computed(due: &DueSchedule) -> (usize, Option<i64>, Option<i64>) {
-        let run = compute(due).unwrap();
+        let run = compute(due, due.now).unwrap();
         assert_eq!((run.revision, run.from), (due.schedule.revision, due.schedule.next_run_at));
         (run.tasks.len(), run.latest.map(|run| run.as_millis() / HOUR), run.next.map(|next| next.as_millis() / HOUR))
     }
@@ -226,12 +259,35 @@ mod tests {
     }
 
     #[test]
+    fn a_run_is_missed_in_an_outage_but_not_behind_other_schedules() {
+        let tasks_of_claims = |count, minutes: [i64; 4]| {
+            let state = RunState::default();
+            minutes.map(|minute| {
+                let due = hourly(MissedRunPolicy::Skip, OverlapPolicy::Allow, minute);
+                compute(&due, state.busy_since(due.schedule.spec.id.queue(), count, due.now)).unwrap().tasks.len()
+            })
+        };
+        assert_eq!(tasks_of_claims(SCHEDULES_PER_CLAIM, [60, 61, 62, 63]), [1, 1, 1, 1]);
+        assert_eq!(tasks_of_claims(SCHEDULES_PER_CLAIM, [60, 61, 63, 64]), [1, 1, 0, 0]);
+        assert_eq!(tasks_of_claims(1, [60, 61, 62, 63]), [1, 1, 0, 0]);
+    }
+
+    #[test]
+    fn large_runs_start_in_several_transitions() {
+        let mut due = hourly(MissedRunPolicy::All, OverlapPolicy::Allow, 330);
+        due.schedule.spec.payload = vec![0; BATCH_BYTES / 2].into();
+        assert_eq!(computed(&due), (2, Some(2), Some(3)));
+        let run = compute(&due, due.now).unwrap();
+        assert!(fits(&[], &run) && !fits(&[(&due, run.clone())], &run));
+    }
+
+    #[test]
     fn a_task_with_the_default_retention_is_kept_until_the_next_run() {
         let hours_kept = |expression: &str, retention| {
             let mut due = hourly(MissedRunPolicy::Once, OverlapPolicy::Allow, 60);
             due.schedule.spec.timing = Timing::Cron { expression: expression.into(), zone: "UTC".into() };
             due.schedule.spec.policy.retention = retention;
-            compute(&due).unwrap().tasks[0].policy.retention.as_secs() / 3600
+            compute(&due, due.now).unwrap().tasks[0].policy.retention.as_secs() / 3600
         };
         let by_default = |expression| hours_kept(expression, Policy::DEFAULT.retention);
         assert_eq!(["* * * * *", "0 1 * * *", "0 1 1 * *"].map(by_default), [1, 24, 7 * 24]);
@@ -246,7 +302,7 @@ mod tests {
         due.schedule.last_run_at = Some(last);
         due.schedule.next_run_at = Recurrence::from_timing(timing).unwrap().next_after(last);
 
-        let run = compute(&due).unwrap();
+        let run = compute(&due, due.now).unwrap();
         assert_eq!((run.tasks.len(), run.missed), (0, 0));
         run.next.unwrap().as_millis() / 60_000
     }
