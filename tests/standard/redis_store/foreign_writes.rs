@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use dtq::store::TaskQuery;
-use dtq::types::{OnDeadLetter, Status, TaskId};
-use dtq_tests::{LEASE, World, queue, task};
+use dtq::types::{OnDeadLetter, Priority, Status, TaskId};
+use dtq_tests::{LEASE, World, due_run, every, queue, task};
 
 const STREAM: &str = "dtq:{default}:p5";
 
@@ -124,4 +124,20 @@ async fn options_of_the_wrong_type_harm_no_other_task() {
         assert_eq!(record.status, Status::DeadLettered, "{options}");
         assert!(record.attempts[0].failure.message.contains(options), "{record:?}");
     }
+}
+
+#[tokio::test]
+async fn a_run_that_fails_does_not_lose_the_earlier_runs_of_its_batch() {
+    let w = World::redis().await;
+    w.add(every(60, "a")).await;
+    w.add(every(60, "b")).await;
+    let due = w.due_schedules_of("default").await;
+    let mut runs = Vec::from_iter(due.iter().map(|due| due_run(due, 1, Duration::from_secs(60))));
+    runs[0].tasks[0].group = Some("7".into());
+    runs[1].tasks[0].priority = Priority::HIGHEST;
+
+    w.server().command::<()>(&["SET", "dtq:{default}:p9", "no stream"]);
+    w.store().run_schedules(&queue("default"), runs).await.unwrap_err();
+    w.server().command::<()>(&["DEL", "dtq:{default}:p9"]);
+    assert_eq!(w.ready().await.len(), 1);
 }

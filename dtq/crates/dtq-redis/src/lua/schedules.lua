@@ -50,7 +50,6 @@ function schedules.write(q, name, schedule)
   local definition = schedule.definition
   schedule.definition = nil
   redis.call('HSET', q.root .. 'schedules', name, cjson.encode(schedule) .. '\n' .. definition)
-  redis.call('ZADD', q.root .. 'schedules:names', 0, name)
   schedule.definition = definition
 end
 
@@ -87,9 +86,10 @@ function schedules.remove(q, name)
   due.set_schedule(q, name, nil)
 end
 
--- Returns a new schedule. Its revision was never used before, because a worker may still compute the next run of a
--- removed schedule with the same name.
-function schedules.new(q, origin, skips_overlaps, definition)
+-- Lists and returns a new schedule, which the caller writes. Its revision was never used before, because a worker may
+-- still compute the next run of a removed schedule with the same name.
+function schedules.new(q, name, origin, skips_overlaps, definition)
+  redis.call('ZADD', q.root .. 'schedules:names', 0, name)
   return {
     revision = q.now, origin = origin, paused = false, runs = 0, skipped = 0, skips_overlaps = skips_overlaps,
     definition = definition,

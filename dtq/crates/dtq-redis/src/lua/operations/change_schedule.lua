@@ -20,7 +20,7 @@ function actions.add(q, name, schedule, in_code, skips_overlaps, definition)
     return is_same(schedule, skips_overlaps, definition) and 'unchanged' or 'exists'
   end
   if in_code then return 'exists' end
-  local new = schedules.new(q, 'client', skips_overlaps, definition)
+  local new = schedules.new(q, name, 'client', skips_overlaps, definition)
   new.paused = schedule ~= nil and schedule.paused
   schedules.restart(q, name, new)
   schedules.write(q, name, new)

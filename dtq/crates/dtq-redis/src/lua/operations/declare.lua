@@ -35,7 +35,7 @@ local function declare_schedule(q, name, skips_overlaps, definition)
   local differs = schedule and not schedules.is_defined_as(schedule, skips_overlaps, definition)
   local is_new = not schedule
   if is_new then
-    schedule = schedules.new(q, 'code', skips_overlaps, definition)
+    schedule = schedules.new(q, name, 'code', skips_overlaps, definition)
     schedules.restart(q, name, schedule)
   elseif differs then
     schedules.restart(q, name, schedule)

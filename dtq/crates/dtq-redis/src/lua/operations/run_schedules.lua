@@ -90,7 +90,9 @@ end
 
 return protocol.operation(function(q, request, attachments)
   local outcomes = {}
-  for i, one in ipairs(request.runs) do outcomes[i] = run(q, one, attachments) end
-  queue.close(q)
+  for i, one in ipairs(request.runs) do
+    outcomes[i] = run(q, one, attachments)
+    queue.flush(q) -- Redis does not roll this run back if a later one fails.
+  end
   return { outcomes = outcomes }
 end)
