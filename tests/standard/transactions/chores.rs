@@ -11,7 +11,7 @@ use dtq_tests::{
 };
 use futures_util::future::join_all;
 
-use crate::fixture::{Fixture, HOUR, assert_has, echo, hook};
+use crate::fixture::{Fixture, HOUR, assert_has, echo, hook, sync};
 
 const MOMENT: Duration = Duration::from_millis(1);
 
@@ -321,5 +321,42 @@ async fn the_cancellation_of_a_large_group_holds_up_no_other_task() -> anyhow::R
     echo::enqueue(2).group("7").await?;
     assert_eq!(f.sql.run("SELECT count(*) FROM requests"), ["2"]);
     assert_eq!(f.drain().await.results::<echo>(), [2]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_the_direct_calls_that_would_overtake_one_that_is_set_aside_are_refused() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    f.sql.run("ALTER TABLE tasks ADD CONSTRAINT fault CHECK (metadata IS NULL AND status <> 'cancelled')");
+    let mut connection = f.pool.acquire().await?;
+    hook::enqueue(7, 1).meta("is", "bad").in_transaction(&mut connection).await?;
+    sync::enqueue(1, 1).delay(10 * HOUR).await?.cancel("").in_transaction(&mut connection).await?;
+    let replacement = sync::enqueue(1, 2).await;
+    let followers = hook::enqueue_many([(7, 2), (8, 3)]).await;
+    f.sql.run("ALTER TABLE tasks DROP CONSTRAINT fault");
+    assert_has(replacement.unwrap_err(), "is set aside");
+    assert_has(followers.unwrap_err(), "is set aside");
+    assert_eq!(f.drain().await.results::<hook>(), [3]);
+
+    f.advance(HOUR).await;
+    assert_eq!(f.drain().await.results::<hook>(), [1]);
+    sync::enqueue(1, 2).await?;
+    assert_eq!(f.drain().await.results::<sync>(), [(1, 2)]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_action_that_would_outlast_a_call_is_applied_in_parts() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    echo::enqueue_many([0; 20]).await?;
+    f.sql.run(
+        "CREATE FUNCTION pg_temp.slow() RETURNS trigger LANGUAGE plpgsql
+         AS 'BEGIN PERFORM pg_sleep(0.3); RETURN NULL; END';
+         CREATE TRIGGER slow AFTER UPDATE ON tasks FOR EACH ROW WHEN (NEW.status = 'cancelled')
+         EXECUTE FUNCTION pg_temp.slow()",
+    );
+    let client = Client::connect(&f.schema.url())?;
+    eventually("all are cancelled", async || echo::tasks().on(&client).cancel("").await.ok()).await;
+    assert_eq!(f.sql.run("DROP TRIGGER slow ON tasks; SELECT count(*) FROM tasks WHERE status = 'cancelled'"), ["20"]);
     Ok(())
 }

@@ -199,6 +199,8 @@ pub enum Refusal {
     },
     /// The queue is full.
     Full(QueueFull),
+    /// On Postgres, a transaction has committed a call with the same key or ordered group, which is set aside.
+    WouldOvertake,
 }
 
 /// A queue that has reached its depth limit.

@@ -210,6 +210,7 @@ DECLARE
     _task tasks;
     _outcome jsonb;
     _outcomes jsonb[] := '{}';
+    _deadline timestamptz := clock_timestamp() + time_limit() / 4;
 BEGIN
     IF NOT _action.dry_run THEN
         PERFORM lock_queue(_queue);
@@ -228,6 +229,8 @@ BEGIN
             END IF;
         END IF;
         _outcomes := _outcomes || _outcome;
+        -- The client sends the remaining targets again.
+        EXIT WHEN clock_timestamp() > _deadline;
     END LOOP;
 
     -- Unlike `count`, `sum` is NULL for no rows, and `write_audit` then writes nothing.

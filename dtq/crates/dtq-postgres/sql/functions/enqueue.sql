@@ -6,6 +6,7 @@
 --   "default:5-1700000000000-17"                              the id of its new task
 --   {"owner": .., "other_arguments": .., "in_progress": ..}  the task that owns its key
 --   {"depth": .., "limit": ..}                                the queue is full
+--   null                                                      it would overtake a request that is set aside
 
 -- A task to enqueue. Most fields are columns of `tasks`.
 CREATE TYPE call AS (
@@ -177,7 +178,8 @@ BEGIN
                                                    _payloads[_done + 1:_next - 1]))));
         END IF;
         EXIT WHEN _next > cardinality(_calls);
-        _outcome := task_of_key(_queue, _calls[_next], _payloads[_next]);
+        _outcome := CASE WHEN (_queue.set_aside <> '{}') IS TRUE AND would_overtake(_queue, _calls[_next]) THEN 'null'
+                         ELSE task_of_key(_queue, _calls[_next], _payloads[_next]) END;
         IF _outcome IS NULL THEN
             IF _depth >= _queue.max_depth THEN
                 _outcome := json_build_object('depth', _depth, 'limit', _queue.max_depth);
@@ -213,7 +215,7 @@ BEGIN
     IF _queue.max_depth IS NOT NULL THEN
         _depth := depth_of(_queue) + pending_calls(_queue);
     END IF;
-    IF _depth + cardinality(_calls) > _queue.max_depth THEN
+    IF _depth + cardinality(_calls) > _queue.max_depth OR _queue.set_aside <> '{}' THEN
         RETURN insert_calls(_queue, _calls, _payloads, ARRAY(SELECT generate_subscripts(_calls, 1)), _depth);
     END IF;
     RETURN insert_calls(_queue, _calls, _payloads, contested_calls(_queue.id, _calls), _depth);

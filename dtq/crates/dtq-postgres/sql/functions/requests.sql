@@ -323,7 +323,9 @@ END $$;
 -- Returns true if a request may concern a task that a call names. Any text in the call may be an id, a key or a group,
 -- and a request may name the same task in another way. A new task in a group concerns only the calls that list that
 -- group, or that follow it.
-CREATE FUNCTION are_mentioned(_queue queues, _input jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
+-- With `_set_aside`, only the requests that are set aside count, and otherwise only the others.
+CREATE FUNCTION are_mentioned(_queue queues, _input jsonb, _set_aside boolean DEFAULT false) RETURNS boolean
+LANGUAGE plpgsql AS $$
 DECLARE
     _kinds text[] := '{cancel,change,signal}'::text[]
         || CASE WHEN _input ? 'group' OR _input @? '$.**.ordering ? (@ != "merge")'
@@ -345,7 +347,17 @@ BEGIN
         SELECT FROM (SELECT text FROM texts UNION TABLE related) AS own
         WHERE (SELECT true FROM requests_mentioning(_queue.name, own.text, _kinds)
                -- A settlement applies the completion of its task itself.
-               WHERE NOT is_set_aside(_queue, number) AND NOT (kind = 'complete' AND _input ? 'settlements') LIMIT 1));
+               WHERE is_set_aside(_queue, number) = _set_aside
+                 AND NOT (kind = 'complete' AND _input ? 'settlements') LIMIT 1));
+END $$;
+
+-- Returns true if a direct call would overtake a request that is set aside, with its key or in its ordered group.
+CREATE FUNCTION would_overtake(_queue queues, _call call) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN _call.committed_at IS NULL AND are_mentioned(_queue, _set_aside => true, _input => jsonb_build_array(
+        _call.idempotency_key, _call.unique_key,
+        CASE WHEN _call.ordering <> 'merge'
+             THEN jsonb_build_object('ordering', _call.ordering, 'group_name', _call.group_name) END));
 END $$;
 
 -- Returns true if the remaining requests can change the outcome of a call, other than by the order of unrelated tasks.

@@ -17,6 +17,7 @@ pub(super) enum Outcome {
     New(TaskId),
     Duplicate { owner: TaskId, other_arguments: bool, in_progress: bool },
     Full { depth: u64, limit: u32 },
+    WouldOvertake,
 }
 
 impl PostgresStore {
@@ -51,6 +52,7 @@ impl Outcome {
             Self::Duplicate { owner: id, other_arguments, in_progress: true } => {
                 EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
             }
+            Self::WouldOvertake => EnqueueOutcome::Refused(Refusal::WouldOvertake),
             Self::Full { depth, limit } => {
                 EnqueueOutcome::Refused(Refusal::Full(QueueFull { queue: queue.clone(), depth, limit }))
             }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal};
+use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, StoreError};
 use dtq_core::types::{NewTask, TaskId};
 
 use super::errors::EnqueueError;
@@ -52,7 +52,7 @@ pub(super) fn into_results(
         }
         EnqueueOutcome::Refused(refusal) => {
             let named = names.and_then(|names| names.0.get(index)).cloned().unwrap_or_default();
-            Err(error(refusal, named, &stored))
+            Err(error(client, refusal, named, &stored))
         }
     });
     results.collect()
@@ -65,12 +65,19 @@ fn stored(reply: &EnqueueOutcome) -> Option<TaskId> {
     }
 }
 
-fn error(refusal: Refusal, named: Named, stored: &Arc<[TaskId]>) -> EnqueueError {
+fn error(client: &Client, refusal: Refusal, named: Named, stored: &Arc<[TaskId]>) -> EnqueueError {
     let Named { task, key } = named;
     match refusal {
         Refusal::InProgress { id, .. } => EnqueueError::InProgress { task, key, id },
         Refusal::Full(QueueFull { queue, depth, limit }) => {
             EnqueueError::QueueFull { queue, depth, limit, enqueued: stored.clone() }
+        }
+        Refusal::WouldOvertake => {
+            let store = client.store().location().address.clone();
+            let detail = "an earlier call with this key or group has failed, and is set aside".to_owned();
+            let cause = StoreError::refused("enqueue", store, detail, "; `doctor` shows how to retry or discard it");
+            let cause = if stored.is_empty() { cause } else { cause.after_partial_success() };
+            EnqueueError::Store { tasks: stored.len() + 1, cause }
         }
     }
 }
