@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::Client;
-use dtq::store::{ActionOutcome, BATCH, EnqueueOutcome, PruneReport, PruneRequest, Settlement, Transition};
+use dtq::store::{ActionOutcome, BATCH, EnqueueOutcome, PruneReport, PruneRequest, Report, Settlement, Transition};
 use dtq::types::{AuditAction, Status, TaskId};
 use dtq_tests::{TaskBuilder, World, existing, on_all_stores, queue, task};
 
@@ -155,7 +155,25 @@ async fn records_below_the_minimum_age_stay_and_block_no_older_one(w: &World) {
     assert_eq!(w.store().prune(request).await.unwrap().report.tasks, 1);
 }
 
+async fn logs_count_towards_the_size(w: &World) {
+    for succeeds in [true, false] {
+        let running = w.running(task("a").no_dead_letter()).await;
+        let lines = vec!["x".repeat(SIZE as usize / 4); 4];
+        let lease = running.lease.clone();
+        let report = Report { lease, progress: None, lines, offset: 0, continues_log: false, checkpoint: None };
+        w.store().report(vec![report]).await.unwrap();
+        if succeeds {
+            w.succeed(&running).await;
+        } else {
+            w.fail(&running).await;
+        }
+    }
+    let pruned = prune(w, 3 * SIZE / 2).await;
+    assert_eq!((pruned.tasks, pruned.freed_bytes / SIZE, pruned.kept_bytes / SIZE), (1, 1, 1));
+}
+
 on_all_stores! {
+    logs_count_towards_the_size,
     records_go_in_the_order_in_which_their_retention_ends,
     dead_letters_and_unfinished_tasks_stay,
     records_of_all_statuses_share_one_order,

@@ -155,7 +155,8 @@ BEGIN
             settled_lease = tasks.lease, settled_as = 'succeeded',
             lease = NULL, lease_until = NULL, failing_since = NULL,
             prunable_bytes = CASE WHEN requeues = 0 AND retention_ms > 0
-                                  THEN prunable_size(coalesce(idempotency_key, unique_key) IS NOT NULL,
+                                  THEN prunable_size(tasks.id, has_report,
+                                                     coalesce(idempotency_key, unique_key) IS NOT NULL,
                                                      payload, _results[ordinality]) END
         FROM jsonb_populate_recordset(NULL::settlement, _settlements) WITH ORDINALITY AS own, LATERAL (
             SELECT ctid FROM tasks

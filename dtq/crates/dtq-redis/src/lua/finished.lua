@@ -77,7 +77,7 @@ end
 function finished.add(q, task, status, retention, size)
   if retention == 0 or status == 'dead_lettered' then return end
   if not is_prunable(task, status) then return add(q, unprunable_key(q, status), q.now + retention, { task.id }, 0) end
-  local bytes = has_key(task) and #task.payload or size + OVERHEAD
+  local bytes = has_key(task) and #task.payload or size + reports.log_size(q, task) + OVERHEAD
   add(q, prunable_key(q, status), q.now + retention, { task.id }, bytes)
 end
 

@@ -22,6 +22,13 @@ local function keys_of(q, id) return q.root .. 'reports:' .. id, q.root .. 'log:
 -- Returns the number at the start of a chunk or of the `log` field, or 0.
 local function position_of(text) return tonumber(string.match(text or '', '^%d+')) or 0 end
 
+-- Returns the approximate size of a task's log.
+function reports.log_size(q, task)
+  if not flags.has(task, flags.LOG) then return 0 end
+  local key = keys_of(q, task.id)
+  return math.min(position_of(redis.call('HGET', key, 'log')), KEPT_BYTES)
+end
+
 -- Appends the chunk of a report to the log, unless an earlier copy of this call has done so.
 local function append_chunk(q, report)
   local lease = report.lease

@@ -39,15 +39,15 @@ fn needed_flags(status: i64) -> i64 {
 
 /// Returns the bytes that pruning a record frees, or `None` if it may not be pruned. [`next_records`] has the same
 /// conditions.
-fn freed_bytes(head: &Head) -> Option<u64> {
+fn freed_bytes(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Option<u64>> {
     let status = status_code(head.status);
     let is_needed = head.flags.bits() & needed_flags(status) == needed_flags(status);
     if !STATUSES.contains(&status) || head.was_requeued() || is_needed {
-        None
+        Ok(None)
     } else if head.keyed {
-        if head.payload_len > u64::from(SMALL_PAYLOAD) { Some(head.payload_len) } else { None }
+        Ok((head.payload_len > u64::from(SMALL_PAYLOAD)).then_some(head.payload_len))
     } else {
-        Some(head.payload_len + head.result_len + RECORD_OVERHEAD)
+        Ok(Some(head.payload_len + head.result_len + txn.log_size(head)? + RECORD_OVERHEAD))
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest, keep: u64) -> JobRe
         if queue_txn.queue.state.retained <= keep || before - queue_txn.queue.state.retained >= MAX_BYTES {
             break;
         }
-        queue_txn.uncount_record(&record);
+        queue_txn.uncount_record(&record)?;
         records.push(record);
     }
     // Records whose retention has ended already count as deleted, so they are not reported.
@@ -146,16 +146,18 @@ fn next_records(txn: &QueueTxn<'_>, min_age: Duration, count: usize) -> JobResul
 
 impl QueueTxn<'_> {
     /// Counts the record of a task that has just finished.
-    pub(super) fn count_record(&mut self, head: &Head) {
-        if let Some(size) = freed_bytes(head) {
+    pub(super) fn count_record(&mut self, head: &Head) -> JobResult<()> {
+        if let Some(size) = freed_bytes(self, head)? {
             self.queue.state.retained += size;
             self.queue.state.prune_from = self.queue.state.prune_from.min(head.key);
         }
+        Ok(())
     }
 
     /// Stops counting the record of a finished task that is about to be pruned, deleted or requeued.
-    pub(super) fn uncount_record(&mut self, head: &Head) {
-        self.queue.state.retained = self.queue.state.retained.saturating_sub(freed_bytes(head).unwrap_or(0));
+    pub(super) fn uncount_record(&mut self, head: &Head) -> JobResult<()> {
+        self.queue.state.retained = self.queue.state.retained.saturating_sub(freed_bytes(self, head)?.unwrap_or(0));
+        Ok(())
     }
 
     /// Returns true if the payload of a task was pruned.

@@ -68,6 +68,16 @@ fn append_chunk(txn: &QueueTxn<'_>, head: &Head, grant: i64, written: u64, chunk
 }
 
 impl QueueTxn<'_> {
+    /// Returns the approximate size of a task's log.
+    pub(super) fn log_size(&self, head: &Head) -> JobResult<u64> {
+        if !head.flags.has_log() {
+            return Ok(0);
+        }
+        let sql = "SELECT max(log_end, 0) FROM reports WHERE task = ?1";
+        let end = self.conn.query_optional(sql, [head.seq], |row| row.get::<u64>(0))?;
+        Ok(end.unwrap_or(0).min(LogLine::KEPT_BYTES))
+    }
+
     /// Deletes the reported data of a task, and the rows that it has as a workflow or a step.
     pub(super) fn delete_reports(&self, seq: i64, flags: TaskFlags) -> JobResult<()> {
         if flags.has_reports() {

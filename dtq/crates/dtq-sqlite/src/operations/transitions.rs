@@ -387,7 +387,7 @@ impl QueueTxn<'_> {
             }
         }
         let result_len = end.result.map_or(0, |result| result.len() as u64);
-        self.count_record(&Head { status: end.status, key: delete_at, result_len, ..head.clone() });
+        self.count_record(&Head { status: end.status, key: delete_at, result_len, ..head.clone() })?;
         if end.status == Status::Succeeded { workers::keep_until(self, head.worker, delete_at) } else { Ok(()) }
     }
 
