@@ -65,10 +65,14 @@ pub struct Reported {
 /// The stored form of a [`Progress`].
 #[derive(Debug, Deserialize)]
 pub struct StoredProgress {
-    millionths: u32,
-    message: String,
-    attempt: u32,
-    at: i64,
+    /// The part that is done.
+    pub millionths: u32,
+    /// The task's message.
+    pub message: String,
+    /// The attempt that reported it.
+    pub attempt: u32,
+    /// When the store received it, in milliseconds.
+    pub at: i64,
 }
 
 impl StoredProgress {

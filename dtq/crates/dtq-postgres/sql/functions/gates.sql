@@ -156,7 +156,7 @@ END $$;
 -- Lets no task of the same group start for a while, or none with the same name if the task has no group.
 CREATE FUNCTION start_cooldown(_task tasks, _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    _scope text := group_scope(read_queue(_task.queue), _task.name);
+    _scope text := CASE WHEN _task.group_name <> '' THEN group_scope(read_queue(_task.queue), _task.name) END;
 BEGIN
     IF _task.group_name = '' THEN
         INSERT INTO limits AS old (queue, name, cooldown_until, cooldown_length)

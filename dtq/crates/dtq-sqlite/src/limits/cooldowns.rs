@@ -32,7 +32,7 @@ impl QueueTxn<'_> {
                    ON CONFLICT (queue, grp, scope)
                    DO UPDATE SET cooldown_until = excluded.cooldown_until, cooldown_ms = excluded.cooldown_ms";
         self.conn.execute(sql, params![self.queue.id, rules.scope(), group, until.as_millis(), millis(delay)])?;
-        self.rescore_group(&group)
+        if rules.shared.is_some() { self.rescore_group(&group) } else { self.rescore(&rules, &group) }
     }
 
     /// Lets no task with a name start for `delay`. This never shortens a current cooldown.

@@ -200,6 +200,12 @@ impl QueueTxn<'_> {
         self.conn.execute("UPDATE limits SET rescore_after = '' WHERE queue = ?1 AND priorities <> 0", [self.queue.id])
     }
 
+    /// The same for the groups of one task name.
+    pub(crate) fn begin_rescoring_of(&self, name: &str) -> JobResult<()> {
+        let sql = "UPDATE limits SET rescore_after = '' WHERE queue = ?1 AND name = ?2 AND priorities <> 0";
+        self.conn.execute(sql, params![self.queue.id, name])
+    }
+
     /// Rescores up to [`BATCH`] groups. After a partial batch the cursor becomes NULL, which ends the rescoring.
     pub(super) fn continue_rescoring(&self, rules: &Rules, after: &str) -> JobResult<()> {
         let sql = "SELECT grp FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp > ?3 ORDER BY grp LIMIT ?4";

@@ -101,7 +101,7 @@ fn apply(
             DO UPDATE SET declared = excluded.declared, declared_rate = excluded.declared_rate,
                 groups = excluded.groups, batch_size = excluded.batch_size")?;
         if new.groups.unwrap_or_default().rate != old.groups.unwrap_or_default().rate {
-            txn.begin_rescoring()?;
+            txn.begin_rescoring_of(name)?;
         }
         changed = true;
     }

@@ -1,9 +1,8 @@
 //! `report` and `read_reports`: the progress, log lines and checkpoints of attempts.
 
 use bytes::Bytes;
-use dtq_core::build;
-use dtq_core::store::{BATCH_BYTES, LogChunk, Report, ReportQuery, Reported};
-use dtq_core::types::{Fraction, LogLine, Progress, QueueName, Timestamp};
+use dtq_core::store::{BATCH_BYTES, LogChunk, Report, ReportQuery, Reported, StoredProgress};
+use dtq_core::types::{LogLine, Progress, QueueName};
 use rusqlite::params;
 
 use crate::database::row::Row;
@@ -146,13 +145,8 @@ pub(super) fn read(view: &View<'_>, queue: &QueueName, queries: &[ReportQuery]) 
 
 /// Reads the columns `done, message, attempt, at`.
 fn read_progress(row: &Row<'_>) -> JobResult<Option<Progress>> {
-    let Some(done) = row.get(0)? else { return Ok(None) };
-    Ok(Some(build!(Progress {
-        done: Fraction::from_millionths(done),
-        message: row.get(1)?,
-        attempt: row.get(2)?,
-        at: Timestamp::from_millis(row.get(3)?),
-    })))
+    let Some(millionths) = row.get(0)? else { return Ok(None) };
+    Ok(Some(StoredProgress { millionths, message: row.get(1)?, attempt: row.get(2)?, at: row.get(3)? }.into_progress()))
 }
 
 /// Returns the latest `count` chunks of a log that end after a position, oldest first.
