@@ -1,6 +1,7 @@
 //! What is particular to the Postgres store. The checks that all stores share run on it too.
 
 mod budgets;
+mod database_owner;
 mod dead_rows;
 mod doctor;
 mod faults;
