@@ -369,7 +369,7 @@ async fn a_plain_function_without_fakes_is_repeated_but_not_judged() {
         }
     }
     assert!(failure_with_a_mutex(|| plain::enqueue(false)).await.contains("DTQ_INTERRUPT=plain/end/1"));
-    assert!(failure_with_a_mutex(|| plain::enqueue(true)).await.contains("`plain` has used no `Fake`"));
+    assert!(failure_with_a_mutex(|| plain::enqueue(true)).await.contains("`plain` changes no `Fake`"));
 }
 
 #[tokio::test]
@@ -391,17 +391,42 @@ async fn spawned_work_and_destructors_are_not_judged() {
 }
 
 #[tokio::test]
-async fn nested_locks_are_one_request() {
+async fn a_fake_that_the_test_does_not_read_proves_nothing() {
     #[dtq::task]
-    async fn in_one_transaction(#[state] fake: &Services, is_fixed: bool) {
-        let database = Fake::new(());
-        let _transaction = is_fixed.then(|| database.lock());
-        if fake.count("record") == 0 {
-            fake.write("credit");
-            fake.write("record");
+    async fn audited(#[state] effects: &PlainMutex, #[state] fake: &Services) {
+        async {
+            fake.write("audit");
+            charge_and_record(effects.clone(), false).now_or_never();
         }
+        .await;
     }
-    is_found(in_one_transaction::enqueue, &["credit"], "in_one_transaction/after").await;
+    assert!(failure_with_a_mutex(audited::enqueue).await.contains("`audited` changes no `Fake` that the test reads"));
+}
+
+#[tokio::test]
+async fn a_mutex_that_the_interruption_poisons_is_not_blamed_on_the_task() {
+    #[dtq::task]
+    async fn under_a_mutex(#[state] effects: &PlainMutex, #[state] fake: &Services) {
+        let mut effects = effects.lock().unwrap();
+        fake.write("audit");
+        *effects = vec!["charge"];
+    }
+    assert!(failure_with_a_mutex(under_a_mutex::enqueue).await.contains("has poisoned a mutex"));
+}
+
+#[tokio::test]
+async fn a_random_key_in_a_checkpoint_that_is_not_flushed() {
+    #[dtq::task]
+    async fn wire(ctx: &Context, #[state] fake: &Services, is_fixed: bool) -> Result<(), TaskError> {
+        let key = ctx.last_checkpoint()?.unwrap_or_else(|| fastrand::u64(..));
+        ctx.checkpoint(&key)?;
+        if is_fixed {
+            ctx.flush().await?;
+        }
+        fake.add_with_key("wire", &key.to_string()).await;
+        Ok(())
+    }
+    is_found(wire::enqueue, &["wire"], "wire/checkpoint").await;
 }
 
 #[tokio::test]

@@ -71,7 +71,19 @@ enum Tagged {
     Both { left: Box<Tagged>, others: Vec<Tagged> },
     Collections { by_name: HashMap<String, [i8; 2]>, small: Page<u8>, large: Page<usize> },
     Enums { adjacent: Adjacent, tree: Tree<char>, untagged: Option<Untagged> },
-    Others { after: std::time::Duration, json: serde_json::Value, envelope: Envelope },
+    Others { after: std::time::Duration, json: serde_json::Value, envelope: Envelope, id: uuid::Uuid, few: Few },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(try_from = "Vec<u8>")]
+struct Few(Vec<u8>);
+
+impl TryFrom<Vec<u8>> for Few {
+    type Error = &'static str;
+
+    fn try_from(items: Vec<u8>) -> Result<Self, Self::Error> {
+        if items.len() <= 9 { Ok(Self(items)) } else { Err("too many") }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -160,7 +172,8 @@ fn a_change_that_only_examples_show_is_not_judged() {
     #[derive(Serialize, Deserialize)]
     #[serde(untagged)]
     enum Untagged {
-        Number(i8),
+        Number(u8),
+        WithoutExample { code: String },
     }
     #[derive(Serialize, Deserialize)]
     #[serde(try_from = "String")]

@@ -281,6 +281,8 @@ impl Context {
     /// # Cancel safety
     /// This method is cancel safe. The worker sends the reports whether or not you wait for them.
     pub async fn flush(&self) -> Result<(), ClassifiedError> {
+        #[cfg(feature = "test-util")]
+        self.inner.reporting.note_flush();
         match self.inner.reporting.written().await {
             SendResult::Stored => Ok(()),
             SendResult::Lost => {
@@ -375,6 +377,13 @@ impl Context {
         if let Some(completion) = self.completion() {
             completion.forget();
         }
+    }
+
+    /// Forgets the checkpoints since the last flush, as a crash can, if there are any and `is_chosen` returns true.
+    /// Returns whether it did.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn lose_checkpoints_if(&self, is_chosen: impl FnOnce() -> bool) -> bool {
+        self.inner.reporting.lose_checkpoints_if(is_chosen)
     }
 
     pub(crate) fn completion(&self) -> Option<&Completion> {

@@ -94,6 +94,9 @@ struct State {
     written: u64,
     /// The checkpoint that is not sent yet.
     checkpoint: Option<Bytes>,
+    /// The latest checkpoint at the last call of `Context::flush`.
+    #[cfg(feature = "test-util")]
+    flushed: Option<Bytes>,
     /// The last checkpoint, sent or not.
     latest: Option<Bytes>,
     /// True while the attempt is in [`PendingReports`].
@@ -201,6 +204,26 @@ impl Reporting {
         let Some(encoded) = own.as_ref().or(self.resumed.as_ref()) else { return Ok(None) };
         let describe = |error| format!("the last checkpoint is not of the requested type: {error}");
         decode_in_handler(|| codec::decode(encoded), describe).map(Some)
+    }
+
+    #[cfg(feature = "test-util")]
+    pub(crate) fn note_flush(&self) {
+        if let Some(reports) = self.reports.get() {
+            let mut state = lock(&reports.state);
+            state.flushed = state.latest.clone();
+        }
+    }
+
+    /// See `Context::lose_checkpoints_if`.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn lose_checkpoints_if(&self, is_chosen: impl FnOnce() -> bool) -> bool {
+        let Some(reports) = self.reports.get() else { return false };
+        let mut state = lock(&reports.state);
+        let loses = state.latest != state.flushed && is_chosen();
+        if loses {
+            state.latest = state.flushed.clone();
+        }
+        loses
     }
 
     fn update(&self, lease: &Lease, change: impl FnOnce(&mut State)) {

@@ -58,6 +58,8 @@ struct Attempt {
     is_stopped: AtomicBool,
     /// True once its future is no longer polled, and only destructors can run.
     is_dropped: AtomicBool,
+    /// See [`effect_flag`].
+    is_effect_read: Arc<AtomicBool>,
     /// The innermost marked `.await` that was pending in the latest poll.
     suspended_at: Mutex<Option<&'static Location<'static>>>,
     /// Each running work of `Context::once` owns a clone, so the reference count shows whether any is running.
@@ -65,6 +67,17 @@ struct Attempt {
 }
 
 impl Attempt {
+    fn new(is_effect_read: Arc<AtomicBool>, is_chosen: impl Fn(Place) -> bool + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self {
+            is_chosen: Box::new(is_chosen),
+            is_stopped: false.into(),
+            is_dropped: false.into(),
+            is_effect_read,
+            suspended_at: Mutex::default(),
+            once: Arc::default(),
+        })
+    }
+
     fn place(&self, moment: Moment, site: Site, location: Option<&'static Location<'static>>) -> Place {
         Place { moment, site, location, is_inside_once: Arc::strong_count(&self.once) > 1 }
     }
@@ -82,21 +95,21 @@ impl Attempt {
 pub(crate) async fn run_until<F: Future>(
     future: F,
     is_plain_function: bool,
+    is_effect_read: Arc<AtomicBool>,
     is_chosen: impl Fn(Place) -> bool + Send + Sync + 'static,
 ) -> Option<F::Output> {
-    let attempt = Arc::new(Attempt {
-        is_chosen: Box::new(is_chosen),
-        is_stopped: false.into(),
-        is_dropped: false.into(),
-        suspended_at: Mutex::default(),
-        once: Arc::default(),
-    });
+    let attempt = Attempt::new(is_effect_read, is_chosen);
     let future = pin!(ATTEMPT.scope(attempt.clone(), AssertUnwindSafe(future).catch_unwind()));
     // Declared after the future, so that it is dropped first, even if a timeout drops this function.
     let _dropping = SetOnDrop(&attempt.is_dropped);
     // Dropping the future of a plain function would not stop its thread.
     let ended = if is_plain_function { future.await } else { poll_until_stopped(&attempt, future).await? };
     if attempt.is_stopped.load(Relaxed) { None } else { Some(ended.unwrap_or_else(|panic| resume_unwind(panic))) }
+}
+
+/// Runs an attempt that is never stopped. A `Fake` can still tell it from the test.
+pub(crate) async fn run_undisturbed<F: Future>(future: F) -> F::Output {
+    ATTEMPT.scope(Attempt::new(Arc::default(), |_| false), future).await
 }
 
 struct SetOnDrop<'a>(&'a AtomicBool);
@@ -128,9 +141,15 @@ pub(crate) fn reach_fake(moment: Moment, location: &'static Location<'static>) {
         // Unlike `panic!`, this prints nothing.
         resume_unwind(Box::new("the test has interrupted this attempt"));
     }
-    if attempt.is_stopped.load(Relaxed) {
+    // Only a new lock counts. The unwinding also releases those that the task holds.
+    if attempt.is_stopped.load(Relaxed) && moment == Moment::Before {
         (attempt.is_chosen)(attempt.place(moment, Site::FakeInDestructor, Some(location)));
     }
+}
+
+/// Returns the flag to set when the test reads what the current attempt has written, or `None` outside of an attempt.
+pub(crate) fn effect_flag() -> Option<Arc<AtomicBool>> {
+    ATTEMPT.try_with(|attempt| attempt.is_effect_read.clone()).ok()
 }
 
 /// Lets a function stay part of the current attempt on another thread.

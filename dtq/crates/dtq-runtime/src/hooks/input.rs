@@ -1,8 +1,34 @@
 //! A deserializer for what JSON cannot express: an object whose keys are numbers, or occur twice.
 
+use std::cell::RefCell;
+use std::fmt::Display;
+
 use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer};
 use serde::de::{Deserializer, Error as _, IntoDeserializer, Unexpected, Visitor};
-use serde_json::{Error, Number, Result, Value};
+use serde_json::{Number, Value};
+
+thread_local! {
+    static ERRORS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Returns the errors since the last call. They include those that a type has ignored, as an untagged enum does for
+/// each variant that it tries.
+pub(super) fn take_errors() -> Vec<String> {
+    ERRORS.take()
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Error(String);
+
+impl serde::de::Error for Error {
+    fn custom<T: Display>(message: T) -> Self {
+        ERRORS.with_borrow_mut(|errors| errors.push(message.to_string()));
+        Self(message.to_string())
+    }
+}
+
+type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Clone)]
 pub(crate) enum Input {
@@ -49,7 +75,11 @@ impl<'de> Deserializer<'de> for Input {
         match self {
             Self::Null => visitor.visit_unit(),
             Self::Bool(value) => visitor.visit_bool(value),
-            Self::Number(number) => number.deserialize_any(visitor),
+            Self::Number(number) => match (number.as_u64(), number.as_i64()) {
+                (Some(number), _) => visitor.visit_u64(number),
+                (_, Some(number)) => visitor.visit_i64(number),
+                _ => visitor.visit_f64(number.as_f64().unwrap_or_default()),
+            },
             Self::String(text) => visitor.visit_string(text),
             Self::List(items) => visitor.visit_seq(SeqDeserializer::new(items.into_iter())),
             Self::Object(entries) => visitor.visit_map(MapDeserializer::new(entries.into_iter())),

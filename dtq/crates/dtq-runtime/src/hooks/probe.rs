@@ -18,7 +18,7 @@ use serde::de::{
 };
 use serde_json::{Error, Result};
 
-use super::input::Input;
+use super::input::{self, Input};
 
 /// The type of an argument or a result.
 #[derive(Debug, Clone, Copy)]
@@ -103,6 +103,8 @@ pub(crate) struct Answer {
     /// Equal for all names of the field or variant at the end of the path, if its `Deserialize` is derived.
     pub(crate) member_id: Option<String>,
     pub(crate) acceptance: Option<Result<()>>,
+    /// Every error on the way, if the question had an [`Input`].
+    pub(crate) all_errors: Vec<String>,
     /// The content of the last `Secret` that the decoder has reached.
     pub(crate) last_secret: Option<StoredType>,
 }
@@ -115,7 +117,7 @@ impl StoredType {
     /// Runs a probe. If the type panics on its input, the answer is incomplete.
     pub(crate) fn ask(self, path: &[Segment], question: Question<'_>) -> Answer {
         let _ = std::panic::catch_unwind(|| self.0(Probe { path, question }));
-        ANSWER.take()
+        Answer { all_errors: input::take_errors(), ..ANSWER.take() }
     }
 }
 
@@ -179,7 +181,9 @@ impl Probe<'_> {
         self.arrive(type_name::<S::Value>());
         match (self.path, self.question) {
             ([], Question::Accepts(json)) => record_acceptance(decode(seed, json).map(drop)),
-            ([], Question::AcceptsInput(input)) => record_acceptance(seed.deserialize(input.clone()).map(drop)),
+            ([], Question::AcceptsInput(input)) => {
+                record_acceptance(seed.deserialize(input.clone()).map(drop).map_err(Error::custom))
+            }
             _ => drop(seed.deserialize(self)),
         }
         Err(end())

@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::Location;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use crate::hooks::awaits::{Moment, Place, Site};
 
 /// What all runs of a test have seen of one task.
 #[derive(Default)]
 pub(super) struct Coverage {
-    has_used_fake: bool,
+    /// True once the test has read a `Fake` that the task has changed.
+    pub(super) is_effect_read: Arc<AtomicBool>,
     /// For each `.await`, whether the task ever reached another place inside it.
     awaits: BTreeMap<&'static Location<'static>, bool>,
     spawned: BTreeSet<&'static Location<'static>>,
@@ -20,7 +23,6 @@ impl Coverage {
     pub(super) fn record(&mut self, previous: Option<Place>, place: Place) {
         let Some(location) = place.location else { return };
         match (place.site, place.moment) {
-            (Site::Fake, _) => self.has_used_fake = true,
             (Site::FakeInDestructor, _) => {
                 self.destructors.insert(location);
             }
@@ -38,8 +40,8 @@ impl Coverage {
     /// Returns a sentence without its subject for each part that was not checked.
     pub(super) fn gaps(&self) -> Vec<String> {
         let mut gaps = Vec::new();
-        if !self.has_used_fake {
-            gaps.push("has used no `Fake`, so it was interrupted only where it awaits".to_owned());
+        if !self.is_effect_read.load(Relaxed) {
+            gaps.push("changes no `Fake` that the test reads afterwards".to_owned());
         }
         for (at, _) in self.awaits.iter().filter(|(_, has_place_inside)| !**has_place_inside) {
             gaps.push(format!(

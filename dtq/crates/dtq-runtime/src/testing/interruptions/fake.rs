@@ -1,18 +1,13 @@
 //! The state of a fake service, at which a test can interrupt a task.
 
-use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
 use std::panic::Location;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use dtq_core::internal::lock;
 
 use crate::hooks::awaits::{self, Moment};
-
-thread_local! {
-    /// How many fakes this thread has locked. Only the outermost lock has points of interruption.
-    static LOCKED: Cell<usize> = const { Cell::new(0) };
-}
 
 /// The state of a fake service, to use in place of `Arc<Mutex<T>>`. Needs the `test-util` feature.
 ///
@@ -34,21 +29,33 @@ thread_local! {
 /// }
 /// ```
 #[derive(Debug, Default)]
-pub struct Fake<T>(Arc<Mutex<T>>);
+pub struct Fake<T>(Arc<Mutex<Shared<T>>>);
+
+#[derive(Debug, Default)]
+struct Shared<T> {
+    state: T,
+    /// For each change that the test has not read yet, the flag of the task that made it.
+    unread: Vec<Arc<AtomicBool>>,
+}
 
 impl<T> Fake<T> {
     /// Creates a fake with this state.
     pub fn new(state: T) -> Self {
-        Self(Arc::new(Mutex::new(state)))
+        Self(Arc::new(Mutex::new(Shared { state, unread: Vec::new() })))
     }
 
-    /// Locks the state until the guard is dropped. Meanwhile, no other fake interrupts the task.
+    /// Locks the state until the guard is dropped.
     ///
     /// An interruption unwinds the task's stack, so it poisons a `std::sync::Mutex` that the caller has locked.
     #[track_caller]
     pub fn lock(&self) -> impl DerefMut<Target = T> {
-        let request = Request::begin(Location::caller());
-        Guard { state: lock(&self.0), _request: request }
+        let location = Location::caller();
+        awaits::reach_fake(Moment::Before, location);
+        let mut shared = lock(&self.0);
+        if awaits::effect_flag().is_none() {
+            shared.unread.drain(..).for_each(|is_read| is_read.store(true, Relaxed));
+        }
+        Guard { shared, _after: PointAfter(location) }
     }
 }
 
@@ -60,42 +67,29 @@ impl<T> Clone for Fake<T> {
 
 /// The fields are dropped in this order, so the state is unlocked before the task is interrupted.
 struct Guard<'a, T> {
-    state: MutexGuard<'a, T>,
-    _request: Request,
+    shared: MutexGuard<'a, Shared<T>>,
+    _after: PointAfter,
 }
 
 impl<T> Deref for Guard<'_, T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        &self.state
+        &self.shared.state
     }
 }
 
 impl<T> DerefMut for Guard<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
-        &mut self.state
+        self.shared.unread.extend(awaits::effect_flag());
+        &mut self.shared.state
     }
 }
 
-/// One use of a fake, with a point of interruption at each end.
-struct Request(&'static Location<'static>);
+struct PointAfter(&'static Location<'static>);
 
-impl Request {
-    fn begin(location: &'static Location<'static>) -> Self {
-        if LOCKED.get() == 0 {
-            awaits::reach_fake(Moment::Before, location);
-        }
-        LOCKED.set(LOCKED.get() + 1);
-        Self(location)
-    }
-}
-
-impl Drop for Request {
+impl Drop for PointAfter {
     fn drop(&mut self) {
-        LOCKED.set(LOCKED.get() - 1);
-        if LOCKED.get() == 0 {
-            awaits::reach_fake(Moment::After, self.0);
-        }
+        awaits::reach_fake(Moment::After, self.0);
     }
 }

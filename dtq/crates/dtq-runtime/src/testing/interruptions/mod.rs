@@ -64,7 +64,7 @@ const PROGRESS_INTERVAL: usize = 100;
 /// # What it cannot see
 /// It sees an effect only if that uses a [`Fake`] or waits for real I/O, and cannot interrupt what the task has
 /// spawned. It tries one interruption at a time, and never runs two attempts of a task at once. Unlike in a crash,
-/// destructors run and the latest checkpoint is kept.
+/// destructors run and the process keeps its memory.
 #[derive(Debug, Clone, Default)]
 #[must_use = "call `run` with the test"]
 pub struct Interruptions {
@@ -196,6 +196,11 @@ fn check(point: Point, run: &Run, outcome: thread::Result<()>, caller: Caller) {
         );
     }
     let Err(panic) = outcome else { return };
+    assert!(
+        !panics::message(&*panic).contains("PoisonError"),
+        "{caller}: the test cannot judge what happens if {point}, because that has poisoned a mutex; release it \
+         earlier, or use a mutex without poisoning"
+    );
     let test = thread::current().name().filter(|name| *name != "main").map(|name| format!(" -- --exact {name}"));
     panic!(
         "{caller}: the test fails if {point}:\n\n{}\n\n{}{}\nTo repeat only this case: {VARIABLE}={} cargo test{}",
@@ -211,8 +216,8 @@ fn check_coverage(gaps: &[String], caller: Caller) {
     assert!(
         gaps.is_empty(),
         "{caller}: no interruption has failed, but the test cannot judge these tasks:\n  {}\nKeep the state of every \
-         fake service in a `dtq::testing::Fake`. If no effect is hidden there, as in a task that has only real I/O, \
-         write `interrupt(trust(TASK))`, or call `Interruptions::trust`.",
+         fake service in a `dtq::testing::Fake`, and assert on it. If no effect is hidden, as in a task that has \
+         only real I/O, write `interrupt(trust(TASK))`, or call `Interruptions::trust`.",
         gaps.join("\n  ")
     );
 }

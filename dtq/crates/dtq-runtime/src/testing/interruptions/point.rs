@@ -9,6 +9,8 @@ use crate::hooks::awaits::{Moment, Place, Site};
 pub(super) enum Fault {
     Drop(Place),
     LoseAcknowledgement,
+    /// Also loses the checkpoints that the task has not flushed.
+    LoseCheckpoints,
     FailStep,
     CancelWorkflow,
 }
@@ -30,6 +32,7 @@ impl Point {
                 format!("{}{position}{}", word(moment), if is_inside_once { "/once" } else { "" })
             }
             Fault::LoseAcknowledgement => "end".into(),
+            Fault::LoseCheckpoints => "checkpoint".into(),
             Fault::FailStep => "fail".into(),
             Fault::CancelWorkflow => "cancel".into(),
         };
@@ -52,6 +55,9 @@ impl Point {
                  deduplicates, or write the effect and its record in one transaction. Enqueue a child with an \
                  idempotency key, and treat `InProgress` as success."
             }
+            Fault::LoseCheckpoints => {
+                "A checkpoint is stored in the background. Await `ctx.flush()` before an effect that depends on it."
+            }
             Fault::FailStep | Fault::CancelWorkflow => {
                 "The workflow ends early here. Give each step a compensation that also works if there is nothing to \
                  undo, and assert only what holds for every outcome."
@@ -72,6 +78,7 @@ impl fmt::Display for Point {
             Fault::LoseAcknowledgement => {
                 write!(f, "`{task}` finishes, but runs again because its acknowledgement is lost")
             }
+            Fault::LoseCheckpoints => write!(f, "`{task}` finishes, but runs again from its last flushed checkpoint"),
             Fault::FailStep => write!(f, "the step `{task}` fails permanently"),
             Fault::CancelWorkflow => write!(f, "the workflow is cancelled during its step `{task}`"),
         }?;

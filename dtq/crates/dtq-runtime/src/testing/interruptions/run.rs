@@ -113,14 +113,15 @@ impl Run {
             return Some(next.run().await);
         }
         let is_chosen = self.clone().observe(ctx.clone());
-        let outcome = awaits::run_until(next.run(), function == Function::Plain, is_chosen).await?;
-        if self.reach(ctx, Fault::LoseAcknowledgement) { None } else { Some(outcome) }
+        let is_effect_read = lock(&self.coverage).entry(ctx.task()).or_default().is_effect_read.clone();
+        let outcome = awaits::run_until(next.run(), function == Function::Plain, is_effect_read, is_chosen).await?;
+        let is_lost = self.reach(ctx, Fault::LoseAcknowledgement)
+            || ctx.lose_checkpoints_if(|| self.reach(ctx, Fault::LoseCheckpoints));
+        if is_lost { None } else { Some(outcome) }
     }
 
     /// Returns a function that records each place of an attempt, and returns true at the target.
     fn observe(self: Arc<Self>, ctx: Context) -> impl Fn(Place) -> bool {
-        // A task that reaches no place at all has a gap too.
-        lock(&self.coverage).entry(ctx.task()).or_default();
         let previous = Mutex::new(None);
         move |place| {
             lock(&self.coverage).entry(ctx.task()).or_default().record(lock(&previous).replace(place), place);
@@ -142,7 +143,7 @@ impl Run {
         // left, or if the task has failed before, because the test may then depend on which attempt fails.
         let keeps_number = ctx.is_last_attempt() || lock(&self.state).failing_tasks.contains(ctx.task());
         ctx.repeat_as(if keeps_number { ctx.attempt() } else { ctx.attempt() + 1 });
-        Ok(again.run().await)
+        Ok(awaits::run_undisturbed(again.run()).await)
     }
 
     /// Records a point, and returns true if it is the target.

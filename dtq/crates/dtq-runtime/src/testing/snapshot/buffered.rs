@@ -80,8 +80,10 @@ fn kind_for(at: &Position, expected: &str) -> Kind {
     }
 }
 
+/// A UUID also reads a list of its bytes, which JSON never has, so an error about the length counts as a refusal.
 fn reads_type_of(at: &Position, json: &str) -> bool {
-    !at.error_for(json).is_some_and(|error| error.starts_with("invalid type"))
+    !at.error_for(json)
+        .is_some_and(|error| error.starts_with("invalid type") || (json == "[]" && error.starts_with("invalid length")))
 }
 
 /// Returns the variants that the error for an unknown one lists.
@@ -192,7 +194,11 @@ impl Tracer<'_> {
         self.buffered_container(at, name, format!("{name} {errors:?}"), |tracer| {
             let mut members = Vec::new();
             for (index, field) in fields.iter().enumerate() {
-                let (r#type, samples) = tracer.trace(field, &format!("{name}.{index}"));
+                let label = match field.last_segment() {
+                    Some(Segment::Field(field)) => format!("{name}.{field}"),
+                    _ => format!("{name}.{index}"),
+                };
+                let (r#type, samples) = tracer.trace(field, &label);
                 // Without a sample, the trace is repeated, or the test asks for an example.
                 if let Some(name) = samples.first().and_then(|sample| name_of(field, sample)) {
                     members.push(Member { name, aliases: Vec::new(), r#type, samples });

@@ -239,7 +239,7 @@ fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Severity, Str
             return Some((Severity::Compatible, format!("`{path}` was removed; its stored values are ignored")));
         }
         Difference::Incomparable { written, read } => {
-            let remedy = "check that each version decodes the values of the other";
+            let remedy = "check that each version decodes the values of the other, and that the examples are constant";
             return Some((Severity::Unknown, format!("`{path}` has changed from `{written}` to `{read}`; {remedy}")));
         }
 
@@ -291,6 +291,10 @@ fn for_rollback(path: &str, difference: &Difference<'_>) -> Option<(Severity, St
                 "would run without the value of `{path}`; first deploy it as `{read}` with the alias {written:?}"
             );
             return Some((Severity::Breaking, text));
+        }
+        // `Deserialize` does not show whether a field is still written. An argument always is.
+        Difference::LostDefault if !is_argument(path) => {
+            return Some((Severity::Unknown, format!("needs `{path}`; check that it has no `skip_serializing_if`")));
         }
         Difference::ReplacedField { read, .. } => format!("knows `{path}` only as `{read}`"),
         Difference::OtherType { written, read } | Difference::Incomparable { written, read } => {

@@ -101,9 +101,19 @@ impl Position {
 
     /// Offers some JSON to the type at this position.
     pub(super) fn offer(&self, json: impl ToString) -> Answer {
+        self.offer_as(json.to_string(), self.is_buffered())
+    }
+
+    /// Returns every error that the type at this position has for some JSON, even those that it ignores.
+    pub(super) fn all_errors_for(&self, json: &Value) -> Vec<String> {
+        let mut errors = self.offer_as(json.to_string(), true).all_errors;
+        errors.retain(|error| !concerns_what_follows(error));
+        errors
+    }
+
+    fn offer_as(&self, mut json: String, is_input: bool) -> Answer {
         let mut path = &self.path[..];
-        let mut json = json.to_string();
-        let mut input = if self.is_buffered() { self.wrap(&json) } else { None };
+        let mut input = if is_input { self.wrap(&json) } else { None };
         // A variant and an option's content have no decoder of their own, so the enclosing type is asked.
         while let [outer @ .., last @ (Segment::Content | Segment::Variant(_))] = path {
             if let Segment::Variant(name) = last {
@@ -114,7 +124,7 @@ impl Position {
         }
         match input {
             Some(input) => self.root.ask(path, Question::AcceptsInput(&input)),
-            None if self.is_buffered() => Answer::default(),
+            None if is_input => Answer::default(),
             None => self.root.ask(path, Question::Accepts(&json)),
         }
     }
@@ -174,11 +184,16 @@ impl Position {
         self.error_for(json).is_none()
     }
 
-    /// Returns the names in the error for some JSON, if that error begins with `start`. Serde puts them in backticks.
+    /// Returns the names in the error for some JSON, if that error begins with `start`.
     pub(super) fn names_in_error(&self, json: impl ToString, start: &str) -> Vec<String> {
         let error = self.any_error_for(json).filter(|error| error.starts_with(start)).unwrap_or_default();
-        error.split('`').skip(1).step_by(2).map(str::to_owned).collect()
+        names_in(&error).map(str::to_owned).collect()
     }
+}
+
+/// Serde puts names in backticks.
+pub(super) fn names_in(error: &str) -> impl Iterator<Item = &str> {
+    error.split('`').skip(1).step_by(2)
 }
 
 /// Returns true if the decoder has got past the value that [`Position::wrap`] has wrapped.

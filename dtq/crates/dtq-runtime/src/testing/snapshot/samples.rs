@@ -9,7 +9,7 @@ use std::hash::Hasher;
 use fnv::FnvHasher;
 use serde_json::{Map, Value, json};
 
-use super::position::Position;
+use super::position::{Position, names_in};
 
 /// Texts for types that validate a string.
 const TEXTS: &[&str] = &[
@@ -79,11 +79,16 @@ pub(super) fn fingerprint(at: &Position, samples: &[Value]) -> String {
         sample.sort_all_objects();
         hasher.write(sample.to_string().as_bytes());
         for changed in mutations(&sample) {
-            let error = at.error_for(changed);
-            hasher.write_u8(error.is_some().into());
-            // Other messages may be reworded without any effect on stored values.
-            let variants = error.filter(|error| error.starts_with("unknown variant")).unwrap_or_default();
-            variants.split('`').skip(1).step_by(2).for_each(|name| hasher.write(name.as_bytes()));
+            let errors = at.all_errors_for(&changed);
+            hasher.write(format!("{} {}", at.accepts(changed), errors.len()).as_bytes());
+            // Only names count, because a message may be reworded without any effect on stored values.
+            let has_names =
+                |error: &&String| error.starts_with("unknown variant") || error.starts_with("missing field");
+            errors
+                .iter()
+                .filter(has_names)
+                .flat_map(|error| names_in(error))
+                .for_each(|name| hasher.write(name.as_bytes()));
         }
     }
     format!("{:08x}", hasher.finish() >> 32)

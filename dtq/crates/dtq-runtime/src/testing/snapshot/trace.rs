@@ -10,6 +10,9 @@ use super::position::Position;
 use super::samples::{FieldSamples, UNKNOWN_NAME, accepted, accepts_any_json, common_values, fingerprint};
 use crate::hooks::probe::{Answer, Kind, Segment};
 
+/// A list counts as validated if it cannot be empty, or cannot have this many items.
+const LONG_LIST: usize = 256;
+
 /// A shape, and the samples that were found.
 pub(super) type Traced<T> = (T, Vec<Value>);
 
@@ -139,7 +142,9 @@ impl<'a> Tracer<'a> {
         let examples = self.examples_of(at, name);
         if examples.is_empty() {
             let variant = at.earlier_entries().map(|tag| format!(" with {}", json!(tag))).unwrap_or_default();
-            self.gaps.insert(format!("`{name}`{variant} does not reveal its shape: add `.examples({name:?}, [..])`"));
+            let has_any = self.examples.iter().any(|(own, _)| own == name);
+            let problem = if has_any { "accepts none of its examples" } else { "does not reveal its shape" };
+            self.gaps.insert(format!("`{name}`{variant} {problem}: add `.examples({name:?}, [..])`"));
         }
         (Type::Opaque(format!("{name}@{}", fingerprint(at, &examples))), examples)
     }
@@ -158,7 +163,8 @@ impl<'a> Tracer<'a> {
         if !extremes.iter().all(|json| at.accepts(json)) {
             // A newtype around a UUID has the rules of the UUID. A conversion from a string has its own.
             let built_type = short_name(built_type);
-            r#type = validated(at, if is_scalar(&built_type) { name } else { &built_type }, r#type, &samples);
+            let name = if is_scalar(&built_type) { name } else { &built_type };
+            r#type = validated(at, name, &fingerprint(at, &samples), r#type);
         }
         (r#type, samples)
     }
@@ -167,8 +173,14 @@ impl<'a> Tracer<'a> {
         let (item, items) = self.trace(&at.inside(Segment::ItemAfter(Vec::new())), name);
         // A repeated item tells a list from a set.
         let samples = accepted(at, [json!([])].into_iter().chain(items.iter().map(|item| json!([item, item]))));
-        let r#type = Type::Vec(item.into());
-        (if at.accepts("[]") { r#type } else { validated(at, name, r#type, &[]) }, samples)
+        let mut r#type = Type::Vec(item.into());
+        let allows = |length: &usize| at.accepts(Value::from_iter(items.iter().take(1).cycle().take(*length).cloned()));
+        if !allows(&0) || !allows(&LONG_LIST) {
+            let mut lengths = (0..=LONG_LIST).filter(allows);
+            let least = lengths.next().unwrap_or_default();
+            r#type = validated(at, name, &format!("{least}..{}", lengths.next_back().unwrap_or(least)), r#type);
+        }
+        (r#type, samples)
     }
 
     fn tuple(&mut self, at: &Position, length: usize, label: &str) -> Traced<Type> {
@@ -346,9 +358,9 @@ fn written_name(at: &Position, any_name: &str, samples: &[Value]) -> String {
 }
 
 /// In a buffer, the name is only a label, which would change with the order of the fields.
-fn validated(at: &Position, name: &str, r#type: Type, samples: &[Value]) -> Type {
+fn validated(at: &Position, name: &str, fingerprint: &str, r#type: Type) -> Type {
     let name = if at.is_buffered() { "" } else { name };
-    Type::Validated(format!("{name}@{}", fingerprint(at, samples)), r#type.into())
+    Type::Validated(format!("{name}@{fingerprint}"), r#type.into())
 }
 
 /// Returns a value and all values inside it.
