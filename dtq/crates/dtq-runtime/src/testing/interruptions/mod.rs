@@ -17,9 +17,9 @@ pub(super) use run::Run;
 use super::drain::Caller;
 use super::harness::TestReturn;
 use super::{TestApp, print};
-use crate::Task;
 use crate::client::RuntimeUser;
 use crate::handler::panics;
+use crate::task::definition::Task;
 
 /// Selects one point by its name.
 const VARIABLE: &str = "DTQ_INTERRUPT";
