@@ -331,36 +331,38 @@ async fn a_cancelled_saga_refuses_calls_of_its_key_until_it_is_undone(w: &World)
 }
 
 #[dtq::task]
-async fn saga_hedged(flow: &Flow, is_staggered: bool) -> Result<String, TaskError> {
-    let first = book(flow, "car");
-    if is_staggered {
-        flow.signal(GO).await;
+async fn saga_with_two_cars(flow: &Flow, do_they_race: bool) -> Result<String, TaskError> {
+    let (first, second) = (book(flow, "car"), book(flow, "car"));
+    flow.signal(GO).await;
+    if !do_they_race {
+        return Ok(tokio::try_join!(first, second)?.0);
     }
-    let second = book(flow, "car");
-    flow.sleep(HOUR).await;
     dtq::select! {
         car = first => Ok(car?),
         car = second => Ok(car?),
     }
 }
 
-async fn equal_calls_with_compensations_cannot_race_each_other(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let together = saga_hedged::enqueue(false).on(&fixture.client).await.unwrap();
-    assert!(dead_letter(&fixture, &together).await.contains("repeats a call of `step_note`"));
-    assert_eq!(fixture.probe.notes(), [""; 0]);
-
-    let staggered = saga_hedged::enqueue(true).on(&fixture.client).await.unwrap();
-    fixture.probe.wait_for("car", 1).await;
-    staggered.signal(GO, ()).await.unwrap();
-    assert!(dead_letter(&fixture, &staggered).await.contains("repeats a call of `step_note`"));
-    assert_eq!(fixture.probe.notes(), ["car", "undo car"]);
-    worker.stop().await;
+async fn equal_calls_with_compensations_can_run_together_but_not_race(w: &World) {
+    for do_they_race in [false, true] {
+        let fixture = WorkerFixture::new(w);
+        let worker = fixture.worker().await;
+        let handle = saga_with_two_cars::enqueue(do_they_race).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("car", 2).await;
+        handle.signal(GO, ()).await.unwrap();
+        if do_they_race {
+            assert!(dead_letter(&fixture, &handle).await.contains("repeats a call of `step_note`"));
+            assert_eq!(fixture.probe.notes(), ["car", "car", "undo car", "undo car"]);
+        } else {
+            handle.result(TIMEOUT).await.unwrap();
+            assert_eq!(fixture.probe.notes(), ["car", "car"]);
+        }
+        worker.stop().await;
+    }
 }
 
 on_all_stores! {
-    equal_calls_with_compensations_cannot_race_each_other,
+    equal_calls_with_compensations_can_run_together_but_not_race,
     a_child_that_lost_a_race_is_undone_before_it_is_called_again,
     a_passed_deadline_does_not_cancel_the_round_after_a_pivot,
     a_workflow_that_repeats_a_loser_is_undone,

@@ -303,10 +303,10 @@ impl Attempt<'_> {
 
     /// Gives the tasks to enqueue their inherited metadata, and checks them before anything is written.
     async fn prepare_calls(&self, execution: &mut Execution) -> Result<Option<InvalidCall>, StoreError> {
-        if let Some((command, name)) = execution.repeated_call() {
+        if let Some((command, name)) = execution.repeated_loser() {
             let reason = format!(
-                "it repeats a call of `{name}` that has lost a race or is still open, whose compensation could undo \
-                 both: keep awaiting the first call, or pass an argument that tells the calls apart"
+                "it repeats a call of `{name}` that has lost a race, whose compensation could undo both: \
+                 keep awaiting the first call, or pass an argument that tells the calls apart"
             );
             return Ok(Some((command, reason)));
         }

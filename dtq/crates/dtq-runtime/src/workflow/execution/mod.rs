@@ -80,6 +80,10 @@ pub(super) struct Execution {
     abandoned: BTreeSet<Number>,
     /// The losers and the unfinished child workflows that the function has dropped, each with its [`Open::calls`].
     undone_calls: BTreeMap<Number, BTreeSet<u64>>,
+    /// For each call with a compensation, the latest step that has made it.
+    latest_steps: HashMap<u64, Number>,
+    /// Pairs of steps with compensations that were open together, and share a call.
+    equal_steps: BTreeSet<(Number, Number)>,
     /// The new activations that are not written yet.
     progress: Progress,
     /// The milestone that the next write reports to the store.
@@ -102,6 +106,8 @@ impl Execution {
             pending: BTreeMap::new(),
             abandoned: BTreeSet::new(),
             undone_calls: BTreeMap::new(),
+            latest_steps: HashMap::new(),
+            equal_steps: BTreeSet::new(),
             progress: Progress::default(),
             milestone: None,
             cancelled: BTreeSet::new(),
@@ -373,7 +379,12 @@ impl Execution {
         }
         if issued.has_future() {
             let can_be_undone = recorded.cleanup.is_some() || recorded.calls_workflow;
-            let calls = issued.tasks.iter().filter(|_| can_be_undone).map(call_fingerprint).collect();
+            let calls: BTreeSet<_> = issued.tasks.iter().filter(|_| can_be_undone).map(call_fingerprint).collect();
+            if recorded.cleanup.is_some() {
+                let earlier = calls.iter().filter_map(|&call| self.latest_steps.insert(call, number));
+                let open = earlier.filter(|&step| self.mailbox.get(step).is_some());
+                self.equal_steps.extend(open.map(|step| (step, number)));
+            }
             self.mailbox.add(Open { future: issued.id, recorded, calls });
         }
         let Some(tasks) = self.journal.tasks.get(&number) else { return Ok(()) };

@@ -1,6 +1,6 @@
 //! What an execution leaves for its attempt to store: activations, log lines, steps to cancel and tasks to enqueue.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::mem::take;
 
 use dtq_core::build;
@@ -95,30 +95,26 @@ impl Execution {
         calls
     }
 
-    /// Returns a step to enqueue that repeats a call of a loser, or of an open step that could become one, and its
-    /// name. The compensation of one call could undo the work of both.
-    pub(in crate::workflow) fn repeated_call(&self) -> Option<(Number, &str)> {
-        if self.pending.is_empty() {
-            return None;
-        }
-        let losers = self.undone_calls.iter().filter(|(step, _)| self.journal.saga.losers.contains(step));
-        let open = self.mailbox.open().filter(|open| open.recorded.cleanup.is_some());
-        let mut first_steps = HashMap::new();
-        for (&step, calls) in losers.chain(open.map(|open| (&open.recorded.number, &open.calls))) {
-            for &call in calls {
-                first_steps.entry(call).or_insert(step);
-            }
-        }
-        if first_steps.is_empty() {
-            return None;
-        }
+    /// Returns the dropped steps that share a call with a pending one. Undoing them could undo the work of both.
+    fn repeated_steps(&self, pending: &Pending) -> impl Iterator<Item = &Number> {
+        let tasks = if self.undone_calls.is_empty() { &[] } else { &pending.tasks[..] };
+        let calls: BTreeSet<_> = tasks.iter().map(call_fingerprint).collect();
+        self.undone_calls.iter().filter(move |(_, undone)| !undone.is_disjoint(&calls)).map(|(step, _)| step)
+    }
 
+    /// Returns a step that repeats a call of a loser, and its name. It is yet to be enqueued, or has raced that loser.
+    pub(in crate::workflow) fn repeated_loser(&self) -> Option<(Number, &str)> {
+        let losers = &self.journal.saga.losers;
         let mut steps = self.pending.iter().filter(|(_, pending)| self.may_start(pending.kind));
-        steps.find_map(|(&command, pending)| {
-            let name = self.mailbox.get(command)?.recorded.command.invocation()?.name();
-            let is_repeated = |task| first_steps.get(&call_fingerprint(task)).is_some_and(|&step| step != command);
-            pending.tasks.iter().any(is_repeated).then_some((command, name))
-        })
+        let later = steps.find_map(|(&command, pending)| {
+            let call = self.mailbox.get(command)?.recorded.command.invocation()?;
+            self.repeated_steps(pending).any(|step| losers.contains(step)).then(|| (command, call.name()))
+        });
+        if later.is_some() || self.progress.losers.is_empty() || self.journal.is_interrupted() {
+            return later;
+        }
+        let &(_, step) = self.equal_steps.iter().find(|(one, other)| losers.contains(one) != losers.contains(other))?;
+        Some((step, self.journal.saga.cleanups.get(&step)?.declared_by.command.invocation()?.name()))
     }
 
     /// Returns the tasks of each command that may be enqueued now.
@@ -158,11 +154,9 @@ impl Execution {
     /// Returns true if a step must wait until a dropped child has undone itself. A call with a key shares that child
     /// instead.
     fn repeats_stopping_child(&self, command: Number, pending: &Pending) -> bool {
-        let is_being_undone = |call| self.undone_calls.values().any(|undone| undone.contains(&call));
-        !self.undone_calls.is_empty()
-            && self.mailbox.get(command).is_some()
+        self.mailbox.get(command).is_some()
             && !pending.tasks.iter().any(NewTask::has_keys)
-            && pending.tasks.iter().map(call_fingerprint).any(is_being_undone)
+            && self.repeated_steps(pending).next().is_some()
     }
 
     /// Returns the next tasks to enqueue in one transition, in the order of their calls, and notes them in `progress`.
