@@ -264,6 +264,30 @@ async fn a_workflow_without_a_compensation() {
     }
 }
 
+#[tokio::test]
+async fn a_compensation_that_is_not_safe_to_repeat() {
+    #[dtq::task]
+    async fn refund_again(#[state] fake: &Services) {
+        if fake.has("charge").await {
+            fake.add("refund").await;
+        }
+    }
+    #[dtq::task]
+    async fn sell_carelessly(flow: &Flow) -> Result<(), TaskError> {
+        flow.run(apply::enqueue("charge".into())).compensate(refund_again::enqueue()).await?;
+        Ok(flow.run(apply::enqueue("ship".into())).pivot().await?)
+    }
+    let test = Interruptions::new().fail_steps().run(async |t| {
+        let fake = Services::default();
+        t.state(fake.clone());
+        sell_carelessly::enqueue().await.unwrap();
+        let _ = t.run_to_end().await;
+        assert_eq!(fake.count("charge"), fake.count("refund") + fake.count("ship"));
+    });
+    let message = failure_of(test).await;
+    assert!(message.contains("fails permanently (occurrence 2), and then `refund_again`"), "{message}");
+}
+
 #[dtq::test(interrupt(fail_steps, cancel_workflows))]
 async fn a_workflow_with_a_compensation(t: &TestApp) {
     customers_pay_for_what_they_get(t, true).await;
@@ -388,6 +412,26 @@ async fn spawned_work_and_destructors_are_not_judged() {
     }
     let message = failure_with_a_mutex(guarded::enqueue).await;
     assert!(message.contains("waits for spawned work") && message.contains("in a destructor"), "{message}");
+}
+
+#[tokio::test]
+async fn work_that_a_helper_spawns_is_not_judged() {
+    async fn charge_once(charges: Fake<u32>) {
+        tokio::task::spawn_blocking(move || *charges.lock() = 1).await.unwrap();
+    }
+    #[dtq::task]
+    async fn delegating(#[state] charges: &Fake<u32>, #[state] audit: &Fake<bool>) {
+        *audit.lock() = true;
+        charge_once(charges.clone()).await;
+    }
+    let test = Interruptions::new().run(async |t| {
+        let (charges, audit) = (Fake::new(0_u32), Fake::new(false));
+        t.state(charges.clone()).state(audit.clone());
+        delegating::enqueue().await.unwrap();
+        t.drain().await.assert_all_succeeded();
+        assert_eq!((*charges.lock(), *audit.lock()), (1, true));
+    });
+    assert!(failure_of(test).await.contains("spawned work changes the `Fake`"));
 }
 
 #[tokio::test]

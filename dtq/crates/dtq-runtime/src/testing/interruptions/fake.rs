@@ -1,5 +1,6 @@
 //! The state of a fake service, at which a test can interrupt a task.
 
+use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
 use std::panic::Location;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -36,12 +37,21 @@ struct Shared<T> {
     state: T,
     /// For each change that the test has not read yet, the flag of the task that made it.
     unread: Vec<Arc<AtomicBool>>,
+    /// Where the state was changed by neither the test nor an attempt.
+    spawned_changes: Locations,
+}
+
+pub(super) type Locations = BTreeSet<&'static Location<'static>>;
+
+tokio::task_local! {
+    /// Set while the body of a test runs. Collects the changes by spawned work to the fakes that it reads.
+    pub(super) static TEST: Arc<Mutex<Locations>>;
 }
 
 impl<T> Fake<T> {
     /// Creates a fake with this state.
     pub fn new(state: T) -> Self {
-        Self(Arc::new(Mutex::new(Shared { state, unread: Vec::new() })))
+        Self(Arc::new(Mutex::new(Shared { state, unread: Vec::new(), spawned_changes: Locations::new() })))
     }
 
     /// Locks the state until the guard is dropped.
@@ -52,10 +62,13 @@ impl<T> Fake<T> {
         let location = Location::caller();
         awaits::reach_fake(Moment::Before, location);
         let mut shared = lock(&self.0);
-        if awaits::effect_flag().is_none() {
+        if awaits::effect_flag().is_none()
+            && let Ok(spawned_changes) = TEST.try_get()
+        {
             shared.unread.drain(..).for_each(|is_read| is_read.store(true, Relaxed));
+            lock(&spawned_changes).append(&mut shared.spawned_changes);
         }
-        Guard { shared, _after: PointAfter(location) }
+        Guard { shared, after: PointAfter(location) }
     }
 }
 
@@ -68,7 +81,7 @@ impl<T> Clone for Fake<T> {
 /// The fields are dropped in this order, so the state is unlocked before the task is interrupted.
 struct Guard<'a, T> {
     shared: MutexGuard<'a, Shared<T>>,
-    _after: PointAfter,
+    after: PointAfter,
 }
 
 impl<T> Deref for Guard<'_, T> {
@@ -81,7 +94,11 @@ impl<T> Deref for Guard<'_, T> {
 
 impl<T> DerefMut for Guard<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
-        self.shared.unread.extend(awaits::effect_flag());
+        if let Some(flag) = awaits::effect_flag() {
+            self.shared.unread.push(flag);
+        } else if TEST.try_get().is_err() {
+            self.shared.spawned_changes.insert(self.after.0);
+        }
         &mut self.shared.state
     }
 }

@@ -5,13 +5,14 @@ mod fake;
 mod point;
 mod run;
 
+use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, Location, resume_unwind};
 use std::sync::Arc;
 use std::thread;
 
 pub use fake::Fake;
 use futures_util::FutureExt;
-use point::Point;
+use point::{Case, Point};
 pub(super) use run::Run;
 
 use super::drain::Caller;
@@ -84,7 +85,7 @@ impl Interruptions {
     }
 
     /// Adds a run for each step of a workflow, in which that step fails permanently without running. Compensations and
-    /// final steps do not fail.
+    /// final steps do not fail, but further runs interrupt them.
     pub fn fail_steps(self) -> Self {
         Self { fails_steps: true, ..self }
     }
@@ -127,14 +128,33 @@ impl Interruptions {
         async move {
             let first = Run::first(self.clone());
             self.run_once(&first, &mut test).await.unwrap_or_else(|panic| resume_unwind(panic));
-            let points = select(first.reached(), caller);
-            for (done, &point) in points.iter().enumerate() {
-                if points.len() > PROGRESS_INTERVAL && done % PROGRESS_INTERVAL == 0 {
-                    print(caller, &format!("{done} of {} interruptions tried; each repeats the test", points.len()));
+            let mut cases = first_cases(first.reached(), caller);
+            let wanted = std::env::var(VARIABLE).ok();
+            let mut later_points = HashSet::new();
+            let mut done = 0;
+            while let Some(&case) = cases.get(done) {
+                if wanted.is_none() && cases.len() > PROGRESS_INTERVAL && done % PROGRESS_INTERVAL == 0 {
+                    print(caller, &format!("{done} of {} interruptions tried; each repeats the test", cases.len()));
                 }
-                let run = first.with_target(point);
+                done += 1;
+                let is_wanted = wanted.as_ref().is_none_or(|name| *name == case.point.name());
+                if !is_wanted && !case.point.ends_workflow() {
+                    continue;
+                }
+                let run = first.with_target(case);
                 let outcome = self.run_once(&run, &mut test).await;
-                check(point, &run, outcome, caller);
+                if is_wanted {
+                    check(case, &run, outcome, caller);
+                }
+                // Only such a run reaches the compensations.
+                if case.point.ends_workflow() {
+                    let reached = run.reached().into_iter().skip_while(|point| *point != case.point);
+                    let new = reached.filter(|point| !point.ends_workflow() && later_points.insert(*point));
+                    cases.extend(new.map(|point| Case { cause: Some(case.point), point }));
+                }
+            }
+            if let Some(wanted) = wanted {
+                check_name(&wanted, &cases, caller);
             }
             check_coverage(&first.gaps(), caller);
         }
@@ -148,6 +168,7 @@ impl Interruptions {
         let app = TestApp { run: Some(run.clone()), ..Box::pin(self.new_app()).await };
         app.client.use_on_runtime(RuntimeUser::RepeatedTest);
         let body = Box::pin(app.scope(async { test(&app).await.check() }));
+        let body = fake::TEST.scope(run.spawned_changes.clone(), body);
         let outcome = AssertUnwindSafe(body).catch_unwind().await;
         app.clear_tables().await;
         outcome
@@ -164,27 +185,27 @@ impl Interruptions {
 
 /// Returns the points to try. Those that do not depend on timing come first, so that a failure is easy to repeat. The
 /// later rounds of a loop follow the code after it, so that most mistakes are found early.
-fn select(mut points: Vec<Point>, caller: Caller) -> Vec<Point> {
+fn first_cases(mut points: Vec<Point>, caller: Caller) -> Vec<Case> {
     assert!(
         !points.is_empty(),
         "{caller}: there is nothing to interrupt: run a task that is not mocked, as with `t.run_to_end()`"
     );
     points.sort_by_key(|point| (point.is_suspension(), point.occurrence));
+    points.into_iter().map(|point| Case { cause: None, point }).collect()
+}
 
-    if let Ok(wanted) = std::env::var(VARIABLE) {
-        let names: Vec<_> = points.iter().map(Point::name).collect();
-        points.retain(|point| point.name() == wanted);
-        assert!(
-            !points.is_empty(),
-            "{caller}: {VARIABLE} names no point of this test; unset it, or choose one of:\n  {}",
-            names.join("\n  ")
-        );
-    }
-    points
+fn check_name(wanted: &str, cases: &[Case], caller: Caller) {
+    let names: Vec<_> = cases.iter().map(|case| case.point.name()).collect();
+    assert!(
+        names.iter().any(|name| name == wanted),
+        "{caller}: {VARIABLE} names no point of this test; unset it, or choose one of:\n  {}",
+        names.join("\n  ")
+    );
 }
 
 #[allow(clippy::panic, reason = "a test fails by panicking")]
-fn check(point: Point, run: &Run, outcome: thread::Result<()>, caller: Caller) {
+fn check(case: Case, run: &Run, outcome: thread::Result<()>, caller: Caller) {
+    let point = case.point;
     if !run.has_reached_target() {
         // Timing can change the number of suspensions, and the number of rounds in a loop.
         let may_vary = point.is_suspension() || point.occurrence > 1;
@@ -198,12 +219,12 @@ fn check(point: Point, run: &Run, outcome: thread::Result<()>, caller: Caller) {
     let Err(panic) = outcome else { return };
     assert!(
         !panics::message(&*panic).contains("PoisonError"),
-        "{caller}: the test cannot judge what happens if {point}, because that has poisoned a mutex; release it \
+        "{caller}: the test cannot judge what happens if {case}, because that has poisoned a mutex; release it \
          earlier, or use a mutex without poisoning"
     );
     let test = thread::current().name().filter(|name| *name != "main").map(|name| format!(" -- --exact {name}"));
     panic!(
-        "{caller}: the test fails if {point}:\n\n{}\n\n{}{}\nTo repeat only this case: {VARIABLE}={} cargo test{}",
+        "{caller}: the test fails if {case}:\n\n{}\n\n{}{}\nTo repeat only this case: {VARIABLE}={} cargo test{}",
         panics::message(&*panic),
         run.log(),
         point.remedy(),
@@ -217,7 +238,7 @@ fn check_coverage(gaps: &[String], caller: Caller) {
         gaps.is_empty(),
         "{caller}: no interruption has failed, but the test cannot judge these tasks:\n  {}\nKeep the state of every \
          fake service in a `dtq::testing::Fake`, and assert on it. If no effect is hidden, as in a task that has \
-         only real I/O, write `interrupt(trust(TASK))`, or call `Interruptions::trust`.",
+         only real I/O or only enqueues others, write `interrupt(trust(TASK))`, or call `Interruptions::trust`.",
         gaps.join("\n  ")
     );
 }

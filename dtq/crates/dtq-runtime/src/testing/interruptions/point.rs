@@ -15,7 +15,7 @@ pub(super) enum Fault {
     CancelWorkflow,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Point {
     pub(super) task: &'static str,
     pub(super) fault: Fault,
@@ -42,6 +42,10 @@ impl Point {
     /// With real I/O, the number of suspensions depends on timing.
     pub(super) fn is_suspension(&self) -> bool {
         matches!(self.fault, Fault::Drop(Place { moment: Moment::During, .. }))
+    }
+
+    pub(super) fn ends_workflow(&self) -> bool {
+        matches!(self.fault, Fault::FailStep | Fault::CancelWorkflow)
     }
 
     pub(super) fn remedy(&self) -> &'static str {
@@ -86,6 +90,23 @@ impl fmt::Display for Point {
             write!(f, " (occurrence {})", self.occurrence)?;
         }
         Ok(())
+    }
+}
+
+/// The faults of one run.
+#[derive(Clone, Copy)]
+pub(super) struct Case {
+    /// The fault that first ends a workflow, so that its compensations run.
+    pub(super) cause: Option<Point>,
+    pub(super) point: Point,
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(cause) = self.cause {
+            write!(f, "{cause}, and then ")?;
+        }
+        self.point.fmt(f)
     }
 }
 

@@ -11,7 +11,8 @@ use tracing::instrument::WithSubscriber;
 
 use super::Interruptions;
 use super::coverage::Coverage;
-use super::point::{Fault, Point};
+use super::fake::Locations;
+use super::point::{Case, Fault, Point};
 use crate::client::Client;
 use crate::context::Context;
 use crate::hooks::awaits::{self, Place};
@@ -26,10 +27,12 @@ const SHOWN_LINES: usize = 8;
 pub(in crate::testing) struct Run {
     options: Interruptions,
     /// `None` in the first run, which only finds the points.
-    target: Option<Point>,
+    target: Option<Case>,
     state: Mutex<State>,
     /// By task name. All runs of a test share it.
     coverage: Arc<Mutex<BTreeMap<&'static str, Coverage>>>,
+    /// Where spawned work has changed a `Fake`. All runs share this too.
+    pub(super) spawned_changes: Arc<Mutex<Locations>>,
 }
 
 #[derive(Default)]
@@ -54,14 +57,25 @@ enum Function {
 
 impl Run {
     pub(super) fn first(options: Interruptions) -> Arc<Self> {
-        Arc::new(Self { options, target: None, state: Mutex::default(), coverage: Arc::default() })
+        Arc::new(Self {
+            options,
+            target: None,
+            state: Mutex::default(),
+            coverage: Arc::default(),
+            spawned_changes: Arc::default(),
+        })
     }
 
     /// Returns a further run for a point of this first one.
-    pub(super) fn with_target(&self, point: Point) -> Arc<Self> {
+    pub(super) fn with_target(&self, case: Case) -> Arc<Self> {
         let state = State { failing_tasks: lock(&self.state).failing_tasks.clone(), ..State::default() };
-        let coverage = self.coverage.clone();
-        Arc::new(Self { options: self.options.clone(), target: Some(point), state: state.into(), coverage })
+        Arc::new(Self {
+            options: self.options.clone(),
+            target: Some(case),
+            state: state.into(),
+            coverage: self.coverage.clone(),
+            spawned_changes: self.spawned_changes.clone(),
+        })
     }
 
     /// Returns the registry with this run as its outermost middleware.
@@ -110,7 +124,7 @@ impl Run {
     /// Returns `None` if the attempt was interrupted.
     async fn call(self: &Arc<Self>, ctx: &Context, next: Next, function: Function) -> Option<AttemptOutcome> {
         if function == Function::NotRepeated {
-            return Some(next.run().await);
+            return Some(awaits::run_undisturbed(next.run()).await);
         }
         let is_chosen = self.clone().observe(ctx.clone());
         let is_effect_read = lock(&self.coverage).entry(ctx.task()).or_default().is_effect_read.clone();
@@ -146,15 +160,15 @@ impl Run {
         Ok(awaits::run_undisturbed(again.run()).await)
     }
 
-    /// Records a point, and returns true if it is the target.
+    /// Records a point, and returns true if this run injects its fault.
     fn reach(&self, ctx: &Context, fault: Fault) -> bool {
         let mut state = lock(&self.state);
         let occurrence = *state.occurrences.entry((ctx.task(), fault)).and_modify(|count| *count += 1).or_insert(1);
         let point = Point { task: ctx.task(), fault, occurrence };
         state.reached.push(point);
-        let is_target = self.target == Some(point);
-        state.has_reached_target |= is_target;
-        is_target
+        let Some(target) = self.target else { return false };
+        state.has_reached_target |= target.point == point;
+        target.point == point || target.cause == Some(point)
     }
 
     fn collector(self: Arc<Self>, ctx: Context) -> Collector {
@@ -175,8 +189,18 @@ impl Run {
     /// Returns a line for each part of an untrusted task that no run has checked.
     pub(super) fn gaps(&self) -> Vec<String> {
         let coverage = lock(&self.coverage);
-        let untrusted = coverage.iter().filter(|(task, _)| !self.options.trusted_tasks.contains(task));
-        untrusted.flat_map(|(task, own)| own.gaps().into_iter().map(move |gap| format!("`{task}` {gap}"))).collect()
+        let untrusted: Vec<_> =
+            coverage.iter().filter(|(task, _)| !self.options.trusted_tasks.contains(task)).collect();
+        let mut gaps = Vec::new();
+        for (task, own) in &untrusted {
+            gaps.extend(own.gaps().iter().map(|gap| format!("`{task}` {gap}")));
+        }
+        // Any task could have spawned it.
+        if !untrusted.is_empty() {
+            let describe = |at| format!("spawned work changes the `Fake` at {at}, and cannot be interrupted");
+            gaps.extend(lock(&self.spawned_changes).iter().copied().map(describe));
+        }
+        gaps
     }
 
     pub(super) fn has_reached_target(&self) -> bool {
