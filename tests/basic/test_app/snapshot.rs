@@ -168,6 +168,25 @@ fn a_type_that_cannot_be_traced_needs_examples() {
 }
 
 #[test]
+fn an_enum_that_only_resembles_json_needs_examples() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum FieldValue {
+        Null,
+        Flag(bool),
+        Integer(i64),
+        Text(String),
+        List(Vec<Self>),
+        Map(std::collections::BTreeMap<String, Self>),
+    }
+    #[dtq::task]
+    async fn almost_json(value: FieldValue);
+
+    let message = said(|| Snapshot::new().only(|task| task.name == "almost_json").assert(FILE));
+    assert!(message.contains("`FieldValue` does not reveal its shape"), "{message}");
+}
+
+#[test]
 fn a_change_that_only_examples_show_is_not_judged() {
     #[derive(Serialize, Deserialize)]
     #[serde(untagged)]
@@ -202,11 +221,41 @@ fn a_change_that_only_examples_show_is_not_judged() {
 }
 
 #[test]
+fn a_new_rule_across_fields_is_breaking() {
+    #[derive(Serialize, Deserialize)]
+    struct Bounds {
+        from: u32,
+        to: u32,
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(try_from = "Bounds")]
+    struct Period(Bounds);
+    impl TryFrom<Bounds> for Period {
+        type Error = &'static str;
+
+        fn try_from(bounds: Bounds) -> Result<Self, Self::Error> {
+            if bounds.from <= bounds.to { Ok(Self(bounds)) } else { Err("it ends before it begins") }
+        }
+    }
+    #[dtq::task]
+    async fn ordered_period(period: Period);
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let recorded = serde_json::json!({
+        "tasks": { "ordered_period": { "queue": "default", "arguments": { "period": "Bounds" }, "result": "()" } },
+        "types": { "Bounds": { "fields": { "from": "u32", "to": "u32" } } },
+    });
+    std::fs::write(&file, recorded.to_string()).unwrap();
+    let message = said(|| Snapshot::new().only(|task| task.name == "ordered_period").assert(&file));
+    assert!(message.contains("breaking: ordered_period: `period`"), "{message}");
+}
+
+#[test]
 fn a_compatible_change_asks_for_an_update() {
     let copy = tempfile::NamedTempFile::new().unwrap();
     std::fs::copy(FILE, &copy).unwrap();
     let message = said(|| {
-        with_examples().only(|task| task.name.starts_with("shapes_") || task.name == "testing_shout").assert(&copy)
+        with_examples().only(|task| task.name.starts_with("shapes_") || task.name == "testing_shout").assert(&copy);
     });
     assert!(
         message.contains("out of date\n  prevents a rollback: testing_shout") && message.contains("=update"),

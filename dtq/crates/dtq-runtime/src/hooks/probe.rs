@@ -182,7 +182,7 @@ impl Probe<'_> {
         match (self.path, self.question) {
             ([], Question::Accepts(json)) => record_acceptance(decode(seed, json).map(drop)),
             ([], Question::AcceptsInput(input)) => {
-                record_acceptance(seed.deserialize(input.clone()).map(drop).map_err(Error::custom))
+                record_acceptance(seed.deserialize(input.clone()).map(drop).map_err(Error::custom));
             }
             _ => drop(seed.deserialize(self)),
         }

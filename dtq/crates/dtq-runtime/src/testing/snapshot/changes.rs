@@ -239,7 +239,7 @@ fn for_upgrade(path: &str, difference: &Difference<'_>) -> Option<(Severity, Str
             return Some((Severity::Compatible, format!("`{path}` was removed; its stored values are ignored")));
         }
         Difference::Incomparable { written, read } => {
-            let remedy = "check that each version decodes the values of the other, and that the examples are constant";
+            let remedy = "check that both versions read each value alike, and that any examples are constant";
             return Some((Severity::Unknown, format!("`{path}` has changed from `{written}` to `{read}`; {remedy}")));
         }
 

@@ -43,8 +43,10 @@ pub(super) fn common_values() -> impl Iterator<Item = Value> {
     [json!(1), json!(0), json!(2000), json!(true)].into_iter().chain(texts).chain([json!([]), json!({}), Value::Null])
 }
 
+/// Tells `serde_json::Value` from an untagged enum that only resembles it.
 pub(super) fn accepts_any_json(at: &Position) -> bool {
-    common_values().all(|value| at.accepts(value))
+    let values = || common_values().chain([json!(0.5), json!(1e300), json!(i64::MIN), json!(u64::MAX)]);
+    values().all(|value| [json!([value]), json!({ UNKNOWN_NAME: value }), value].into_iter().all(|it| at.accepts(it)))
 }
 
 pub(super) fn accepted(at: &Position, candidates: impl IntoIterator<Item = Value>) -> Vec<Value> {
@@ -92,6 +94,14 @@ pub(super) fn fingerprint(at: &Position, samples: &[Value]) -> String {
         }
     }
     format!("{:08x}", hasher.finish() >> 32)
+}
+
+/// Returns true if a struct rejects a change of its sample that the changed field accepts.
+pub(super) fn has_rule_across_fields(at: &Position, sample: &Value) -> bool {
+    sample.as_object().into_iter().flatten().any(|(name, value)| {
+        let field = at.field(name);
+        mutations(value).into_iter().any(|new| field.accepts(&new) && !at.accepts(replaced(sample, name, new)))
+    })
 }
 
 /// Returns copies of a value in which one part is replaced, added or removed.

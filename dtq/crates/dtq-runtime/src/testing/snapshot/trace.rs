@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use super::buffered;
 use super::format::{Container, Field, Fields, IfMissing, JSON, OR, Type, Variants, integer_range, is_scalar};
 use super::position::Position;
-use super::samples::{FieldSamples, UNKNOWN_NAME, accepted, accepts_any_json, common_values, fingerprint};
+use super::samples::{
+    FieldSamples, UNKNOWN_NAME, accepted, accepts_any_json, common_values, fingerprint, has_rule_across_fields,
+};
 use crate::hooks::probe::{Answer, Kind, Segment};
 
 /// A list counts as validated if it cannot be empty, or cannot have this many items.
@@ -90,9 +92,15 @@ impl<'a> Tracer<'a> {
             Kind::Struct(..) if buffered::is_adjacently_tagged(at) => self.tagged_enum(at, &name),
             Kind::Struct(own_name, fields) => {
                 // A struct variant has no name of its own.
-                let name = if own_name.is_empty() { label } else { own_name };
-                let identity = format!("{built_type} {name} {fields:?}");
-                Some(self.container(at, name, identity, |tracer| tracer.structure(at, name, fields)))
+                let own_name = if own_name.is_empty() { label } else { own_name };
+                let identity = format!("{built_type} {own_name} {fields:?}");
+                let (mut r#type, samples) =
+                    self.container(at, own_name, identity, |tracer| tracer.structure(at, own_name, fields));
+                // With `try_from`, another struct is decoded first.
+                if own_name != name && samples.first().is_some_and(|sample| has_rule_across_fields(at, sample)) {
+                    r#type = validated(at, &name, &fingerprint(at, &samples[..1]), r#type);
+                }
+                Some((r#type, samples))
             }
             Kind::Enum(name, variants) => {
                 let identity = format!("{built_type} {variants:?}");
