@@ -43,7 +43,7 @@ async fn schedules_are_added_listed_and_changed(w: &World) {
     }
     let change = ["schedule", "change", "nightly", "quick", r#"{"n":1}"#, "--queue=high", "--every", "15m", "--json"];
     let changed = json_lines(&fixture.dtq(&change).out).remove(0);
-    assert_eq!((&changed["id"], &changed["description"]), (&"high:nightly".into(), &"every 15 minutes".into()));
+    assert_eq!((&changed["id"], &changed["description"]), (&"high:nightly".into(), &"every 15m".into()));
     assert_eq!(fixture.json(&["schedule", "list"])[0]["every_ms"], 900_000);
 }
 
@@ -60,7 +60,7 @@ async fn they_are_paused_resumed_run_and_removed(w: &World) {
     assert_eq!((w.status(&id).await, w.record(&id).await.payload.as_ref()), (Status::Queued, &br#"{"n":17}"#[..]));
     let ended = fixture.dtq(&["schedule", "remove", "high:nightly"]);
     assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{ended:?}");
-    assert!(ended.err.starts_with("dtq: This removes:\ndtq:   high:nightly: quick, every hour; next "), "{ended:?}");
+    assert!(ended.err.starts_with("dtq: This removes:\ndtq:   high:nightly: quick, every 1h; next "), "{ended:?}");
     assert_eq!(fixture.stdout(&["schedule", "remove", "high:nightly", "--yes"]), "high:nightly: removed\n");
     assert_eq!(fixture.json(&["schedule", "list"]).len(), 0);
     let actions: Vec<_> =

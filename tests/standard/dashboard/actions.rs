@@ -64,7 +64,7 @@ async fn a_schedule_is_run_paused_and_changed(w: &World) {
     assert_eq!(page.press("Change", &[("when", "61 * * * *")]).await.status, 422);
     page.press("Change", &[("when", "30 2 * * *"), ("zone", "Europe/Berlin")])
         .await
-        .shows("runs at 02:30, Europe/Berlin");
+        .shows("is active: 30 2 * * * (Europe/Berlin)");
 }
 
 async fn neither_a_reader_nor_another_site_can_send_a_form(w: &World) {

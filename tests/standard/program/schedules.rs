@@ -106,8 +106,8 @@ async fn a_pause_by_hand_outlasts_new_workers(w: &World) {
     let schedules = fixture.client.schedules();
     let listed = schedules.list().await.unwrap();
     let words: Vec<_> = listed.iter().map(ToString::to_string).collect();
-    assert!(words[0].starts_with("default:ticks: ticks, every second; next "), "{words:?}");
-    assert!(words[1].starts_with("seldom:seldom: seldom, at 02:30 on the 29th in February, Europe/Berlin; next 20"));
+    assert!(words[0].starts_with("default:ticks: ticks, every 1s; next "), "{words:?}");
+    assert!(words[1].starts_with("seldom:seldom: seldom, 30 2 29 2 * (Europe/Berlin); next 20"));
     assert!(listed.iter().all(|info| info.schedule.origin == ScheduleOrigin::Code));
     let id = &listed[0].schedule.spec.id;
     schedules.reason("too loud").pause(id).await.unwrap();
@@ -136,10 +136,10 @@ async fn a_pause_by_hand_outlasts_new_workers(w: &World) {
 fn the_list_of_tasks_shows_their_schedules() {
     let list = |arguments: &[&str]| run(&mut Program::command_of(env!("CARGO_BIN_EXE_e2e_ticks"), arguments)).out;
     let shown = list(&["tasks"]).split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(shown.contains(" unused every second"), "{shown}");
+    assert!(shown.contains(" unused every 1s"), "{shown}");
     let seldom = list(&["tasks", "--json"]);
     let seldom = seldom.lines().find(|line| line.contains("\"seldom\"")).unwrap();
-    assert!(seldom.contains(r#""schedule":"at 02:30 on the 29th in February, Europe/Berlin""#), "{seldom}");
+    assert!(seldom.contains(r#""schedule":"30 2 29 2 * (Europe/Berlin)""#), "{seldom}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

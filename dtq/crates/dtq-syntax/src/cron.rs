@@ -33,18 +33,18 @@ const NICKNAMES: [(&str, &str); 7] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cron {
     /// 0 to 59.
-    pub minutes: u64,
+    minutes: u64,
     /// 0 to 23.
-    pub hours: u64,
+    hours: u64,
     /// The days of the month, 1 to 31.
-    pub days: u64,
+    days: u64,
     /// 1 to 12.
-    pub months: u64,
+    months: u64,
     /// 0 (Sunday) to 6.
-    pub weekdays: u64,
+    weekdays: u64,
     /// True if both day fields restrict the day. A day then needs to match only one of them. A field that
     /// starts with `*` does not count as a restriction.
-    pub either_day: bool,
+    either_day: bool,
 }
 
 /// One of the five fields.

@@ -8,7 +8,6 @@
 //! - A schedule that runs in every hour ignores the change: it does not run at skipped times, and runs twice
 //!   at repeated ones.
 
-mod description;
 mod due;
 mod next_run;
 #[cfg(test)]
@@ -32,14 +31,14 @@ const MAX_INTERVAL: Duration = Duration::from_secs(36_525 * 86_400);
 
 /// The times at which a schedule runs: a cron expression in a time zone, or a fixed interval.
 ///
-/// It is a validated [`Timing`]. Its `Display` output describes the times in English.
+/// It is a validated [`Timing`].
 ///
 /// ```
 /// use dtq::Recurrence;
 /// use std::time::Duration;
 ///
 /// let nightly = Recurrence::cron("30 2 * * MON-FRI", "Europe/Berlin")?;
-/// assert_eq!(nightly.to_string(), "at 02:30 on Monday to Friday, Europe/Berlin");
+/// assert_eq!(nightly.to_string(), "30 2 * * MON-FRI (Europe/Berlin)");
 /// assert_eq!(Recurrence::every(Duration::from_secs(90))?.to_string(), "every 1m 30s");
 /// assert!(Recurrence::cron("0 0 30 2 *", "UTC").is_err(), "no February has a 30th");
 /// # Ok::<(), dtq::RecurrenceError>(())
@@ -161,14 +160,12 @@ impl Recurrence {
     }
 }
 
-/// Describes the recurrence, such as `every 5 minutes` or `at 02:30 on Monday, Europe/Berlin`.
+/// Shows the recurrence as it is written, such as `every 5m` or `30 2 * * MON (Europe/Berlin)`.
 impl fmt::Display for Recurrence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.kind, &self.timing) {
-            (Kind::Cron(cron), Timing::Cron { zone, .. }) => f.write_str(&description::cron(&cron.0, zone)),
-            (_, Timing::Every(interval)) => f.write_str(&description::every(*interval)),
-            // A cron recurrence has a cron timing.
-            _ => Ok(()),
+        match &self.timing {
+            Timing::Cron { expression, zone } => write!(f, "{expression} ({zone})"),
+            Timing::Every(interval) => write!(f, "every {}", humantime::format_duration(*interval)),
         }
     }
 }

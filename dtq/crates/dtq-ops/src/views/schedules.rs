@@ -15,7 +15,7 @@ pub(crate) struct ScheduleView {
     /// `null` for the `read` role.
     #[cfg_attr(feature = "web", schema(value_type = Option<RawJson>))]
     payload: RawJson,
-    /// When it runs, such as `every 15 minutes`.
+    /// When it runs, such as `every 15m` or `30 2 * * * (UTC)`.
     description: String,
     cron: Option<String>,
     tz: Option<String>,

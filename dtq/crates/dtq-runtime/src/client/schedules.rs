@@ -146,7 +146,7 @@ impl NewSchedule {
 pub struct ScheduleInfo {
     /// The stored schedule.
     pub schedule: Schedule,
-    /// The schedule's times in words, such as `every 5 minutes`.
+    /// When the schedule runs, such as `every 5m` or `30 2 * * * (UTC)`.
     pub description: String,
     /// The next run; `None` while the schedule is paused or no worker declares it.
     pub next: Option<Timestamp>,
@@ -179,7 +179,7 @@ impl ScheduleInfo {
     }
 }
 
-/// `default:nightly: report, at 02:30, Europe/Berlin; next 2026-05-01T00:30:00.000Z`.
+/// `default:nightly: report, 30 2 * * * (Europe/Berlin); next 2026-05-01T00:30:00.000Z`.
 impl fmt::Display for ScheduleInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Schedule { spec, paused, declared, .. } = &self.schedule;

@@ -60,7 +60,7 @@ async fn each_run_creates_one_task_with_three_workers(w: &World) {
     }
     let info = schedule_info(&fixture, &id).await;
     assert_eq!((info.schedule.enqueued, fixture.probe.count("bim")), (8, 8));
-    assert_eq!(info.description, "every 10 minutes");
+    assert_eq!(info.description, "every 10m");
     let last = w.get(&info.schedule.last_task_id.unwrap()).await.unwrap();
     assert_eq!(last.payload.as_ref(), br#"{"what":"bim"}"#);
     join_all(workers.map(dtq::RunningWorker::stop)).await;
@@ -155,7 +155,7 @@ async fn a_schedule_can_be_set_at_every_start(w: &World) {
     schedules.pause(&id).await.unwrap();
     let more_often = NewSchedule::new("chimes", Recurrence::every(MINUTE * 5).unwrap(), &chimes::enqueue("new".into()));
     schedules.set(more_often.unwrap()).await.unwrap();
-    assert_eq!(schedule_info(&fixture, &id).await.to_string(), "default:chimes: chimes, every 5 minutes; paused");
+    assert_eq!(schedule_info(&fixture, &id).await.to_string(), "default:chimes: chimes, every 5m; paused");
 }
 
 async fn an_operator_steers_a_schedule(w: &World) {
@@ -166,7 +166,7 @@ async fn an_operator_steers_a_schedule(w: &World) {
     assert!(matches!(schedules.add(every_ten_minutes("other")).await, Err(ScheduleError::Exists(_))));
     schedules.pause(&id).await.unwrap();
     let shown = schedule_info(&fixture, &id).await.to_string();
-    assert_eq!(shown, "default:chimes: chimes, every 10 minutes; paused");
+    assert_eq!(shown, "default:chimes: chimes, every 10m; paused");
     schedules.run_now(&id).await.unwrap().result(TIMEOUT).await.unwrap();
     w.advance(MINUTE * 30);
     assert_eq!(fixture.probe.notes(), ["old"]);

@@ -83,7 +83,7 @@ pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Ht
     let name = id.name();
     let (severity, headline, next_run) = match pause(&visit, schedule) {
         Some(reason) => (Severity::Warning, format!("{name} is {reason}."), None),
-        None => (Severity::Plain, format!("{name} runs {}.", info.description), info.next),
+        None => (Severity::Plain, format!("{name} is active: {}.", info.description), info.next),
     };
     let detail = next_run.map(|at| format!("The next run is at {} UTC.", minute(at, visit.now()))).unwrap_or_default();
     let table = table(&visit, &[&info]).await;
