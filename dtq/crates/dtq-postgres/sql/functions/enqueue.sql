@@ -215,7 +215,9 @@ BEGIN
     IF _queue.max_depth IS NOT NULL THEN
         _depth := depth_of(_queue) + pending_calls(_queue);
     END IF;
-    IF _depth + cardinality(_calls) > _queue.max_depth OR _queue.set_aside <> '{}' THEN
+    IF _depth + cardinality(_calls) > _queue.max_depth
+       OR (_queue.set_aside <> '{}') IS TRUE AND are_mentioned(_queue, _request, _set_aside => true)
+    THEN
         RETURN insert_calls(_queue, _calls, _payloads, ARRAY(SELECT generate_subscripts(_calls, 1)), _depth);
     END IF;
     RETURN insert_calls(_queue, _calls, _payloads, contested_calls(_queue.id, _calls), _depth);
