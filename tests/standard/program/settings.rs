@@ -85,7 +85,12 @@ pub(super) fn refused(toml: &str, variables: &[(&str, &str)], arguments: &[&str]
 #[test]
 fn a_wrong_setting_is_named_with_the_place_it_came_from() {
     for (toml, variables, arguments, words) in [
-        ("", vec![], vec!["--lease", "soon"], vec!["lease (from --lease)", "\"soon\" is not a duration such as 30s"]),
+        (
+            "",
+            vec![],
+            vec!["--lease", "soon"],
+            vec!["lease (from --lease)", "\"soon\" is not a duration: write a duration with units"],
+        ),
         ("", vec![("DTQ_LEASE", "soon")], vec![], vec!["lease (from DTQ_LEASE)"]),
         ("lease = \"soon\"", vec![], vec![], vec!["lease (from dtq.toml)"]),
         ("", vec![("DTQ_DRAIN_TIMEOUT", "-1s")], vec![], vec!["drain-timeout (from DTQ_DRAIN_TIMEOUT)"]),

@@ -4,7 +4,7 @@ use std::error::Error as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dtq_core::internal::is_loopback;
+use dtq_core::internal::{is_loopback, times};
 use dtq_core::store::credentials;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
@@ -42,7 +42,7 @@ impl Parameters {
     /// A bare number is in seconds, as in libpq's `connect_timeout`.
     fn take_duration(&mut self, name: &str, default: Duration) -> Result<Duration, String> {
         let parsed = match self.take(name) {
-            Some(text) => text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(&text)),
+            Some(text) => text.parse().map(Duration::from_secs).or_else(|_| times::duration(&text)),
             None => Ok(default),
         };
         match parsed {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use dtq_core::internal::times;
 use dtq_core::types::QueueName;
 
 use super::worker_config::WorkerConfig;
@@ -156,7 +157,7 @@ impl WorkerSetting {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text).map_err(|error| format!("{text:?} is not a duration such as 30s or 1m30s: {error}"))
+    times::duration(text).map_err(|error| format!("{text:?} is not a duration: {error}"))
 }
 
 /// Parses a size into bytes.
