@@ -200,8 +200,12 @@ fn footer(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
 }
 
 fn task_row(visit: &Visit, task: &TaskSummary, has_groups: bool) -> Markup {
+    // A listing does not show whether a cancelled task had started.
     let has_started = task.attempt > 1
-        || !matches!(task.status, Status::Queued | Status::Delayed | Status::Waiting | Status::Expired);
+        || !matches!(
+            task.status,
+            Status::Queued | Status::Delayed | Status::Waiting | Status::Expired | Status::Cancelled
+        );
     let limit = task.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
     let attempt = if has_started { Some(format!("{}{limit}", task.attempt)) } else { None };
     let current_failure =
