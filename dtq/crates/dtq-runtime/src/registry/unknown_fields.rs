@@ -74,6 +74,9 @@ fn find_missing<'a>(
     path: Path,
     missing: &mut BTreeMap<Path, (String, &'a str)>,
 ) {
+    if !written.starts_with(['[', '{']) {
+        return;
+    }
     let encoded_items = encoded.map(items).unwrap_or_default();
     for (index, item) in items(written).into_iter().enumerate() {
         find_missing(item, encoded_items.get(index).copied(), path, missing);
