@@ -289,7 +289,10 @@ fn a_requeue_knows_the_failure_handler_of_an_expired_workflow() {
         changes: vec![NewOptions(0, vec![OnFailure, Ttl(1)])],
         script: vec![
             Start(0, V2, vec![]),
-            Enqueue(Call(0, vec![At(3600)])),
+            Operate(PauseQueue(Low)),
+            Enqueue(Call(0, vec![])),
+            Wait(1200),
+            Operate(ResumeQueue(Low)),
             Wait(1200),
             Operate(One(Requeue, Fitting(0))),
         ],
