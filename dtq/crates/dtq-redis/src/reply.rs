@@ -49,14 +49,9 @@ pub(crate) fn lossy_text(value: Value) -> Option<String> {
 
 /// Returns a stream entry: its id and its fields in order.
 pub(crate) fn entry(value: Value) -> Option<(String, Vec<(String, Bytes)>)> {
-    let mut parts = list(value)?.into_iter();
-    let id = text(parts.next()?)?;
-    let mut fields = Vec::new();
-    let mut rest = list(parts.next()?)?.into_iter();
-    while let (Some(name), Some(value)) = (rest.next(), rest.next()) {
-        fields.push((text(name)?, bytes(value)?));
-    }
-    Some((id, fields))
+    let Entry::Present { id, fields, .. } = any_entry(value)? else { return None };
+    let with_text_name = |(name, value): (Bytes, Bytes)| Some((String::from_utf8(name.into()).ok()?, value));
+    Some((id, fields.into_iter().map(with_text_name).collect::<Option<_>>()?))
 }
 
 /// Returns the value of a field as text. Bytes that are not UTF-8 are replaced.

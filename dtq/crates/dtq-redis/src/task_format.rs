@@ -505,9 +505,8 @@ pub(crate) fn enqueue_options_on_cluster(task: &NewTask, caller: &QueueName) -> 
 }
 
 fn options_of(task: &NewTask) -> EnqueueOptions {
-    let (delay, at) = task.effective_delay().parts();
-    let delay = delay.map(millis);
-    let at = at.map(instant);
+    let delay = task.effective_delay().duration().map(millis);
+    let at = task.effective_delay().instant().map(instant);
     let max_wait = task.unique.as_ref().and_then(|unique| match unique.mode {
         UniqueMode::Debounce { max_wait, .. } => Some(millis(max_wait)),
         _ => None,

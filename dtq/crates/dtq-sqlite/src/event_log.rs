@@ -30,7 +30,7 @@ const MAX_TRIMMED: i64 = 64 * TRIM_EVERY;
 
 /// Appends a task event to a batch.
 pub(crate) fn encode(batch: &mut Vec<u8>, kind: EventKind, attempt: u32, id: LocalId) {
-    batch.extend_from_slice(&[kind_code(kind), id.priority.level()]);
+    batch.extend_from_slice(&[kind.code(), id.priority.level()]);
     batch.extend_from_slice(&attempt.to_le_bytes());
     batch.extend_from_slice(&id.enqueued_at.as_millis().to_le_bytes()[..6]);
     batch.extend_from_slice(&id.seq.to_le_bytes()[..6]);
@@ -38,14 +38,9 @@ pub(crate) fn encode(batch: &mut Vec<u8>, kind: EventKind, attempt: u32, id: Loc
 
 /// Returns the batch of one worker event.
 pub(crate) fn encode_worker(kind: EventKind, worker: &str) -> Vec<u8> {
-    let mut batch = vec![kind_code(kind)];
+    let mut batch = vec![kind.code()];
     batch.extend_from_slice(worker.as_bytes());
     batch
-}
-
-/// The code of an event kind is an ASCII letter.
-fn kind_code(kind: EventKind) -> u8 {
-    u8::try_from(kind.code()).unwrap_or(b'?')
 }
 
 /// Appends a batch to a log. `numbers` goes from the log's event count before the batch to the count after it.
@@ -111,5 +106,5 @@ pub(crate) fn decode_worker(batch: &[u8], at: Timestamp) -> JobResult<Event> {
 }
 
 fn kind_of(code: u8) -> JobResult<EventKind> {
-    EventKind::from_code(char::from(code)).ok_or_else(|| JobError::Data(format!("an event of the unknown kind {code}")))
+    EventKind::from_code(code).ok_or_else(|| JobError::Data(format!("an event of the unknown kind {code}")))
 }

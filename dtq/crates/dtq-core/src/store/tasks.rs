@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use serde::Deserialize;
 
 use super::errors::Result;
 use super::schedules::DueSchedule;
@@ -336,9 +337,10 @@ pub struct ClaimReply {
 }
 
 /// An attempt that a claim found lost.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct LostAttempt {
     /// The id of the task.
+    #[serde(rename = "id")]
     pub task: TaskId,
     /// The name of the task.
     pub name: String,
@@ -349,6 +351,7 @@ pub struct LostAttempt {
     /// The worker, and why the store considers it gone.
     pub reason: String,
     /// The metadata of the task.
+    #[serde(default)]
     pub metadata: Metadata,
 }
 

@@ -95,31 +95,37 @@ impl EventKind {
 
     /// Returns the letter that stores use for this kind.
     #[doc(hidden)]
-    pub fn code(self) -> char {
+    pub fn code(self) -> u8 {
         match self {
-            Self::Queued => 'Q',
-            Self::Started => 'B',
-            Self::Succeeded => 'S',
-            Self::RetryScheduled => 'R',
-            Self::Retried => 'T',
-            Self::Suspended => 'P',
-            Self::DeadLettered => 'D',
-            Self::Failed => 'F',
-            Self::Cancelled => 'C',
-            Self::Expired => 'X',
-            Self::DuplicateAbsorbed => 'A',
-            Self::Reclaimed => 'L',
-            Self::Released => 'V',
-            Self::Requeued => 'U',
-            Self::WorkerStarted => 'W',
-            Self::WorkerStopped => 'Z',
+            Self::Queued => b'Q',
+            Self::Started => b'B',
+            Self::Succeeded => b'S',
+            Self::RetryScheduled => b'R',
+            Self::Retried => b'T',
+            Self::Suspended => b'P',
+            Self::DeadLettered => b'D',
+            Self::Failed => b'F',
+            Self::Cancelled => b'C',
+            Self::Expired => b'X',
+            Self::DuplicateAbsorbed => b'A',
+            Self::Reclaimed => b'L',
+            Self::Released => b'V',
+            Self::Requeued => b'U',
+            Self::WorkerStarted => b'W',
+            Self::WorkerStopped => b'Z',
         }
     }
 
     /// Returns the kind for a stored letter.
     #[doc(hidden)]
-    pub fn from_code(code: char) -> Option<Self> {
+    pub fn from_code(code: u8) -> Option<Self> {
         Self::ALL.iter().copied().find(|kind| kind.code() == code)
+    }
+
+    /// Returns the kind for a stored name, such as `retry_scheduled`.
+    #[doc(hidden)]
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|kind| kind.as_str().trim_start_matches("TASK_").eq_ignore_ascii_case(name))
     }
 }
 

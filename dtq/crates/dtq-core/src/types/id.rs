@@ -1,6 +1,5 @@
 //! Task ids. An id contains the queue of its task, so a command finds the task by its id alone.
 
-use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::str::FromStr;
@@ -14,12 +13,13 @@ use super::name::{NameError, Priority, QueueName};
 ///
 /// The store creates the id when it stores the task. Ids are ordered by time, then by number. An id is never reused,
 /// unless a Redis server has lost its task in a failover or a power failure while its clock was also set back.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TaskId {
-    queue: QueueName,
-    priority: Priority,
+    // The order of the fields decides the order of ids.
     time: u64,
     number: u64,
+    priority: Priority,
+    queue: QueueName,
 }
 
 impl TaskId {
@@ -37,7 +37,7 @@ impl TaskId {
     /// tasks.
     #[doc(hidden)]
     pub fn new(queue: QueueName, priority: Priority, time: u64, number: u64) -> Self {
-        Self { queue, priority, time, number }
+        Self { time, number, priority, queue }
     }
 
     /// Returns when the task was enqueued, by the store's clock, in milliseconds since the Unix epoch.
@@ -57,19 +57,6 @@ impl TaskId {
 impl Hash for TaskId {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u128((u128::from(self.time) << 64) | u128::from(self.number));
-    }
-}
-
-impl Ord for TaskId {
-    fn cmp(&self, other: &Self) -> Ordering {
-        let key = |id: &Self| (id.time, id.number, id.priority);
-        key(self).cmp(&key(other)).then_with(|| self.queue.cmp(&other.queue))
-    }
-}
-
-impl PartialOrd for TaskId {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
     }
 }
 

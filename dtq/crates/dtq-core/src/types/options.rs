@@ -38,16 +38,6 @@ impl Delay {
     pub const fn instant(self) -> Option<Timestamp> {
         if let Self::At(instant) = self { Some(instant) } else { None }
     }
-
-    /// Returns the duration or the instant, as they are stored.
-    #[doc(hidden)]
-    pub fn parts(self) -> (Option<Duration>, Option<Timestamp>) {
-        match self {
-            Self::None => (None, None),
-            Self::After(delay) => (Some(delay), None),
-            Self::At(at) => (None, Some(at)),
-        }
-    }
 }
 
 /// What a dead letter does to its ordered group.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::store::remote::read_schedule;
 use dtq_core::store::{BATCH, Claim, ClaimReply, DueSchedule, LostAttempt, RenewOutcome, Renewal, Result, StoreError};
-use dtq_core::types::{Delivery, Lease, Metadata, Policy, Priority, Status, TaskId, Timestamp};
+use dtq_core::types::{Delivery, Lease, Metadata, Policy, Priority, TaskId, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -56,7 +56,7 @@ struct Report {
     over_quota: bool,
     paused: bool,
     needs_manifest: bool,
-    lost: Vec<LostTask>,
+    lost: Vec<LostAttempt>,
     next_due_ms: Option<u64>,
     next_upkeep_ms: Option<u64>,
 }
@@ -78,17 +78,6 @@ struct StartedTask {
     expires_at: Option<Time>,
     #[serde(flatten)]
     policy: Policy,
-}
-
-#[derive(Deserialize)]
-struct LostTask {
-    id: TaskId,
-    name: String,
-    attempt: u32,
-    reason: String,
-    status: Status,
-    #[serde(default)]
-    metadata: Metadata,
 }
 
 #[derive(Deserialize)]
@@ -116,14 +105,6 @@ impl PostgresStore {
             |task: StartedTask| task.into_delivery(lease.unwrap_or_default(), payloads.take().unwrap_or_default(), now);
         let deliveries = tasks.into_iter().flatten().map(deliver).collect();
         let schedules = payloads.rest().into_iter().filter_map(|text| read_schedule(&claim.queue, &text));
-        let lost = |LostTask { id, name, attempt, reason, status, metadata }| LostAttempt {
-            task: id,
-            name,
-            attempt,
-            status,
-            reason,
-            metadata,
-        };
         Ok(ClaimReply {
             deliveries,
             more: report.more,
@@ -134,7 +115,7 @@ impl PostgresStore {
             paused: report.paused,
             needs_manifest: report.needs_manifest,
             due_schedules: schedules.map(|schedule| DueSchedule { schedule, now }).collect(),
-            lost: report.lost.into_iter().map(lost).collect(),
+            lost: report.lost,
         })
     }
 

@@ -41,10 +41,7 @@ struct StoredEvent {
 
 impl StoredEvent {
     fn into_event(self) -> Option<Event> {
-        let kind = EventKind::ALL
-            .iter()
-            .copied()
-            .find(|kind| kind.as_str().trim_start_matches("TASK_").eq_ignore_ascii_case(&self.kind))?;
+        let kind = EventKind::from_name(&self.kind)?;
         let (task, worker) = match kind {
             EventKind::WorkerStarted | EventKind::WorkerStopped => (None, Some(WorkerId::named(self.subject))),
             _ => (Some(self.subject.parse().ok()?), None),

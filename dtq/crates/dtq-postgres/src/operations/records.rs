@@ -1,6 +1,7 @@
 //! Reads the tasks that inspect.sql returns.
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use dtq_core::build;
 use dtq_core::store::{
     BATCH, ListOrder, ListedTasks, LogChunk, Result, SearchRange, SearchStore, StoreError, StoredProgress, TaskQuery,
@@ -201,35 +202,50 @@ impl Task {
         Some(build!(RequeueInfo { times: self.requeues, attempts, at: at.into() }))
     }
 
-    fn into_summary(mut self, preview: &[u8]) -> TaskSummary {
-        build!(TaskSummary {
+    fn into_summary(self, preview: &[u8]) -> TaskSummary {
+        let since = self.finished_at.unwrap_or(self.waiting_since);
+        let status_since = if self.status == Status::Running { None } else { Some(since.into()) };
+        let is_step = self.is_step;
+        let payload_preview = TaskSummary::start_of(preview);
+        build!(TaskSummary { status_since, is_step, payload_preview, ..TaskSummary::from(&self.into_record()) })
+    }
+
+    /// Returns the record without the parts that [`TaskWithReports`] adds.
+    fn into_record(self) -> Record {
+        let has_attempt = matches!(self.status, Status::Running | Status::Succeeded);
+        build!(Record {
             enqueued_at: enqueued_at(&self.id),
             due_at: self.due_at(),
             waits_for: self.waits_for(),
+            requeued: self.requeue_info(),
             id: self.id,
             task: self.name,
             status: self.status,
             attempt: self.attempt,
-            max_attempts: self.policy.max_attempts,
-            is_workflow: self.policy.workflow,
+            crashes: self.crashes,
             priority: self.priority,
-            status_since: if self.status == Status::Running {
-                None
-            } else {
-                Some(self.finished_at.unwrap_or(self.waiting_since).into())
-            },
-            payload_preview: TaskSummary::start_of(preview),
+            policy: self.policy,
             metadata: self.metadata.unwrap_or_default(),
+            is_ordered: self.ordering.is_some_and(|ordering| ordering != "merge"),
+            is_shared: self.is_shared,
+            on_failure: self.on_failure,
+            started_at: if has_attempt { self.started_at.map(Timestamp::from) } else { None },
+            worker: if has_attempt { self.worker.map(WorkerId::named) } else { None },
+            finished_at: self.finished_at.map(Timestamp::from),
+            discarded_at: self.discarded_at.map(Timestamp::from),
+            attempts: self.failures.into_iter().map(Attempt::from).collect(),
+            cancel_requested: self.cancel_requested,
             idempotency_key: self.idempotency_key,
             unique_key: self.unique_key,
             group: self.group,
-            finished_at: self.finished_at.map(Timestamp::from),
-            last_failure: self.failures.pop().map(|attempt| Attempt::from(attempt).failure),
-            requeues: self.requeues,
-            requeued_at: self.requeued_at.map(Timestamp::from),
-            is_step: self.is_step,
-            has_on_failure: self.on_failure.is_some(),
-            cancel_requested: self.cancel_requested,
+            payload: Bytes::new(),
+            result: None,
+            parent: None,
+            blocked_by: None,
+            step_kind: None,
+            progress: None,
+            log: Vec::new(),
+            checkpoint: None,
         })
     }
 }
@@ -238,41 +254,16 @@ impl TaskWithReports {
     fn into_record(self, attachments: &mut Attachments) -> Record {
         let Self { task, progress, log, parent, blocked_by } = self;
         let [payload, result, checkpoint] = std::array::from_fn(|_| attachments.take());
-        let has_attempt = matches!(task.status, Status::Running | Status::Succeeded);
-        let requeued = task.requeue_info();
         build!(Record {
-            enqueued_at: enqueued_at(&task.id),
-            due_at: task.due_at(),
-            waits_for: task.waits_for(),
-            id: task.id,
-            task: task.name,
-            status: task.status,
-            attempt: task.attempt,
-            crashes: task.crashes,
-            priority: task.priority,
-            policy: task.policy,
             payload: payload.unwrap_or_default(),
-            metadata: task.metadata.unwrap_or_default(),
             result,
             parent: parent.as_ref().and_then(|parent| parent.workflow.parse().ok()),
-            is_ordered: task.ordering.is_some_and(|ordering| ordering != "merge"),
             blocked_by,
-            is_shared: task.is_shared,
             step_kind: parent.map(|parent| parent.kind).filter(|kind| *kind != StepKind::Run),
-            on_failure: task.on_failure,
-            started_at: if has_attempt { task.started_at.map(Timestamp::from) } else { None },
-            worker: if has_attempt { task.worker.map(WorkerId::named) } else { None },
-            finished_at: task.finished_at.map(Timestamp::from),
-            discarded_at: task.discarded_at.map(Timestamp::from),
-            requeued,
-            attempts: task.failures.into_iter().map(Attempt::from).collect(),
-            cancel_requested: task.cancel_requested,
-            idempotency_key: task.idempotency_key,
-            unique_key: task.unique_key,
-            group: task.group,
             progress: progress.map(StoredProgress::into_progress),
             log: LogChunk::latest_lines(log),
             checkpoint,
+            ..task.into_record()
         })
     }
 }

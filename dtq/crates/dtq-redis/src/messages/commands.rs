@@ -11,7 +11,7 @@ use dtq_core::store::messages::AckOutcome;
 use dtq_core::store::{Result, StoreError};
 use redis::Value;
 
-use super::scripts::SCRIPTS;
+use super::scripts;
 use crate::connection::errors::is_out_of_memory;
 use crate::connection::server::Connections;
 
@@ -185,7 +185,7 @@ async fn retry_if_full(
 
 async fn as_script(connections: &Connections, fence: &Fence, commands: &[Command]) -> Result<AckOutcome> {
     let keys: Vec<&str> = fence.keys().into_iter().chain(commands.iter().map(|command| command.key.as_str())).collect();
-    let script = &SCRIPTS.commands;
+    let script = &scripts::COMMANDS;
     let mut call = script.call_on(&keys);
     for word in fence.words() {
         call.arg(word.as_ref());

@@ -18,8 +18,7 @@ use tokio::runtime::Handle;
 
 use super::commands::{Command, Fence};
 use super::reader::Reader;
-use super::scripts::SCRIPTS;
-use super::{commands, message_format, message_keys, millis, move_due};
+use super::{commands, message_format, message_keys, millis, move_due, scripts};
 use crate::connection::server::Connections;
 use crate::connection::timeout_seconds;
 use crate::reply;
@@ -123,7 +122,7 @@ impl ListConsumer {
     /// Renews this consumer's heartbeat, and moves up to `max` available values to the processing list.
     async fn take(&self, operation: &'static str, processing: &str, max: usize) -> Result<Vec<Incoming>> {
         let ListState { def, consumer, consumers, deliveries, received, .. } = &*self.shared;
-        let script = &SCRIPTS.take;
+        let script = &scripts::TAKE;
         let mut call = script.call_on(&[def.source, processing, consumers, deliveries]);
         {
             let Received { last, unsettled } = &*lock(received);
@@ -188,7 +187,7 @@ impl ListConsumer {
         let ListState { def, consumer, consumers, .. } = &*self.shared;
         let processing = message_keys::processing_of(def.source);
         let deliveries = message_keys::deliveries_of(def.source);
-        let script = &SCRIPTS.find_timed_out;
+        let script = &scripts::FIND_TIMED_OUT;
         let mut call = script.call_on(&[consumers]);
         call.arg(consumer).arg(millis(idle)).arg(&processing).arg(BATCH).arg(&deliveries);
 
@@ -201,7 +200,7 @@ impl ListConsumer {
         };
 
         // The processing list starts with the newest value. The value that is pushed last is read first.
-        let script = &SCRIPTS.recover;
+        let script = &scripts::RECOVER;
         let mut call = script.call_on(&[def.source, &(processing + &timed_out), consumers, &(deliveries + &timed_out)]);
         call.arg(&timed_out).arg(millis(idle));
         for value in abandoned.iter().rev() {

@@ -13,7 +13,6 @@ mod pubsub;
 mod reader;
 mod scripts;
 mod stream;
-mod unsettled;
 
 use std::sync::Arc;
 
@@ -76,7 +75,7 @@ impl Broker for RedisBroker {
 /// Moves at most one batch of due copies from the sorted set of delayed copies back to their source. `command` is
 /// `XADD` or `LPUSH`.
 async fn move_due(connections: &Connections, set: &str, to: &str, command: &str) -> Result<()> {
-    let script = &scripts::SCRIPTS.due;
+    let script = &scripts::DUE;
     let mut call = script.call_on(&[set, to]);
     call.arg(command).arg(BATCH);
     let too_long = reply::list(connections.eval(MOVE, script, &call).await?).unwrap_or_default();

@@ -1,43 +1,26 @@
-//! Lua scripts for messages that dtq did not write.
+//! Lua scripts for messages that dtq did not write, one for each operation that must be atomic.
 
 use std::sync::LazyLock;
 
 use crate::script::Script;
 
-/// All scripts.
-pub(super) static SCRIPTS: LazyLock<Scripts> = LazyLock::new(Scripts::build);
+pub(super) static COMMANDS: LazyLock<Script> = LazyLock::new(|| script(include_str!("lua/commands.lua")));
+pub(super) static CREATE_GROUP: LazyLock<Script> = LazyLock::new(|| script(include_str!("lua/create_group.lua")));
+pub(super) static DUE: LazyLock<Script> = LazyLock::new(|| script(include_str!("lua/due.lua")));
+pub(super) static CLAIM: LazyLock<Script> = LazyLock::new(|| script(include_str!("lua/claim.lua")));
+pub(super) static RENEW: LazyLock<Script> = LazyLock::new(|| script(include_str!("lua/renew.lua")));
+pub(super) static TAKE: LazyLock<Script> = LazyLock::new(|| script(include_str!("lua/take.lua")));
+pub(super) static FIND_TIMED_OUT: LazyLock<Script> = LazyLock::new(|| script(include_str!("lua/find_timed_out.lua")));
+pub(super) static RECOVER: LazyLock<Script> = LazyLock::new(|| script(include_str!("lua/recover.lua")));
+pub(super) static CLEAN_UP: LazyLock<Script> = LazyLock::new(|| {
+    script(concat!(
+        "local trim_before = (function()\n",
+        include_str!("../lua/trim_before.lua"),
+        "end)()\n",
+        include_str!("lua/clean_up.lua")
+    ))
+});
 
-/// The scripts, one for each operation that must be atomic.
-pub(super) struct Scripts {
-    pub(super) commands: Script,
-    pub(super) create_group: Script,
-    pub(super) due: Script,
-    pub(super) claim: Script,
-    pub(super) renew: Script,
-    pub(super) clean_up: Script,
-    pub(super) take: Script,
-    pub(super) find_timed_out: Script,
-    pub(super) recover: Script,
-}
-
-impl Scripts {
-    fn build() -> Self {
-        let script = |text: &str| Script::new(text.to_owned());
-        Self {
-            commands: script(include_str!("lua/commands.lua")),
-            create_group: script(include_str!("lua/create_group.lua")),
-            due: script(include_str!("lua/due.lua")),
-            claim: script(include_str!("lua/claim.lua")),
-            renew: script(include_str!("lua/renew.lua")),
-            clean_up: script(concat!(
-                "local trim_before = (function()\n",
-                include_str!("../lua/trim_before.lua"),
-                "end)()\n",
-                include_str!("lua/clean_up.lua")
-            )),
-            take: script(include_str!("lua/take.lua")),
-            find_timed_out: script(include_str!("lua/find_timed_out.lua")),
-            recover: script(include_str!("lua/recover.lua")),
-        }
-    }
+fn script(text: &str) -> Script {
+    Script::new(text.to_owned())
 }

@@ -220,7 +220,7 @@ fn read_entry(index: usize, log: &Log, value: Value) -> Option<Entry> {
 fn task_events(queue: &QueueName, at: Timestamp, fields: &[(String, Bytes)]) -> Vec<Event> {
     let mut events = Vec::new();
     for (name, ids) in fields {
-        let Some(kind) = kind(name) else { continue };
+        let Some(kind) = EventKind::from_name(name) else { continue };
         events.extend(std::str::from_utf8(ids).unwrap_or_default().split(' ').filter_map(|word| {
             let (local_id, attempt) = word.split_once('/').unwrap_or((word, "1"));
             let task = Some(task_format::task_id(queue, local_id)?);
@@ -230,18 +230,10 @@ fn task_events(queue: &QueueName, at: Timestamp, fields: &[(String, Bytes)]) -> 
     events
 }
 
-/// Returns the event kind with a name such as `retry_scheduled`.
-fn kind(name: &str) -> Option<EventKind> {
-    EventKind::ALL.iter().copied().find(|kind| {
-        let stored = kind.as_str();
-        stored.strip_prefix("TASK_").unwrap_or(stored).eq_ignore_ascii_case(name)
-    })
-}
-
 fn worker_event(at: Timestamp, fields: &[(String, Bytes)]) -> Option<Event> {
     let (name, worker) = fields.first()?;
     let worker = Some(WorkerId::named(String::from_utf8(worker.to_vec()).ok()?));
-    Some(build!(Event { kind: kind(name)?, at, task: None, attempt: 0, worker }))
+    Some(build!(Event { kind: EventKind::from_name(name)?, at, task: None, attempt: 0, worker }))
 }
 
 /// Waits for the first entry after the cursor. Uses its own connection, because the command blocks.

@@ -106,12 +106,11 @@ pub(super) fn write_task(new: NewTask) -> Columns {
         is_limited: _,
         age: _,
     } = new.into_fields();
-    let (delay, at) = delay.parts();
     let stored = StoredTask {
         priority,
         policy,
-        delay_ms: delay.map(millis),
-        at_ms: at.map(Timestamp::as_millis),
+        delay_ms: delay.duration().map(millis),
+        at_ms: delay.instant().map(Timestamp::as_millis),
         idempotency,
         unique,
         group,

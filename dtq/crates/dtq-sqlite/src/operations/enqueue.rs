@@ -195,17 +195,14 @@ pub(super) fn insert_failure_handler(txn: &mut QueueTxn<'_>, failed: &Head, fail
 
 /// Returns the length of the delay, or `None` if the task waits for an instant.
 pub(super) fn delay(delay: Delay) -> Option<Duration> {
-    match delay.parts() {
-        (_, Some(_)) => None,
-        (duration, None) => Some(duration.unwrap_or_default()),
-    }
+    if delay == Delay::None { Some(Duration::ZERO) } else { delay.duration() }
 }
 
 /// Returns the time at which the task becomes ready, or `None` for immediately.
 pub(super) fn due(delay: Delay, now: Timestamp) -> Option<Timestamp> {
-    let due = match delay.parts() {
-        (_, Some(at)) => at,
-        (duration, None) => Timestamp::from_millis(now.as_millis().saturating_add(millis(duration?))),
+    let due = match delay.instant() {
+        Some(at) => at,
+        None => Timestamp::from_millis(now.as_millis().saturating_add(millis(delay.duration()?))),
     };
     if due > now { Some(due) } else { None }
 }

@@ -9,7 +9,6 @@ use dtq_core::types::{
 };
 use rusqlite::params;
 
-use super::reports::Reports;
 use super::{failing, reports, resumptions, steps, task_keys, workers, workflows};
 use crate::database::row::Row;
 use crate::errors::JobResult;
@@ -44,25 +43,43 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
         return Ok(None);
     }
 
-    let attempts = attempts(view, head.seq)?;
     let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
     let reports = reports::of_task(view, &head)?;
-    let waits_for = workflows::waits_for(view, &head)?;
-    let blocked_by = super::order::blocker(view.conn, &head)?.map(|first| first.in_queue(id.queue()));
-    let parent = steps::parent(view.conn, &head)?.map(|(workflow, _)| workflow);
     let has_attempt = matches!(head.status, Status::Running | Status::Succeeded);
-    let started_at = if has_attempt { Some(head.started_at) } else { None };
-    let worker = if has_attempt { workers::id_of(view.conn, head.worker)? } else { None };
-    let record = record(id.clone(), head, body, columns, attempts, reports);
+    let requeued = build!(RequeueInfo { times: columns.requeues, attempts: columns.earlier, at: head.requeued_at });
     Ok(Some(build!(Record {
+        requeued: if head.was_requeued() { Some(requeued) } else { None },
+        discarded_at: columns.discarded_at,
+        id: id.clone(),
+        task: body.name,
+        status: head.status,
+        attempt: head.attempt,
+        crashes: head.crashes,
+        priority: head.priority,
+        policy: head.policy,
+        payload: columns.payload,
+        metadata: body.metadata,
+        result: columns.result,
+        enqueued_at: head.enqueued_at,
+        due_at: head.due_at(),
+        waits_for: workflows::waits_for(view, &head)?,
+        parent: steps::parent(view.conn, &head)?.map(|(workflow, _)| workflow),
+        blocked_by: super::order::blocker(view.conn, &head)?.map(|first| first.in_queue(id.queue())),
+        is_ordered: head.flags.is_ordered() && !head.flags.merges_calls(),
+        is_shared: head.flags.is_shared(),
+        step_kind: head.flags.step_kind(),
+        on_failure: columns.on_failure,
+        started_at: if has_attempt { Some(head.started_at) } else { None },
+        worker: if has_attempt { workers::id_of(view.conn, head.worker)? } else { None },
+        finished_at: if head.status.is_terminal() { Some(columns.finished_at) } else { None },
+        attempts: attempts(view, head.seq)?,
+        cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
         idempotency_key,
         unique_key,
-        waits_for,
-        parent,
-        blocked_by,
-        started_at,
-        worker,
-        ..record
+        group: body.group,
+        progress: reports.progress,
+        log: reports.log,
+        checkpoint: reports.checkpoint,
     })))
 }
 
@@ -79,57 +96,6 @@ impl RecordColumns {
             on_failure: row.get::<Option<String>>("on_failure")?.and_then(|text| serde_json::from_str(&text).ok()),
         })
     }
-}
-
-fn record(
-    id: TaskId,
-    head: Head,
-    body: Body,
-    columns: RecordColumns,
-    attempts: Vec<Attempt>,
-    reports: Reports,
-) -> Record {
-    let due_at = head.due_at();
-    let RecordColumns { requeues, earlier, discarded_at, .. } = columns;
-    let requeued = if head.was_requeued() {
-        Some(build!(RequeueInfo { times: requeues, attempts: earlier, at: head.requeued_at }))
-    } else {
-        None
-    };
-    build!(Record {
-        requeued,
-        discarded_at,
-        id,
-        task: body.name,
-        status: head.status,
-        attempt: head.attempt,
-        crashes: head.crashes,
-        priority: head.priority,
-        policy: head.policy,
-        payload: columns.payload,
-        metadata: body.metadata,
-        result: columns.result,
-        enqueued_at: head.enqueued_at,
-        due_at,
-        waits_for: None,
-        parent: None,
-        blocked_by: None,
-        is_ordered: head.flags.is_ordered() && !head.flags.merges_calls(),
-        is_shared: head.flags.is_shared(),
-        step_kind: head.flags.step_kind(),
-        on_failure: columns.on_failure,
-        started_at: None,
-        worker: None,
-        finished_at: if head.status.is_terminal() { Some(columns.finished_at) } else { None },
-        attempts,
-        cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
-        idempotency_key: None,
-        unique_key: None,
-        group: body.group,
-        progress: reports.progress,
-        log: reports.log,
-        checkpoint: reports.checkpoint,
-    })
 }
 
 fn attempts(view: &View<'_>, seq: i64) -> JobResult<Vec<Attempt>> {

@@ -76,28 +76,25 @@ fn set_limits(txn: &mut QueueTxn<'_>, changes: &LimitChanges) -> JobResult<bool>
 
 /// Returns the limits of a queue and whether it is paused.
 pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimits> {
-    let sql =
-        "SELECT id, paused_at, paused_by, paused_reason, max_depth, concurrency, rate FROM queues WHERE name = ?1";
-    let read = |row: &Row<'_>| {
+    let Some(row) = Queue::load(view.conn, queue)? else { return Ok(QueueLimits::default()) };
+    let sql = "SELECT paused_at, paused_by, paused_reason FROM queues WHERE id = ?1 AND paused_at IS NOT NULL";
+    let read_pause = |row: &Row<'_>| {
         let actor = Actor::new(row.get::<String>("paused_by")?, row.get::<String>("paused_reason")?);
-        let since = row.get::<Option<i64>>("paused_at")?.map(Timestamp::from_millis);
-        let paused = since.map(|since| build!(PauseInfo { since, actor }));
-        let max_depth = row.get("max_depth")?;
-        let concurrency = row.get("concurrency")?;
-        let rate = rate_at(row, "rate")?;
-        let limits = build!(QueueLimits { paused, max_depth, concurrency, rate, ..QueueLimits::default() });
-        Ok((row.get("id")?, limits))
+        Ok(build!(PauseInfo { since: Timestamp::from_millis(row.get("paused_at")?), actor }))
     };
-    let found = view.conn.query_optional(sql, [queue.as_str()], read)?;
-    let Some((id, mut limits)) = found else { return Ok(QueueLimits::default()) };
-    let Some(row) = Queue::load(view.conn, queue)? else { return Ok(limits) };
-    let stats = row.state.counts;
-    limits.depth = stats.backlog();
-    limits.running = stats.running;
-    limits.declared = queue_limits::declared(view.conn, &row)?;
-    limits.tasks = tasks(view, &row, &TaskLimits::load(view.conn, view.now, &row)?)?;
-    overrides::summarize(view.conn, id, &mut limits)?;
-    (limits.held_group_count, limits.held_groups) = order::held_groups(view.conn, id, queue)?;
+    let mut limits = build!(QueueLimits {
+        paused: view.conn.query_optional(sql, [row.id], read_pause)?,
+        max_depth: row.max_depth,
+        concurrency: row.concurrency,
+        rate: row.rate,
+        depth: row.depth(),
+        running: row.state.counts.running,
+        declared: queue_limits::declared(view.conn, &row)?,
+        tasks: tasks(view, &row, &TaskLimits::load(view.conn, view.now, &row)?)?,
+        ..QueueLimits::default()
+    });
+    overrides::summarize(view.conn, row.id, &mut limits)?;
+    (limits.held_group_count, limits.held_groups) = order::held_groups(view.conn, row.id, queue)?;
     Ok(limits)
 }
 

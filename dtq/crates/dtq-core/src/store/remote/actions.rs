@@ -8,7 +8,7 @@ use crate::types::{ErrorKind, Failure, Status};
 
 pub(super) async fn act(store: &dyn Transport, request: &ActionRequest) -> Result<Vec<ActionOutcome>> {
     let mut outcomes = Vec::with_capacity(request.targets.len());
-    // A call may handle fewer targets than it gets if their payloads are large, but at least one.
+    // A call may handle fewer targets than it gets if they are large or slow, but at least one.
     while outcomes.len() < request.targets.len() {
         let rest = &request.targets[outcomes.len()..];
         let reply = match store.send(for_targets(store, request, &rest[..rest.len().min(BATCH)])).await {

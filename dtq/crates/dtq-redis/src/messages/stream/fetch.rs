@@ -1,10 +1,8 @@
 //! Reads the entries of a consumer group: due copies, entries of consumers that are gone, and new entries.
 
-use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use dtq_core::internal::lock;
 use dtq_core::store::{Result, StoreError};
 use dtq_core::types::{Incoming, SubscriptionForm, header};
@@ -12,8 +10,7 @@ use redis::{Cmd, Value};
 
 use super::group::is_missing;
 use super::{StreamConsumer, StreamState, millis};
-use crate::messages::scripts::SCRIPTS;
-use crate::messages::{message_format, move_due};
+use crate::messages::{message_format, move_due, scripts};
 use crate::reply;
 use crate::reply::Entry;
 
@@ -128,7 +125,7 @@ impl StreamConsumer {
     async fn by_script(&self, max: usize, idle: Duration, wanted: Entries) -> Result<Vec<Incoming>> {
         let StreamState { def, consumer, cursor, .. } = &*self.shared;
         let from = lock(cursor).clone();
-        let script = &SCRIPTS.claim;
+        let script = &scripts::CLAIM;
         let mut call = script.call_on(&[def.source]);
         call.arg(def.group).arg(consumer).arg(millis(idle)).arg(max).arg(from);
         call.arg(if wanted == Entries::IdleAndNew { "new" } else { "" });
@@ -149,7 +146,7 @@ impl StreamConsumer {
         let StreamState { def, consumer, unsettled, .. } = &*self.shared;
         let unexpected = || self.connections.corrupt(OPERATION, "an unexpected reply to XPENDING");
         // XREADGROUP would count another delivery of every pending entry.
-        let received: HashSet<_> = unsettled.all().into_iter().collect();
+        let received = lock(unsettled).clone();
         let mut list = redis::cmd("XPENDING");
         list.arg(def.source).arg(def.group).arg("-").arg("+").arg(received.len() + max).arg(consumer);
         let pending: Vec<(String, String, i64, i64)> =
@@ -157,7 +154,7 @@ impl StreamConsumer {
 
         let mut found = Vec::new();
         for (id, _consumer, _idle, deliveries) in
-            pending.into_iter().filter(|(id, ..)| !received.contains(id.as_bytes())).take(max)
+            pending.into_iter().filter(|(id, ..)| !received.contains(id)).take(max)
         {
             let entries =
                 self.connections.run(OPERATION, redis::cmd("XRANGE").arg(def.source).arg(&id).arg(&id)).await?;
@@ -223,8 +220,7 @@ impl StreamConsumer {
             let is_deleted = message.deliveries == 0;
             if is_deleted || is_for_other_group {
                 done.push(id);
-            } else if !self.shared.unsettled.contains(id.as_bytes()) {
-                self.shared.unsettled.insert(Bytes::from(id));
+            } else if lock(&self.shared.unsettled).insert(id) {
                 accepted.push(message);
             }
         }

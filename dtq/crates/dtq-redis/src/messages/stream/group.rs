@@ -9,7 +9,7 @@ use redis::Value;
 
 use super::StreamConsumer;
 use crate::connection::errors::is_out_of_memory;
-use crate::messages::scripts::SCRIPTS;
+use crate::messages::scripts;
 use crate::reply;
 
 const OPERATION: &str = "create consumer group";
@@ -44,9 +44,9 @@ impl StreamConsumer {
         create.arg("CREATE").arg(def.source).arg(def.group).arg(from).arg("MKSTREAM");
         match self.connections.run(OPERATION, &create).await {
             Err(error) if is_out_of_memory(&error) => {
-                let mut call = SCRIPTS.create_group.call_on(&[def.source]);
+                let mut call = scripts::CREATE_GROUP.call_on(&[def.source]);
                 call.arg(def.group).arg(from);
-                self.connections.eval(OPERATION, &SCRIPTS.create_group, &call).await
+                self.connections.eval(OPERATION, &scripts::CREATE_GROUP, &call).await
             }
             reply => reply,
         }

@@ -5,7 +5,7 @@ mod group;
 mod postponed;
 mod unfinished;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -22,9 +22,7 @@ use self::postponed::Postponed;
 use super::commands::{Command, Fence};
 use super::message_format::{Headers, again, released};
 use super::reader::Reader;
-use super::scripts::SCRIPTS;
-use super::unsettled::Unsettled;
-use super::{commands, message_format, message_keys, millis};
+use super::{commands, message_format, message_keys, millis, scripts};
 use crate::connection::server::Connections;
 use crate::reply;
 
@@ -47,7 +45,8 @@ struct StreamState {
     consumer: String,
     /// The key of the delayed copies.
     delayed: String,
-    unsettled: Unsettled,
+    /// The ids of the entries that were read by this subscriber and are not settled.
+    unsettled: Mutex<HashSet<String>>,
     postponed: Postponed,
     /// Settlements that the server has applied in part, with the number of applied commands, by entry id.
     partly_applied: Mutex<HashMap<String, (Disposition, usize)>>,
@@ -73,7 +72,7 @@ impl StreamConsumer {
             def,
             consumer: message_keys::consumer(worker),
             delayed: message_keys::delayed_of_group(def.source, def.group),
-            unsettled: Unsettled::default(),
+            unsettled: Mutex::default(),
             postponed: Postponed::default(),
             partly_applied: Mutex::default(),
             reader: Default::default(),
@@ -164,7 +163,7 @@ impl StreamConsumer {
     /// Removes the consumers whose name starts with `prefix`, that own no entry, and that were idle for `gone`.
     async fn remove_consumers(&self, except: &str, prefix: &str, gone: Duration, trim: bool) -> Result<CleanupReport> {
         let def = &self.shared.def;
-        let script = &SCRIPTS.clean_up;
+        let script = &scripts::CLEAN_UP;
         let mut call = script.call_on(&[def.source]);
         call.arg(def.group).arg(except).arg(prefix).arg(millis(gone)).arg(if trim { "trim" } else { "" });
         let answer = reply::list(self.connections.eval("clean up messages", script, &call).await?).unwrap_or_default();
@@ -201,7 +200,7 @@ impl Consumer for StreamConsumer {
             // of the delay.
             self.shared.postponed.insert(id, Instant::now() + (*delay - idle).min(MAX_DELAY));
         } else {
-            self.shared.unsettled.remove(id.as_bytes());
+            lock(&self.shared.unsettled).remove(id);
         }
         Ok(outcome)
     }
@@ -215,15 +214,12 @@ impl Consumer for StreamConsumer {
         let StreamState { def, consumer, unsettled, postponed, .. } = &*self.shared;
         // Entries whose time is over are renewed once more, so that they are not claimed before their delay ends.
         let due_entries = postponed.due(Instant::now());
-        let ids = unsettled.all();
+        let ids = Vec::from_iter(lock(unsettled).clone());
         let mut lost = Vec::new();
-        let script = &SCRIPTS.renew;
+        let script = &scripts::RENEW;
         for ids in ids.chunks(BATCH) {
             let mut call = script.call_on(&[def.source]);
-            call.arg(def.group).arg(consumer);
-            for id in ids {
-                call.arg(id.as_ref());
-            }
+            call.arg(def.group).arg(consumer).arg(ids);
             let answer = self.connections.eval("renew messages", script, &call).await?;
             lost.extend(reply::list(answer).unwrap_or_default().into_iter().filter_map(reply::text));
         }
@@ -231,10 +227,10 @@ impl Consumer for StreamConsumer {
         // After an error above, these stay postponed, so that the next renewal releases them.
         for id in &due_entries {
             postponed.remove(id);
-            unsettled.remove(id.as_bytes());
+            lock(unsettled).remove(id);
         }
         // Entries that were settled in the meantime are not pending either, and are not reported as lost.
-        lost.retain(|id| unsettled.contains(id.as_bytes()));
+        lost.retain(|id| lock(unsettled).contains(id));
         Ok(lost)
     }
 
