@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dtq::registry::Registration;
+use dtq::registry::payload_check::check_edited;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -34,7 +35,8 @@ fn payload_weigh(grams: u128, extra: Value, by_id: BTreeMap<u64, i8>) {
 }
 
 fn says<T: dtq::Implementation>(payload: &str) -> String {
-    Registration::of::<T>().check_payload(payload.as_bytes()).map_or_else(|error| error.to_string(), |()| "fits".into())
+    let signature = Registration::of::<T>().signature();
+    check_edited(&signature, b"{}", payload.as_bytes()).map_or_else(|error| error.to_string(), |()| "fits".into())
 }
 
 #[test]

@@ -567,7 +567,7 @@ impl BulkAction {
         let mut counts = BTreeMap::new();
         let mut scan = self.scan().await?;
         let mut skipped = BulkReport::default();
-        let mut dry_run = super::dry_run::DryRun::new(self.action == Action::Requeue);
+        let mut dry_run = super::dry_run::DryRun::default();
         while let Some(mut tasks) = self.next_page(&mut scan).await? {
             skipped.skipped_steps += self.remove_steps(&mut tasks);
             let may_be_refused = match self.action {

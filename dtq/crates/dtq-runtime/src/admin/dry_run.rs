@@ -12,8 +12,8 @@ use super::{BulkReport, requeue_guard};
 use crate::client::Client;
 
 /// A dry run of one action, over any number of calls.
+#[derive(Default)]
 pub(super) struct DryRun {
-    is_requeue: bool,
     /// The requeued tasks that would own a key by now, by queue, task name and key.
     owners: HashMap<(QueueName, String, Key), TaskId>,
 }
@@ -30,10 +30,6 @@ fn keys(idempotency: Option<String>, unique: Option<String>) -> impl Iterator<It
 }
 
 impl DryRun {
-    pub(super) fn new(is_requeue: bool) -> Self {
-        Self { is_requeue, owners: HashMap::new() }
-    }
-
     /// Returns those tasks to which the action would apply, and adds the others to `skipped`. All are in one queue.
     pub(super) async fn filter(
         &mut self,
@@ -45,9 +41,12 @@ impl DryRun {
         let targets = tasks.iter().map(|task| Target { id: task.id.clone(), finished_at: task.finished_at });
         let outcomes = outcomes(client, action, targets.collect(), &tasks).await?;
         let mut applicable = Vec::new();
-        for (task, outcome) in tasks.into_iter().zip(outcomes) {
-            let keys = keys(task.idempotency_key.clone(), task.unique_key.clone());
-            match self.after_earlier_tasks(outcome, &task.id, &task.task, keys) {
+        for (task, mut outcome) in tasks.into_iter().zip(outcomes) {
+            if is_requeued(action, &outcome) {
+                let keys = keys(task.idempotency_key.clone(), task.unique_key.clone());
+                outcome = self.take_keys(&task.id, &task.task, keys);
+            }
+            match outcome {
                 ActionOutcome::Done => applicable.push(task),
                 refusal => skipped.add(task.id, refusal),
             }
@@ -55,25 +54,19 @@ impl DryRun {
         Ok(applicable)
     }
 
-    /// Takes the outcome that a task would have alone. Returns a conflict instead if an earlier task would have taken
-    /// one of its keys.
-    fn after_earlier_tasks(
-        &mut self,
-        alone: ActionOutcome,
-        id: &TaskId,
-        name: &str,
-        keys: impl Iterator<Item = Key>,
-    ) -> ActionOutcome {
-        if !self.is_requeue || alone != ActionOutcome::Done {
-            return alone;
-        }
+    /// Gives a requeued task its keys. Returns a conflict if an earlier task would have taken one of them.
+    fn take_keys(&mut self, id: &TaskId, name: &str, keys: impl Iterator<Item = Key>) -> ActionOutcome {
         let keys: Vec<_> = keys.map(|key| (id.queue().clone(), name.to_owned(), key)).collect();
         if let Some(owner) = keys.iter().filter_map(|key| self.owners.get(key)).find(|owner| *owner != id) {
             return ActionOutcome::KeyConflict(owner.clone());
         }
         self.owners.extend(keys.into_iter().map(|key| (key, id.clone())));
-        alone
+        ActionOutcome::Done
     }
+}
+
+fn is_requeued(action: &TaskAction, outcome: &ActionOutcome) -> bool {
+    matches!((action, outcome), (TaskAction::Requeue { .. }, ActionOutcome::Done))
 }
 
 impl Client {
@@ -84,17 +77,15 @@ impl Client {
         ids: &[TaskId],
         action: &TaskAction,
     ) -> Result<BTreeMap<TaskId, ActionOutcome>, StoreError> {
-        let mut dry_run = DryRun::new(matches!(action, TaskAction::Requeue { .. }));
+        let mut dry_run = DryRun::default();
         let mut all = BTreeMap::new();
         for id in ids {
             let mut outcome =
                 outcomes(self, action, vec![id.clone().into()], &[]).await?.pop().unwrap_or(ActionOutcome::NotFound);
-            if dry_run.is_requeue
-                && outcome == ActionOutcome::Done
+            if is_requeued(action, &outcome)
                 && let Some(task) = self.get(id).await?
             {
-                outcome =
-                    dry_run.after_earlier_tasks(outcome, id, &task.task, keys(task.idempotency_key, task.unique_key));
+                outcome = dry_run.take_keys(id, &task.task, keys(task.idempotency_key, task.unique_key));
             }
             all.insert(id.clone(), outcome);
         }

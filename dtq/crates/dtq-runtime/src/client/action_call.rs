@@ -76,7 +76,7 @@ impl<R> ActionCall<R> {
         reason: String,
         direct: impl FnOnce(String) -> F,
     ) -> Self {
-        Self::new(targets, None, reason, direct)
+        Self { direct: Box::pin(direct(reason.clone())), deferred: DeferredAction { targets, changes: None, reason } }
     }
 
     /// Creates a change. `direct` takes the reason, and changes the tasks without a transaction.
@@ -86,15 +86,7 @@ impl<R> ActionCall<R> {
         reason: String,
         direct: impl FnOnce(String) -> F,
     ) -> Self {
-        Self::new(targets, Some(changes), reason, direct)
-    }
-
-    fn new<F: Future<Output = R> + Send + 'static>(
-        targets: Targets,
-        changes: Option<TaskChanges>,
-        reason: String,
-        direct: impl FnOnce(String) -> F,
-    ) -> Self {
+        let changes = Some(changes);
         Self { direct: Box::pin(direct(reason.clone())), deferred: DeferredAction { targets, changes, reason } }
     }
 }

@@ -49,26 +49,26 @@ pub(super) fn for_encoding() -> Result<Option<Client>, StoreError> {
     SCOPED.try_with(|client| Some(client.clone())).or_else(|_| defaults::for_encoding())
 }
 
-/// Returns the function with the client of the surrounding scope, if any, so that it can run on another thread.
-pub(super) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
-    let scoped = SCOPED.try_with(Client::clone).ok();
-    move || match scoped {
-        Some(client) => client.with_secrets(|| SCOPED.sync_scope(client.clone(), function)),
-        None => function(),
-    }
-}
-
-pub(super) fn scope<F: Future>(client: Client, future: F) -> ClientScope<F> {
-    let future = KEY_RING.scope(client.key_ring().clone(), future);
-    ClientScope { inner: SCOPED.scope(client, future) }
-}
-
 /// Returns the metadata that tasks inherit from the surrounding scope, whichever client enqueues them.
 pub(super) fn scoped_metadata() -> Metadata {
     SCOPED.try_with(|client| client.encoder.metadata.clone()).unwrap_or_default()
 }
 
 impl Client {
+    pub(crate) fn into_scope<F: Future>(self, future: F) -> ClientScope<F> {
+        let future = KEY_RING.scope(self.key_ring().clone(), future);
+        ClientScope { inner: SCOPED.scope(self, future) }
+    }
+
+    /// Wraps a function so that it keeps the client of the surrounding scope, if any, on another thread.
+    pub(crate) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
+        let scoped = SCOPED.try_with(Self::clone).ok();
+        move || match scoped {
+            Some(client) => client.with_secrets(|| SCOPED.sync_scope(client.clone(), function)),
+            None => function(),
+        }
+    }
+
     /// Returns the name and the aliases of the task or subscriber that is running, if any.
     #[cfg_attr(not(feature = "outbox"), expect(dead_code, reason = "only the inbox asks"))]
     pub(crate) fn handler_names() -> impl Iterator<Item = &'static str> {

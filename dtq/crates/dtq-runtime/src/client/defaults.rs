@@ -192,54 +192,60 @@ pub(super) fn for_encoding() -> Result<Option<Client>, StoreError> {
     Ok(Some(client))
 }
 
-pub(super) fn process_client() -> Option<Client> {
-    lock(&DEFAULTS).process.as_ref().map(|process| process.first.clone())
-}
-
-/// Sets the client of the process. Returns false if it has one.
-pub(super) fn choose(client: &Client) -> bool {
-    let mut defaults = lock(&DEFAULTS);
-    let is_free = defaults.process.is_none();
-    if is_free {
-        defaults.process = Some(Candidates::of(client));
-        defaults.is_chosen = true;
-    }
-    is_free
-}
-
 /// From now on, a call reaches a real store only if the program has chosen that store.
 #[cfg(feature = "sqlite")]
 pub(super) fn expect_tests() {
     lock(&DEFAULTS).has_tests = true;
 }
 
-/// Records that a worker or a test uses a client on the current runtime, until that runtime shuts down.
-pub(super) fn use_on_runtime(client: &Client, user: RuntimeUser) {
-    let Ok(handle) = Handle::try_current() else { return };
-    let has_test = user != RuntimeUser::Worker;
-    let mut defaults = lock(&DEFAULTS);
-    if !has_test {
-        defaults.workers.get_or_insert_with(|| Candidates::of(client)).merge(Candidates::of(client));
+impl Client {
+    /// Returns the process-wide client, unless it would have to be created.
+    #[doc(hidden)]
+    pub fn of_process() -> Option<Self> {
+        lock(&DEFAULTS).process.as_ref().map(|process| process.first.clone())
     }
-    if let Some(runtime) = defaults.runtimes.iter_mut().find(|runtime| runtime.id == handle.id()) {
-        if user == RuntimeUser::RepeatedTest {
-            runtime.clients = Candidates::of(client);
-        } else {
-            runtime.clients.merge(Candidates::of(client));
-        }
-        runtime.has_test |= has_test;
-        return;
-    }
-    defaults.runtimes.push(Runtime { id: handle.id(), clients: Candidates::of(client), has_test });
-    // A runtime that is shutting down drops the task at once, which needs the lock.
-    drop(defaults);
 
-    // Tokio has no shutdown hook, but a runtime drops its unfinished tasks when it shuts down.
-    let forget = ForgetRuntime(handle.id());
-    handle.spawn(boxed(async move {
-        let _forget = forget;
-        std::future::pending::<()>().await;
-    }));
+    /// Sets the process-wide client, whatever the settings are. Returns false, and changes nothing, if there is one.
+    #[doc(hidden)]
+    pub fn set_for_process(&self) -> bool {
+        let mut defaults = lock(&DEFAULTS);
+        let is_free = defaults.process.is_none();
+        if is_free {
+            defaults.process = Some(Candidates::of(self));
+            defaults.is_chosen = true;
+        }
+        is_free
+    }
+
+    /// Records that a worker or a test uses this client on the current runtime, until that runtime shuts down. The
+    /// futures that it spawns there then find the client.
+    pub(crate) fn use_on_runtime(&self, user: RuntimeUser) {
+        let Ok(handle) = Handle::try_current() else { return };
+        let has_test = user != RuntimeUser::Worker;
+        let mut defaults = lock(&DEFAULTS);
+        if !has_test {
+            defaults.workers.get_or_insert_with(|| Candidates::of(self)).merge(Candidates::of(self));
+        }
+        if let Some(runtime) = defaults.runtimes.iter_mut().find(|runtime| runtime.id == handle.id()) {
+            if user == RuntimeUser::RepeatedTest {
+                runtime.clients = Candidates::of(self);
+            } else {
+                runtime.clients.merge(Candidates::of(self));
+            }
+            runtime.has_test |= has_test;
+            return;
+        }
+        defaults.runtimes.push(Runtime { id: handle.id(), clients: Candidates::of(self), has_test });
+        // A runtime that is shutting down drops the task at once, which needs the lock.
+        drop(defaults);
+
+        // Tokio has no shutdown hook, but a runtime drops its unfinished tasks when it shuts down.
+        let forget = ForgetRuntime(handle.id());
+        handle.spawn(boxed(async move {
+            let _forget = forget;
+            std::future::pending::<()>().await;
+        }));
+    }
 }
 
 /// Removes a runtime when it drops its tasks.

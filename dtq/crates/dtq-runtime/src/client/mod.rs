@@ -315,20 +315,6 @@ impl Client {
         self.clone().into_scope(future)
     }
 
-    pub(crate) fn into_scope<F: Future>(self, future: F) -> ClientScope<F> {
-        current::scope(self, future)
-    }
-
-    /// Lets the futures that a worker or a test spawns on the current runtime find this client.
-    pub(crate) fn use_on_runtime(&self, user: RuntimeUser) {
-        defaults::use_on_runtime(self, user);
-    }
-
-    /// Wraps a function so that it keeps the client of the surrounding scope on another thread.
-    pub(crate) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
-        current::propagate_scope(function)
-    }
-
     /// Creates or upgrades the tables of a Postgres store. The other stores need nothing.
     ///
     /// Each call that reaches the store does this too, but `in_transaction` uses only your own connection. So call this
@@ -478,18 +464,6 @@ impl Client {
         self.encoder.with_secrets(function)
     }
 
-    /// Sets the process-wide client, whatever the settings are. Returns false, and changes nothing, if there is one.
-    #[doc(hidden)]
-    pub fn set_for_process(&self) -> bool {
-        defaults::choose(self)
-    }
-
-    /// Returns the process-wide client, unless it would have to be created.
-    #[doc(hidden)]
-    pub fn of_process() -> Option<Self> {
-        defaults::process_client()
-    }
-
     /// Returns the URL from which the client was created, with its password. It is empty if there was none.
     #[doc(hidden)]
     pub fn url(&self) -> &str {
@@ -529,7 +503,7 @@ impl Client {
         failpoint::reach("enqueue", "before");
         let count = tasks.len();
         // The store consumes the tasks. Keep what is needed afterwards: names for errors, and counters for metrics.
-        let names = replies::Names::of(&tasks);
+        let names = replies::names_of(&tasks);
         let counters = enqueue_counts::Counters::of(&tasks);
         let recorded = self.inner.recorder.as_ref().map(|recorder| (recorder, tasks.clone()));
 
@@ -545,7 +519,7 @@ impl Client {
         if let Some((recorder, tasks)) = recorded {
             tasks.into_iter().zip(&replies).for_each(|(task, reply)| recorder(task, reply));
         }
-        Ok(replies::into_results(self, replies, names.as_ref()))
+        Ok(replies::into_results(self, replies, &names))
     }
 
     /// Returns the record of a task when it is finished, or after `wait`. If the task ends without success and is

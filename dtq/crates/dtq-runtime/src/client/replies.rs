@@ -9,35 +9,28 @@ use dtq_core::types::{NewTask, TaskId};
 use super::errors::EnqueueError;
 use super::{Client, Handle};
 
-/// The names and keys of the tasks of one call, for error messages.
-pub(super) struct Names(Vec<Named>);
-
+/// The name and the key of a task, for error messages.
 #[derive(Clone, Default)]
-struct Named {
+pub(super) struct Named {
     task: String,
     key: String,
 }
 
-impl Names {
-    /// Returns `None` when no task has a key, so that none can be refused for its key.
-    pub(super) fn of(tasks: &[NewTask]) -> Option<Self> {
-        if !tasks.iter().any(NewTask::has_keys) {
-            return None;
-        }
-        let named = |task: &NewTask| {
-            let idempotency_key = task.idempotency.as_ref().map(|idempotency| &idempotency.key);
-            let key = idempotency_key.or(task.unique.as_ref().map(|unique| &unique.key));
-            Named { task: task.task.clone(), key: key.cloned().unwrap_or_default() }
-        };
-        Some(Self(tasks.iter().map(named).collect()))
-    }
+/// Returns an empty list when no task has a key, so that none can be refused for its key.
+pub(super) fn names_of(tasks: &[NewTask]) -> Vec<Named> {
+    let named = |task: &NewTask| {
+        let idempotency_key = task.idempotency.as_ref().map(|idempotency| &idempotency.key);
+        let key = idempotency_key.or(task.unique.as_ref().map(|unique| &unique.key));
+        Named { task: task.task.clone(), key: key.cloned().unwrap_or_default() }
+    };
+    if tasks.iter().any(NewTask::has_keys) { tasks.iter().map(named).collect() } else { Vec::new() }
 }
 
 /// Returns a handle or an error for each reply, in order.
 pub(super) fn into_results(
     client: &Client,
     replies: Vec<EnqueueOutcome>,
-    names: Option<&Names>,
+    names: &[Named],
 ) -> Vec<Result<Handle<serde_json::Value>, EnqueueError>> {
     // Only a refusal needs the ids of the stored tasks.
     let refused = replies.iter().any(|reply| matches!(reply, EnqueueOutcome::Refused(_)));
@@ -51,7 +44,7 @@ pub(super) fn into_results(
             Ok(Handle::existing(client.clone(), id, other_arguments))
         }
         EnqueueOutcome::Refused(refusal) => {
-            let named = names.and_then(|names| names.0.get(index)).cloned().unwrap_or_default();
+            let named = names.get(index).cloned().unwrap_or_default();
             Err(error(client, refusal, named, &stored))
         }
     });

@@ -85,7 +85,7 @@ impl Relay {
             if error != RegistryError::Empty {
                 tracing::warn!(%error, "outbox relay is ignoring this program's task definitions");
             }
-            Registry::empty()
+            Registry::default()
         });
         Self { outbox: Outbox::new(database), client, registry: Arc::new(registry), poll_interval: DEFAULT_OUTBOX_POLL }
     }

@@ -139,8 +139,8 @@ pub enum RegistryError {
     },
 }
 
-/// The tasks of a program by name.
-#[derive(Debug, Clone)]
+/// The tasks of a program by name. The default has none, for programs that only subscribe, and for tests.
+#[derive(Debug, Clone, Default)]
 pub struct Registry {
     tasks: BTreeMap<&'static str, Registration>,
     /// The names in `tasks` by alias.
@@ -158,17 +158,6 @@ impl Registry {
     /// See [`Registry::of`].
     pub fn with_linked(explicit: impl IntoIterator<Item = Registration>) -> Result<Self, RegistryError> {
         Self::of(linked::tasks().chain(explicit))
-    }
-
-    /// Creates a registry without tasks, for programs that only subscribe, and for tests.
-    pub(crate) fn empty() -> Self {
-        Self {
-            tasks: BTreeMap::new(),
-            aliases: BTreeMap::new(),
-            queue_limits: BTreeMap::new(),
-            middleware: Arc::default(),
-            redaction: ErrorRedaction::default(),
-        }
     }
 
     /// Creates a registry of these tasks and all declared queues, with their configured options. A task that is
@@ -198,7 +187,7 @@ impl Registry {
         }
         check_queues(&tasks)?;
         let aliases = aliases(&tasks)?;
-        Self { tasks, aliases, ..Self::empty() }.configured().map_err(RegistryError::Config)
+        Self { tasks, aliases, ..Self::default() }.configured().map_err(RegistryError::Config)
     }
 
     /// Applies the program's configuration.
@@ -299,10 +288,7 @@ impl Registry {
         let named = BTreeSet::from_iter(linked::definitions().map(|def| def.queue));
         let only_for_calls = self.queue_limits.keys().copied().filter(|name| !named.contains(name));
         let names = self.iter().map(|task| task.def.queue).chain(only_for_calls);
-        let mut queues: Vec<_> = names.filter_map(|name| QueueName::new(name).ok()).collect();
-        queues.sort();
-        queues.dedup();
-        queues
+        Vec::from_iter(BTreeSet::from_iter(names.filter_map(|name| QueueName::new(name).ok())))
     }
 
     /// Returns the limits of the queues that the program declares, by name.
@@ -339,7 +325,7 @@ impl Registry {
     }
 }
 
-/// Returns the aliases of all tasks. An alias must not be the name or the alias of another task.
+/// Returns the aliases of all tasks. An alias must differ from all names and all other aliases.
 fn aliases(
     tasks: &BTreeMap<&'static str, Registration>,
 ) -> Result<BTreeMap<&'static str, &'static str>, RegistryError> {
@@ -348,6 +334,9 @@ fn aliases(
         for name in def.aliases.iter().copied() {
             // The alias conflicts with the task that already has it as an alias, or else with a task of that name.
             let other_name = aliases.insert(name, def.name).unwrap_or(name);
+            if other_name == def.name {
+                return Err(RegistryError::RepeatedAlias { location: def.location, alias: name });
+            }
             if let Some(other) = tasks.get(other_name) {
                 return Err(RegistryError::Duplicate { name, first: other.def.location, second: def.location });
             }
@@ -360,11 +349,6 @@ fn check(def: &TaskDef) -> Result<(), RegistryError> {
     let location = def.location;
     let name = |error| RegistryError::Name { location, error };
     def.names().try_for_each(check_task_name).map_err(name)?;
-    for &alias in def.aliases {
-        if def.names().filter(|other| *other == alias).count() > 1 {
-            return Err(RegistryError::RepeatedAlias { location, alias });
-        }
-    }
     QueueName::new(def.queue).map_err(name)?;
     Priority::new(def.priority).map_err(|error| RegistryError::Priority { location, error })?;
     def.recurrence().map_err(|error| RegistryError::Schedule { location, error })?;

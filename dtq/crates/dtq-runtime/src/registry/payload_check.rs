@@ -3,7 +3,6 @@
 use dtq_core::internal::suggest;
 use serde_json::{Map, Value};
 
-use super::registration::Registration;
 use super::signature::Signature;
 
 /// An error of arguments that do not match a task function.
@@ -45,16 +44,6 @@ pub enum PayloadError {
     Undecodable(String),
 }
 
-impl Registration {
-    /// Checks the names and types of encoded arguments against the task function.
-    ///
-    /// # Errors
-    /// Returns an error when an argument is unknown, or when a worker could not decode the arguments.
-    pub fn check_payload(&self, payload: &[u8]) -> Result<(), PayloadError> {
-        check(&self.signature(), payload)
-    }
-}
-
 /// Checks that a payload is a JSON object whose fields are among these arguments and their aliases.
 pub(crate) fn check_names(payload: &[u8], arguments: &[&str], aliases: &[&str]) -> Result<(), PayloadError> {
     let known = |name: &str| arguments.contains(&name) || aliases.contains(&name);
@@ -69,17 +58,8 @@ pub(crate) fn check_names(payload: &[u8], arguments: &[&str], aliases: &[&str]) 
 ///
 /// If the task has secrets, only the requeue checks the types, after it has restored them.
 pub fn check_edited(task: &Signature, stored: &[u8], edited: &[u8]) -> Result<(), PayloadError> {
-    if dtq_core::types::stored_secrets::any(stored) {
-        check_names(edited, task.def.arguments, task.def.argument_aliases)
-    } else {
-        check(task, edited)
-    }
-}
-
-/// Checks the names and types of encoded arguments.
-pub(crate) fn check(task: &Signature, payload: &[u8]) -> Result<(), PayloadError> {
-    check_names(payload, task.def.arguments, task.def.argument_aliases)?;
-    check_types(task, payload)
+    check_names(edited, task.def.arguments, task.def.argument_aliases)?;
+    if dtq_core::types::stored_secrets::any(stored) { Ok(()) } else { check_types(task, edited) }
 }
 
 /// Checks the types of encoded arguments. The error may quote a value, so it is only for the caller who has sent them.

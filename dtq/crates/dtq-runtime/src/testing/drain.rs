@@ -203,7 +203,7 @@ impl TestApp {
         match self.app().registry() {
             Ok(registry) => registry,
             // Then no task can run. Stored tasks end as unknown tasks, and their error explains what to do.
-            Err(RegistryError::Empty) => Registry::empty(),
+            Err(RegistryError::Empty) => Registry::default(),
             Err(error) => panic!("{caller}: {error}"),
         }
     }

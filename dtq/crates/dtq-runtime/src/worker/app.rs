@@ -254,7 +254,7 @@ impl App {
         let registry = match Registry::of(tasks) {
             // A worker without tasks is valid if it has other work.
             Err(RegistryError::Empty) if !self.subscribers().is_empty() || !self.outboxes.is_empty() => {
-                Registry::empty()
+                Registry::default()
             }
             registry => registry?,
         };

@@ -155,17 +155,10 @@ impl<T: Serialize> SignalCall<T> {
 
     /// Checks and encodes the signal. Opens no store.
     pub(crate) fn encoded(&self) -> Result<EncodedSignal, SignalError> {
-        let value = Encoder::of(self.named_client())
+        let value = Encoder::of(self.recipient.targets().place.client.as_ref())
             .and_then(|encoder| encoder.with_secrets(|| encode(&self.name, &self.value)));
         let value = value.map_err(|detail| SignalError::Invalid { name: self.name.clone(), detail })?;
         Ok(EncodedSignal { recipient: self.recipient.clone(), name: self.name.clone(), value })
-    }
-
-    fn named_client(&self) -> Option<&Client> {
-        match &self.recipient {
-            Recipient::Id(client, _) => Some(client),
-            Recipient::Key(KeyQuery { place, .. }) | Recipient::Each(place, _) => place.client.as_ref(),
-        }
     }
 }
 

@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_redelivery_is_requested_at_once_and_every_second_until_a_lease_has_passed() {
-        let queue = Queue::new(QueueName::default(), 1, &Registry::empty());
+        let queue = Queue::new(QueueName::default(), 1, &Registry::default());
         let began = Instant::now();
         let lease = Duration::from_secs(30);
         assert!(!queue.redelivery_is_due(began));
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn queues_with_schedules_are_checked_more_often() {
-        let queue = Queue::new(QueueName::default(), 1, &Registry::empty());
+        let queue = Queue::new(QueueName::default(), 1, &Registry::default());
         lock(&queue.state).schedules_checked -= SCHEDULE_INTERVAL;
         assert!(!queue.next_schedule_check().is_zero());
         lock(&queue.state).has_schedules = true;
