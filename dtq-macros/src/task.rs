@@ -9,7 +9,7 @@ use syn::ext::IdentExt;
 use syn::{Expr, FnArg, Path, ReturnType, Type};
 
 use crate::conflicts::{self, OptionEffects};
-use crate::entries::{self, Entry, OptionTable, Value, find};
+use crate::entries::{Entry, OptionTable, Value, find};
 use crate::errors::Errors;
 use crate::function::{self, Function, Input};
 use crate::handler::{self, Handler};
@@ -188,14 +188,11 @@ impl Task {
     /// `ordered`: a flag, or a list with `on_dead_letter`.
     fn ordered(&mut self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
         let private = &self.private;
-        let fields = match &entry.value {
-            Value::Flag => Vec::new(),
-            Value::List(fields) => entries::parse(fields.clone(), ORDERED, errors),
-            Value::Set(value) => {
-                errors.at(value, "write `ordered`, or `ordered(on_dead_letter = \"hold\")`");
-                return None;
-            }
-        };
+        if let Value::Set(value) = &entry.value {
+            errors.at(value, "write `ordered`, or `ordered(on_dead_letter = \"hold\")`");
+            return None;
+        }
+        let fields = entry.fields(ORDERED, errors);
         let on_dead_letter = match fields.first() {
             Some(field) => values::one_of(field.require_value(errors)?, &["release", "hold"], errors)?,
             None => Ident::new("Release", entry.key.span()),

@@ -4,7 +4,6 @@ use dtq_core::internal::suggest;
 use dtq_core::store::StoreError;
 use dtq_core::types::{QueueName, TaskId, Timestamp};
 use dtq_runtime::admin::unavailable::{FLEET, Unavailable};
-use dtq_runtime::admin::{TaskFilter, Tasks};
 use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
 
@@ -37,12 +36,6 @@ impl Session {
         let Some(name) = queues.iter().find(|name| !all.contains(name)) else { return Ok(()) };
         let known: Vec<_> = all.iter().map(QueueName::as_str).collect();
         Err(unknown("queue", name.as_str(), &known, &format!("Run `{} queue list` to list them", self.program)))
-    }
-
-    /// Returns the tasks that match a filter. A queue that does not exist is an error.
-    pub(super) async fn select(&self, filter: TaskFilter) -> CliResult<Tasks> {
-        self.check_queues_exist(&filter.queue).await?;
-        Ok(self.client.tasks_matching(filter))
     }
 
     /// Returns an error that names the queues which a listing has left out, if there are any.

@@ -87,9 +87,11 @@ impl Sources {
     }
 
     pub(super) fn log_format(&self, flag: Option<String>) -> Result<LogFormat, String> {
-        match self.pick("log-format", flag)? {
-            Some(found) => LogFormat::parse(&found),
-            None => Ok(LogFormat::Text),
+        let Some(found) = self.pick("log-format", flag)? else { return Ok(LogFormat::Text) };
+        match found.value.as_str() {
+            "text" => Ok(LogFormat::Text),
+            "json" => Ok(LogFormat::Json),
+            other => Err(format!("log-format (from {}): {other:?} is neither text nor json", found.source)),
         }
     }
 
@@ -260,16 +262,6 @@ pub(super) fn install_logging(logging: Dispatch) {
 pub(super) enum LogFormat {
     Text,
     Json,
-}
-
-impl LogFormat {
-    fn parse(found: &Setting<String>) -> Result<Self, String> {
-        match found.value.as_str() {
-            "text" => Ok(Self::Text),
-            "json" => Ok(Self::Json),
-            other => Err(format!("log-format (from {}): {other:?} is neither text nor json", found.source)),
-        }
-    }
 }
 
 /// Returns `None` for `off`, and for an empty value.

@@ -57,30 +57,19 @@ impl Web {
 
     /// Starts the server of a worker. The caller sets `worker` once the worker has started.
     pub(super) fn start(self, client: Client, worker: Arc<OnceLock<Observed>>) -> CliResult<Server> {
-        Server::start(
-            self.listener,
-            client,
-            self.authenticator,
-            self.label,
-            self.program,
-            ReadinessSource::Worker(worker),
-        )
-        .map_err(CliError::failure)
+        self.start_with(client, ReadinessSource::Worker(worker))
+    }
+
+    fn start_with(self, client: Client, ready: ReadinessSource) -> CliResult<Server> {
+        Server::start(self.listener, client, self.authenticator, self.label, self.program, ready)
+            .map_err(CliError::failure)
     }
 
     /// Runs the command `serve`, until a signal arrives.
     pub(super) async fn serve(self, client: Client) -> CliResult {
         let mut signals = Signals::listen().map_err(CliError::failure)?;
         tracing::info!("dashboard and HTTP API on http://{}/", self.address);
-        let _server = Server::start(
-            self.listener,
-            client.clone(),
-            self.authenticator,
-            self.label,
-            self.program,
-            ReadinessSource::Store,
-        )
-        .map_err(CliError::failure)?;
+        let _server = self.start_with(client.clone(), ReadinessSource::Store)?;
         tokio::select! {
             () = signals.next() => {}
             // Charts show a growing backlog also when no worker runs.

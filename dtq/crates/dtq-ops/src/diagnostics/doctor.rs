@@ -23,21 +23,12 @@ pub(crate) enum Level {
     Problem,
 }
 
-impl Level {
-    #[cfg(feature = "cli")]
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Note => "note",
-            Self::Problem => "problem",
-        }
-    }
-}
-
-/// The result of one check.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The result of one `doctor` check.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Check))]
 pub(crate) struct CheckResult {
     pub(crate) level: Level,
+    /// What was checked, such as `store` or `workers`.
     pub(crate) check: &'static str,
     pub(crate) message: String,
     pub(crate) remedy: Option<String>,

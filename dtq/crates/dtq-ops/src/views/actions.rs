@@ -71,33 +71,19 @@ struct KeyConflictView {
 }
 
 impl From<BulkReport> for BulkReportView {
-    fn from(
-        BulkReport {
-            done,
-            requested,
-            need_force,
-            skipped,
-            skipped_steps,
-            after_on_failure,
-            superseded,
-            discarded,
-            key_conflicts,
-            refused,
-            ..
-        }: BulkReport,
-    ) -> Self {
-        let conflicts = key_conflicts.into_iter().map(|task| KeyConflictView { id: task.id, owner: task.owner });
+    fn from(report: BulkReport) -> Self {
+        let conflicts = report.key_conflicts.into_iter().map(|task| KeyConflictView { id: task.id, owner: task.owner });
         // A change can be refused too, but the message of a refusal does not depend on the action.
-        let refused = refused.iter().map(|refused| ActionView::new(&refused.id, Action::Requeue, &refused.outcome));
+        let refused = report.refused.iter().map(|task| ActionView::new(&task.id, Action::Requeue, &task.outcome));
         Self {
-            done,
-            requested,
-            need_force,
-            skipped,
-            skipped_steps,
-            after_on_failure,
-            superseded,
-            discarded,
+            done: report.done,
+            requested: report.requested,
+            need_force: report.need_force,
+            skipped: report.skipped,
+            skipped_steps: report.skipped_steps,
+            after_on_failure: report.after_on_failure,
+            superseded: report.superseded,
+            discarded: report.discarded,
             key_conflicts: conflicts.collect(),
             refused: refused.collect(),
         }

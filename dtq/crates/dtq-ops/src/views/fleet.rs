@@ -6,7 +6,6 @@ use serde::Serialize;
 use super::{QueueView, millis};
 use crate::common::overview::{Overview, QueueState};
 use crate::common::unknown_tasks::UnknownTasks;
-use crate::diagnostics::doctor::{CheckResult, Level};
 
 /// The store with all its queues and workers.
 #[derive(Serialize)]
@@ -156,28 +155,6 @@ impl WorkerView {
             longest_running: worker.longest_running.clone(),
             started_at: worker.started_at,
             last_heartbeat_at: worker.last_heartbeat_at,
-        }
-    }
-}
-
-/// The result of one `doctor` check.
-#[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Check))]
-pub(crate) struct CheckView {
-    level: Level,
-    /// What was checked, such as `store` or `workers`.
-    check: &'static str,
-    message: String,
-    remedy: Option<String>,
-}
-
-impl CheckView {
-    pub(crate) fn new(result: &CheckResult) -> Self {
-        Self {
-            level: result.level,
-            check: result.check,
-            message: result.message.clone(),
-            remedy: result.remedy.clone(),
         }
     }
 }

@@ -244,10 +244,14 @@ impl Site {
         Ok(requested.unwrap_or(now))
     }
 
+    /// Returns the worker of this process, once it has started.
+    fn worker(&self) -> Option<&Observed> {
+        if let ReadinessSource::Worker(worker) = &self.ready { worker.get() } else { None }
+    }
+
     /// Returns the tasks of this program. A worker also has those that its set-up function registered.
     fn registry(&self) -> Option<&Registry> {
-        let worker = if let ReadinessSource::Worker(worker) = &self.ready { worker.get() } else { None };
-        worker.map(|worker| &worker.registry).or(self.linked.as_ref())
+        self.worker().map(|worker| &worker.registry).or(self.linked.as_ref())
     }
 
     async fn definition(&self, task: &str) -> Result<Definition, StoreError> {

@@ -13,8 +13,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The probe `/livez`.
 pub(super) async fn live(State(site): SiteState) -> (StatusCode, String) {
-    let worker = if let ReadinessSource::Worker(worker) = &site.ready { worker.get() } else { None };
-    match worker.and_then(|worker| worker.liveness.stalled()) {
+    match site.worker().and_then(|worker| worker.liveness.stalled()) {
         None => (StatusCode::OK, "ok\n".into()),
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("stalled: cannot {reason}\n")),
     }

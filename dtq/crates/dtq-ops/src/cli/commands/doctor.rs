@@ -6,7 +6,6 @@ use crate::cli::error::{CliError, CliResult, exit};
 use crate::cli::session::Session;
 use crate::diagnostics::doctor;
 use crate::diagnostics::doctor::{CheckResult, Level};
-use crate::views;
 
 /// Output options.
 #[derive(Debug, Clone, Args)]
@@ -33,10 +32,14 @@ impl Doctor {
 
     fn print(&self, session: &mut Session, result: &CheckResult) -> CliResult {
         if self.json {
-            return session.out.json(&views::CheckView::new(result));
+            return session.out.json(result);
         }
         let CheckResult { level, check, message, remedy } = result;
-        let label = if *level == Level::Problem { "PROBLEM" } else { level.as_str() };
+        let label = match level {
+            Level::Ok => "ok",
+            Level::Note => "note",
+            Level::Problem => "PROBLEM",
+        };
         session.out.line(&format!("{label:<7}  {check:<12}  {message}"))?;
         if let Some(remedy) = remedy {
             // The arrow is aligned with the message.

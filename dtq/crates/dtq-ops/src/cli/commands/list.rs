@@ -45,7 +45,8 @@ impl List {
     }
 
     async fn print(&self, session: &mut Session, filter: TaskFilter, if_empty: &str) -> CliResult {
-        let mut selected = session.select(filter).await?;
+        session.check_queues_exist(&filter.queue).await?;
+        let mut selected = session.client.tasks_matching(filter);
         if self.newest_first {
             selected = selected.newest_first();
         }

@@ -11,8 +11,8 @@ use utoipa::IntoParams;
 
 use super::lists::{Page, limit, selected_queues};
 use crate::common::queues::list_audit_entries;
-use crate::diagnostics::doctor;
-use crate::views::{AuditEntryView, CheckView, CommonErrorView, OverviewView, WorkerView};
+use crate::diagnostics::doctor::{self, CheckResult};
+use crate::views::{AuditEntryView, CommonErrorView, OverviewView, WorkerView};
 use crate::web::Access;
 use crate::web::extract::{HandlerResult, QueryParams, SiteState};
 use crate::web::visibility::values;
@@ -100,9 +100,9 @@ pub(super) async fn audit(
 }
 
 /// Returns the results of the `doctor` command.
-#[utoipa::path(get, path = "/doctor", operation_id = "listChecks", responses((status = 200, body = Page<CheckView>)))]
+#[utoipa::path(get, path = "/doctor", operation_id = "listChecks", responses((status = 200, body = Page<CheckResult>)))]
 pub(super) async fn doctor(State(site): SiteState) -> HandlerResult {
     let _scan_guard = site.scan_lock.lock().await;
     let results = doctor::report(&site.client, site.program).await;
-    Ok(Page::new(results.iter().map(CheckView::new)).into_response())
+    Ok(Page::new(results).into_response())
 }

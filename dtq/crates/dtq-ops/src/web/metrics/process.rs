@@ -14,16 +14,13 @@ use dtq_runtime::worker::health::counts::ByTask;
 use dtq_runtime::worker::lifecycle::Observed;
 
 use super::text::Metrics;
-use crate::web::ReadinessSource;
 use crate::web::extract::SiteState;
 
 pub(in crate::web) async fn get(State(site): SiteState) -> Response {
     let mut metrics = Metrics::default();
     metrics.gauge("dtq_build_info", "The version of dtq.").value(&[("version", env!("CARGO_PKG_VERSION"))], 1);
     calls(&mut metrics);
-    if let ReadinessSource::Worker(worker) = &site.ready
-        && let Some(worker) = worker.get()
-    {
+    if let Some(worker) = site.worker() {
         metrics
             .gauge("dtq_worker_ready", "Whether the worker is ready.")
             .value(&[], u8::from(worker.readiness.is_ready()));

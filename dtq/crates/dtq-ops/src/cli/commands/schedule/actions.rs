@@ -4,7 +4,7 @@ use clap::Args;
 use dtq_core::types::ScheduleId;
 use dtq_runtime::client::Schedules;
 
-use super::{not_found, print_json, to_cli_error};
+use super::{not_found, or_cli_error, print_json};
 use crate::cli::commands::PauseAction;
 use crate::cli::confirm::Confirmation;
 use crate::cli::error::CliResult;
@@ -35,10 +35,7 @@ impl Selection {
     /// Enqueues a task of each schedule, and prints its id.
     pub(super) async fn run_now(&self, session: &mut Session) -> CliResult {
         for id in &self.ids {
-            let handle = match self.schedules(session).run_now(id).await {
-                Ok(handle) => handle,
-                Err(error) => return Err(to_cli_error(session, error).await),
-            };
+            let handle = or_cli_error(session, self.schedules(session).run_now(id).await).await?;
             if self.json {
                 session.out.json(&ScheduleRunView::new(id, handle.id()))?;
             } else {
@@ -56,9 +53,7 @@ impl Selection {
                 PauseAction::Pause => (schedules.pause(id).await, "paused"),
                 PauseAction::Resume => (schedules.resume(id).await, "resumed"),
             };
-            if let Err(error) = result {
-                return Err(to_cli_error(session, error).await);
-            }
+            or_cli_error(session, result).await?;
             if self.json {
                 print_json(session, id).await?;
             } else {
@@ -91,9 +86,7 @@ impl Remove {
         }
         self.confirmation.ask(&lines.join("\n"))?;
         for id in &self.selection.ids {
-            if let Err(error) = self.selection.schedules(session).remove(id).await {
-                return Err(to_cli_error(session, error).await);
-            }
+            or_cli_error(session, self.selection.schedules(session).remove(id).await).await?;
             if self.selection.json {
                 session.out.json(&RemovedScheduleView::new(id))?;
             } else {

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use clap::{ArgGroup, Args, ValueEnum};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{ArgGroup, Args};
 use dtq_core::internal::times::duration;
 use dtq_core::schedule::Recurrence;
 use dtq_core::types::{MissedRunPolicy, OverlapPolicy, Timing};
 use dtq_runtime::client::NewSchedule;
 use dtq_runtime::registry::definition::Definition;
 
-use super::{print_json, to_cli_error};
+use super::{or_cli_error, print_json};
 use crate::cli::call_options::ScheduleOptionArgs;
 use crate::cli::commands::enqueue::CallArgs;
 use crate::cli::error::{CliError, CliResult};
@@ -44,12 +45,12 @@ pub(in crate::cli) struct ScheduleArgs {
 
     /// What to do about runs that were missed because no worker was running: skip them, enqueue one task, or one task
     /// for each
-    #[arg(long, value_enum, default_value_t = MissedArg::Once)]
-    missed: MissedArg,
+    #[arg(long, default_value = "once", value_parser = one_of(MissedRunPolicy::ALL, MissedRunPolicy::as_str))]
+    missed: MissedRunPolicy,
 
     /// What to do when a run is due and the previous task is not finished: enqueue a task anyway, or skip the run
-    #[arg(long, value_enum, default_value_t = OverlapArg::Allow)]
-    overlap: OverlapArg,
+    #[arg(long, default_value = "allow", value_parser = one_of(OverlapPolicy::ALL, OverlapPolicy::as_str))]
+    overlap: OverlapPolicy,
 
     /// The reason, for the audit log
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
@@ -60,18 +61,13 @@ pub(in crate::cli) struct ScheduleArgs {
     json: bool,
 }
 
-/// The values of [`MissedRunPolicy`]. They have no help texts, so that the help of the command stays short.
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum MissedArg {
-    Skip,
-    Once,
-    All,
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum OverlapArg {
-    Allow,
-    Skip,
+/// Parses a policy by its name. The values have no help texts, so that the help of the command stays short.
+fn one_of<T: Copy + Send + Sync + 'static, const N: usize>(
+    all: [T; N],
+    name: fn(T) -> &'static str,
+) -> impl TypedValueParser<Value = T> {
+    let find = move |text: String| all.into_iter().find(|policy| name(*policy) == text).ok_or("unknown policy");
+    PossibleValuesParser::new(all.map(name)).try_map(find)
 }
 
 /// Whether the schedule is new or replaces an existing one.
@@ -98,35 +94,18 @@ impl ScheduleArgs {
         let next = recurrence.next_after(session.now().await?);
         let task = self.call.task(session, &self.options.0, Definition::resolve_scheduled).await?;
         let schedule = NewSchedule::from_task(&self.name, recurrence, task).map_err(CliError::usage)?;
-        let schedule = schedule.missed(self.missed()).overlap(self.overlap());
+        let schedule = schedule.missed(self.missed).overlap(self.overlap);
         let id = schedule.id().clone();
         let schedules = session.client_with_actor().schedules().reason(&*self.reason);
         let result = match mode {
             Mode::Add => schedules.add(schedule).await.map(drop),
             Mode::Change => schedules.change(schedule).await,
         };
-        if let Err(error) = result {
-            return Err(to_cli_error(session, error).await);
-        }
+        or_cli_error(session, result).await?;
         if self.json {
             return print_json(session, &id).await;
         }
         let next = next.map(|at| format!("; next run at {}", absolute(at))).unwrap_or_default();
         session.out.line(&format!("{id}: {description}{next}"))
-    }
-
-    fn missed(&self) -> MissedRunPolicy {
-        match self.missed {
-            MissedArg::Skip => MissedRunPolicy::Skip,
-            MissedArg::Once => MissedRunPolicy::Once,
-            MissedArg::All => MissedRunPolicy::All,
-        }
-    }
-
-    fn overlap(&self) -> OverlapPolicy {
-        match self.overlap {
-            OverlapArg::Allow => OverlapPolicy::Allow,
-            OverlapArg::Skip => OverlapPolicy::Skip,
-        }
     }
 }

@@ -54,12 +54,13 @@ impl ScheduleCommand {
     }
 }
 
-/// Converts an error for the command line.
-async fn to_cli_error(session: &Session, error: ScheduleError) -> CliError {
-    match error {
-        ScheduleError::NotFound(id) => not_found(session, &id).await,
-        ScheduleError::Store(_) | ScheduleError::Busy(_) => CliError::failure(error),
-        error => CliError::usage(error),
+/// Converts the error of a result for the command line.
+async fn or_cli_error<T>(session: &Session, result: Result<T, ScheduleError>) -> CliResult<T> {
+    match result {
+        Ok(value) => Ok(value),
+        Err(ScheduleError::NotFound(id)) => Err(not_found(session, &id).await),
+        Err(error @ (ScheduleError::Store(_) | ScheduleError::Busy(_))) => Err(CliError::failure(error)),
+        Err(error) => Err(CliError::usage(error)),
     }
 }
 
