@@ -361,7 +361,27 @@ async fn equal_calls_with_compensations_can_run_together_but_not_race(w: &World)
     }
 }
 
+#[dtq::task]
+async fn saga_books_again(flow: &Flow) -> Result<(), TaskError> {
+    flow.run(note("car")).await?;
+    let again = book(flow, "car");
+    flow.signal(GO).await;
+    drop(again);
+    Ok(())
+}
+
+async fn a_loser_cannot_repeat_an_earlier_step(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_books_again::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("car", 2).await;
+    handle.signal(GO, ()).await.unwrap();
+    assert!(dead_letter(&fixture, &handle).await.contains("repeats a call of `step_note`"));
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_loser_cannot_repeat_an_earlier_step,
     equal_calls_with_compensations_can_run_together_but_not_race,
     a_child_that_lost_a_race_is_undone_before_it_is_called_again,
     a_passed_deadline_does_not_cancel_the_round_after_a_pivot,

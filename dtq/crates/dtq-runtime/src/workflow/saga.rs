@@ -9,7 +9,7 @@
 //!
 //! A *loser* is a step with a compensation that the function has gone on without. It is undone at once, however the
 //! workflow ends. The function cannot repeat any of its calls, because the compensation could then undo both. Nor
-//! can it keep an equal step that was open at the same time.
+//! can it keep an earlier step with one of those calls.
 //!
 //! A pivot, or a step whose compensation needs its result, can fail in a way that leaves its effect unknown, such as by
 //! timing out. The workflow does not guess what became of a step that is in doubt like this: it becomes a dead letter,

@@ -50,7 +50,7 @@ use crate::task::definition::{StepTask, TaskDef};
 /// independently.
 ///
 /// A step that loses a race, so that its future is dropped, is undone at once. Repeating its call with the same
-/// arguments fails the workflow, because the compensation could undo both. So does a race between two equal calls.
+/// arguments fails the workflow, because the compensation could undo both. So does losing after an equal call.
 /// A child workflow undoes itself, and a repetition waits for that. A workflow that succeeds or [continues as
 /// new](crate::Flow::continue_as_new) undoes nothing else. To undo one without making a dead letter, as after an
 /// expected rejection, return [`TaskError::cancel`](crate::TaskError::cancel).

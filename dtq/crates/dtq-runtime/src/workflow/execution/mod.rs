@@ -80,10 +80,12 @@ pub(super) struct Execution {
     abandoned: BTreeSet<Number>,
     /// The losers and the unfinished child workflows that the function has dropped, each with its [`Open::calls`].
     undone_calls: BTreeMap<Number, BTreeSet<u64>>,
-    /// For each call with a compensation, the latest step that has made it.
+    /// For each call, the latest step that has made it.
     latest_steps: HashMap<u64, Number>,
-    /// Pairs of steps with compensations that were open together, and share a call.
+    /// Pairs of steps that share a call, and of which one has a compensation.
     equal_steps: BTreeSet<(Number, Number)>,
+    /// The steps whose failure the function has received.
+    failed_steps: BTreeSet<Number>,
     /// The new activations that are not written yet.
     progress: Progress,
     /// The milestone that the next write reports to the store.
@@ -108,6 +110,7 @@ impl Execution {
             undone_calls: BTreeMap::new(),
             latest_steps: HashMap::new(),
             equal_steps: BTreeSet::new(),
+            failed_steps: BTreeSet::new(),
             progress: Progress::default(),
             milestone: None,
             cancelled: BTreeSet::new(),
@@ -333,6 +336,9 @@ impl Execution {
         if let Some(position) = received.signal {
             self.journal.signals.remove(&position);
         }
+        if self.journal.tasks.get(&received.command).is_some_and(|tasks| !tasks.has_succeeded()) {
+            self.failed_steps.insert(received.command);
+        }
         self.journal.forget_step(received.command);
         self.pending.remove(&received.command);
     }
@@ -378,13 +384,14 @@ impl Execution {
             self.cleanup_calls.insert(number, calls);
         }
         if issued.has_future() {
-            let can_be_undone = recorded.cleanup.is_some() || recorded.calls_workflow;
-            let calls: BTreeSet<_> = issued.tasks.iter().filter(|_| can_be_undone).map(call_fingerprint).collect();
-            if recorded.cleanup.is_some() {
-                let earlier = calls.iter().filter_map(|&call| self.latest_steps.insert(call, number));
-                let open = earlier.filter(|&step| self.mailbox.get(step).is_some());
-                self.equal_steps.extend(open.map(|step| (step, number)));
+            let calls: BTreeSet<_> = issued.tasks.iter().map(call_fingerprint).collect();
+            for earlier in calls.iter().filter_map(|&call| self.latest_steps.insert(call, number)) {
+                if recorded.cleanup.is_some() || self.journal.saga.cleanups.contains_key(&earlier) {
+                    self.equal_steps.insert((earlier, number));
+                }
             }
+            let can_be_undone = recorded.cleanup.is_some() || recorded.calls_workflow;
+            let calls = if can_be_undone { calls } else { BTreeSet::new() };
             self.mailbox.add(Open { future: issued.id, recorded, calls });
         }
         let Some(tasks) = self.journal.tasks.get(&number) else { return Ok(()) };

@@ -102,7 +102,8 @@ impl Execution {
         self.undone_calls.iter().filter(move |(_, undone)| !undone.is_disjoint(&calls)).map(|(step, _)| step)
     }
 
-    /// Returns a step that repeats a call of a loser, and its name. It is yet to be enqueued, or has raced that loser.
+    /// Returns a step to enqueue that repeats a call of a loser, or a new loser with the call of a step that stays.
+    /// Also returns its name.
     pub(in crate::workflow) fn repeated_loser(&self) -> Option<(Number, &str)> {
         let losers = &self.journal.saga.losers;
         let mut steps = self.pending.iter().filter(|(_, pending)| self.may_start(pending.kind));
@@ -113,8 +114,10 @@ impl Execution {
         if later.is_some() || self.progress.losers.is_empty() || self.journal.is_interrupted() {
             return later;
         }
-        let &(_, step) = self.equal_steps.iter().find(|(one, other)| losers.contains(one) != losers.contains(other))?;
-        Some((step, self.journal.saga.cleanups.get(&step)?.declared_by.command.invocation()?.name()))
+        let stays = |step| !losers.contains(step) && !self.failed_steps.contains(step);
+        let mut pairs = self.equal_steps.iter().flat_map(|(one, other)| [(one, other), (other, one)]);
+        let (loser, _) = pairs.find(|(step, equal)| self.progress.losers.contains(step) && stays(*equal))?;
+        Some((*loser, self.journal.saga.cleanups.get(loser)?.declared_by.command.invocation()?.name()))
     }
 
     /// Returns the tasks of each command that may be enqueued now.
