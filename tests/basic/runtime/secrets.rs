@@ -257,6 +257,16 @@ enum Access {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         roles: Vec<String>,
     },
+    Optional {
+        #[serde(flatten)]
+        paging: Option<Paging>,
+    },
+}
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Paging {
+    #[serde(alias = "per_page")]
+    size: u32,
 }
 
 #[dtq::task]
@@ -288,8 +298,19 @@ async fn a_misspelt_field_is_refused_at_any_depth(w: &World) {
     w.fail(&w.claim_one().await).await;
     let of_another_variant = format!(r#"{tagged}, {{"type": "Guest", "password": "hunter2"}}"#);
     assert!(requeue(&of_another_variant).await.unwrap_err().to_string().contains("unknown field"));
-    // An alias costs one trial, however many items use it.
-    requeue(&vec![r#"{"type": "Renamed", "account": {"user": 1}}"#; 1000].join(",")).await.unwrap();
+    let alias_of_another_variant = r#"{"type": "Guest", "per_page": "hunter2"}, {"type": "Optional", "per_page": 5}"#;
+    assert!(requeue(alias_of_another_variant).await.unwrap_err().to_string().contains("unknown field"));
+
+    // An alias costs one trial, however many items use it and whatever it contains.
+    let map = serde_json::Value::from_iter((0..1000).map(|key| (key.to_string(), 1)));
+    for access in [
+        vec![r#"{"type": "Renamed", "account": {"user": 1}}"#; 1000].join(","),
+        format!(r#"{{"type": "Renamed", "account": {{"user": 1}}, "extra": {map}}}"#),
+        r#"{"type": "Optional", "per_page": 5}"#.to_owned(),
+    ] {
+        requeue(&access).await.unwrap();
+        w.fail(&w.claim_one().await).await;
+    }
 }
 
 on_all_stores! {
