@@ -18,7 +18,7 @@ async fn schedules_are_added_listed_and_changed(w: &World) {
     assert_eq!((ended.code, ended.out.as_str(), ended.err.as_str()), (Some(0), "", "no schedules\n"));
     let ended = adds(&fixture, &["--cron", "30 2 * * *", "--tz", "Europe/Berlin", "--overlap", "skip"]);
     assert_eq!(ended.code, Some(0), "{ended:?}");
-    assert!(ended.out.starts_with("high:nightly: ") && ended.out.contains("Europe/Berlin; next run at 2"), "{ended:?}");
+    assert!(ended.out.starts_with("high:nightly: 30 2 * * * (Europe/Berlin); next run at 2"), "{ended:?}");
     let shown = tidy(&fixture.stdout(&["schedule", "list"]));
     assert!(
         shown.starts_with(

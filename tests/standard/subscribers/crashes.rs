@@ -188,10 +188,9 @@ async fn stream_that_was_deleted_is_acked_again_and_logged_in_few_lines() {
         server.command::<String>(&["XADD", "orders", "*", "data", &format!(r#"{{"id":{n},"accepted_at":1}}"#)]);
         reports(&program, &format!("order {n} #1 trace none")).await;
     }
-    let reported: Vec<_> = program.log().lines().skip(lines).map(str::to_owned).collect();
-    assert!(reported.len() <= 10, "{reported:#?}");
-    assert!(
-        reported.iter().any(|line| line.contains("consumer group was missing and has been recreated")),
-        "{reported:#?}"
-    );
+    let log = program.log();
+    let (recreated, others): (Vec<_>, Vec<_>) =
+        log.lines().skip(lines).partition(|line| line.contains("consumer group was missing and has been recreated"));
+    // Two subscribers have a group, which each flush deletes.
+    assert!((1..=6).contains(&recreated.len()) && others.len() <= 10, "{log}");
 }
