@@ -79,7 +79,9 @@ impl Driver<'_> {
             }
         }
         let finished = self.listing.iter().filter(|task| task.status.is_terminal()).map(|task| task.id.clone());
-        Ok(Check { has_passed: found.is_empty(), at, finished: finished.collect() })
+        // The command reads only the store.
+        let has_passed = found.is_empty() && self.database.rows() == 0;
+        Ok(Check { has_passed, at, finished: finished.collect() })
     }
 
     /// Runs one worker until no task is left. Skips time and sends signals as needed, and follows `doctor` if that does

@@ -132,7 +132,7 @@ pub(crate) enum Promise {
     CommandsWork,
 
     /// If `tasks --check` passes, the new version can run every stored task, and those that stored `on_failure`
-    /// options, schedules and outbox rows will create.
+    /// options and schedules will create.
     CheckedDeploymentRuns,
     /// All work finishes, unless `doctor` names an obstacle.
     DoctorNamesWhatIsStuck,
