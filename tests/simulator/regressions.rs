@@ -581,3 +581,11 @@ fn a_final_step_may_be_declared_after_another_branch_was_undone() {
         [Start(0, V1, vec![]), Enqueue(call(0)), Wait(700), Operate(One(Cancel, Fitting(0))), Wait(200)],
     ));
 }
+
+#[test]
+fn a_result_may_arrive_during_the_attempt_that_undoes_another_branch() {
+    let branches = Join(vec![CompensatedWith(call(1), call(1))], vec![Compensated(call(2), call(2))]);
+    let script = [Start(0, V1, vec![]), Enqueue(call(0)), Wait(25), Operate(One(Cancel, Fitting(0)))];
+    let functions = [workflow(0, [branches, Finally(call(1))]), task(1, [InQueue(High)]), task(2, [])];
+    check(&Scenario { seed: 17_000_023, ..Scenario::new(functions, script) });
+}

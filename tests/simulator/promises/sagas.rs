@@ -219,7 +219,10 @@ impl Saga<'_> {
 
     /// A cancelled function still receives results, so it can declare a cleanup while another branch is being undone.
     fn is_declared_after(&self, cleanup: &Member<'_>, event: &Event) -> bool {
-        let follows_later_result = self.forward().any(|step| cleanup.follows(step.label) && step.ends_after(event));
+        // An attempt need not see the results that arrive after its start.
+        let mut starts = self.workflow.events.iter().filter(|own| own.kind == EventKind::Started);
+        let start = starts.rfind(|start| start.precedes(event)).unwrap_or(event);
+        let follows_later_result = self.forward().any(|step| cleanup.follows(step.label) && step.ends_after(start));
         matches!(cleanup.call.role, Role::Compensation | Role::Final)
             && (cleanup.call.began > event.seen || follows_later_result)
     }
