@@ -208,7 +208,9 @@ async fn a_rollback_that_blocks_workflows_is_found_before_and_after(w: &World) {
     assert_eq!(run_command(&fixture, NEW, &["tasks", "--check"]).code, Some(0));
     let check = run_command(&fixture, OLD, &["tasks", "--check"]);
     assert!(check.code == Some(1) && check.out.contains("it would be blocked: the history has"), "{check:?}");
-    assert_eq!(check.out.matches("it would be blocked").count(), check.out.matches(" affected): ").count());
+    // The check may also list a run of the new schedule that the killed worker has left behind.
+    let reasons = check.out.lines().filter(|line| line.starts_with("journey in ")).count();
+    assert_eq!(check.out.matches("it would be blocked").count(), reasons, "{check:?}");
     assert!(journeys.iter().all(|journey| check.out.contains(&format!("  {}\n", journey.id()))), "{check:?}");
     assert_eq!(w.get(journeys[0].id()).await, before);
 
