@@ -79,8 +79,12 @@ fn find_missing<'a>(written: &'a str, encoded: Option<&str>, depth: usize, missi
         find_missing(item, encoded_items.get(index).copied(), depth + 1, missing);
     }
     let (written, encoded) = (fields(written), encoded.map(fields).unwrap_or_default());
-    for (name, value) in &written {
-        if !encoded.contains_key(name) && !EMPTY.contains(value) {
+    for (name, value) in written.iter().filter(|(_, value)| !EMPTY.contains(value)) {
+        // The call will be refused anyway, and each missing field costs a pass over its object.
+        if missing.len() > MAX_TRIALS {
+            return;
+        }
+        if !encoded.contains_key(name) {
             missing.insert(Missing { depth, name: name.clone(), neighbours: encoded.keys().cloned().collect() }, value);
         }
         find_missing(value, counterpart(name, &written, &encoded), depth + 1, missing);
