@@ -15,7 +15,7 @@ use super::journal::{CommandTasks, Journal, Number, Position, Received, Recorded
 pub(super) struct Open {
     pub(super) future: FutureId,
     pub(super) recorded: Recorded,
-    /// For a step that can be undone: the [fingerprints](super::commands::call_fingerprint) of its calls.
+    /// For a step: the [fingerprints](super::commands::call_fingerprint) of its calls.
     pub(super) calls: BTreeSet<u64>,
 }
 

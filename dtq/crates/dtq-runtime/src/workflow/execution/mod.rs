@@ -122,12 +122,13 @@ impl Execution {
         &self.function.program
     }
 
-    /// Estimates the size of the arguments, results, signals and open commands that the execution may contain, in
-    /// bytes.
+    /// Estimates the size of the arguments, results, signals, calls and open commands that the execution may contain,
+    /// in bytes.
     pub(super) fn data_size(&self) -> usize {
         const OPEN_COMMAND_SIZE: usize = 1024;
         self.program().payload.len()
             + self.journal.value_bytes
+            + self.latest_steps.capacity() * size_of::<(u64, Number)>()
             + (self.mailbox.len() + self.cleanup_calls.len()) * OPEN_COMMAND_SIZE
     }
 
@@ -390,8 +391,6 @@ impl Execution {
                     self.equal_steps.insert((earlier, number));
                 }
             }
-            let can_be_undone = recorded.cleanup.is_some() || recorded.calls_workflow;
-            let calls = if can_be_undone { calls } else { BTreeSet::new() };
             self.mailbox.add(Open { future: issued.id, recorded, calls });
         }
         let Some(tasks) = self.journal.tasks.get(&number) else { return Ok(()) };
@@ -430,8 +429,10 @@ impl Execution {
 
     /// Records that the function does not wait for an open command, if that leaves something to undo.
     fn go_on_without(&mut self, number: Number) {
-        if let Some(open) = self.mailbox.get(number).filter(|open| !open.calls.is_empty()) {
-            self.undone_calls.insert(number, open.calls.clone());
+        if let Some(Open { recorded, calls, .. }) = self.mailbox.get(number)
+            && (recorded.cleanup.is_some() || recorded.calls_workflow)
+        {
+            self.undone_calls.insert(number, calls.clone());
         }
 
         let saga = &mut self.journal.saga;

@@ -8,9 +8,9 @@ use dtq_core::store::BATCH;
 use dtq_core::types::{NewTask, Status, StepKind, Timestamp, WorkflowStep};
 
 use super::Execution;
-use crate::workflow::commands::call_fingerprint;
 use crate::workflow::futures::Issued;
 use crate::workflow::journal::{CommandTasks, Journal, Number, Progress};
+use crate::workflow::mailbox::Open;
 
 /// A batch of tasks to enqueue ends once their arguments have this many bytes.
 const BATCH_BYTES: usize = 512 << 10;
@@ -95,11 +95,9 @@ impl Execution {
         calls
     }
 
-    /// Returns the dropped steps that share a call with a pending one. Undoing them could undo the work of both.
-    fn repeated_steps(&self, pending: &Pending) -> impl Iterator<Item = &Number> {
-        let tasks = if self.undone_calls.is_empty() { &[] } else { &pending.tasks[..] };
-        let calls: BTreeSet<_> = tasks.iter().map(call_fingerprint).collect();
-        self.undone_calls.iter().filter(move |(_, undone)| !undone.is_disjoint(&calls)).map(|(step, _)| step)
+    /// Returns the dropped steps that share a call with an open one. Undoing them could undo the work of both.
+    fn repeated_steps(&self, open: &Open) -> impl Iterator<Item = &Number> {
+        self.undone_calls.iter().filter(|(_, undone)| !undone.is_disjoint(&open.calls)).map(|(step, _)| step)
     }
 
     /// Returns a step to enqueue that repeats a call of a loser, or a new loser with the call of a step that stays.
@@ -107,9 +105,10 @@ impl Execution {
     pub(in crate::workflow) fn repeated_loser(&self) -> Option<(Number, &str)> {
         let losers = &self.journal.saga.losers;
         let mut steps = self.pending.iter().filter(|(_, pending)| self.may_start(pending.kind));
-        let later = steps.find_map(|(&command, pending)| {
-            let call = self.mailbox.get(command)?.recorded.command.invocation()?;
-            self.repeated_steps(pending).any(|step| losers.contains(step)).then(|| (command, call.name()))
+        let later = steps.find_map(|(&command, _)| {
+            let open = self.mailbox.get(command)?;
+            let call = open.recorded.command.invocation()?;
+            self.repeated_steps(open).any(|step| losers.contains(step)).then(|| (command, call.name()))
         });
         if later.is_some() || self.progress.losers.is_empty() || self.journal.is_interrupted() {
             return later;
@@ -157,9 +156,8 @@ impl Execution {
     /// Returns true if a step must wait until a dropped child has undone itself. A call with a key shares that child
     /// instead.
     fn repeats_stopping_child(&self, command: Number, pending: &Pending) -> bool {
-        self.mailbox.get(command).is_some()
+        self.mailbox.get(command).is_some_and(|open| self.repeated_steps(open).next().is_some())
             && !pending.tasks.iter().any(NewTask::has_keys)
-            && self.repeated_steps(pending).next().is_some()
     }
 
     /// Returns the next tasks to enqueue in one transition, in the order of their calls, and notes them in `progress`.
