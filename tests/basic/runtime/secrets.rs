@@ -1,5 +1,7 @@
 //! Encrypted secrets with workers. `standard/program/secrets.rs` checks that they are shown nowhere.
 
+use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use dtq::prelude::*;
@@ -261,6 +263,9 @@ enum Access {
         #[serde(flatten)]
         paging: Option<Paging>,
     },
+    Hosts {
+        ports: BTreeMap<Ipv6Addr, u16>,
+    },
 }
 
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -313,8 +318,28 @@ async fn a_misspelt_field_is_refused_at_any_depth(w: &World) {
     }
 }
 
+async fn keys_that_are_stored_in_another_form_are_accepted_up_to_a_limit(w: &World) {
+    let handle = grants::enqueue(Vec::new()).on(&w.client()).await.unwrap();
+    let requeue = async |prefix: &str, count: u16| {
+        let ports = serde_json::Value::from_iter((1..=count).map(|host| (format!("{prefix}::{host}"), 80)));
+        let arguments = format!(r#"{{"access": [{{"type": "Hosts", "ports": {ports}}}]}}"#);
+        w.client().requeue([handle.id().clone()]).arguments(arguments).send("edited").await
+    };
+    for (prefix, count) in [("FE80", 64), ("fe80", 9000)] {
+        w.fail(&w.claim_one().await).await;
+        requeue(prefix, count).await.unwrap();
+    }
+
+    w.fail(&w.claim_one().await).await;
+    for count in [65, 9000] {
+        let error = requeue("FE80", count).await.unwrap_err().to_string();
+        assert!(error.contains("`access` has too many fields") && error.contains("the keys of maps"), "{error}");
+    }
+}
+
 on_all_stores! {
     a_misspelt_field_is_refused_at_any_depth,
+    keys_that_are_stored_in_another_form_are_accepted_up_to_a_limit,
     a_requeue_with_the_same_arguments_encrypts_a_plain_secret,
     a_requeue_with_the_shown_arguments_encrypts_a_plain_secret_beside_an_encrypted_one,
     a_requeue_refuses_a_first_secret_that_it_cannot_find_by_its_type,

@@ -20,8 +20,6 @@ const MARKER: &str = r#"[[["dtq: is this field read?"]]]"#;
 const MAX_TRIALS: usize = 64;
 const MAX_TRIAL_BYTES: usize = 16 << 20;
 
-const TOO_MANY: &str = "too many fields are not written as they are stored: use no aliases, and leave out defaults";
-
 /// Values that hold no secret, and lose nothing if they are ignored.
 const EMPTY: [&str; 4] = ["null", "[]", "{}", r#""""#];
 
@@ -49,7 +47,7 @@ pub(crate) fn reject(task: &Signature, payload: &[u8]) -> Result<(), String> {
         let mut missing = BTreeMap::new();
         find_missing(written, counterpart(argument, &arguments, &encoded_arguments), 0, &mut missing);
         for (Missing { name, .. }, value) in missing {
-            trials_left = trials_left.checked_sub(1).ok_or(TOO_MANY)?;
+            trials_left = trials_left.checked_sub(1).ok_or_else(|| too_many(argument))?;
             // `value` is a slice of `payload`.
             let start = value.as_ptr().addr() - payload.as_ptr().addr();
             let trial = [&payload[..start], MARKER, &payload[start + value.len()..]].concat();
@@ -60,6 +58,13 @@ pub(crate) fn reject(task: &Signature, payload: &[u8]) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+fn too_many(argument: &str) -> String {
+    format!(
+        "the argument `{argument}` has too many fields that are stored under another name or not at all: use no \
+         aliases, leave out defaults, and write the keys of maps in their usual form, such as UUIDs in lowercase"
+    )
 }
 
 /// Decodes and encodes arguments, with their secrets as plain values.
