@@ -108,8 +108,8 @@ pub trait TaskStore: Send + Sync {
     ///    Otherwise each task name is counted separately.
     ///
     ///    For each priority, a claim skips or ends at most [`BATCH`] tasks with a group, and as many without. A task
-    ///    that had a group, a limit or a cooldown when it became ready is already set aside, so passing over it does
-    ///    not count.
+    ///    that had a group, a limit or a cooldown when it became ready is already parked, so passing over it does not
+    ///    count.
     /// 5. On Redis, removes duplicate stream entries, whose task is finished, unknown or queued under another entry.
     ///    They are never delivered. Event: `DuplicateAbsorbed`.
     ///
