@@ -148,6 +148,13 @@ async fn a_task_that_was_cancelled_before_its_start_shows_no_attempt(w: &World) 
     w.cancel(&id).await;
     let shown = text(&get(&site(w, Role::Operate), &format!("/task?id={id}")).await.html);
     assert!(shown.contains("While waiting") && !shown.contains("Attempt 1"), "{shown}");
+
+    w.running(task("b")).await;
+    for (status, has_attempt) in [("running", true), ("cancelled", false)] {
+        let list = open(w, &format!("/tasks?filter=status:{status}")).await.html;
+        assert_eq!(list.contains(&id.to_string()), !has_attempt, "{list}");
+        assert_eq!(list.contains(">1 of "), has_attempt, "{list}");
+    }
 }
 
 async fn attempts_with_the_same_error_share_a_row(w: &World) {

@@ -94,6 +94,7 @@ fn a_wrong_setting_is_named_with_the_place_it_came_from() {
         ("", vec![("DTQ_LEASE", "soon")], vec![], vec!["lease (from DTQ_LEASE)"]),
         ("lease = \"soon\"", vec![], vec![], vec!["lease (from dtq.toml)"]),
         ("", vec![("DTQ_DRAIN_TIMEOUT", "-1s")], vec![], vec!["drain-timeout (from DTQ_DRAIN_TIMEOUT)"]),
+        ("", vec![("DTQ_LEASE", "18446744073709551615s 999999999ns 1ns")], vec![], vec!["DTQ_LEASE", "too long"]),
         ("", vec![], vec!["--lease=10ms"], vec!["lease (from --lease)", "between 100ms and 1day"]),
         ("concurrency = 0", vec![], vec![], vec!["concurrency (from dtq.toml)", "at least 1"]),
         ("", vec![("DTQ_CONCURRENCY", "0")], vec![], vec!["concurrency (from DTQ_CONCURRENCY)"]),
