@@ -431,6 +431,7 @@ impl Execution {
     fn go_on_without(&mut self, number: Number) {
         if let Some(Open { recorded, calls, .. }) = self.mailbox.get(number)
             && (recorded.cleanup.is_some() || recorded.calls_workflow)
+            && !calls.is_empty()
         {
             self.undone_calls.insert(number, calls.clone());
         }
