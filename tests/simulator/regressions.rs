@@ -589,3 +589,18 @@ fn a_result_may_arrive_during_the_attempt_that_undoes_another_branch() {
     let functions = [workflow(0, [branches, Finally(call(1))]), task(1, [InQueue(High)]), task(2, [])];
     check(&Scenario { seed: 17_000_023, ..Scenario::new(functions, script) });
 }
+
+#[test]
+fn failed_cleanups_run_in_reverse_after_a_requeue() {
+    let fails_once = || Call(1, vec![Does(FailPermanentlyOnce)]);
+    for commands in [
+        [Finally(fails_once()), Finally(fails_once()), Fail],
+        [Finally(fails_once()), Compensated(call(1), fails_once()), Fail],
+        [Compensated(call(1), fails_once()), Finally(fails_once()), Fail],
+    ] {
+        check(&Scenario::new(
+            [workflow(0, commands), task(1, [])],
+            [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200), Insist(One(Requeue, Fitting(0)))],
+        ));
+    }
+}

@@ -489,6 +489,33 @@ async fn a_cancellation_outlasts_the_requeue_of_a_failed_final_step(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task]
+async fn saga_with_two_final_steps(flow: &Flow) {
+    flow.finally(slow("unlock"));
+    flow.finally(slow("close"));
+}
+
+async fn failed_final_steps_keep_their_order_after_a_requeue(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    fixture.probe.note("broken");
+    fixture.probe.open(2);
+    let handle = saga_with_two_final_steps::enqueue().on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    worker.stop().await;
+
+    let repaired = WorkerFixture::new(w);
+    let worker = repaired.worker().await;
+    requeue(&repaired).await;
+    waits_for(&handle, "the final step step_slow").await;
+    let unlock = repaired.client.history(handle.id()).await.unwrap().events.pop().unwrap();
+    assert_eq!((unlock.state, unlock.waits_for.as_deref()), (Pending, Some("the final step step_slow")));
+    repaired.probe.open(2);
+    handle.result(TIMEOUT).await.unwrap();
+    assert_eq!(repaired.probe.notes(), ["close", "unlock"]);
+    worker.stop().await;
+}
+
 async fn after_force_the_child_must_be_undone_before_its_parent(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
@@ -866,6 +893,7 @@ on_all_stores! {
     no_branch_goes_forward_and_only_started_steps_are_undone,
     a_cancellation_undoes_one_round_or_the_next,
     a_result_waits_for_the_final_step_which_no_cancellation_stops,
+    failed_final_steps_keep_their_order_after_a_requeue,
     a_requeue_continues_the_undoing_where_it_has_failed,
     an_error_and_an_invalid_call_undo_a_step_that_lost_a_race,
     an_undoable_step_is_not_shared_and_a_restart_repeats_it,

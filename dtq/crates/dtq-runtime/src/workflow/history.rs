@@ -360,7 +360,7 @@ impl<'a> Events<'a> {
 
     fn add_started_cleanups(&self, events: &mut Vec<HistoryEvent>) {
         let called_at: BTreeMap<_, _> = self.timed_commands().map(|(at, recorded)| (recorded.number, at)).collect();
-        for cleanup in self.journal.saga.cleanups.values().rev() {
+        for (cleanup, _) in self.journal.cleanups().filter(|(_, state)| *state != CleanupState::Pending) {
             let Some(CleanupRun { started_at, step }) = &cleanup.run else { continue };
             // A cleanup follows the last call of the function, even if the clock was set back in between.
             let mut at = *started_at;
@@ -385,7 +385,8 @@ impl<'a> Events<'a> {
             Obstacle::Cleanup(other) => self.journal.saga.cleanups.get(other).map(Cleanup::describe),
         };
         for (cleanup, state) in self.journal.cleanups() {
-            if cleanup.run.is_some() || state == CleanupState::NotNeeded {
+            let has_started = cleanup.run.is_some() && state != CleanupState::Pending;
+            if has_started || state == CleanupState::NotNeeded {
                 continue;
             }
             let mut event = self.pending(cleanup).of_cleanup(cleanup);

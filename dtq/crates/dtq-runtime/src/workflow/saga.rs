@@ -333,8 +333,11 @@ impl Journal {
             });
         }
         if let Some(CleanupRun { step, .. }) = &cleanup.run {
-            let Some(tasks) = self.tasks.get(&step.number).filter(|tasks| tasks.is_complete()) else {
-                return CleanupState::Running;
+            let tasks = self.tasks.get(&step.number);
+            let Some(tasks) = tasks.filter(|tasks| tasks.is_complete()) else {
+                // After a requeue, a cleanup that has failed waits for its turn again.
+                let is_enqueued = tasks.is_some_and(|tasks| tasks.enqueued > 0);
+                return if is_enqueued { CleanupState::Running } else { CleanupState::Pending };
             };
             let error = tasks.results(&cleanup.task).find_map(Result::err);
             return error.map_or(CleanupState::Succeeded, CleanupState::Failed);
@@ -487,7 +490,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns what a cleanup that has not begun waits for.
+    /// Returns what a pending cleanup waits for.
     fn add_pending(&mut self, cleanup: &Cleanup) -> Option<Obstacle> {
         let own_step = self.running_steps.get(&cleanup.declared_by.number).copied();
         if self.journal.saga.undoes_loser(cleanup) {
