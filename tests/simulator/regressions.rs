@@ -604,3 +604,10 @@ fn failed_cleanups_run_in_reverse_after_a_requeue() {
         ));
     }
 }
+
+#[test]
+fn a_round_that_follows_a_pivot_has_a_new_deadline() {
+    let commands = [Pivot(call(1)), Sleep(2000), NextRound];
+    let saga = Function { options: vec![Timeout(1)], ..workflow(0, commands) };
+    check(&Scenario::new([saga, task(1, [])], [Start(0, V1, vec![]), Enqueue(call(0)), Wait(3000)]));
+}

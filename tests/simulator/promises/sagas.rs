@@ -275,7 +275,8 @@ impl Saga<'_> {
                 && attempt.precedes(member.enqueued)
                 && member.enqueued.at > deadline
                 && !self.was_requeued(0..member.enqueued.seen + 1)
-                && !self.may_have_passed_pivot(round_of(member.label), member.enqueued.seen)
+                // A round that follows a pivot has a new deadline.
+                && !(0..=round_of(member.label)).any(|round| self.may_have_passed_pivot(round, member.enqueued.seen))
         })?;
         Some(format!("{} was enqueued after the timeout of its workflow", late.label))
     }
