@@ -34,5 +34,8 @@ check "building, which takes most of the time" --no-run --lib --test pass --test
 check "unit tests" --lib
 check "macros" --test pass --test ui
 check "test kit" --test test_app
-check "conformance on SQLite, Postgres and Redis" --test conformance
+# These tests hardly wait, and each thread needs its own Postgres database and Redis server, so fewer threads are faster.
+threads=$((2 * $(getconf _NPROCESSORS_ONLN)))
+RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((threads < 16 ? threads : 16))} \
+    check "conformance on SQLite, Postgres and Redis" --test conformance
 echo "$passed tests passed"
