@@ -80,7 +80,9 @@ async fn notifications_drive_a_chain_across_queues_and_workers(w: &World) {
     config.poll = HOUR;
     config.heartbeat = HOUR;
     let workers = [fixture.worker_with(config.clone()).await, fixture.worker_with(config).await];
-    flow_long_chain::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    let chain = flow_long_chain::enqueue().on(&fixture.client).await.unwrap();
+    drains("steps", async || 20 - fixture.probe.notes().len() as u64).await;
+    chain.result(TIMEOUT).await.unwrap();
     assert_eq!(fixture.probe.notes().len(), 20);
     for worker in workers {
         worker.stop().await;
