@@ -223,7 +223,9 @@ impl Evidence {
 
     /// Returns the duration of the slowest enqueue that was in progress at this time, and that no fault has delayed.
     fn latency_at(&self, time: Micros) -> Micros {
-        let is_delayed = |from, to| self.windows.iter().any(|window| window.from <= to && from <= window.to);
+        // A killed worker holds no lock, so it delays nobody.
+        let delays = || self.windows.iter().filter(|window| window.kind != Kind::Kill);
+        let is_delayed = |from, to| delays().any(|window| window.from <= to && from <= window.to);
         let calls = self.accepted.iter().map(|task| task.between);
         let in_progress = calls.filter(|&(from, to)| (from..=to).contains(&time) && !is_delayed(from, to));
         in_progress.map(|(from, to)| to - from).max().unwrap_or(0)

@@ -95,6 +95,7 @@ mod tests {
         let slow = || repeated(End::Succeeded, 2).enqueued_between(10, 11);
         let killed_at = |second| slow().fault(Kind::Kill, "worker", second, second);
         killed_at(13).passes(check);
+        killed_at(13).fault(Kind::Kill, "another", 10, 11).passes(check);
         killed_at(14).fails(check, "nothing explains");
         killed_at(13).fault(Kind::FrozenProducer, "producer", 10, 11).fails(check, "nothing explains");
         slow().fails(check, "nothing explains");
