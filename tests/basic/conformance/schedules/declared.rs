@@ -58,6 +58,20 @@ async fn an_edit_in_code_leaves_one_next_run(w: &World) {
     assert_eq!(w.ready().await.len(), 1);
 }
 
+async fn an_edit_in_code_continues_before_the_run_that_is_due(w: &World) {
+    w.declare(&[every(60, NIGHTLY)], None).await;
+    w.ran(due_run(&w.due_schedule().await, 0, MINUTE)).await;
+    let due = w.schedule(&id()).await.unwrap().next_run_at.unwrap();
+    for attempts in [7, 8] {
+        w.advance(MINUTE * 60);
+        let mut edited = every(60, NIGHTLY);
+        edited.policy.max_attempts = Some(attempts);
+        w.declare(&[edited.clone()], None).await;
+        let schedule = w.due_schedule().await.schedule;
+        assert_eq!((schedule.spec, due.since(schedule.since)), (edited, Duration::from_millis(1)));
+    }
+}
+
 async fn a_pause_outlasts_declarations_and_edits(w: &World) {
     w.declare(&[every(60, NIGHTLY)], None).await;
     w.schedule_action(&id(), ScheduleAction::Pause).await;
@@ -151,6 +165,7 @@ on_all_stores! {
     a_declared_schedule_is_made_once,
     the_worker_that_started_last_decides,
     an_edit_in_code_leaves_one_next_run,
+    an_edit_in_code_continues_before_the_run_that_is_due,
     a_pause_outlasts_declarations_and_edits,
     what_no_code_has_any_more_stops,
     what_is_declared_again_makes_up_for_what_was_missed,

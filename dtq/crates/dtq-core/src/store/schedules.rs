@@ -63,7 +63,8 @@ pub enum ScheduleQuery {
 pub enum ScheduleAction {
     /// Creates the schedule.
     Add(ScheduleSpec),
-    /// Changes a schedule that a client created. Its next run is computed again.
+    /// Changes a schedule that a client created. Its next run is computed again: from now, or from just before the
+    /// stored next run if that is due. So with the same times, the next run stays. A changed declaration does the same.
     Change(ScheduleSpec),
     /// Pauses the schedule until it is resumed.
     Pause,

@@ -276,7 +276,8 @@ buildable!(
         /// False for a schedule in code that no worker declares any more. It enqueues no tasks until a worker declares
         /// it again.
         pub declared: bool,
-        /// When the schedule was created, changed or resumed. The first run comes after this time.
+        /// When the schedule was created, changed or resumed. The first run comes after this time, so a change while a
+        /// run is due sets it to just before that run.
         pub since: Timestamp,
         /// The next run; `None` until a worker has computed it.
         pub next_run_at: Option<Timestamp>,

@@ -32,11 +32,14 @@ BEGIN
     SELECT * INTO _schedule FROM schedules WHERE queue = _queue AND name = _name;
 END $$;
 
--- Lets the next claim compute the next run from now.
-CREATE FUNCTION restart_schedule(_queue int, _name text) RETURNS void LANGUAGE plpgsql AS $$
+-- Makes the next claim compute the next run: from now, or with `_keeps_due_runs` from the time up to which all runs have
+-- been handled. `next_at` is NULL until a worker has computed it.
+CREATE FUNCTION restart_schedule(_queue int, _name text, _keeps_due_runs boolean) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE schedules SET revision = nextval('numbers'), since = clock(), planned_at = clock(), next_at = NULL,
-                         check_at = CASE WHEN NOT paused THEN clock() END
+    UPDATE schedules
+    SET since = CASE WHEN _keeps_due_runs THEN least(coalesce(next_at - millis(1), since), clock()) ELSE clock() END,
+        revision = nextval('numbers'), planned_at = clock(), next_at = NULL,
+        check_at = CASE WHEN NOT paused THEN clock() END
     WHERE queue = _queue AND name = _name;
     PERFORM note_work(_queue);
 END $$;
@@ -48,7 +51,7 @@ BEGIN
     VALUES (_queue, _name, _spec, _payload, clock(), clock())
     ON CONFLICT (queue, name) DO UPDATE
     SET spec = _spec, payload = _payload, declared_until = NULL, is_suspended = false;
-    PERFORM restart_schedule(_queue, _name);
+    PERFORM restart_schedule(_queue, _name, _keeps_due_runs => true);
 END $$;
 
 -- Returns the name of a `DeclareOutcome`. manifests.sql explains `_stamp`. A schedule without `declared_until` belongs
@@ -104,7 +107,7 @@ BEGIN
     CASE _action
         WHEN 'add', 'change' THEN
             PERFORM store_schedule(_queue.id, _name, _spec, _payload);
-            UPDATE schedules SET last_at = NULL, last_task = NULL, enqueued = 0, skipped = 0
+            UPDATE schedules SET since = clock(), last_at = NULL, last_task = NULL, enqueued = 0, skipped = 0
             WHERE queue = _queue.id AND name = _name AND _action = 'add';
         WHEN 'pause' THEN
             UPDATE schedules
@@ -113,7 +116,7 @@ BEGIN
         WHEN 'resume' THEN
             UPDATE schedules SET paused = false WHERE queue = _queue.id AND name = _name;
             IF NOT _old.is_suspended THEN
-                PERFORM restart_schedule(_queue.id, _name);
+                PERFORM restart_schedule(_queue.id, _name, _keeps_due_runs => false);
             END IF;
         WHEN 'remove' THEN
             DELETE FROM schedules WHERE queue = _queue.id AND name = _name;

@@ -4,7 +4,7 @@
 --                 revision    changes with the definition, and with each pause
 --                 origin      `code` (declared by workers) or `client`
 --                 paused      whether it is paused
---                 since       when it was last defined or resumed
+--                 since       if `next` is absent, it is the first run after this time
 --                 next, last  times of the next run (absent: to be computed) and of the latest one
 --                 last_task   id of the latest task
 --                 runs, skipped, skips_overlaps
@@ -96,10 +96,16 @@ function schedules.new(q, name, origin, skips_overlaps, definition)
   }
 end
 
--- Makes the next claim compute the next run.
-function schedules.restart(q, name, schedule)
+-- Returns the time up to which all runs have been handled. A change continues from there, so that it drops no run that
+-- is due.
+function schedules.handled_until(q, schedule)
+  return math.min(schedule.next and schedule.next - 1 or schedule.since, q.now)
+end
+
+-- Makes the next claim compute the first run after `since`.
+function schedules.restart(q, name, schedule, since)
   schedule.revision = schedule.revision + 1
-  schedule.since = q.now
+  schedule.since = since
   schedule.next = nil
   if schedule.paused then
     due.set_schedule(q, name, nil)

@@ -238,7 +238,8 @@ impl Schedules {
 
     /// Replaces the times, the task or the options of a schedule that was added at run time.
     ///
-    /// The next run is computed from the new times. A paused schedule stays paused.
+    /// If its times are the same, it keeps its next run, even one that is due. That run gets the new arguments and
+    /// options. A paused schedule stays paused.
     ///
     /// # Errors
     /// Returns [`ScheduleError::NotFound`] if there is no such schedule, [`ScheduleError::DeclaredInCode`] if a task
@@ -253,7 +254,7 @@ impl Schedules {
     /// Adds a schedule, or [changes](Schedules::change) the one with its name and queue. Returns its id.
     ///
     /// Call this at every start for a schedule from your configuration. Any number of processes can do so at once, and
-    /// the last call wins. An identical schedule keeps its next run, and a paused one stays paused.
+    /// the last call wins.
     ///
     /// # Errors
     /// Returns [`ScheduleError::DeclaredInCode`] if a task declares a schedule with this name,

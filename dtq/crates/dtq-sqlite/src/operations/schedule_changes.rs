@@ -26,7 +26,7 @@ pub(super) fn declare(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec) -> JobResult<
     stored.payload = spec.payload.clone();
     if has_changed {
         stored.spec = text;
-        stored.restart(now);
+        stored.restart(now, stored.handled_until(now));
     } else if stored.undeclared_at.is_some() {
         // Runs since then were missed, as if no worker had been running.
         stored.check_at = if stored.paused { None } else { Some(stored.next_at.unwrap_or(now.as_millis())) };
@@ -62,7 +62,7 @@ pub(super) fn change(txn: &mut Txn<'_>, request: &ScheduleRequest) -> JobResult<
             stored.undeclared_at = None;
             stored.spec = schedule_text::write(spec);
             stored.payload = spec.payload.clone();
-            stored.restart(now);
+            stored.restart(now, stored.handled_until(now));
         }
         ScheduleAction::Pause if !stored.paused => {
             stored.paused = true;
@@ -75,7 +75,7 @@ pub(super) fn change(txn: &mut Txn<'_>, request: &ScheduleRequest) -> JobResult<
         ScheduleAction::Resume if stored.paused => {
             stored.paused = false;
             if stored.undeclared_at.is_none() {
-                stored.restart(now);
+                stored.restart(now, now.as_millis());
             }
         }
         ScheduleAction::Pause | ScheduleAction::Resume => return Ok(ScheduleOutcome::Done),
@@ -104,7 +104,7 @@ fn add(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, request: &ScheduleRequest) -
     }
     stored.spec = schedule_text::write(spec);
     stored.payload = spec.payload.clone();
-    stored.restart(txn.now);
+    stored.restart(txn.now, txn.now.as_millis());
     txn.save_schedule(&stored)?;
     done(txn, request)
 }

@@ -50,7 +50,7 @@ impl StoredSchedule {
             paused: false,
             undeclared_at: None,
             declared_until: 0,
-            since: 0,
+            since: now.as_millis(),
             planned_at: 0,
             next_at: None,
             check_at: None,
@@ -88,13 +88,19 @@ impl StoredSchedule {
         self.in_code && now.as_millis() < self.declared_until
     }
 
-    /// Starts a changed or resumed schedule again. The next worker that claims computes the next run.
-    pub(super) fn restart(&mut self, now: Timestamp) {
+    /// Makes the next claim compute the first run after `since`.
+    pub(super) fn restart(&mut self, now: Timestamp, since: i64) {
         self.revision += 1;
-        self.since = now.as_millis();
-        self.planned_at = self.since;
+        self.since = since;
+        self.planned_at = now.as_millis();
         self.next_at = None;
-        self.check_at = if self.paused { None } else { Some(self.since) };
+        self.check_at = if self.paused { None } else { Some(self.planned_at) };
+    }
+
+    /// Returns the time up to which all runs have been handled. A change continues from there, so that it drops no run
+    /// that is due.
+    pub(super) fn handled_until(&self, now: Timestamp) -> i64 {
+        self.next_at.map_or(self.since, |next| next - 1).min(now.as_millis())
     }
 
     /// Returns the schedule. Logs it and returns `None` if its stored form cannot be read.

@@ -343,7 +343,31 @@ async fn all_missed_runs_start_even_if_they_need_several_transitions(w: &World) 
     assert_eq!((schedule.enqueued, schedule.skipped), (3, 0));
 }
 
+async fn a_due_run_survives_edits_and_gets_the_new_arguments(w: &World) {
+    let fixture = between_runs(w);
+    let worker = fixture.worker().await;
+    let id = add_schedule(&fixture, every_ten_minutes("bim")).await;
+    let planned = eventually("it is planned", async || schedule_info(&fixture, &id).await.schedule.next_run_at).await;
+    worker.stop().await;
+
+    w.advance(MINUTE * 10);
+    for what in ["bam", "bum"] {
+        fixture.client.schedules().set(every_ten_minutes(what)).await.unwrap();
+        assert_eq!(schedule_info(&fixture, &id).await.next, Some(planned));
+    }
+    let worker = fixture.worker().await;
+    fixture.probe.wait_for("bum", 1).await;
+
+    // A run that has started is not repeated.
+    fixture.client.schedules().set(every_ten_minutes("bim")).await.unwrap();
+    let next = eventually("it is planned", async || schedule_info(&fixture, &id).await.schedule.next_run_at).await;
+    let schedule = schedule_info(&fixture, &id).await.schedule;
+    assert_eq!((next, schedule.enqueued, schedule.skipped), (planned.plus(MINUTE * 10), 1, 0));
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_due_run_survives_edits_and_gets_the_new_arguments,
     all_missed_runs_start_even_if_they_need_several_transitions,
     a_due_run_retries_the_steps_of_an_unfinished_workflow,
     a_schedule_cannot_skip_runs_that_all_count,

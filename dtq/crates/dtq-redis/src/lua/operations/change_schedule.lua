@@ -22,7 +22,7 @@ function actions.add(q, name, schedule, in_code, skips_overlaps, definition)
   if in_code then return 'exists' end
   local new = schedules.new(q, name, 'client', skips_overlaps, definition)
   new.paused = schedule ~= nil and schedule.paused
-  schedules.restart(q, name, new)
+  schedules.restart(q, name, new, q.now)
   schedules.write(q, name, new)
 end
 
@@ -33,7 +33,7 @@ function actions.change(q, name, schedule, in_code, skips_overlaps, definition)
   schedule.undeclared = nil
   schedule.skips_overlaps = skips_overlaps
   schedule.definition = definition
-  schedules.restart(q, name, schedule)
+  schedules.restart(q, name, schedule, schedules.handled_until(q, schedule))
   schedules.write(q, name, schedule)
 end
 
@@ -48,7 +48,7 @@ end
 function actions.resume(q, name, schedule)
   if not schedule.paused then return 'unchanged' end
   schedule.paused = false
-  if not schedule.undeclared then schedules.restart(q, name, schedule) end
+  if not schedule.undeclared then schedules.restart(q, name, schedule, q.now) end
   schedules.write(q, name, schedule)
 end
 

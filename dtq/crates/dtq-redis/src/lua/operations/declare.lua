@@ -36,9 +36,9 @@ local function declare_schedule(q, name, skips_overlaps, definition)
   local is_new = not schedule
   if is_new then
     schedule = schedules.new(q, name, 'code', skips_overlaps, definition)
-    schedules.restart(q, name, schedule)
+    schedules.restart(q, name, schedule, q.now)
   elseif differs then
-    schedules.restart(q, name, schedule)
+    schedules.restart(q, name, schedule, schedules.handled_until(q, schedule))
   elseif schedule.undeclared then
     -- A worker declares the schedule again. Its stored next run stays, so that the runs since then count as missed.
     local next_check
